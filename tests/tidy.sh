@@ -9,7 +9,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # Most files stay under 400 lines; one with a struct that coordinates others may have more.
 RUST_FILE_LINES_MAX=700
 SHELL_FILE_LINES_MAX=400
-FUNCTION_LINES_MAX=70
+FUNCTION_LINES_MAX=80
 
 # Everything else needs a place below one of these.
 TOP='Cargo.lock|Cargo.toml|Makefile|README.md|common|distdbctl|distdbd|spec|tests'

@@ -99,7 +99,8 @@ impl Contents {
             return Err(compacted(floor));
         }
         if since > self.state.revision {
-            let (node, revision) = (&self.node, self.state.revision);
+            let node = &self.node;
+            let revision = self.state.revision;
             let message = format!("{node} is at revision {revision}, but the backup is at {since}");
             return Err(Failure::new(ErrorCode::Behind, message));
         }
@@ -123,7 +124,8 @@ impl Contents {
     ) -> io::Result<()> {
         let mut head = self.head(None, true);
         if !has_history {
-            (head.history.0, head.counts.changes) = (head.revision + 1, 0);
+            head.history.0 = head.revision + 1;
+            head.counts.changes = 0;
         }
         let mut writer = BackupSectionWriter::begin(&head, detail, out)?;
         let keys = self.state.store.iter().map(|(key, item)| Part::Key(key.clone(), item.clone()));

@@ -241,7 +241,8 @@ impl BroadcastReplica {
     }
 
     fn on_request(&mut self, now: Time, id: RequestId, request: Request, effects: &mut Effects) {
-        let (is_read, name) = (request.kind() == Kind::Read, request.name());
+        let is_read = request.kind() == Kind::Read;
+        let name = request.name();
         let Some(op) = BroadcastModeRequest::of(request) else {
             return effects.answer(id, Answer::Reply(self.header(), Err(unknown(name))));
         };

@@ -94,13 +94,15 @@ impl<V: SummarizedMapValue> KeyMap<V> {
 
     /// The rows among which `key` would be, and the key at which the next leaf begins.
     fn leaf(&self, key: &[u8]) -> (&[(Key, V)], Option<&Key>) {
-        let (mut node, mut next) = (&*self.root, None);
+        let mut node = &*self.root;
+        let mut next = None;
         loop {
             match &node.rows {
                 KeyMapNodeRows::Leaf(rows) => return (rows, next),
                 KeyMapNodeRows::Branch(rows) => {
                     let at = child(rows, key);
-                    (node, next) = (&rows[at].1, rows.get(at + 1).map(|(key, _)| key).or(next));
+                    node = &rows[at].1;
+                    next = rows.get(at + 1).map(|(key, _)| key).or(next);
                 }
             }
         }

@@ -325,7 +325,8 @@ impl Node {
         let (mode, founder) =
             identity.as_ref().map_or((config.mode, false), |i| (i.mode, i.founder));
         let config = Config { mode, ..config };
-        let (mut raft_mode, mut causal) = (None, None);
+        let mut raft_mode = None;
+        let mut causal = None;
         if identity.is_some() && mode.has_log() {
             raft_mode = Some(RaftMode::recover(config.clone(), founder, snapshot, records)?);
             let found = (causal_snapshot, causal_records);
@@ -347,8 +348,6 @@ impl Node {
         let membership = Membership::recover(config.clone(), record);
         let mut broadcast = BroadcastReplica::new(config.clone(), &membership);
         broadcast.restore(keys);
-        let (watches, waits, delegated) = Default::default();
-        let (wall, modes_watched, clock) = Default::default();
         let mut node = Self {
             config,
             founder,
@@ -358,15 +357,15 @@ impl Node {
             broadcast,
             raft_mode,
             causal,
-            wall,
+            wall: None,
             backed_up: None,
-            watches,
-            modes_watched,
-            waits,
+            watches: Watches::default(),
+            modes_watched: 0,
+            waits: ClientWaitConditions::default(),
             delegates: false,
-            delegated,
+            delegated: Vec::new(),
             guard: OpenReadAccessTracker::default(),
-            clock,
+            clock: 0,
             free_space: FreeSpace::Free,
             lacked: 0,
             capacity: None,

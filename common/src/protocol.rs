@@ -174,22 +174,20 @@ pub struct Effects<P: Protocol> {
 
 impl<P: Protocol> Default for Effects<P> {
     fn default() -> Self {
-        let (records, early, tasks, messages, disconnects) = Default::default();
-        let (answers, changes, events, clock, allowance, needs, saving) = Default::default();
         Self {
-            records,
-            early,
-            tasks,
-            messages,
-            disconnects,
-            answers,
+            records: Vec::new(),
+            early: Outbox::default(),
+            tasks: Vec::new(),
+            messages: Vec::new(),
+            disconnects: Vec::new(),
+            answers: Vec::new(),
             answer_needs: Vec::new(),
-            changes,
-            events,
-            clock,
-            allowance,
-            needs,
-            saving,
+            changes: Vec::new(),
+            events: Vec::new(),
+            clock: 0,
+            allowance: BatchLogSpaceBudget::default(),
+            needs: DurabilityRequirement::default(),
+            saving: FlushSaveMode::default(),
         }
     }
 }

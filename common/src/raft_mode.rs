@@ -592,7 +592,9 @@ impl RaftMode {
     /// Applies what is committed, and answers those who have waited for it.
     fn apply(&mut self, when: SendTiming, effects: &mut Effects) {
         let before = self.raft().applied_index();
-        let (now, held_writes, mut spent) = (self.replica.now(), self.replica.copies_much(), 0);
+        let now = self.replica.now();
+        let held_writes = self.replica.copies_much();
+        let mut spent = 0;
         while let Some((id, applied)) = self.replica.apply_next(&mut spent) {
             let result = applied.map(|Applied { outcome, duplicate, turns }| {
                 self.clients.on_decided(turns);
@@ -618,7 +620,8 @@ impl RaftMode {
 
     /// Notifies the parts of a new leader, and of the end of this node's own leadership.
     fn follow_leader(&mut self, now: Time, effects: &mut Effects) {
-        let (own, led) = (self.replica.config().node, (self.raft().term(), self.raft().leader()));
+        let own = self.replica.config().node;
+        let led = (self.raft().term(), self.raft().leader());
         let before = std::mem::replace(&mut self.led, led);
         if led == before {
             return;

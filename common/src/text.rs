@@ -36,8 +36,16 @@ pub struct Decoder<R> {
 impl<R: Read> Decoder<R> {
     /// Reads nothing yet.
     pub fn new(input: R) -> Self {
-        let (received, raw, text) = (vec![0; READ_BYTES], Vec::new(), Vec::new());
-        Self { input, encoding: None, received, raw, text, taken: 0, is_over: false }
+        let received = vec![0; READ_BYTES];
+        Self {
+            input,
+            encoding: None,
+            received,
+            raw: Vec::new(),
+            text: Vec::new(),
+            taken: 0,
+            is_over: false,
+        }
     }
 
     /// The text that can be had without waiting for the input.

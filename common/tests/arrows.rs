@@ -69,7 +69,8 @@ fn assert_imports_point_down(folder: &str, top: &str, imports_min: usize) {
     for module in modules.filter(|module| !module.contains("tests")) {
         assert!(ranks.contains_key(module), "{module} is in no row of the table");
     }
-    let (mut all, mut checked) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut checked = 0;
     files(&root, &mut all);
     for file in all {
         let name = file.strip_prefix(&root).expect("it is below").to_string_lossy().into_owned();
@@ -95,7 +96,8 @@ fn assert_no_circle(folder: &str, parent: &str) {
 /// Like [`assert_no_circle`], for a folder that is known to have at least `arrows_min` imports.
 fn assert_no_circle_among(arrows_min: usize, folder: &str, parent: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
-    let (mut all, mut arrows) = (Vec::new(), BTreeSet::new());
+    let mut all = Vec::new();
+    let mut arrows = BTreeSet::new();
     files(&root, &mut all);
     for file in all {
         let name = file.strip_prefix(&root).expect("it is below").to_string_lossy();

@@ -41,7 +41,8 @@ fn generated_operations_are_up_to_date() {
 
 /// Replaces each long description that is repeated with a reference to its first use.
 fn shortened(page: &str) -> String {
-    let (mut first_uses, mut section) = (BTreeMap::new(), "");
+    let mut first_uses = BTreeMap::new();
+    let mut section = "";
     let lines = page.lines().map(|line| {
         section = line.strip_prefix("### ").unwrap_or(section);
         let first = *first_uses.entry(line).or_insert(section);
@@ -74,7 +75,8 @@ struct ParsedSourceItem<'a> {
 }
 
 fn items(body: &str) -> Vec<ParsedSourceItem<'_>> {
-    let (mut items, mut item) = (Vec::new(), ParsedSourceItem::default());
+    let mut items = Vec::new();
+    let mut item = ParsedSourceItem::default();
     for line in body.lines().map(str::trim) {
         if let Some(comment) = line.strip_prefix("///") {
             item.comment = (item.comment + comment).trim().to_owned();

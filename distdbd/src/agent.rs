@@ -62,7 +62,8 @@ pub(crate) fn run(
         return check(data_dir, socket_dir, &access).map_err(DaemonError::Configuration);
     }
     let (directory, key) = AgentDir::open(data_dir).map_err(DaemonError::at_start)?;
-    let (name, absence_ms) = (args.node.clone(), args.forget_after.map_or(ABSENCE_MS_MAX, millis));
+    let name = args.node.clone();
+    let absence_ms = args.forget_after.map_or(ABSENCE_MS_MAX, millis);
     if absence_ms > ABSENCE_MS_MAX {
         tracing::warn!(
             "an agent is forgotten after 30 days of absence, whatever --forget-after says"
@@ -123,7 +124,8 @@ fn read(
         );
         return Ok((seeds, None));
     };
-    let (shown, name) = (data_dir.display(), &enrolled.name);
+    let shown = data_dir.display();
+    let name = &enrolled.name;
     ensure!(*name == args.node, "{shown} belongs to the agent {name}; use --node {name}");
     let seeds = seeds::read_seeds(args).inspect_err(|error| tracing::warn!("ignored: {error:#}"));
     Ok((seeds.unwrap_or_default(), Some(enrolled)))

@@ -107,7 +107,8 @@ impl ClientAcceptor {
         let Some(flow) = ClientFlowControl::new(&self.budget, peer.credentials.uid) else {
             return stream.into_std()?.write_all(&too_many(&self.budget, self.node.clone()));
         };
-        let (node, inputs) = (self.node.clone(), self.inputs.clone());
+        let node = self.node.clone();
+        let inputs = self.inputs.clone();
         tokio::spawn(connection::serve(
             stream,
             peer,

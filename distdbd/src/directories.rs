@@ -66,7 +66,8 @@ pub(crate) fn overridden_variables(args: &DaemonArgs) -> impl Iterator<Item = St
         let used = used.as_ref()?;
         let is_used = |path: &Path| resolved(path) == resolved(used);
         (!is_used(&named) && !is_used(&named.join(subdirectory))).then(|| {
-            let (named, used) = (named.display(), used.display());
+            let named = named.display();
+            let used = used.display();
             format!("{variable}={named} is ignored, because {flag} is {used}{advice}")
         })
     })

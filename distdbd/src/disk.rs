@@ -71,9 +71,16 @@ impl DataDir {
             let synced = synced.with_context(|| format!("can't sync {}", path.display()));
             synced.map_err(DaemonError::Broken)?;
         }
-        let (lengths, read_back) = Default::default();
         let releaser = FileReleaser::start(&path, sync);
-        Ok(Self { path, sync, open: None, lengths, read_back, releaser, lock })
+        Ok(Self {
+            path,
+            sync,
+            open: None,
+            lengths: KnownFileLengths::default(),
+            read_back: DiskReadBackCheck::default(),
+            releaser,
+            lock,
+        })
     }
 
     /// The path of the directory.

@@ -233,7 +233,9 @@ impl Driver {
     /// Takes the other waiting inputs, up to the limits, so that they share one commit. `bytes` is
     /// the size of those already taken.
     async fn drain(&mut self, mut bytes: usize, effects: &mut Effects<Node>) -> io::Result<()> {
-        let (begun, mut looks, mut has_company) = (Instant::now(), 0, false);
+        let begun = Instant::now();
+        let mut looks = 0;
+        let mut has_company = false;
         for _ in 0..BATCH_INPUTS_MAX {
             let mut is_idle = true;
             if let Ok(input) = self.peer_inputs.try_recv() {

@@ -208,7 +208,8 @@ impl InjectedFaults {
             FaultKind::Heal => {
                 self.rules.retain(|rule| peer.is_some() && rule.peer != peer);
                 if peer.is_none() {
-                    (self.disk, self.clock_offset_ms) = Default::default();
+                    self.disk = Duration::ZERO;
+                    self.clock_offset_ms = 0;
                 }
                 return;
             }

@@ -169,8 +169,8 @@ pub(super) async fn request(
         let _ = shared.inputs.send(PeerInput::Receptions(with_others(reception, others))).await;
         if is_welcome {
             // The hello to the next address must name this cluster.
-            let (mut views, has_joined) =
-                (shared.views(), |it: &PeerLinkClusterView| it.hello.cluster.is_some());
+            let mut views = shared.views();
+            let has_joined = |it: &PeerLinkClusterView| it.hello.cluster.is_some();
             let _ = tokio::time::timeout(SAVING_TIME_MAX, views.wait_for(has_joined)).await;
         }
         return Ok(());
@@ -271,15 +271,17 @@ pub(super) async fn receive(
         }
         (Some(_), Some(_)) => {}
     }
-    let (binding, mut proof) = (channel.tls.binding(channel.peer)?, None);
+    let binding = channel.tls.binding(channel.peer)?;
+    let mut proof = None;
     let ticket = claim.and_then(|Claim { invitation, index, proof: theirs, .. }| {
         if let Some(known) = ours.invitations.get(invitation) {
             proof = Some(proof::of_member(&known.verifier, &theirs, &binding)?);
         }
         Some(Ticket { invitation, index, is_proven: proof.is_some() })
     });
-    let (name, is_new, (answer, answered)) =
-        (hello.name.clone(), hello.cluster.is_none(), oneshot::channel());
+    let name = hello.name.clone();
+    let is_new = hello.cluster.is_none();
+    let (answer, answered) = oneshot::channel();
     let _ =
         shared.inputs.send(PeerInput::Newcomer { hello: Box::new(hello), ticket, answer }).await;
     let reception = tokio::time::timeout(SAVING_TIME_MAX, answered).await;
@@ -318,7 +320,8 @@ mod tests {
             keys: Keys { current: key, next: Some(key) },
         };
         for address_bytes in 1..=ADDRESS_BYTES_MAX {
-            let (cluster, host) = (ClusterId(u64::MAX), longest(ADDRESS_BYTES_MAX));
+            let cluster = ClusterId(u64::MAX);
+            let host = longest(ADDRESS_BYTES_MAX);
             let welcome = Box::new(Welcome { cluster, mode: Mode::Broadcast, host });
             let decision = Decision { reception: Reception::Welcome(welcome), proof: Some(key.0) };
             let others = some_of(vec![longest(address_bytes); 100].iter());

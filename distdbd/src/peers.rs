@@ -423,8 +423,13 @@ pub(crate) struct PeerLinks {
 
 impl PeerLinks {
     pub(crate) fn new(shared: SharedPeerState) -> Self {
-        let (links, frame, stamp, busy) = Default::default();
-        Self { links, shared, frame, stamp, busy }
+        Self {
+            links: BTreeMap::new(),
+            shared,
+            frame: Vec::new(),
+            stamp: Vec::new(),
+            busy: Vec::new(),
+        }
     }
 
     /// What the tasks around the links share.
@@ -468,7 +473,9 @@ impl PeerLinks {
     /// Sends `messages` with the node's Lamport clock. Each is encoded only once, and each peer
     /// gets all of its own in one piece, unless they are long.
     pub(crate) fn send(&mut self, node: &Node, now: Time, messages: Vec<Envelope<Message>>) {
-        let (clock, backup, sync) = (node.clock(), node.last_backup(now), node.sync_time(now));
+        let clock = node.clock();
+        let backup = node.last_backup(now);
+        let sync = node.sync_time(now);
         let Self { links, shared, frame, stamp, busy } = self;
         shared.clock.store(clock, Ordering::Relaxed);
         if messages.is_empty() {

@@ -58,7 +58,8 @@ pub(crate) fn check_way_in(args: &DaemonArgs, seeds: &JoinSeeds) -> Result<(), D
     if args.bootstrap || seeds.token.is_some() || seeds.secret.is_some() {
         return Ok(());
     }
-    let (node, listen) = (&args.node, &args.listen);
+    let node = &args.node;
+    let listen = &args.listen;
     Err(DaemonError::Configuration(anyhow!(
         "the data directory is empty; create a cluster, or join one with a token from \
          distdbctl member invite:\n  \
@@ -158,7 +159,8 @@ pub(crate) fn open(
     let keyring = Keyring::open(path, own.map(|member| member.keys))?;
     if known.is_none() && args.bootstrap {
         let cluster = ClusterId(rand::random());
-        let (id, mode) = (keyring.first_id(), args.mode.into());
+        let id = keyring.first_id();
+        let mode = args.mode.into();
         found.identity = Some(Identity::bootstrap(id, args.node.clone(), cluster, mode));
     }
     Ok(OpenedDataDir { storage, found, keyring })

@@ -95,7 +95,8 @@ impl NodeTlsIdentity {
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(key)));
         // Every connection proves its key anew.
-        (client.resumption, server.send_tls13_tickets) = (Resumption::disabled(), 0);
+        client.resumption = Resumption::disabled();
+        server.send_tls13_tickets = 0;
         client.enable_sni = false;
         Ok(Self { public, client: Arc::new(client), server: Arc::new(server) })
     }
@@ -270,7 +271,8 @@ pub(crate) mod tests {
         client: &NodeTlsIdentity,
         server: &NodeTlsIdentity,
     ) -> io::Result<(TlsSession, TlsSession)> {
-        let (client, server) = (client.dial()?, server.accept()?);
+        let client = client.dial()?;
+        let server = server.accept()?;
         for (from, to) in [(&client, &server), (&server, &client), (&client, &server)] {
             to.open(&from.seal(&[]), &mut BytesMut::new())?;
         }
@@ -279,10 +281,12 @@ pub(crate) mod tests {
 
     #[test]
     fn both_ends_are_known_and_a_changed_bit_is_noticed() {
-        let (one, other) = (key(), key());
+        let one = key();
+        let other = key();
         let (client, server) = pair(&one, &other).expect("a handshake");
         assert_eq!((server.peer(), client.peer()), (Some(one.public), Some(other.public)));
-        let (long, mut plain) = (b"secret".repeat(100_000), BytesMut::new());
+        let long = b"secret".repeat(100_000);
+        let mut plain = BytesMut::new();
         let sealed = client.seal(&long);
         assert!(!sealed.windows(6).any(|part| part == b"secret"));
         server.open(&sealed, &mut plain).expect("intact");
@@ -295,7 +299,8 @@ pub(crate) mod tests {
     #[test]
     fn the_start_of_another_record_is_noticed() {
         let (client, server) = pair(&key(), &key()).expect("a handshake");
-        let (first, second) = (client.seal(b"one"), client.seal(b"two"));
+        let first = client.seal(b"one");
+        let second = client.seal(b"two");
         let (start, rest) = second.split_at(3);
         let mut plain = BytesMut::new();
         let parts = [&[&first, start].concat(), rest];

@@ -158,7 +158,8 @@ impl Bounds<'_> {
             "transfer_leader" => Request::TransferLeader(TransferLeader::new()),
             "member_prune" => {
                 let mut prune = Prune::new();
-                (prune.down_for_ms, prune.dry_run) = (self.number(), true);
+                prune.down_for_ms = self.number();
+                prune.dry_run = true;
                 Request::MemberPrune(prune)
             }
             "member_swap" => Request::MemberSwap(Swap::new(self.member().member, "m".into())),
@@ -189,7 +190,8 @@ impl Bounds<'_> {
 
     /// A short one, or one as long as can be.
     fn key(&mut self) -> Key {
-        let (folder, number) = (self.dice.pick(self.folders), self.dice.below(KEYS));
+        let folder = self.dice.pick(self.folders);
+        let number = self.dice.below(KEYS);
         let width = self.dice.pick(&[1, 1, 1, KEY_BYTES_MAX - folder.len()]);
         Key::try_from(format!("{folder}{number:0width$}").as_str()).expect("at most the longest")
     }

@@ -244,11 +244,13 @@ impl Names {
             Reply::Watch(begun) => format!("watching from {}", begun.from),
             Reply::Cancel(done) => format!("cancelled: {}", done.cancelled),
             Reply::Status(status) => {
-                let (ready, keys) = (status.ready, status.keys);
+                let ready = status.ready;
+                let keys = status.keys;
                 let mut text =
                     format!("ready: {ready}, {keys} keys, {} deleted", status.tombstones);
                 for peer in &status.peers {
-                    let (name, state) = (&peer.name, peer.state.as_str());
+                    let name = &peer.name;
+                    let state = peer.state.as_str();
                     write!(text, "; {name} {state}, lag {}", peer.lag).expect("as above");
                 }
                 text

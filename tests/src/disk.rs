@@ -56,8 +56,15 @@ struct SimulatedFile {
 
 impl Default for SimulatedDisk {
     fn default() -> Self {
-        let (files, removed, failure, is_queueing, queue) = Default::default();
-        Self { files, removed, used: 0, capacity: u64::MAX, failure, is_queueing, queue }
+        Self {
+            files: BTreeMap::new(),
+            removed: Vec::new(),
+            used: 0,
+            capacity: u64::MAX,
+            failure: None,
+            is_queueing: false,
+            queue: VecDeque::new(),
+        }
     }
 }
 

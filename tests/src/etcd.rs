@@ -113,8 +113,8 @@ impl ComparedServers {
         let etcd = EtcdProcess::start(dir.path());
         let mut distdb = LocalCluster::empty_in(dir.path().to_owned(), Mode::Raft, &[]);
         distdb.add();
-        let (client, told) = (distdb.client(0), String::new());
-        Self { etcd, distdb, client, latest: 1, compacted: 0, told, _dir: dir }
+        let client = distdb.client(0);
+        Self { etcd, distdb, client, latest: 1, compacted: 0, told: String::new(), _dir: dir }
     }
 
     fn ask(&mut self, request: &Value) -> Result<(), String> {
@@ -122,7 +122,8 @@ impl ComparedServers {
         if self.is_known_to_differ(&request) {
             return Ok(());
         }
-        let (etcd, distdb) = (self.ask_etcd(&request), self.ask_distdb(&request));
+        let etcd = self.ask_etcd(&request);
+        let distdb = self.ask_distdb(&request);
         writeln!(self.told, "{request}\n    distdb: {distdb}").expect("a string takes all");
         if etcd != distdb {
             return Err(format!("{}    etcd:   {etcd}", self.told));

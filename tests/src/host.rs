@@ -133,18 +133,18 @@ impl Host {
     /// An empty one: nothing on disk, no process.
     pub fn new(name: NodeName, address: String, setup: Setup) -> Self {
         let state = State::Down(SimulatedDisk::default());
-        let (id, founding, clock, commits, wall_ahead) = (NodeId(0), None, 0, 0, Duration::ZERO);
+        let id = NodeId(0);
         let stalled_client = None;
         Self {
             name,
             address,
             setup,
             id,
-            founding,
-            clock,
-            commits,
+            founding: None,
+            clock: 0,
+            commits: 0,
             stalled_client,
-            wall_ahead,
+            wall_ahead: Duration::ZERO,
             state,
         }
     }

@@ -103,7 +103,8 @@ impl Model {
 
     pub fn apply(&mut self, index: u64, stamp: Stamp, payload: &[u8]) -> Applied {
         self.log_ms = self.log_ms.max(stamp.log_ms);
-        (self.index, self.author) = (index, Author { actor: None, unix_ms: stamp.unix_ms });
+        self.index = index;
+        self.author = Author { actor: None, unix_ms: stamp.unix_ms };
         self.turns.clear();
         self.expire();
         let now = self.log_ms;
@@ -193,7 +194,8 @@ impl Model {
     /// What is refused changes nothing.
     fn run(&mut self, command: &Command) -> Outcome {
         let before = self.clone();
-        let (expired, held) = (std::mem::take(&mut self.turns), self.holders());
+        let expired = std::mem::take(&mut self.turns);
+        let held = self.holders();
         match self.try_run(command) {
             Ok(outcome) => {
                 self.settle(held);
@@ -302,10 +304,13 @@ impl Model {
         let before = self.states.last().expect("there is one");
         let revision = self.revision() + 1;
         for key in before.keys().chain(self.keys.keys()).collect::<BTreeSet<_>>() {
-            let (before, after) = (before.get(key).cloned(), self.keys.get(key).cloned());
+            let before = before.get(key).cloned();
+            let after = self.keys.get(key).cloned();
             if before != after {
                 let kind = if after.is_some() { EventKind::Put } else { kind_of_removal };
-                let (key, author, log_ms) = (key.clone(), self.author.clone(), self.log_ms);
+                let key = key.clone();
+                let author = self.author.clone();
+                let log_ms = self.log_ms;
                 self.events.push(ModelEvent { revision, key, kind, author, log_ms, before, after });
             }
         }

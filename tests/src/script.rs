@@ -172,7 +172,8 @@ impl goldenscript::Runner for Runner {
             Command::Compare => harness.compare(),
             Command::Flight => Ok(harness.flight()),
             Command::Put(node, key, value) => {
-                let (key, value) = (Key::try_from(key.as_str())?, Bytes::from(value.clone()));
+                let key = Key::try_from(key.as_str())?;
+                let value = Bytes::from(value.clone());
                 harness.ask(node, Request::put(key, Value::try_from(value)?))
             }
             Command::Delete { node, key, prefix } => {

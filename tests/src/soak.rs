@@ -147,20 +147,24 @@ fn round(machines: &mut Machines, injector: &mut FaultInjector<'_>, number: u64)
     let transfers = Transfers::open(&machines.cluster);
     let gateways = machines.gateways(number);
     let checks = machines.check(injector.time());
-    let (is_over, progress, availability) =
-        (AtomicBool::new(false), Progress::default(), AvailabilityProbe::new());
+    let is_over = AtomicBool::new(false);
+    let progress = Progress::default();
+    let availability = AvailabilityProbe::new();
     let mut causal = None;
     let (written, told, locks) = thread::scope(|scope| {
         let end = SetOnDrop(&is_over);
         let written = scope.spawn(|| writer.run(&is_over, &progress));
         let locks = scope.spawn(|| locks::contend(&sockets, number, &is_over));
         for node in 0..sockets.len() {
-            let (availability, sockets, is_over) = (&availability, &sockets, &is_over);
+            let availability = &availability;
+            let sockets = &sockets;
+            let is_over = &is_over;
             scope.spawn(move || availability.beat(&sockets[node], node, is_over));
             scope.spawn(move || broadcast_keys::write(&sockets[node], node, number, is_over));
         }
         for client in 0..gateways::CLIENTS {
-            let (gateways, is_over) = (&gateways, &is_over);
+            let gateways = &gateways;
+            let is_over = &is_over;
             scope.spawn(move || gateways.run(client, is_over));
         }
         let told = transfers.run_during(TELLERS, || {
@@ -173,7 +177,8 @@ fn round(machines: &mut Machines, injector: &mut FaultInjector<'_>, number: u64)
         let all = "all clients come to their end";
         (written.join().expect(all), told, locks.join().expect(all))
     });
-    let (transfers, causal) = ((transfers, told), causal.expect("it has ended"));
+    let transfers = (transfers, told);
+    let causal = causal.expect("it has ended");
     RoundResults { number, checks, gateways, written, transfers, causal, locks }
 }
 

@@ -100,7 +100,8 @@ fn at_an_agent_they_outlast_its_member() -> Result<(), Error> {
 }
 
 fn outlast(cluster: &mut LocalCluster, client: &Client, victim: usize) -> Result<(), Error> {
-    let (watcher, lock) = (client.watch(Watch::key("n"))?, client.lock(Lock::new("l").ttl(LONG))?);
+    let watcher = client.watch(Watch::key("n"))?;
+    let lock = client.lock(Lock::new("l").ttl(LONG))?;
     std::thread::scope(|scope| {
         let counting = scope.spawn(|| (0..100).try_for_each(|_| client.incr("n", 1).map(drop)));
         for (count, changes) in (1..=100).zip(watcher) {
@@ -306,7 +307,8 @@ fn the_examples_work() -> Result<(), Box<dyn std::error::Error>> {
         let mut example =
             Command::new(std::env::current_exe()?.with_file_name("../examples").join(name));
         example.args(arguments).env("DISTDB_SOCKET", cluster.socket(0)).stdout(Stdio::piped());
-        let (mut child, mut line) = (example.spawn()?, String::new());
+        let mut child = example.spawn()?;
+        let mut line = String::new();
         BufReader::new(child.stdout.as_mut().ok_or("no pipe")?).read_line(&mut line)?;
         if name == "leader_election" {
             eventually("the leader works", || matches!(client.get("worker"), Ok(Some(_))));

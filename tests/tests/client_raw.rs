@@ -18,7 +18,8 @@ const BAD: &str =
 fn pipelined_answers_are_in_order_and_a_lost_write_is_unknown() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
     let path = directory.path().join("socket");
-    let (listener, mut link) = (UnixListener::bind(&path)?, Config::from(&path).link());
+    let listener = UnixListener::bind(&path)?;
+    let mut link = Config::from(&path).link();
     link.connect(Awaits::Nobody, link.deadline())?;
     let (mut node, _) = listener.accept()?;
     writeln!(node, "{BAD}\n{GOOD}")?;
@@ -36,7 +37,8 @@ fn replies_are_counted_wherever_a_read_ends() {
     for read_bytes in 1..=lines.len() {
         let (mut connection, _node) = counting(&lines);
         connection.send(b"a\nb\nc\n", 3).expect("it is open");
-        let (mut successes, mut codes) = (0, Vec::new());
+        let mut successes = 0;
+        let mut codes = Vec::new();
         for _ in 0..lines.len().div_ceil(read_bytes) {
             let replies = connection.replies(&mut vec![0; read_bytes]).expect("it is open");
             successes += replies.successes;
@@ -49,7 +51,8 @@ fn replies_are_counted_wherever_a_read_ends() {
 #[test]
 fn a_request_that_fills_the_socket_is_sent_in_parts() {
     let (mut connection, mut node) = counting("");
-    let (line, mut received) = (b"0123456".repeat(500_000), Vec::new());
+    let line = b"0123456".repeat(500_000);
+    let mut received = Vec::new();
     connection.send(&line, 1).expect("it is open");
     assert!(!connection.is_sent());
     while !connection.is_sent() {

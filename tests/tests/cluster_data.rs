@@ -104,7 +104,9 @@ fn write(sockets: &[std::path::PathBuf], count: u64, written: &AtomicUsize) {
 
 /// Follows all of them, from node to node, and checks that none is missing or comes twice.
 fn follow(sockets: &[std::path::PathBuf], count: u64) {
-    let (mut cursor, mut expected, mut node) = (0, 1, 0);
+    let mut cursor = 0;
+    let mut expected = 1;
+    let mut node = 0;
     let mut heard = Instant::now();
     while expected <= count {
         assert!(
@@ -124,7 +126,8 @@ fn follow(sockets: &[std::path::PathBuf], count: u64) {
                         assert_eq!(value, expected.to_string(), "W3: a gap, or a repetition");
                         expected += 1;
                     }
-                    (cursor, heard) = (revision, Instant::now());
+                    cursor = revision;
+                    heard = Instant::now();
                 }
                 Some(WatchLine::Progress { progress, .. }) => cursor = cursor.max(progress),
                 Some(WatchLine::End { .. }) | None => break,
@@ -161,7 +164,8 @@ fn five_leader_changes_do_not_change_when_a_lease_ends() {
         cluster.heal();
     }
     eventually("the first lease ends", || {
-        let (second, first) = (client.get("second"), client.get("first"));
+        let second = client.get("second");
+        let first = client.get("first");
         assert!(!matches!((&first, second), (Ok(Some(_)), Ok(None))), "the second has ended first");
         first == Ok(None)
     });

@@ -335,7 +335,8 @@ fn contents(data_dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 fn a_reserved_segment_gets_its_name_on_a_full_disk() {
     for disk in [Mount::disk(32), Mount::xfs()].into_iter().flatten() {
         disk.fill_but(8 * 1024);
-        let (data, value) = (disk.path().join("data"), "x".repeat(100_000));
+        let data = disk.path().join("data");
+        let value = "x".repeat(100_000);
         let mut cluster = LocalCluster::empty(Mode::Raft, &["--segment-size", "64K"]);
         cluster.add_at(data.clone(), &[]);
         let mut client = cluster.client(cluster.leader());

@@ -45,7 +45,8 @@ fn a_long_value_crosses_a_thin_link_in_broadcast_mode() {
 fn a_snapshot_crosses_a_thin_link() {
     let mut cluster =
         LocalCluster::empty(Mode::Raft, &[FLAGS, &["--snapshot-every", "4"]].concat());
-    let (first, value) = (cluster.add(), "v".repeat(VALUE_BYTES));
+    let first = cluster.add();
+    let value = "v".repeat(VALUE_BYTES);
     eventually("it is stored", || cluster.client(first).put("k", &value).is_ok());
     let snapshots = || cluster.logged(first).matches("writing a snapshot index").count();
     let before = snapshots();
@@ -72,7 +73,8 @@ fn a_long_put_keeps_its_leader() {
     let value = "v".repeat(VALUE_BYTES);
     // A busy machine may cause an election, too.
     eventually("the put is confirmed without an election", || {
-        let (follower, term) = (1 - cluster.leader(), cluster.term_of(&[0, 1]));
+        let follower = 1 - cluster.leader();
+        let term = cluster.term_of(&[0, 1]);
         cluster.client(follower).put("k", &value).is_ok() && cluster.term_of(&[0, 1]) == term
     });
 }
@@ -88,7 +90,8 @@ fn a_thin_link_survives_a_pause_within_a_value() {
     let mut numbers = 0..;
     // A busy machine may end a link, too.
     eventually("a value arrives on the same link", || {
-        let (before, name) = (losses(), format!("k{:?}", numbers.next()));
+        let before = losses();
+        let name = format!("k{:?}", numbers.next());
         cluster.client(nodes[0]).put(&name, &"v".repeat(1_000_000)).expect("it needs no peer");
         let has_arrived = || cluster.client(nodes[1]).get(&name).is_ok_and(|it| it.is_some());
         eventually("it arrives or is lost", || has_arrived() || losses() != before);
@@ -100,7 +103,8 @@ fn a_thin_link_survives_a_pause_within_a_value() {
 #[test]
 fn a_join_over_a_thin_link_sends_the_data_once() {
     let flags = ["--heartbeat-interval", "50ms", "--election-timeout", "10s"];
-    let (mut cluster, link) = (LocalCluster::empty(Mode::Raft, &flags), ThinLink::default());
+    let mut cluster = LocalCluster::empty(Mode::Raft, &flags);
+    let link = ThinLink::default();
     let first = link.add(&mut cluster);
     let value = text(&"v".repeat(VALUE_BYTES / 100));
     let puts = (0..100).map(|number| Request::put(key(&number.to_string()), value.clone()));
@@ -156,7 +160,8 @@ fn only_writers_in_broadcast_mode_wait_for_a_thin_link() {
     let cluster = LocalCluster::start(3, Mode::Raft);
     cluster.wait_voters(3);
     cluster.set_mode("k", Rule::Broadcast);
-    let (leader, far) = (cluster.leader(), cluster.followers()[0]);
+    let leader = cluster.leader();
+    let far = cluster.followers()[0];
     cluster.fault(leader, FaultKind::Rate(32_000), &[far]);
     let mut writer = cluster.client(leader);
     (0..12).for_each(|number| writer.send(&put_line(number, 1_000_000)));
@@ -174,7 +179,8 @@ fn put_line(number: u64, bytes: usize) -> Vec<u8> {
 
 fn a_newcomer_gets_a_long_value(mode: Mode) {
     let mut cluster = LocalCluster::empty(mode, FLAGS);
-    let (first, value) = (add_behind_thin_link(&mut cluster), "v".repeat(VALUE_BYTES));
+    let first = add_behind_thin_link(&mut cluster);
+    let value = "v".repeat(VALUE_BYTES);
     eventually("it is stored", || cluster.client(first).put("k", &value).is_ok());
     let second = add_behind_thin_link(&mut cluster);
     eventually("it has arrived", || {
@@ -199,7 +205,8 @@ impl ThinLink {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let relay = listener.local_addr().expect("it is bound").to_string();
         let node = cluster.add_with(&["--advertise", &relay]);
-        let (address, link) = (cluster.address(node), self.clone());
+        let address = cluster.address(node);
+        let link = self.clone();
         thread::spawn(move || {
             for dialler in listener.incoming().flatten() {
                 let _ = TcpStream::connect(&address).and_then(|node| {
@@ -214,7 +221,8 @@ impl ThinLink {
 
     fn copy(self, mut from: TcpStream, mut to: TcpStream) {
         thread::spawn(move || -> io::Result<()> {
-            let (mut slice, mut since_pause) = ([0; SLICE.0], 0);
+            let mut slice = [0; SLICE.0];
+            let mut since_pause = 0;
             to.set_nodelay(true)?;
             while let Ok(length @ 1..) = from.read(&mut slice) {
                 self.sent.fetch_add(length, Ordering::Relaxed);

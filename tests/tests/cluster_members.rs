@@ -102,7 +102,8 @@ fn a_wiped_node_votes_again_under_its_name() {
 #[test]
 fn who_was_removed_ends_even_if_it_was_away() {
     let mut cluster = LocalCluster::start(4, Mode::Raft);
-    let (gone, away) = (cluster.followers()[0], cluster.followers()[1]);
+    let gone = cluster.followers()[0];
+    let away = cluster.followers()[1];
     cluster.kill(away);
     assert!(remove(&cluster, cluster.name(gone)).expect("a majority is there").changed);
     assert!(cluster.ended(gone).success(), "it learnt it");

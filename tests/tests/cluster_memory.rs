@@ -50,7 +50,8 @@ fn put_time_during(cluster: &LocalCluster, harm: impl FnOnce()) -> Duration {
     let is_over = AtomicBool::new(false);
     let mut times = thread::scope(|scope| {
         let putting = scope.spawn(|| {
-            let (mut client, mut times) = (cluster.client(0), Vec::new());
+            let mut client = cluster.client(0);
+            let mut times = Vec::new();
             // The harm may be over before this thread runs.
             while times.is_empty() || !is_over.load(Ordering::Relaxed) {
                 let begun = Instant::now();
@@ -113,7 +114,8 @@ fn the_worst_clients_take_no_more_memory_than_is_said_and_no_time_of_others() {
     let to_come = format!("{node}:1000000").parse().expect("a context");
 
     let unfinished = vec![b'x'; LINE_BYTES_MAX - 1];
-    let (key, value) = (key("long"), text(&long));
+    let key = key("long");
+    let value = text(&long);
     let waiting = Request::Put(Put { context: Some(to_come), ..Put::new(key.clone(), value) });
     let unread = Request::get(key, Some(Read::Stale));
     for (what, clients, bytes) in [

@@ -45,7 +45,8 @@ fn a_follower_that_is_cut_off_disturbs_nobody() {
     let mut cluster = LocalCluster::start_with(3, Mode::Raft, &[]);
     let load = Load::run_during(&mut cluster, 2, |cluster, progress| {
         progress.wait_for(A_FEW);
-        let (cut, leader) = (cluster.followers()[0], cluster.leader());
+        let cut = cluster.followers()[0];
+        let leader = cluster.leader();
         let others: Vec<_> = (0..3).filter(|node| *node != cut).collect();
         cluster.fault(cut, FaultKind::Isolate, &[]);
         eventually("it has lost its leader", || cluster.client(cut).status().leader.is_none());
@@ -82,7 +83,8 @@ fn two_nodes_that_see_only_the_third_leave_one_leader() {
     let mut cluster = LocalCluster::start_with(3, Mode::Raft, &[]);
     let load = Load::run_during(&mut cluster, 4, |cluster, progress| {
         progress.wait_for(A_FEW);
-        let (leader, followers) = (cluster.leader(), cluster.followers());
+        let leader = cluster.leader();
+        let followers = cluster.followers();
         cluster.partition(leader, followers[0]);
         let bridged = [leader, followers[1]];
         let term = cluster.term_of(&bridged);
@@ -103,8 +105,10 @@ fn three_of_five_go_on_without_the_other_two() {
     let mut cluster = LocalCluster::start_with(5, Mode::Raft, &quick_elections());
     let load = Load::run_during(&mut cluster, 5, |cluster, progress| {
         progress.wait_for(A_FEW);
-        let (leader, followers) = (cluster.leader(), cluster.followers());
-        let (few, many) = ([leader, followers[0]], &followers[1..]);
+        let leader = cluster.leader();
+        let followers = cluster.followers();
+        let few = [leader, followers[0]];
+        let many = &followers[1..];
         cluster.split(&few, many);
         cluster.leader_of(many);
         progress.wait_for(A_FEW);

@@ -90,7 +90,8 @@ fn a_leader_that_was_stopped_answers_no_stale_read() {
         cluster.fault(node, FaultKind::Delay(Duration::from_millis(10)), &[]);
     }
     for round in 0..3 {
-        let (old, new) = (format!("old-{round}"), format!("new-{round}"));
+        let old = format!("old-{round}");
+        let new = format!("new-{round}");
         let stopped = cluster.leader();
         cluster.client(stopped).put("key", &old).expect("it leads");
         let mut readers: Vec<_> = (0..5).map(|_| cluster.client(stopped)).collect();

@@ -67,7 +67,8 @@ fn pairs(cluster: &LocalCluster, prefix: &str, number: usize) -> usize {
     for count in 0..PAIRS.div_ceil(SESSIONS) {
         let slot = dice.below(KEYS);
         let name = format!("{prefix}/{number}/{slot}");
-        let (here, there) = (dice.below(3), dice.below(2));
+        let here = dice.below(3);
+        let there = dice.below(2);
         let there = (here + 1 + there) % 3;
         let value = count.to_string();
         session.put(here, &name, &value).expect("it serves");
@@ -113,7 +114,8 @@ fn puts_of_a_session_make_no_siblings() {
 #[test]
 fn what_was_read_elsewhere_brings_its_causes_along() {
     let cluster = cluster();
-    let (mut writer, mut reader) = (Session::new(&cluster), Session::new(&cluster));
+    let mut writer = Session::new(&cluster);
+    let mut reader = Session::new(&cluster);
     // What node 1 writes comes late to node 3, what node 2 writes at once.
     cluster.fault(0, FaultKind::Delay(scaled(Duration::from_millis(100))), &[2]);
     for count in 0..20 {

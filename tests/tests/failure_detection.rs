@@ -19,7 +19,8 @@ const AS_WITH_HEARTBEATS: Duration = Duration::from_millis(1_250);
 #[test]
 fn an_idle_member_sends_no_more_among_many_and_all_failures_are_found() {
     for lab in [Lab::Broadcast, Lab::Raft] {
-        let (few, many) = (run(lab, 5), run(lab, 16));
+        let few = run(lab, 5);
+        let many = run(lab, 16);
         assert!(many.idle.0 <= few.idle.0 * 1.2, "{lab}: {few}\n{many}");
         assert!(few.hung.max(few.hung_leader) <= AS_WITH_HEARTBEATS, "{lab}: {few}");
     }

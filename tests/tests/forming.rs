@@ -73,7 +73,8 @@ struct Site {
 impl Site {
     fn new(seed: u64) -> Self {
         let mut dice = Dice::new(seed);
-        let (count, is_unattended) = (2 + dice.below(4), dice.chance(0.5));
+        let count = 2 + dice.below(4);
+        let is_unattended = dice.chance(0.5);
         let names = (0..count).map(|at| format!("n{at}").parse::<NodeName>().expect("a name"));
         let machines = names.clone().enumerate().map(|(at, name)| Machine {
             host: Host::new(name, address(at), SETUP),
@@ -94,7 +95,8 @@ impl Site {
 
     /// One event, within the conditions of the manual.
     fn disturb(&mut self) {
-        let (machine, keeper) = (self.dice.below(self.machines.len()), self.machines.len() - 1);
+        let machine = self.dice.below(self.machines.len());
+        let keeper = self.machines.len() - 1;
         let is_kept = self.hello(keeper).cluster.is_some();
         match self.dice.below(40) {
             0 if self.first_seed == 0 || machine < self.first_seed || is_kept => {
@@ -114,7 +116,8 @@ impl Site {
 
     fn start(&mut self, machine: usize) {
         let Machine { host, forming, round } = &mut self.machines[machine];
-        (*forming, *round) = (ClusterFormation::new(self.initial.clone()), None);
+        *forming = ClusterFormation::new(self.initial.clone());
+        *round = None;
         host.start(NodeId(self.dice.draw()), self.dice.draw()).expect("its disk is intact");
         self.step(machine, Input::Start);
     }
@@ -147,7 +150,8 @@ impl Site {
         if self.dice.chance(self.loss) {
             return None;
         }
-        let (hello, secret) = (self.hello(other), Invitation::of_secret(Verifier::default()));
+        let hello = self.hello(other);
+        let secret = Invitation::of_secret(Verifier::default());
         let (card, contacts) =
             self.machines[other].forming.answer(&hello, Some(&secret), round.card())?;
         let is_itself = card.node == round.card().node;

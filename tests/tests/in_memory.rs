@@ -144,7 +144,8 @@ impl Fleet {
 
     /// Reads a machine's disk without starting its node, as `distdbd recover` does.
     pub(super) fn open(&mut self, machine: usize) {
-        let (fresh, seed) = (NodeId(self.dice.draw()), self.dice.draw());
+        let fresh = NodeId(self.dice.draw());
+        let seed = self.dice.draw();
         self.hosts[machine].start(fresh, seed).expect("its disk is intact");
     }
 
@@ -225,7 +226,8 @@ impl Fleet {
     }
 
     pub(super) fn ask(&mut self, machine: usize, request: Request) {
-        (self.requests, self.reply) = (self.requests + 1, None);
+        self.requests += 1;
+        self.reply = None;
         let id = RequestId { connection: 1, sequence: self.requests };
         self.step(machine, Input::Request { id, call: Call::new(request) });
     }
@@ -297,8 +299,10 @@ impl Fleet {
 
     /// What the node on a machine finds out. If it `listens`, it is not started.
     pub(super) fn survey(&self, machine: usize, listens: bool) -> Survey {
-        let (node, hello) = (self.node(machine), self.node(machine).hello());
-        let (mut survey, mut strangers) = (Survey::new(&node.knowledge()), Vec::new());
+        let node = self.node(machine);
+        let hello = self.node(machine).hello();
+        let mut survey = Survey::new(&node.knowledge());
+        let mut strangers = Vec::new();
         let callers = self.running().into_iter().filter(|other| {
             self.can_talk(machine, *other)
                 && self.node(*other).other_members().any(|member| member.id == hello.node)
@@ -362,7 +366,8 @@ impl Fleet {
     }
 
     fn dial(&mut self, from: usize, to: usize) {
-        let (ours, theirs) = (self.node(from).hello(), self.node(to).hello());
+        let ours = self.node(from).hello();
+        let theirs = self.node(to).hello();
         match (self.node(to).check(&ours), self.node(from).check(&theirs)) {
             (Ok(()), Ok(())) => {
                 self.links.extend([(from, to), (to, from)]);
@@ -478,7 +483,8 @@ impl Fleet {
     }
 
     fn transfer(&mut self, from: usize, to: NodeId) -> Option<u64> {
-        let (to, (index, frames)) = (self.reach(from, to)?, self.hosts[from].newest_snapshot()?);
+        let to = self.reach(from, to)?;
+        let (index, frames) = self.hosts[from].newest_snapshot()?;
         self.install_snapshot(to, &frames);
         Some(index)
     }

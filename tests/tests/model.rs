@@ -259,7 +259,8 @@ fn compare(state: &State, model: &Model) {
         told.before.take_if(|_| told.revision == model.floor);
         told
     };
-    let (store, history) = (&state.store, &state.history);
+    let store = &state.store;
+    let history = &state.history;
     let keys = store.iter().map(|(key, item)| (key.clone(), item.clone())).collect();
     assert_eq!((state.revision, history.floor()), (model.revision(), model.floor));
     assert_eq!(model.keys, keys);
@@ -320,7 +321,8 @@ fn compare_locks(state: &State, model: &Model) {
     let all = model.claims.values().map(Vec::len).sum::<usize>();
     assert_eq!(state.locks.claims(), all as u64);
     for (name, claims) in &model.claims {
-        let (held, holders) = (state.locks.held(name), model.holders_of(name));
+        let held = state.locks.held(name);
+        let holders = model.holders_of(name);
         assert_eq!(held.first, claims.first().map(|(token, claim)| (*token, claim)));
         assert_eq!(held.holders, holders.len());
         assert_eq!(held.waiting, claims.len() - holders.len());
@@ -346,10 +348,12 @@ fn restore(state: &State) -> State {
 /// The state does what the model does; and whether a node has let go of what is forgotten, or has
 /// its state from a snapshot, nobody can tell from what it does (R21, T2, W4, W11, X1, X2, X3).
 fn replay(actions: &[Action]) {
-    let (mut state, mut model) = (State::new(Mode::Raft), Model::default());
+    let mut state = State::new(Mode::Raft);
+    let mut model = Model::default();
     let mut twin = state.clone();
     let mut stamp = NOW;
-    let (mut done, mut index): (Vec<Bytes>, _) = (Vec::new(), 0);
+    let mut done: Vec<Bytes> = Vec::new();
+    let mut index = 0;
     for action in actions {
         let payload = match action {
             Action::Do { ms, origin, command } => {

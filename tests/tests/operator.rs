@@ -75,7 +75,8 @@ struct OperatedFleet {
 
 #[test]
 fn writes_survive_each_step_that_health_allows() {
-    let (mut steps, mut promised) = (0, 0);
+    let mut steps = 0;
+    let mut promised = 0;
     let first = std::env::var("FIRST_SEED").map_or(1, |it| it.parse().expect("a number"));
     for seed in tests::seeds(60).map(|seed| seed + first - 1) {
         println!("seed {seed}");
@@ -98,7 +99,9 @@ fn writes_survive_each_step_that_health_allows() {
 /// The zones favour the dead voter, which is alone in its zone.
 #[test]
 fn a_stopping_leader_demotes_a_dead_voter_before_a_flapping_stand_in() {
-    let (leader, dead, spare) = (0, 2, 3);
+    let leader = 0;
+    let dead = 2;
+    let spare = 3;
     let profiles = ["a", "b", "c", "b"].map(|zone| profile(Some(zone), false));
     let mut run = OperatedFleet::install(first_member(1, 3), 3, profiles.into());
     run.await_health();
@@ -132,8 +135,8 @@ impl OperatedFleet {
     fn new(seed: u64) -> Self {
         let seats = if seed.is_multiple_of(4) { 5 } else { 3 };
         let mut fleet = first_member(seed, seats);
-        let (count, zones): (usize, _) =
-            (fleet.dice.pick(&[3, 4, 5, 6, 6, 7]), fleet.dice.pick(&[0, 2, 3, 3]));
+        let count: usize = fleet.dice.pick(&[3, 4, 5, 6, 6, 7]);
+        let zones = fleet.dice.pick(&[0, 2, 3, 3]);
         let profiles = (0..count).map(|machine| {
             let zone = machine.checked_rem(zones).map(|zone| ZONES[zone]);
             profile(zone, machine >= 3 && fleet.dice.chance(0.1))
@@ -209,7 +212,8 @@ impl OperatedFleet {
     fn set_up(&mut self, machine: usize, is_up: bool) {
         let changes_in = 1 + self.fleet.dice.below(if is_up { UPTIME_MAX } else { 4 });
         let member = self.unreliable.get_mut(&machine).expect("it is listed");
-        (member.is_up, member.changes_in) = (is_up, changes_in);
+        member.is_up = is_up;
+        member.changes_in = changes_in;
         let is_running = self.fleet.hosts[machine].node().is_some();
         match (member.kind, is_up) {
             (FailureKind::Crash, false) if is_running => self.fleet.stop(machine),

@@ -62,7 +62,8 @@ fn each_property_that_tlc_checks_is_promised() -> Result<(), Box<dyn Error>> {
     // Without those of traces, which check the same properties, some in forms that cost less.
     let configurations = Command::new(root().join("spec/config.sh")).output()?;
     assert!(configurations.status.success(), "{}", String::from_utf8_lossy(&configurations.stderr));
-    let (mut checked, mut is_property) = (0, false);
+    let mut checked = 0;
+    let mut is_property = false;
     for word in String::from_utf8(configurations.stdout)?.split_whitespace() {
         if word.chars().all(|c| c.is_ascii_uppercase()) {
             is_property = matches!(word, "INVARIANTS" | "PROPERTIES");

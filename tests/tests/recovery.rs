@@ -49,7 +49,8 @@ fn a_member_that_dialled_before_it_was_known_needs_no_introduction() {
     fleet.run(10);
     fleet.isolate(machine);
     fleet.run(40);
-    let (node, mut survey) = (fleet.node(machine), fleet.survey(machine, false));
+    let node = fleet.node(machine);
+    let mut survey = fleet.survey(machine, false);
     survey.set_strangers(node.other_members().cloned().collect());
     let next = node.explain_with(fleet.now, &Explain::new(), &Findings::of(survey)).next;
     assert!(next.as_ref().is_some_and(|next| next.starts_with("start n0,")), "{next:?}");
@@ -115,7 +116,8 @@ fn play(seed: u64) {
         disturb(&mut fleet, absent);
         writes.extend(put(&mut fleet, format!("key{}", writes.len())));
     }
-    let (loss, spares_late) = (dice.pick(&[0.3, 0.6]), dice.chance(0.5));
+    let loss = dice.pick(&[0.3, 0.6]);
+    let spares_late = dice.chance(0.5);
     let is_lost = |machine: &usize| match spares_late {
         _ if absent == Some(*machine) => false,
         true => *machine < early || dice.chance(loss / 3.0),
@@ -138,7 +140,8 @@ fn play(seed: u64) {
 
 fn join(fleet: &mut Fleet) {
     if fleet.hosts.len() < MACHINES_MAX && fleet.leader().is_some() {
-        let (machine, is_observer) = (fleet.add_machine(), fleet.dice.chance(0.2));
+        let machine = fleet.add_machine();
+        let is_observer = fleet.dice.chance(0.2);
         fleet.invite(machine, is_observer);
         fleet.run(6);
     }
@@ -146,7 +149,8 @@ fn join(fleet: &mut Fleet) {
 
 /// One event of a history. Without a leader, it mostly brings a node back.
 fn disturb(fleet: &mut Fleet, absent: Option<usize>) {
-    let (running, leader) = (fleet.running(), fleet.leader());
+    let running = fleet.running();
+    let leader = fleet.leader();
     let down: Vec<_> =
         (0..fleet.hosts.len()).filter(|it| !running.contains(it) && absent != Some(*it)).collect();
     let up = (!running.is_empty()).then(|| fleet.dice.pick(&running));
@@ -176,12 +180,14 @@ fn disturb(fleet: &mut Fleet, absent: Option<usize>) {
 /// Writes at the leader. Sometimes a node crashes while the write is under way.
 fn put(fleet: &mut Fleet, key: String) -> Option<Write> {
     fleet.settle();
-    let (leader, is_last) = (fleet.leader()?, key == "last");
+    let leader = fleet.leader()?;
+    let is_last = key == "last";
     let key = Key::try_from(key.as_str()).expect("a key");
     fleet.ask(leader, Request::put(key.clone(), Value::try_from(Bytes::new()).expect("a value")));
     let entry = fleet.raft(leader)?.log().last();
     if !is_last && fleet.dice.chance(0.1) {
-        let (count, running) = (fleet.dice.below(4), fleet.running());
+        let count = fleet.dice.below(4);
+        let running = fleet.running();
         fleet.deliver(count);
         let victim = fleet.dice.pick(&running);
         fleet.stop(victim);

@@ -25,7 +25,8 @@ const ABSENCE: usize = 12;
 fn replacing_reinstalled_machines_loses_no_acknowledged_write() {
     for seed in tests::seeds(12) {
         let count = if seed % 3 == 0 { 3 } else { 5 };
-        let (mut fleet, mut written) = (formed(seed, count), Vec::new());
+        let mut fleet = formed(seed, count);
+        let mut written = Vec::new();
         for _ in 0..4 {
             reinstall_one(&mut fleet, &mut written);
             fleet.island.clear();

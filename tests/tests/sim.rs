@@ -79,7 +79,8 @@ fn seeds_with_long_messages_keep_all_properties() {
 /// In this seed, the list of a causal prefix shows a key in broadcast mode.
 #[test]
 fn a_list_that_spans_modes_is_no_violation() {
-    let (lab, seed) = (Lab::Causal, 84_190);
+    let lab = Lab::Causal;
+    let seed = 84_190;
     let _running = Running(lab, seed);
     report::examine(lab, seed).unwrap_or_else(|told| panic!("{told}"));
 }

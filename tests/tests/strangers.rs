@@ -61,7 +61,8 @@ fn tell(address: &str, bytes: &[u8]) -> Vec<u8> {
 }
 
 fn talk(mut stream: TcpStream, tls: &TlsSession, mut bytes: &[u8]) -> Vec<u8> {
-    let (mut answer, mut sealed) = (BytesMut::new(), [0; 4_096]);
+    let mut answer = BytesMut::new();
+    let mut sealed = [0; 4_096];
     loop {
         // It may hang up amid this, and then what it said before may be lost as well.
         let _ = stream.write_all(&tls.seal(std::mem::take(&mut bytes)));
@@ -89,7 +90,8 @@ fn a_stranger_changes_nothing_and_is_told_nothing() {
     for mode in [Mode::Raft, Mode::Broadcast] {
         let mut cluster = LocalCluster::start(1, mode);
         cluster.client(0).put("key", "secret").expect("it serves");
-        let (address, id) = (cluster.address(0), cluster_id(&cluster));
+        let address = cluster.address(0);
+        let id = cluster_id(&cluster);
         let before = looks(&cluster, 0);
         let messages = kinds::all();
         for known in [None, Some(id)] {
@@ -117,9 +119,11 @@ fn the_key_of_an_agent_does_not_pass_as_that_of_a_member() {
     let mut cluster = LocalCluster::start(1, Mode::Raft);
     let agent = cluster.add_agent("web");
     let key = std::fs::read(cluster.data_dir(agent).join("agent.key")).expect("it has one");
-    let (key, before) = (NodeTlsIdentity::read(&key).expect("a key"), looks(&cluster, 0));
+    let key = NodeTlsIdentity::read(&key).expect("a key");
+    let before = looks(&cluster, 0);
     for purpose in [Purpose::Messages, Purpose::Snapshot, Purpose::Report, Purpose::Activity] {
-        let (name, keys) = (cluster.name(agent).parse().expect("a name"), Keys::of(key.public));
+        let name = cluster.name(agent).parse().expect("a name");
+        let keys = Keys::of(key.public);
         let hello = Hello { name, keys, ..hello(Some(cluster_id(&cluster)), purpose) };
         let stream = TcpStream::connect(cluster.address(0)).expect("it listens");
         let answer = talk(stream, &key.dial_as_agent().expect("a key"), &json(Kind::Hello, &hello));
@@ -152,7 +156,8 @@ fn who_asks_to_join_without_the_secret_is_not_dialled() {
         let address = named.local_addr().expect("bound").to_string();
         let hello = Hello { address, ..hello(Some(token.cluster), Purpose::Join) };
         for id in [None, Some(token.invitation), Some(InvitationId(1))].repeat(10) {
-            let (hello, Token { index, .. }) = (hello.clone(), token.clone());
+            let hello = hello.clone();
+            let Token { index, .. } = token.clone();
             let claim = id.map(|invitation| Claim {
                 cluster: token.cluster,
                 invitation,
@@ -191,7 +196,8 @@ fn a_node_dials_back_only_for_a_member_that_asks_as_members_do() {
     for purpose in
         [Purpose::Join, Purpose::Messages, Purpose::Snapshot, Purpose::Activity, Purpose::Report]
     {
-        let (name, address) = (name.clone(), address.clone());
+        let name = name.clone();
+        let address = address.clone();
         let impostor = Hello { node: id, name, address, ..hello(known, purpose) };
         for stranger in [&hello(None, purpose), &hello(known, purpose), &impostor] {
             for secret in [None, Some((InvitationId(1), [0; 32]))] {
@@ -218,7 +224,8 @@ fn nobody_stands_in_for_a_member_that_is_down() {
     assert!(hashes.keys().eq(["cluster_hash", "name_hash"]), "they find a second cluster");
     assert_eq!(frame.length, heard.len(), "not even a hello");
     for key in [KEY.public, NodeTlsIdentity::read(&key).expect("a key").public] {
-        let (name, keys) = (name.clone(), Keys::of(key));
+        let name = name.clone();
+        let keys = Keys::of(key);
         let twin = Hello { node: id, name, keys, ..hello(known, Purpose::Messages) };
         let answer = tell(&cluster.address(0), &json(Kind::Hello, &twin));
         assert!(!answer.is_empty());

@@ -141,7 +141,8 @@ fn no_lease_ends_while_all_disks_stall() {
 fn a_full_backlog_holds_back_no_renewal() {
     let mut run = LoadedFleet::new(1);
     run.grant(SECOND * 12);
-    (run.fleet.sync_time, run.value_bytes) = (SECOND * 15, 1_000_000);
+    run.fleet.sync_time = SECOND * 15;
+    run.value_bytes = 1_000_000;
     let before = run.last_index();
     (0..20).for_each(|_| run.put());
     let full = run.last_index();

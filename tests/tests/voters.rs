@@ -41,7 +41,8 @@ struct FleetRun {
 fn replacements_lose_no_write_and_leave_bounded_state() {
     let count = std::env::var("REPLACEMENTS").map_or(30, |it| it.parse().expect("a number"));
     let mut trial = FleetRun::new(1, 9, 3, Some(500));
-    let (mut spare, mut zones) = (trial.fleet.add_machine(), ZONES.repeat(4));
+    let mut spare = trial.fleet.add_machine();
+    let mut zones = ZONES.repeat(4);
     for number in 1..=count {
         let running = trial.fleet.running();
         let old = trial.fleet.dice.pick(&running);
@@ -59,7 +60,8 @@ fn replacements_lose_no_write_and_leave_bounded_state() {
         spare = old;
     }
     trial.check_writes();
-    let (writes, bytes) = (trial.acknowledged.len(), trial.members().bytes());
+    let writes = trial.acknowledged.len();
+    let bytes = trial.members().bytes();
     println!("{count} replacements, {writes} writes kept, a configuration of {bytes} bytes");
 }
 
@@ -185,7 +187,8 @@ fn the_leadership_waits_longer_after_each_failure_but_not_after_a_clean_restart(
     };
     let clean = [true; 3].map(&mut return_after);
     let crashed = [false; 6].map(&mut return_after);
-    let (timeouts, slack) = ([5, 10, 20, 40, 60, 60], 8);
+    let timeouts = [5, 10, 20, 40, 60, 60];
+    let slack = 8;
     let is_about = |waited, timeouts: usize| (timeouts * 4..timeouts * 4 + slack).contains(&waited);
     assert!(clean.into_iter().all(|waited| is_about(waited, 5)), "{clean:?}");
     assert!(crashed.into_iter().zip(timeouts).all(|(it, due)| is_about(it, due)), "{crashed:?}");
@@ -248,7 +251,8 @@ impl FleetRun {
     }
 
     fn place(&mut self, machine: usize, zone: &str) {
-        let (zone, forget_after_ms) = (Some(zone.into()), self.forget_after_ms);
+        let zone = Some(zone.into());
+        let forget_after_ms = self.forget_after_ms;
         let profile = Profile { zone, forget_after_ms, ..Profile::default() };
         let policy =
             Policy { profile, seat_after_stop: Some(beats(AFTER_STOP)), ..Policy::default() };

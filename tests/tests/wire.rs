@@ -89,9 +89,16 @@ fn a_deletion_keeps_its_bytes() {
 
 #[test]
 fn a_heartbeat_keeps_its_bytes() {
-    let (members, disk_full) = (0x0102_0304_0506_0708, true);
     let doubt = Some(Doubt { node: NodeId(7), incarnation: Incarnation(2) });
-    let beat = Heartbeat { number: 5, clock: 300, ready: true, members, mesh: 9, disk_full, doubt };
+    let beat = Heartbeat {
+        number: 5,
+        clock: 300,
+        ready: true,
+        members: 0x0102_0304_0506_0708,
+        mesh: 9,
+        disk_full: true,
+        doubt,
+    };
     assert_wire(
         message::Message::Heartbeat(beat),
         "1a000000 0d8dd47d 0102 0001 05 ac02 01 888e98a8c0e0808101 09 01 010702",

@@ -73,9 +73,9 @@ fn links_keep_their_bytes() {
     let writes = vec![Arc::new(write())];
     assert_message(Message::Writes { writes, is_urgent: true }, &format!("020001{WRITE}01"));
     assert_message(Message::Ack(ack()), &format!("0201{ACK}"));
-    let (number, hears, hash) = (4, vec![(NodeId(8), 300)], 9);
-    let (ready, disk_full) = (true, true);
-    let beat = Beat { ack: ack(), wall_ms: 300, ready, number, hears, hash, disk_full };
+    let hears = vec![(NodeId(8), 300)];
+    let beat =
+        Beat { ack: ack(), wall_ms: 300, ready: true, number: 4, hears, hash: 9, disk_full: true };
     assert_message(Message::Beat(beat), &format!("0202{ACK}ac020104 0108ac02 0901"));
     assert_message(Message::Want(ack()), &format!("0203{ACK}"));
     assert_message(Message::Behind, "0204");
@@ -85,8 +85,9 @@ fn links_keep_their_bytes() {
 fn state_transfers_keep_their_bytes() {
     let session = 3;
     assert_message(Message::SyncAsk { session }, "020503");
-    let (clock, lamport, tops) = (ack().clock, 5, vec![1, 300]);
-    let tree = Message::SyncTree { session, clock, lamport, tops };
+    let clock = ack().clock;
+    let tops = vec![1, 300];
+    let tree = Message::SyncTree { session, clock, lamport: 5, tops };
     assert_message(tree, "020603 0207ac020801 05 0201ac02");
     assert_message(Message::SyncBranches { session, branches: vec![0, 255] }, "0207030200ff");
     let leaves = vec![(255, vec![1]), (0, Vec::new())];
@@ -114,7 +115,8 @@ fn a_set_of_buckets_is_a_bitmap() {
 fn records_keep_their_bytes() {
     let record = |steps| hex(&Record { position: 300, log_ms: 9, steps });
     let version = Version::of(&write()).expect("it has a value");
-    let (theirs, lamport) = (ack().clock, 5);
+    let theirs = ack().clock;
+    let lamport = 5;
     let steps = vec![
         Step::Apply(Arc::new(write())),
         Step::BeginSync { theirs, lamport },

@@ -81,7 +81,8 @@ fn operations_in_the_log_keep_their_bytes() {
     let unlock = Unlock { name: key(), by: Claimant::Token(5) };
     let lease = LeaseId(7);
     let grant = LeaseGrant { ttl_ms: 300, lease: Some(lease) };
-    let (broadcast, causal) = (Rule::Broadcast, Rule::Causal(Resolver::Max));
+    let broadcast = Rule::Broadcast;
+    let causal = Rule::Causal(Resolver::Max);
     for (request, expected) in [
         (Request::Put(put), "00 016b 01ff 01 00 00 00 0109 00 01ac02 00"),
         (Request::delete(Selection::Key(key())), "01 00016b 00 00 00 00 00 00"),
@@ -207,8 +208,9 @@ fn secrets_and_agents_keep_their_bytes() {
         assert_eq!(hex(&request), expected.replace(' ', ""), "{line}");
     }
     assert_command(Command::AdoptSecret(Verifier([1; 32])), &format!("09 {ones}"));
-    let (name, key, secret) =
-        ("n".parse().expect("a name"), PublicKey([1; 32]), AgentSharedSecret([2; 32]));
+    let name = "n".parse().expect("a name");
+    let key = PublicKey([1; 32]);
+    let secret = AgentSharedSecret([2; 32]);
     let visit = AgentEnrolRequest { name, key, invitation: None, secret, absence_ms: 300 };
     let replacement = Command::ReplaceAgent(visit.clone(), 9);
     assert_command(replacement, &format!("0c 016e {ones} 00 {twos} ac02 09"));
@@ -217,7 +219,8 @@ fn secrets_and_agents_keep_their_bytes() {
 
 #[test]
 fn the_changes_of_secrets_keep_their_bytes() {
-    let (verifier, hash) = (Verifier([0x11; 32]), "11".repeat(32));
+    let verifier = Verifier([0x11; 32]);
+    let hash = "11".repeat(32);
     for (field, expected) in [
         (format!(r#""add":"{hash}""#), format!("00 23 0140{} 00", "31".repeat(64))),
         (r#""remove":"0000000000000007""#.to_owned(), "00 23 00 0107".to_owned()),
@@ -252,10 +255,13 @@ fn agents_keep_their_bytes_in_the_log_and_in_snapshots() {
     let name = |text: &str| text.parse().expect("a name");
     let [zeros, ones, twos] = ["00", "01", "02"].map(|byte| byte.repeat(32));
     let mut invite = AgentInvite::new(name("r"));
-    (invite.name, invite.uses, invite.ttl_ms) = (Some(name("a")), 2, 300);
+    invite.name = Some(name("a"));
+    invite.uses = 2;
+    invite.ttl_ms = 300;
     let made = invite.terms().made(9, Stamp { log_ms: 0, unix_ms: 1 });
-    let (key, secret, invitation) =
-        (PublicKey([1; 32]), AgentSharedSecret([2; 32]), Some(InvitationId(7)));
+    let key = PublicKey([1; 32]);
+    let secret = AgentSharedSecret([2; 32]);
+    let invitation = Some(InvitationId(7));
     let visit = AgentEnrolRequest { name: name("a"), key, invitation, secret, absence_ms: 300 };
     let invite = Command::Asked(Request::AgentInvite(invite));
     assert_command(invite, &format!("00 24 0172 010161 02 ac02 {zeros}"));
@@ -292,7 +298,9 @@ fn a_fenced_transaction_keeps_its_bytes() {
 #[test]
 fn the_outcomes_of_version_2_keep_their_bytes() {
     let head = Head { create_revision: 2, mod_revision: 3, version: 1, lease: None };
-    let (items, count, revision) = (vec![(key(), Item::new(head, b"v"))], Some(4), Some(5));
+    let items = vec![(key(), Item::new(head, b"v"))];
+    let count = Some(4);
+    let revision = Some(5);
     let rows = Rows { items, keys_only: false, count, more: true, cut: true, revision };
     let results = vec![
         StepOutcome::Branch { succeeded: false, steps: 1 },

@@ -60,7 +60,8 @@ fn entries() -> Vec<Entry> {
 
 #[test]
 fn elections_keep_their_bytes() {
-    let (term, last) = (Term(300), id(2, 5));
+    let term = Term(300);
+    let last = id(2, 5);
     assert_message(Message::RequestVote { term, last, ballot: Ballot::Pre }, "010000ac02020500");
     assert_message(
         Message::RequestVote { term, last, ballot: Ballot::Transfer },
@@ -72,7 +73,9 @@ fn elections_keep_their_bytes() {
 
 #[test]
 fn replication_keeps_its_bytes() {
-    let (term, prev, commit) = (Term(2), id(1, 4), Index(4));
+    let term = Term(2);
+    let prev = id(1, 4);
+    let commit = Index(4);
     assert_message(
         Message::Append(Append {
             term,
@@ -87,7 +90,8 @@ fn replication_keeps_its_bytes() {
     let appended = |outcome, checkpoint, room| {
         Message::Appended(Appended { term, round: 9, outcome, checkpoint, room })
     };
-    let (checkpoint, room) = (Some((Index(256), 1)), FreeSpace::Free);
+    let checkpoint = Some((Index(256), 1));
+    let room = FreeSpace::Free;
     assert_message(appended(Match::Up(Index(7)), checkpoint, room), "010003020900070180020100");
     let conflict = Match::Conflict { prev: Index(7), hint: id(1, 3) };
     assert_message(appended(conflict, None, FreeSpace::Reserve(5)), "010003020901070103000105");
@@ -95,7 +99,8 @@ fn replication_keeps_its_bytes() {
 
 #[test]
 fn membership_keeps_its_bytes() {
-    let (name, address) = (name(), "n1:7101".to_owned());
+    let name = name();
+    let address = "n1:7101".to_owned();
     let ticket = Ticket { invitation: InvitationId(5), index: 6, is_proven: true };
     let who = Newcomer { node: NodeId(7), name, key: Default::default(), address, ticket };
     let bytes = "07026e31 KEY 076e313a37313031 050601";
@@ -106,15 +111,19 @@ fn membership_keeps_its_bytes() {
     assert_message(Message::Diverged { index: Index(8) }, "01000608");
     assert_message(Message::FeedFrom(NodeId(7)), "01000807");
     assert_message(Message::Hungry(Index(8)), "01000908");
-    let (term, prev, commit, entries) = (Term(2), id(1, 4), Index(4), Vec::new());
-    let fed = Append { term, prev, entries, commit, round: 0, has_room: true };
+    let term = Term(2);
+    let prev = id(1, 4);
+    let commit = Index(4);
+    let fed = Append { term, prev, entries: Vec::new(), commit, round: 0, has_room: true };
     assert_message(Message::Fed(fed), "01000a02010400040001");
     assert_message(Message::Everywhere(Index(8)), "01000708");
 }
 
 #[test]
 fn the_tree_of_observers_keeps_its_bytes_of_version_2() {
-    let (term, commit, everywhere) = (Term(2), Index(4), Index(3));
+    let term = Term(2);
+    let commit = Index(4);
+    let everywhere = Index(3);
     let relayed =
         Relayed { term, round: 9, commit, everywhere, has_space: true, interval_ms: 500, hops: 1 };
     assert_message(Message::Relayed(relayed), "01000b 02 09 04 03 01 f403 01");
@@ -152,8 +161,8 @@ fn votes_keep_their_bytes_of_version_4() {
     let mut members = json!(Configuration::alone(NodeId(7), name(), Default::default()));
     let placement = json!({"profiles": {}, "leader_zone": null, "outgoing": null});
     let voting = json!({ NodeId(7).to_string(): voting });
-    (members["seats"], members["version"]) =
-        (json!(0), json!([0xc000_0004_u32, placement, voting]));
+    members["seats"] = json!(0);
+    members["version"] = json!([0xc000_0004_u32, placement, voting]);
     let members: Configuration = serde_json::from_str(&members.to_string()).expect("it is valid");
     let expected = "0107026e3101 KEY 00 00 00 848080800c 01 07 0000 00 00 01 07 01 0105";
     assert_eq!(hex(&members), expected.replace(' ', ""));
@@ -164,7 +173,8 @@ fn zones_and_absences_keep_their_bytes_of_version_3() {
     let mut members = json!(Configuration::alone(NodeId(7), name(), Default::default()));
     let profiles = json!({ NodeId(7).to_string(): {"zone": "a", "forget_after_ms": 5} });
     let placement = json!({"profiles": profiles, "leader_zone": "b", "outgoing": NodeId(7)});
-    (members["seats"], members["version"]) = (json!(0), json!([0x8000_0003_u32, placement]));
+    members["seats"] = json!(0);
+    members["version"] = json!([0x8000_0003_u32, placement]);
     let members: Configuration = serde_json::from_str(&members.to_string()).expect("it is valid");
     let expected = "0107026e3101 KEY 00 00 00 8380808008 01 07 010161 0105 010162 0107";
     assert_eq!(hex(&members), expected.replace(' ', ""));
@@ -206,16 +216,24 @@ fn the_cards_of_empty_nodes_keep_their_names() {
 #[test]
 fn the_messages_about_agents_keep_their_bytes_of_version_4() {
     assert_message(ModeMessage::ConnectedAgents([7, 300].into()), "0109 02 07 ac02");
-    let (name, key, secret) =
-        ("n".parse().expect("a name"), Default::default(), AgentSharedSecret([2; 32]));
-    let request = AgentEnrolRequest { name, key, invitation: None, secret, absence_ms: 3 };
+    let name = "n".parse().expect("a name");
+    let secret = AgentSharedSecret([2; 32]);
+    let request = AgentEnrolRequest {
+        name,
+        key: Default::default(),
+        invitation: None,
+        secret,
+        absence_ms: 3,
+    };
     let expected = format!("010a 016e KEY 00 {} 03 09", "02".repeat(32));
     assert_message(ModeMessage::ReplaceAgent(Box::new(request), 9), &expected);
 }
 
 #[test]
 fn unlogged_leases_keep_their_bytes_of_version_3() {
-    let (term, number, lease) = (Term(2), 3, LeaseId(7));
+    let term = Term(2);
+    let number = 3;
+    let lease = LeaseId(7);
     let poll = |question| {
         ModeMessage::LeasePoll(LeasePoll { term, number, question, leases: vec![lease] })
     };

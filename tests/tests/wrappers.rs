@@ -53,7 +53,8 @@ const WRAPPERS: &[Wrapper] = &[
 fn each_wrapper_is_as_transparent_as_flock() {
     let cluster = LocalCluster::start(1, Mode::Raft);
     cluster.client(0).put("k", "v").expect("the node is ready");
-    let (socket, has_containers) = (&cluster.socket(0), has_containers());
+    let socket = &cluster.socket(0);
+    let has_containers = has_containers();
     thread::scope(|scope| {
         for wrapper in WRAPPERS {
             scope.spawn(move || {

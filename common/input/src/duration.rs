@@ -80,7 +80,8 @@ struct DurationPart<'a> {
 }
 
 fn terms(text: &str) -> Option<Vec<DurationPart<'_>>> {
-    let (mut terms, mut rest) = (Vec::new(), text);
+    let mut terms = Vec::new();
+    let mut rest = text;
     while !rest.is_empty() {
         let (number, after) = rest.split_at(rest.find(char::is_alphabetic)?);
         let (unit, after) =

@@ -63,7 +63,8 @@ impl Variables {
             ))
         });
         let others = others.iter().map(|(name, long)| (*name, *long, None, EnvVariableKind::Path));
-        let (mut own, mut used) = (Vec::new(), Vec::new());
+        let mut own = Vec::new();
+        let mut used = Vec::new();
         for (name, long, short, kind) in of_flags.chain(others) {
             own.push(name);
             let Some((_, value)) = set.iter().find(|(it, _)| it == name) else { continue };

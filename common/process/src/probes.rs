@@ -49,7 +49,8 @@ async fn answer<F: Future<Output = Result<String, String>>>(
     // To close with unread headers would reset the connection.
     while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
     let mut words = request.split([' ', '?']);
-    let (method, path) = (words.next(), words.next());
+    let method = words.next();
+    let path = words.next();
     let probe = match path.filter(|_| matches!(method, Some("GET" | "HEAD"))) {
         Some("/metrics") => Some(Probe::Metrics),
         Some("/livez") => Some(Probe::Live),

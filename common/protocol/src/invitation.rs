@@ -221,7 +221,8 @@ mod tests {
     fn gossip_keeps_the_same_invitations_in_any_order() {
         let mut all: Vec<_> = (0..300).map(invitation).collect();
         all.push(Invitation { is_withdrawn: true, ..invitation(299) });
-        let (mut forward, mut backward) = (Invitations::default(), Invitations::default());
+        let mut forward = Invitations::default();
+        let mut backward = Invitations::default();
         for (one, other) in all.iter().zip(all.iter().rev()) {
             forward.merge(one.clone());
             backward.merge(other.clone());

@@ -67,7 +67,8 @@ fn read_rfc3339(text: &str) -> Option<SystemTime> {
     let Some(at) = text.rfind(['+', '-']).filter(|at| *at > "2026-01-31".len()) else {
         return read(text);
     };
-    let (time, offset) = (read(&text[..at])?, &text[at + 1..]);
+    let time = read(&text[..at])?;
+    let offset = &text[at + 1..];
     let offset = read(&format!("1970-01-01T{offset}:00"))?.duration_since(UNIX_EPOCH).ok()?;
     if text[at..].starts_with('+') { time.checked_sub(offset) } else { time.checked_add(offset) }
 }
@@ -162,7 +163,8 @@ mod tests {
 
     #[test]
     fn heartbeats_fall_due_together() {
-        let (ms, interval) = (Duration::from_millis, Duration::from_millis(100));
+        let ms = Duration::from_millis;
+        let interval = Duration::from_millis(100);
         for (now, next) in [(0, 100), (99, 100), (100, 200), (101, 200), (1_234, 1_300)] {
             assert_eq!(Time(ms(now)).next_beat(interval), Time(ms(next)));
         }

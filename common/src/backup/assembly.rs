@@ -52,18 +52,18 @@ impl RestoreAssembler {
                 "it contains only incremental changes; pass the whole backup directory instead",
             ));
         }
-        let (store, history, kept, tables, later_leases, causal, broadcast) = Default::default();
+        let kept = Vec::new();
         let mut parts = Self {
             summary,
-            store,
-            history,
+            store: Store::default(),
+            history: History::default(),
             kept,
-            tables,
+            tables: BTreeMap::new(),
             tables_hash: 0,
             is_partial: false,
-            later_leases,
-            causal,
-            broadcast,
+            later_leases: Vec::new(),
+            causal: Store::default(),
+            broadcast: Store::default(),
             is_sound: true,
         };
         full.items(|item| parts.add(item))?;
@@ -84,7 +84,8 @@ impl RestoreAssembler {
         count: usize,
     ) -> Result<(), BackupError> {
         let IncrementalBackupSection { summary, first, steps, rest, .. } = section;
-        let (is_marked, before) = (first.is_some(), self.summary.head.revision);
+        let is_marked = first.is_some();
+        let before = self.summary.head.revision;
         self.is_partial = count <= steps.len();
         if let Some(first) = first {
             self.clear_tables_for(&summary.head);
@@ -103,7 +104,8 @@ impl RestoreAssembler {
             self.clear_tables_for(&summary.head);
         }
         if summary.head.is_whole {
-            (self.causal, self.broadcast) = Default::default();
+            self.causal = Store::default();
+            self.broadcast = Store::default();
         }
         rest.into_iter().for_each(|item| self.add(item));
         self.summary.head.causal = summary.head.causal.clone();
@@ -117,7 +119,8 @@ impl RestoreAssembler {
 
     fn clear_tables_for(&mut self, head: &Head) {
         if head.is_whole {
-            (self.tables, self.tables_hash) = Default::default();
+            self.tables = BTreeMap::new();
+            self.tables_hash = Default::default();
         }
     }
 
@@ -126,7 +129,9 @@ impl RestoreAssembler {
         let mut changed = Vec::new();
         for RestoreStep { revision, unix_ms, log_ms, items } in steps {
             let head = &mut self.summary.head;
-            (head.revision, head.unix_ms, head.log_ms) = (revision, unix_ms, log_ms);
+            head.revision = revision;
+            head.unix_ms = unix_ms;
+            head.log_ms = log_ms;
             for item in items {
                 if let (BackupSectionItem::Change(change), true) = (&item, self.is_partial) {
                     changed.push(change.key.clone());
@@ -192,7 +197,8 @@ impl RestoreAssembler {
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others may come in any order")]
     pub(super) fn assemble(mut self) -> Result<(Contents, Option<Doubt>), BackupError> {
-        let (mut leases, mut rows) = (BTreeMap::<LeaseId, lease::Row>::new(), Vec::new());
+        let mut leases = BTreeMap::<LeaseId, lease::Row>::new();
+        let mut rows = Vec::new();
         for row in std::mem::take(&mut self.tables).into_values() {
             match row {
                 Part::Lease(lease) => drop(leases.insert(lease.id, lease)),
@@ -208,7 +214,8 @@ impl RestoreAssembler {
         leases.into_values().map(Part::Lease).chain(rows).for_each(|row| assembly.add(row));
         let Self { summary: Summary { head, .. }, store, history, causal, broadcast, .. } = self;
         let mut state = assembly.around(store, history).filter(|_| self.is_sound).ok_or(MISFIT)?;
-        (state.revision, state.log_ms) = (head.revision, head.log_ms);
+        state.revision = head.revision;
+        state.log_ms = head.log_ms;
         let Head { cluster, node, mode, unix_ms, index, causal: (clock, lamport, time), .. } = head;
         if state.revision.max(index) >= NUMBER_MAX / 2 {
             return Err(MISFIT);

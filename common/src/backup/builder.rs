@@ -157,8 +157,17 @@ impl Source {
 impl Entry {
     /// The first version of a key, without a lease.
     pub fn new(key: Key, value: Value, revision: u64) -> Self {
-        let (create_revision, mod_revision, author) = (revision, revision, Author::default());
-        Self { key, value, create_revision, mod_revision, version: 1, lease: None, author }
+        let create_revision = revision;
+        let mod_revision = revision;
+        Self {
+            key,
+            value,
+            create_revision,
+            mod_revision,
+            version: 1,
+            lease: None,
+            author: Author::default(),
+        }
     }
 
     /// Sets the author of the entry.
@@ -186,7 +195,9 @@ impl Builder {
     /// [`BuildError`], if the items contradict each other or the source.
     pub fn finish(self) -> Result<Contents, BuildError> {
         let mut contents = self.empty()?;
-        let (mut changes, mut leases, mut claims) = (Vec::new(), Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut leases = Vec::new();
+        let mut claims = Vec::new();
         for item in self.items {
             match item {
                 Item::Mode { .. } => {}
@@ -229,8 +240,16 @@ impl Builder {
         let modes = modes.filter(|it| it.len() <= rows_max && it.mode_of("") == mode);
         let modes = modes.ok_or(BuildError::Modes)?;
         let state = State { modes, revision: revision.max(1), ..State::new(mode) };
-        let (causal, broadcast) = Default::default();
-        Ok(Contents { cluster, node, mode, unix_ms, index, state, causal, broadcast })
+        Ok(Contents {
+            cluster,
+            node,
+            mode,
+            unix_ms,
+            index,
+            state,
+            causal: Default::default(),
+            broadcast: Default::default(),
+        })
     }
 }
 
@@ -262,7 +281,8 @@ fn replay(
     let times = changes.iter().map(|change| change.author.unix_ms).filter(|ms| *ms > 0);
     let start_ms = times.min().unwrap_or(u64::MAX).min(source.unix_ms);
     changes.sort_by_key(|change| change.revision);
-    let (mut last, mut keys_of_last) = (0, BTreeSet::new());
+    let mut last = 0;
+    let mut keys_of_last = BTreeSet::new();
     for ImportedChange { key, kind, revision, author, after } in changes {
         if state.modes.mode_of(key.as_str()) != Mode::Raft {
             return Err(BuildError::WrongMode(key));
@@ -348,11 +368,14 @@ fn add_causal(
         let dot = Dot { node: NOBODY, counter: clock.get(NOBODY) + 1 };
         siblings.push(Sibling { value, dot, unix_ms: contents.unix_ms });
     }
-    let (mut versions, mut last) = (BTreeMap::new(), Timestamp::default());
+    let mut versions = BTreeMap::new();
+    let mut last = Timestamp::default();
     for Sibling { value, dot, unix_ms } in siblings.into_iter().rev() {
         // Within one millisecond, the hybrid clock's counter keeps the given order.
         last = if last.unix_ms() == unix_ms { last.next() } else { Timestamp::of_ms(unix_ms) };
-        let (created, writes, value) = (create_revision, version, value.as_bytes().into());
+        let created = create_revision;
+        let writes = version;
+        let value = value.as_bytes().into();
         let version = Version { dot, lamport: mod_revision, time: last, created, writes, value };
         if !version.is_plausible() || mod_revision > CLOCK_PEER_MAX {
             return Err(BuildError::Revision(key));
@@ -361,7 +384,8 @@ fn add_causal(
             return Err(BuildError::Duplicate(key));
         }
         clock.advance(dot);
-        (*lamport, *time) = (mod_revision.max(*lamport), last.max(*time));
+        *lamport = mod_revision.max(*lamport);
+        *time = last.max(*time);
     }
     let changed = store.load(key.clone(), versions.into_values().collect());
     changed.before.map_or(Ok(()), |_| Err(BuildError::Duplicate(key)))

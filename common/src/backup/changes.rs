@@ -145,7 +145,8 @@ fn first_rows(
 /// The keys in raft mode as they were at a revision, if history has their old values.
 fn fingerprint_at(now: &Contents, revision: u64) -> Option<KeysFingerprint> {
     let history = Some(&now.state.history).filter(|history| revision >= history.floor())?;
-    let (mut store, mut undone) = (now.state.store.clone(), BTreeSet::new());
+    let mut store = now.state.store.clone();
+    let mut undone = BTreeSet::new();
     for event in history.since(revision + 1).filter(|event| undone.insert(&event.key)) {
         store.remove(&event.key);
         event.before.iter().for_each(|item| store.load(event.key.clone(), item.clone()));

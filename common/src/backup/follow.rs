@@ -128,16 +128,15 @@ impl<F: Folder> Follower<F> {
     ///
     /// Those of the disk.
     pub fn open(folder: F, options: Backup, keep: Keep, unix_ms: u64) -> io::Result<Self> {
-        let (end, is_replaced, clock, notices) = Default::default();
         let mut follower = Self {
             folder,
             options,
             keep,
-            end,
-            is_replaced,
-            clock,
+            end: None,
+            is_replaced: false,
+            clock: None,
             started: (unix_ms, None),
-            notices,
+            notices: Vec::new(),
         };
         match follower.scan_newest()? {
             Some(Scan { damage: Some(damage), .. }) => {
@@ -200,7 +199,8 @@ impl<F: Folder> Follower<F> {
         send: Ask<'_, E>,
     ) -> Result<Option<Notice>, FollowError<E>> {
         let Self { folder, end: Some(end), .. } = self else { return Ok(None) };
-        let (revision, cluster) = (end.last.head.revision, Some(end.last.head.cluster));
+        let revision = end.last.head.revision;
+        let cluster = Some(end.last.head.cluster);
         let options = Backup { since: Some(revision), cluster, ..self.options.clone() };
         let mut pieces = match send(Request::Backup(options)).map_err(FollowError::Node)? {
             Answer::Piece(piece) if piece.data_b64.as_bytes().is_empty() => return Ok(None),
@@ -218,7 +218,8 @@ impl<F: Folder> Follower<F> {
         }
         let bytes = pieces.store(folder, &end.chain.changes(), end.bytes)?;
         self.clock = Some((now, summary.head.unix_ms));
-        (end.last, end.bytes) = (summary, bytes);
+        end.last = summary;
+        end.bytes = bytes;
         Ok(None)
     }
 
@@ -234,15 +235,16 @@ impl<F: Folder> Follower<F> {
         stored.inspect_err(|_| drop(self.folder.remove(UNFINISHED)))?;
         let last = Reader::new(self.folder.open(UNFINISHED)?).only();
         let last = last.map_err(FollowError::Unreadable)?;
-        let (revision, began_ms) = (last.head.revision, last.head.unix_ms);
+        let revision = last.head.revision;
+        let began_ms = last.head.unix_ms;
         // Among chains of one revision the time decides, and a clock may have been set back.
         let equal = self.chains()?.into_iter().rfind(|chain| chain.revision == revision);
         let chain = Chain { revision, unix_ms: began_ms.max(equal.map_or(0, |it| it.unix_ms + 1)) };
         let moved = self.move_newer_chains_aside(chain, &last);
         moved.inspect_err(|_| drop(self.folder.remove(UNFINISHED)))?;
         self.folder.rename(UNFINISHED, &chain.full())?;
-        (self.end, self.clock) =
-            (Some(BackupChainEnd { chain, began_ms, last, bytes: 0 }), Some((now, began_ms)));
+        self.end = Some(BackupChainEnd { chain, began_ms, last, bytes: 0 });
+        self.clock = Some((now, began_ms));
         self.is_replaced = false;
         // One clock that jumps ahead must not make backups look old.
         let own_ms = self.started.0 + millis(now.since(self.started.1.unwrap_or(now)));
@@ -274,7 +276,8 @@ impl<F: Folder> Follower<F> {
             self.folder.sync()?;
         }
         self.is_replaced |= is_back;
-        let (names, aside) = (self.folder.names()?, new.replaced());
+        let names = self.folder.names()?;
+        let aside = new.replaced();
         let later = self.chains()?.into_iter().filter(|chain| *chain > new).rev();
         let files: Vec<_> = later.flat_map(Chain::files).filter(|it| names.contains(it)).collect();
         files.iter().try_for_each(|file| self.folder.rename(file, &format!("{aside}/{file}")))?;

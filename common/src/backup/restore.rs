@@ -45,7 +45,8 @@ pub fn restore(
     let Some(until) = until else { return Ok(replay(parts, changes, None)?.0) };
     let mut bytes = Vec::new();
     changes.read_to_end(&mut bytes)?;
-    let (mut seek, mut last) = (RestorePointSearch::new(until), parts.summary().clone());
+    let mut seek = RestorePointSearch::new(until);
+    let mut last = parts.summary().clone();
     let mut scan = Scan::new(Chain { revision: last.head.revision, unix_ms: last.head.unix_ms });
     let mut walk = RestorePointWalk::new(|stop| seek.add(stop));
     walk.start(&last, Cover::Gap);
@@ -165,7 +166,8 @@ fn replay_chain<R: Read>(
     let full = open(&chain.full()).map_err(|it| if is_absent(&it) { ABSENT } else { it.into() });
     let parts = full.and_then(|full| RestoreAssembler::read(Reader::new(full)));
     let parts = parts.map_err(|error| Damage { file: chain.full(), error })?;
-    let (written, mut length) = (BackupChainProgress::of(chain, open).bytes, 0);
+    let written = BackupChainProgress::of(chain, open).bytes;
+    let mut length = 0;
     let replayed = match open(&chain.changes()) {
         Ok(changes) => {
             let mut counted = changes.take(u64::MAX);
@@ -186,7 +188,8 @@ fn replay(
     changes: impl Read,
     stop: Option<(usize, Moment)>,
 ) -> Result<(Restored, Vec<Doubt>), BackupError> {
-    let (mut changes, mut left) = (Reader::new(changes), stop.map_or(usize::MAX, |it| it.0));
+    let mut changes = Reader::new(changes);
+    let mut left = stop.map_or(usize::MAX, |it| it.0);
     while left > 0 {
         let good = parts.summary().head.revision;
         let section = IncrementalBackupSection::read(&mut changes, parts.summary());

@@ -76,11 +76,14 @@ impl IncrementalBackupSection {
         };
         let is_marked = marks.first().is_some_and(is_past);
         let mut marks = marks.iter().filter(|mark| is_marked && mark.items > 0).copied();
-        let (mut first, mut steps, mut rest) = (Vec::new(), Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut steps = Vec::new();
+        let mut rest = Vec::new();
         let mut items = items.into_iter();
         while let Some(item) = items.next() {
             if let BackupSectionItem::Change(change) = &item {
-                let (revision, unix_ms) = (change.revision, change.author.unix_ms);
+                let revision = change.revision;
+                let unix_ms = change.author.unix_ms;
                 steps.push(RestoreStep {
                     revision,
                     unix_ms,

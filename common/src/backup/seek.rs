@@ -85,19 +85,17 @@ pub(super) struct RestorePointSearch {
 
 impl RestorePointSearch {
     pub(super) fn new(until: Moment) -> Self {
-        let (first, found, next, rival, recent_rival, abandoned) = Default::default();
-        let (has_passed_entry, copied_ms, entry_ms) = Default::default();
         Self {
             until,
-            first,
-            found,
-            next,
-            rival,
-            recent_rival,
-            has_passed_entry,
-            copied_ms,
-            entry_ms,
-            abandoned,
+            first: None,
+            found: None,
+            next: None,
+            rival: None,
+            recent_rival: None,
+            has_passed_entry: false,
+            copied_ms: 0,
+            entry_ms: 0,
+            abandoned: None,
         }
     }
 
@@ -131,7 +129,9 @@ impl RestorePointSearch {
         if stop.is_entry || stop.cover.is_missing() {
             self.entry_ms = stop.point.unix_ms;
         }
-        (self.found, self.next, self.has_passed_entry) = (Some(stop), None, false);
+        self.found = Some(stop);
+        self.next = None;
+        self.has_passed_entry = false;
     }
 
     /// Handles a stop after the moment.
@@ -173,7 +173,8 @@ impl RestorePointSearch {
             let Some(first) = self.first else {
                 return missing("it contains no backup".to_owned());
             };
-            let (revision, time) = (first.revision, show_unix_ms(first.unix_ms));
+            let revision = first.revision;
+            let time = show_unix_ms(first.unix_ms);
             return missing(format!("it begins at revision {revision}, {time}"));
         };
         let Point { revision: last, unix_ms } = found.point;

@@ -41,8 +41,9 @@ fn moments() -> Vec<Contents> {
 }
 
 fn moments_of(lines: &[&str]) -> Vec<Contents> {
-    let (mut state, mut causal, mut broadcast) =
-        (State::new(Mode::Raft), Default::default(), Default::default());
+    let mut state = State::new(Mode::Raft);
+    let mut causal = Default::default();
+    let mut broadcast = Default::default();
     let mut all = Vec::new();
     for index in 0..=lines.len() as u64 {
         let unix_ms = 1_000 * index;
@@ -52,9 +53,21 @@ fn moments_of(lines: &[&str]) -> Vec<Contents> {
             state.apply(index, Stamp { log_ms: unix_ms, unix_ms }, &command);
             write_elsewhere(index, &mut causal, &mut broadcast);
         }
-        let (cluster, node, mode) = (ClusterId(7), "n1".parse().unwrap(), Mode::Raft);
-        let (state, causal, broadcast) = (state.clone(), causal.clone(), broadcast.clone());
-        all.push(Contents { cluster, node, mode, unix_ms, index, state, causal, broadcast });
+        let cluster = ClusterId(7);
+        let node = "n1".parse().unwrap();
+        let state = state.clone();
+        let causal = causal.clone();
+        let broadcast = broadcast.clone();
+        all.push(Contents {
+            cluster,
+            node,
+            mode: Mode::Raft,
+            unix_ms,
+            index,
+            state,
+            causal,
+            broadcast,
+        });
     }
     all
 }
@@ -89,7 +102,8 @@ fn full(contents: &Contents) -> Vec<u8> {
 
 /// A section for every `step` lines. If `is_restarted`, each is made without the one before.
 fn changes(moments: &[Contents], step: usize, is_restarted: bool) -> Vec<u8> {
-    let (mut bytes, ends) = (Vec::new(), moments.iter().step_by(step));
+    let mut bytes = Vec::new();
+    let ends = moments.iter().step_by(step);
     for (then, now) in ends.clone().zip(ends.skip(1)) {
         let known = Some(then).filter(|_| !is_restarted);
         now.write_changes(then.state.revision, known, &mut bytes).unwrap();
@@ -131,7 +145,8 @@ fn each_flipped_bit_and_each_cut_is_refused() {
 fn every_revision_and_every_second_can_be_restored() {
     let moments = moments();
     for (step, is_restarted) in [(1, false), (3, false), (4, true), (12, false)] {
-        let (full, changes) = (full(&moments[0]), changes(&moments, step, is_restarted));
+        let full = full(&moments[0]);
+        let changes = changes(&moments, step, is_restarted);
         for then in &moments {
             for until in [Moment::Revision(then.state.revision), Moment::UnixMs(then.unix_ms)] {
                 let restored = restore(&*full, &*changes, Some(until)).unwrap().contents;
@@ -165,7 +180,8 @@ fn the_times_of_changes_count_and_not_those_of_sections() {
         for moment in &mut moments[1..] {
             moment.unix_ms = moment.unix_ms.saturating_add_signed(offset_ms);
         }
-        let (full, changes) = (full(&moments[0]), changes(&moments, 2, false));
+        let full = full(&moments[0]);
+        let changes = changes(&moments, 2, false);
         for (second, then) in moments.iter().enumerate() {
             let until = Moment::UnixMs(1_000 * second as u64 + 500);
             let restored = restore(&*full, &*changes, Some(until)).unwrap().contents;
@@ -180,7 +196,8 @@ fn keys_within_a_section_get_the_modes_that_they_need() {
     let mut moments = moments_of(&[put, put]);
     moments[0].state.modes = self::moments()[1].state.modes.clone();
     assert_eq!(moments[0].state.modes.rule_of("c/k").mode(), Mode::Causal);
-    let (full, changes) = (full(&moments[0]), changes(&moments, 2, false));
+    let full = full(&moments[0]);
+    let changes = changes(&moments, 2, false);
     let until = Moment::Revision(moments[1].state.revision);
     let state = restore(&*full, &*changes, Some(until)).unwrap().contents.state;
     assert_eq!(state.store, moments[1].state.store);
@@ -191,7 +208,8 @@ fn keys_within_a_section_get_the_modes_that_they_need() {
 #[test]
 fn changes_that_are_cut_off_end_earlier_and_damaged_ones_are_refused() {
     let moments = moments();
-    let (full, changes) = (full(&moments[0]), changes(&moments, 4, false));
+    let full = full(&moments[0]);
+    let changes = changes(&moments, 4, false);
     for at in 0..changes.len() {
         let hash = restore(&*full, &changes[..at], None).unwrap().contents.hash();
         assert!([0, 4, 8].iter().any(|end| moments[*end].hash() == hash), "{at}");
@@ -210,7 +228,8 @@ fn changes_are_given_only_if_all_are_known() {
             Backup { since: Some(since), cluster: Some(ClusterId(cluster)), ..Backup::new() };
         contents.check(&options).err().map(|failure| failure.code)
     };
-    let (compacted, behind) = (Some(ErrorCode::Compacted), Some(ErrorCode::Behind));
+    let compacted = Some(ErrorCode::Compacted);
+    let behind = Some(ErrorCode::Behind);
     assert_eq!(
         [code(4, 7), code(3, 7), code(4, 8), code(99, 7)],
         [None, compacted, compacted, behind]

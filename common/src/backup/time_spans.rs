@@ -53,7 +53,8 @@ impl RestorableSpans {
     fn extend(&mut self, point: Point, cover: Cover) {
         let alone = Span { cover: Cover::Point, from: point, to: point };
         let Some(open) = self.all.last_mut() else { return self.all.push(alone) };
-        let (last, is_missing) = (open.to, cover.is_missing());
+        let last = open.to;
+        let is_missing = cover.is_missing();
         if point == last && open.cover == Cover::Point {
             return;
         }
@@ -65,7 +66,8 @@ impl RestorableSpans {
         } else if is_missing {
             self.all.extend([Span { cover, from: last, to: point }, alone]);
         } else if open.cover == cover || open.cover == Cover::Point {
-            (open.cover, open.to) = (cover, point);
+            open.cover = cover;
+            open.to = point;
         } else {
             self.all.push(Span { cover, from: last, to: point });
         }

@@ -132,10 +132,12 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
     pub(super) fn start(&mut self, full: &Summary, cover: Cover) {
         let changed_ms = full.detail.as_ref().and_then(|detail| detail.end.changed_ms);
         let Head { revision, unix_ms, .. } = full.head;
-        (self.count, self.is_stale) = (0, full.is_stale());
+        self.count = 0;
+        self.is_stale = full.is_stale();
         if cover != Cover::Exact {
             // Changes that a stale node lacked may be older than its backup.
-            let (unix_ms, is_entry) = (unix_ms.max(changed_ms.unwrap_or(0)), !self.is_stale);
+            let unix_ms = unix_ms.max(changed_ms.unwrap_or(0));
+            let is_entry = !self.is_stale;
             self.entry_ms = if is_entry { self.entry_ms } else { 0 };
             self.stop(revision, unix_ms, is_entry, cover);
         }
@@ -157,7 +159,8 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         first: Summary,
         open: &impl Fn(&str) -> io::Result<R>,
     ) {
-        let (chain, mut last) = (scan.chain, first.clone());
+        let chain = scan.chain;
+        let mut last = first.clone();
         let changes = open(&chain.changes()).map(|changes| self.changes(changes, &mut last, scan));
         // The note comes last, as a follower deletes it first.
         scan.note = BackupChainProgress::of(chain, open);
@@ -193,7 +196,8 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
             }
             self.count += 1;
             self.end(&summary, cover);
-            (*last, scan.bytes) = (summary, changes.offset());
+            *last = summary;
+            scan.bytes = changes.offset();
         }
         scan.is_torn = changes.has_data_after(scan.bytes);
         Ok(())

@@ -24,9 +24,13 @@ impl BroadcastReplica {
     }
 
     fn heartbeat(&self) -> Heartbeat {
-        let (number, clock, ready) = (self.number, self.clock, self.ready);
-        let (members, mesh) = (self.roster.hash, self.mesh);
-        let (disk_full, doubt) = (self.disk_full, self.sync.doubt);
+        let number = self.number;
+        let clock = self.clock;
+        let ready = self.ready;
+        let members = self.roster.hash;
+        let mesh = self.mesh;
+        let disk_full = self.disk_full;
+        let doubt = self.sync.doubt;
         Heartbeat { number, clock, ready, members, mesh, disk_full, doubt }
     }
 

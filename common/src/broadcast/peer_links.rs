@@ -174,7 +174,8 @@ impl BroadcastPeers {
     /// For each connected peer, the number after which its writes arrive here.
     pub(super) fn subscribed(&self) -> BTreeMap<NodeId, Heard> {
         let heard = |(peer, link): (NodeId, &BroadcastPeer)| {
-            let (incarnation, number) = (link.incarnation, link.subscribed_at?);
+            let incarnation = link.incarnation;
+            let number = link.subscribed_at?;
             Some((peer, Heard { incarnation, number, missed: 0 }))
         };
         self.iter().filter_map(heard).collect()

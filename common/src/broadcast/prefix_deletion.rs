@@ -38,13 +38,13 @@ impl BroadcastReplica {
         prefix: String,
         effects: &mut Effects,
     ) {
-        let (clock, start, deleted) = (self.clock, None, 0);
+        let clock = self.clock;
         self.deletions.all.push_back(BroadcastPrefixDeletion {
             request,
             prefix,
             clock,
-            start,
-            deleted,
+            start: None,
+            deleted: 0,
         });
         if self.deletions.all.len() == 1 {
             self.go_on_deleting(now, effects);
@@ -132,7 +132,9 @@ mod tests {
     /// A step deletes a limited number of keys, and writes that come in between stay.
     #[test]
     fn a_long_deletion_holds_up_nobody_and_takes_nothing_later() {
-        let (mut node, now, mut requests) = (node(), Time::default(), 0);
+        let mut node = node();
+        let now = Time::default();
+        let mut requests = 0;
         let mut send = |node: &mut Broadcast, request| {
             requests += 1;
             let id = RequestId { connection: requests, sequence: 1 };

@@ -267,7 +267,8 @@ mod tests {
     /// thinks it is alone (S2, M9).
     #[test]
     fn a_node_joins_and_knows_whom_in_one_record() {
-        let (now, mut effects) = (Time::default(), Effects::default());
+        let now = Time::default();
+        let mut effects = Effects::default();
         let mut joiner = joined(now, &mut effects);
         joiner.flush(now, &mut effects);
         let mut saved = SavedMemberRecords::default();
@@ -279,14 +280,17 @@ mod tests {
     /// Nodes may have different heartbeat intervals.
     #[test]
     fn a_peer_is_waited_for_as_long_as_its_own_pace_needs() {
-        let (mut now, mut effects) = (Time::default(), Effects::default());
+        let mut now = Time::default();
+        let mut effects = Effects::default();
         let mut node = joined(now, &mut effects);
-        let (id, name) = (NodeId(1), "a".parse().expect("a name"));
+        let id = NodeId(1);
+        let name = "a".parse().expect("a name");
         let hello = Hello { node: id, name, heartbeat: Duration::from_secs(4), ..node.hello() };
         node.step(now, Input::PeerUp(Box::new(hello)), &mut effects);
         let mut waited = Duration::ZERO;
         while node.is_connected(id) {
-            (now, waited) = (now + Duration::from_secs(1), waited + Duration::from_secs(1));
+            now = now + Duration::from_secs(1);
+            waited += Duration::from_secs(1);
             node.step(now, Input::Tick, &mut effects);
         }
         assert_eq!(

@@ -110,10 +110,8 @@ impl BroadcastReplica {
 
     fn reason(&self) -> String {
         if self.ready {
-            let (up, all) = (
-                self.members_up(),
-                self.roster.others.len() + usize::from(!self.roster.is_removed),
-            );
+            let up = self.members_up();
+            let all = self.roster.others.len() + usize::from(!self.roster.is_removed);
             format!("serving its own copy; {up} of {all} members are up")
         } else {
             self.sync_reason()

@@ -77,7 +77,8 @@ impl Store {
         let key_bytes = key.as_str().len();
         let of =
             |entry: &Entry| (entry_hash(&key, entry), BroadcastStoreTotals::of(key_bytes, entry));
-        let (version, added) = (entry.version, of(&entry));
+        let version = entry.version;
+        let added = of(&entry);
         let is_later = |held: &&Entry| version <= held.version;
         let before =
             self.entries.set(&key, |held| Some(held.filter(is_later).cloned().unwrap_or(entry)));

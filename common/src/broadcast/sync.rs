@@ -211,11 +211,14 @@ impl BroadcastReplica {
             session.number = self.sync.sessions;
             session.subscribed = self.links.subscribed();
         }
-        let (donor, number, chunk) = (session.donor, session.number, session.chunk);
+        let donor = session.donor;
+        let number = session.number;
+        let chunk = session.chunk;
         let after = session.after.clone();
         effects.observe(Event::RequestSync { donor, session: number, chunk });
         effects.send(donor, Message::SyncRequest { session: number, chunk, after });
-        (session.requested_at, session.writes) = (now, self.links.latest_write(donor));
+        session.requested_at = now;
+        session.writes = self.links.latest_write(donor);
         self.timers.set(BroadcastTimer::Retry, now + session.wait);
     }
 
@@ -256,7 +259,8 @@ impl BroadcastReplica {
         session.tries = 0;
         session.chunk += 1;
         session.after = chunk.entries.last().map(|write| write.key.clone());
-        let (number, is_stuck) = (session.number, session.after.is_none() && !chunk.done);
+        let number = session.number;
+        let is_stuck = session.after.is_none() && !chunk.done;
         let entries = chunk.entries.len();
         self.see_clock(chunk.clock);
         let done = chunk.done;
@@ -295,10 +299,11 @@ impl BroadcastReplica {
 
     pub(super) fn on_donor_silent(&mut self, now: Time, effects: &mut Effects) {
         let Some(session) = &mut self.sync.session else { return };
-        let (least, writes) =
-            (self.config.election_timeout / 2, self.links.latest_write(session.donor));
+        let least = self.config.election_timeout / 2;
+        let writes = self.links.latest_write(session.donor);
         if writes == session.writes {
-            (session.tries, session.wait) = (session.tries + 1, least);
+            session.tries += 1;
+            session.wait = least;
         } else {
             // Its writes arrive, and on a thin link the chunk may wait behind many more of them.
             let most = self.config.election_timeout * WAIT_TIMEOUTS_MAX;
@@ -340,7 +345,8 @@ impl BroadcastReplica {
         let Some(session) = self.sync.session.take() else { return };
         self.timers.cancel(BroadcastTimer::Retry);
         if self.config.is_traced {
-            let (donor, session) = (session.donor, session.number);
+            let donor = session.donor;
+            let session = session.number;
             effects.observe(BroadcastEvent::AbandonSync { donor, session });
         }
         if !self.ready {

@@ -49,7 +49,8 @@ impl BroadcastReplica {
             entries.push(Write { key: key.clone(), entry: entry.clone() });
         }
         let done = left.next().is_none();
-        let (mut heard, mut connected) = (BTreeMap::new(), BTreeMap::new());
+        let mut heard = BTreeMap::new();
+        let mut connected = BTreeMap::new();
         if chunk == 0 {
             heard = self.heard_with_own();
             connected = self.links.connected();

@@ -58,7 +58,8 @@ impl BroadcastReplica {
     pub(super) fn write(&mut self, key: Key, value: Option<Value>, effects: &mut Effects) -> u64 {
         let clock = self.next_clock();
         self.number += 1;
-        let (number, deleted) = (self.number, value.is_none());
+        let number = self.number;
+        let deleted = value.is_none();
         let version = Version { clock, node: self.config.node, incarnation: self.incarnation };
         let (created, writes) = match self.store.live(&key) {
             Some((held, _)) => (held.created, held.writes + 1),
@@ -82,7 +83,8 @@ impl BroadcastReplica {
     ) {
         let Some(missed) = self.links.hear(from, number) else { return };
         self.observe_missed(from, missed, effects);
-        let (key, version) = (write.key.clone(), write.entry.version);
+        let key = write.key.clone();
+        let version = write.entry.version;
         let won = self.merge(write, effects);
         effects.observe(Event::Deliver { from, number, key, version, won });
     }
@@ -98,7 +100,8 @@ impl BroadcastReplica {
 
     /// Merges a write into the store, and notifies watches. Returns whether it changed the key.
     pub(super) fn merge(&mut self, write: Write, effects: &mut Effects) -> bool {
-        let (clock, key) = (write.entry.version.clock, write.key.clone());
+        let clock = write.entry.version.clock;
+        let key = write.key.clone();
         let after = write.entry.value.clone();
         self.see_clock(clock);
         match self.store.merge(write) {

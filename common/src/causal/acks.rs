@@ -199,7 +199,8 @@ impl Causal {
         }
         let names = dot.map_or_else(Vec::new, |dot| self.names(dot));
         // Later writes may be waiting for the disk; this answer need not.
-        let (clock, lamport) = (&self.durable.clock, self.durable.lamport);
+        let clock = &self.durable.clock;
+        let lamport = self.durable.lamport;
         let is_durable = dot.is_some_and(|dot| clock.contains(dot))
             && !answer.receipt.duplicate
             && answer.seen.as_ref().is_none_or(|seen| seen.is_covered_by(clock));

@@ -119,8 +119,8 @@ impl Causal {
             )),
             (false, Some(donor)) => {
                 let prefix = prefix.unwrap_or_default();
-                let (changed, differing) = (0, Vec::new());
-                let manual = ManualRepair { request, prefix, dry_run, changed, differing };
+                let manual =
+                    ManualRepair { request, prefix, dry_run, changed: 0, differing: Vec::new() };
                 self.request_state(now, donor, Some(manual), effects);
                 return;
             }
@@ -138,7 +138,8 @@ impl Causal {
         self.sessions_begun = self.sessions_begun.wrapping_add(1);
         let session = self.sessions_begun;
         let last_request = Message::SyncAsk { session };
-        let (heard, requested_at, is_repeated, staged) = (now, now, false, None);
+        let heard = now;
+        let requested_at = now;
         let pace = self.config.heartbeat_interval * RETRY_HEARTBEATS;
         let again = now + pace;
         effects.observe(CausalEvent::BeginStateSync { donor });
@@ -150,9 +151,9 @@ impl Causal {
             last_request,
             requested_at,
             again,
-            is_repeated,
+            is_repeated: false,
             pace,
-            staged,
+            staged: None,
             manual,
         });
     }
@@ -166,7 +167,9 @@ impl Causal {
             let least = self.config.heartbeat_interval * RETRY_HEARTBEATS;
             pull.pace = least.max(now.since(pull.requested_at) * 2);
         }
-        (pull.heard, pull.requested_at, pull.again) = (now, now, now + pull.pace);
+        pull.heard = now;
+        pull.requested_at = now;
+        pull.again = now + pull.pace;
         pull.is_repeated = false;
         effects.send(pull.donor, last_request.clone());
         pull.last_request = last_request;
@@ -349,7 +352,8 @@ impl Causal {
         } else if now >= pull.again {
             // Wait twice as long each time: the donor may only be slow.
             pull.pace *= 2;
-            (pull.is_repeated, pull.again) = (true, now + pull.pace);
+            pull.is_repeated = true;
+            pull.again = now + pull.pace;
             effects.send(pull.donor, pull.last_request.clone());
         }
     }

@@ -308,7 +308,8 @@ impl Causal {
         let KeyChange { key, replaces, value, basis, history: (created, writes) } = change;
         let own = self.config.node;
         let lamport = self.lamport + 1;
-        let (created, writes) = (created.unwrap_or(lamport), (writes + 1).min(LAMPORT_MAX));
+        let created = created.unwrap_or(lamport);
+        let writes = (writes + 1).min(LAMPORT_MAX);
         assert!(lamport <= LAMPORT_MAX, "the clock is spent; what moves it is bounded");
         let counter = self.clock.get(own) + 1;
         let added = self
@@ -347,7 +348,8 @@ impl Causal {
         if resolver == needed {
             return Ok(());
         }
-        let (is, needs) = (resolver.as_str(), needed.as_str());
+        let is = resolver.as_str();
+        let needs = needed.as_str();
         let message = format!("{op} needs the resolver {needs}, but {key} has the resolver {is}");
         let hint = format!("distdbctl mode set PREFIX causal --resolver {needs}");
         Err(Failure::new(ErrorCode::ModeMismatch, message).with_hint(hint))

@@ -186,9 +186,11 @@ impl Causal {
             let is_shown =
                 changed.after.as_ref().is_some_and(|after| resolver.shows(after, write.dot));
             let value = |versions: Option<_>| self.value_of(resolver, versions);
-            let (before, after) = (value(changed.before), value(changed.after));
+            let before = value(changed.before);
+            let after = value(changed.after);
             if is_shown || before != after {
-                let (key, revision) = (write.key.clone(), write.lamport);
+                let key = write.key.clone();
+                let revision = write.lamport;
                 effects.change(Change {
                     key,
                     kind: EventKind::of(after.as_ref()),
@@ -200,7 +202,8 @@ impl Causal {
             }
         }
         self.note_request(now, &write);
-        let (dot, key) = (write.dot, write.key.clone());
+        let dot = write.dot;
+        let key = write.key.clone();
         if let Some(traced) = &mut self.traced {
             traced.mark_changed(&key);
         }

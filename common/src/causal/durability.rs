@@ -61,7 +61,8 @@ impl Causal {
     /// Spec: Sync.
     pub(super) fn on_durable(&mut self, effects: &mut Effects) {
         let Some(WalRecordAwaitingFsync { mark, beats, .. }) = self.syncing.take() else { return };
-        (self.durable, self.beats_sent) = (mark, beats);
+        self.durable = mark;
+        self.beats_sent = beats;
         self.trace(effects, |causal| CausalDetail::Sync { position: causal.durable.position });
     }
 

@@ -108,7 +108,8 @@ impl CausalPeer {
     /// Heartbeat `number` is being sent, after everything sent so far.
     pub(super) fn mark(&mut self, number: u64) {
         // A heartbeat is also an acknowledgement.
-        (self.unacknowledged, self.unacknowledged_bytes) = (0, 0);
+        self.unacknowledged = 0;
+        self.unacknowledged_bytes = 0;
         self.marks.push_back((number, self.sent.clone()));
         if self.marks.len() > MARKS_MAX {
             self.marks.pop_front();

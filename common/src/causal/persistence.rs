@@ -171,9 +171,11 @@ impl Causal {
         if !is_due || self.snapshots.is_writing || self.pull.is_some() {
             return;
         }
-        (self.snapshots.is_writing, self.snapshots.written_bytes) = (true, 0);
+        self.snapshots.is_writing = true;
+        self.snapshots.written_bytes = 0;
         effects.observe(CausalEvent::TakeCausalSnapshot { position: self.position });
-        let (log, sessions) = (self.log.iter().cloned().collect(), self.sessions.clone());
+        let log = self.log.iter().cloned().collect();
+        let sessions = self.sessions.clone();
         effects.task(Task::WriteSnapshot(Box::new(Snapshot { log, sessions, ..self.keys_now() })));
     }
 
@@ -199,12 +201,15 @@ impl Causal {
     /// There was no free space for the snapshot. The next one is of a later state, which may be
     /// smaller.
     pub(super) fn on_snapshot_lacking(&mut self) {
-        (self.snapshots.is_writing, self.snapshots.passed) = (false, PASSED_MAX);
+        self.snapshots.is_writing = false;
+        self.snapshots.passed = PASSED_MAX;
     }
 
     pub(super) fn on_snapshot_written(&mut self, position: u64, effects: &mut Effects) {
-        (self.snapshots.position, self.snapshots.is_writing) = (position, false);
-        (self.snapshots.passed, self.snapshots.has_written) = (0, true);
+        self.snapshots.position = position;
+        self.snapshots.is_writing = false;
+        self.snapshots.passed = 0;
+        self.snapshots.has_written = true;
         effects.task(Task::Release(Kind::Causal, position));
     }
 }

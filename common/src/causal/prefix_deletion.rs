@@ -71,7 +71,6 @@ impl Causal {
         prefix: String,
         context: Option<Context>,
     ) {
-        let (behind, deleted, last) = (None, 0, None);
         let store = self.store.clone();
         let all = &mut self.deletions.all;
         all.push_back(CausalPrefixDeletion {
@@ -82,9 +81,9 @@ impl Causal {
             tag: job.tag,
             store,
             context,
-            behind,
-            deleted,
-            last,
+            behind: None,
+            deleted: 0,
+            last: None,
         });
     }
 
@@ -145,7 +144,8 @@ impl Causal {
             if !dots.is_empty() {
                 deletion.deleted += 1;
                 let tag = deletion.tag.filter(|_| is_done && Some(position) == last);
-                let (deleted, seen) = (deletion.deleted, deletion.context.as_ref());
+                let deleted = deletion.deleted;
+                let seen = deletion.context.as_ref();
                 let cause =
                     WriteRequestContext { tag, deleted, seen, actor: deletion.actor.as_ref() };
                 deletion.last = Some(self.delete_versions(now, (key, &dots), &cause, effects));

@@ -138,7 +138,9 @@ impl Causal {
 
     /// A page of conflicts.
     fn conflicts(&self, query: &keys::Conflicts) -> Conflicts {
-        let (prefix, start, limit) = (query.prefix.as_str(), query.start.as_deref(), query.limit);
+        let prefix = query.prefix.as_str();
+        let start = query.start.as_deref();
+        let limit = query.limit;
         let keys = self.conflicting(start.map_or(prefix, |start| start.max(prefix)));
         let keys = keys.take_while(|key| key.as_str().starts_with(prefix));
         let mut keys = keys.filter(|key| query.visible.shows(key.as_str()));
@@ -192,7 +194,8 @@ impl Causal {
     /// Sets the mode table, as of a revision of raft mode.
     pub fn set_modes(&mut self, modes: &ModeTable, revision: u64) {
         if self.modes.digest() != modes.digest() {
-            (self.modes, self.modes_at) = (modes.clone(), revision);
+            self.modes = modes.clone();
+            self.modes_at = revision;
         }
     }
 
@@ -299,7 +302,10 @@ fn siblings(resolver: Resolver, versions: &[Version]) -> Vec<Sibling> {
         let mut sibling = Sibling::new(version.value(), version.dot, version.time.unix_ms());
         match bytes_left.checked_sub(line_bytes(&version.value)) {
             Some(rest) => bytes_left = rest,
-            None => (sibling.value, sibling.value_b64) = (None, None),
+            None => {
+                sibling.value = None;
+                sibling.value_b64 = None;
+            }
         }
         sibling
     });

@@ -169,9 +169,13 @@ impl Causal {
         if let Some(snapshot) = snapshot {
             let Snapshot { position, clock, lamport, time, ready, log, sessions, store } = snapshot;
             causal.log = Log::of(&clock, log, causal.config.causal_log_bytes);
-            (causal.position, causal.snapshots.position) = (position, position);
-            (causal.clock, causal.lamport, causal.ready) = (clock, lamport, ready);
-            (causal.sessions, causal.store) = (sessions, store);
+            causal.position = position;
+            causal.snapshots.position = position;
+            causal.clock = clock;
+            causal.lamport = lamport;
+            causal.ready = ready;
+            causal.sessions = sessions;
+            causal.store = store;
             causal.hybrid.restore(time);
         }
         causal
@@ -198,9 +202,11 @@ impl Causal {
                 self.replay_write(log_ms, Arc::clone(write));
             }
             Step::BeginSync { theirs, lamport } => {
-                let (theirs, lamport) = (theirs.clone(), *lamport);
-                let (staged, meanwhile) = (self.store.clone(), Vec::new());
-                *transfer = Some(ReplayedTransfer { theirs, lamport, staged, meanwhile });
+                let theirs = theirs.clone();
+                let lamport = *lamport;
+                let staged = self.store.clone();
+                *transfer =
+                    Some(ReplayedTransfer { theirs, lamport, staged, meanwhile: Vec::new() });
             }
             Step::Stage(patch) => transfer.as_mut()?.staged.change(patch),
             Step::EndSync => {

@@ -105,7 +105,8 @@ impl Causal {
         peer.greeted = true;
         self.deaf.remove(&from);
         peer.wall = Some((now, wall_ms));
-        (peer.ready, peer.disk_full) = (ready, disk_full);
+        peer.ready = ready;
+        peer.disk_full = disk_full;
         peer.beat = number;
         peer.hears = hears.iter().map(|(id, _)| *id).collect();
         let own = hears.iter().find(|(id, _)| *id == self.config.node).map(|(_, number)| *number);
@@ -318,7 +319,8 @@ impl Causal {
             let is_much = peer.unacknowledged >= ACK_WRITES
                 || peer.unacknowledged_bytes >= FLIGHT_BYTES_MAX / 4;
             if peer.is_ack_urgent || is_much {
-                (peer.unacknowledged, peer.unacknowledged_bytes) = (0, 0);
+                peer.unacknowledged = 0;
+                peer.unacknowledged_bytes = 0;
                 peer.is_ack_urgent = false;
                 due.push(*id);
             }
@@ -360,7 +362,8 @@ fn in_messages<'a>(
     is_there: impl Fn(Dot) -> bool,
 ) -> Vec<Vec<Arc<Write>>> {
     let mut messages: Vec<Vec<Arc<Write>>> = Vec::new();
-    let (mut bytes, mut all) = (usize::MAX, 0);
+    let mut bytes = usize::MAX;
+    let mut all = 0;
     for write in writes.filter(|write| !is_there(write.dot)) {
         let is_full = bytes >= MESSAGE_BYTES || (bytes > 0 && bytes + write.weight() > LARGE_BYTES);
         if is_full {

@@ -172,7 +172,8 @@ pub(crate) mod tests {
 
     /// The state after so many writes, some of them concurrent.
     pub(crate) fn snapshot(position: u64) -> Snapshot {
-        let (mut clock, mut store) = (VectorClock::default(), Store::default());
+        let mut clock = VectorClock::default();
+        let mut store = Store::default();
         let mut sessions = Sessions::default();
         let mut log = Vec::new();
         for n in 1..=position {

@@ -96,7 +96,8 @@ impl Store {
 
     /// Gives a key the versions that `next` makes of its old ones.
     fn set(&mut self, key: &Key, next: impl FnOnce(&[Version]) -> Vec<Version>) -> Changed {
-        let (key_hash, mut after) = (hash_of_key(key), None);
+        let key_hash = hash_of_key(key);
+        let mut after = None;
         let before = self.keys.set(key, |before| {
             let versions = next(before.map_or(&[], |entry| &entry.versions));
             after = (!versions.is_empty()).then(|| KeyVersions::new(key_hash, versions));
@@ -251,20 +252,19 @@ mod tests {
             let dot = Dot { node, counter: self.clock.get(node) + 1 };
             let value = value.map(|text| Value::try_from(text.as_bytes().to_vec()).expect("short"));
             let time = Timestamp::of_ms(1);
-            let (key, replaces) = (key(), self.versions());
-            let (past, request) = (Vec::new(), None);
-            let (lamport, created, writes) = (1, 1, 1);
+            let key = key();
+            let replaces = self.versions();
             let write = Write {
                 dot,
-                past,
-                lamport,
+                past: Vec::new(),
+                lamport: 1,
                 time,
                 key,
                 replaces,
                 value,
-                created,
-                writes,
-                request,
+                created: 1,
+                writes: 1,
+                request: None,
                 actor: None,
             };
             self.apply(&write);
@@ -296,7 +296,8 @@ mod tests {
     fn replicas(steps: &[(u8, u8, u8)]) -> [MinimalReplica; 3] {
         let mut all: [MinimalReplica; 3] = Default::default();
         for (kind, one, other) in steps {
-            let (one, other) = (usize::from(one % 3), usize::from(other % 3));
+            let one = usize::from(one % 3);
+            let other = usize::from(other % 3);
             match kind % 4 {
                 0 | 1 => drop(all[one].write(one as u64, Some("v"))),
                 2 => drop(all[one].write(one as u64, None)),

@@ -91,7 +91,9 @@ impl Causal {
                 tag: tag_of(write),
             })
         });
-        let (dot, key, replaces) = (write.dot, write.key.clone(), write.replaces.clone());
+        let dot = write.dot;
+        let key = write.key.clone();
+        let replaces = write.replaces.clone();
         effects.observe(CausalEvent::Originate { dot, key, replaces, made });
     }
 

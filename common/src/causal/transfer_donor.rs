@@ -52,7 +52,8 @@ impl Causal {
         if let Some(pinned) =
             self.pinned_states.get_mut(&from).filter(|pinned| pinned.session == session)
         {
-            (pinned.requested_at, pinned.beat) = (now, self.beats);
+            pinned.requested_at = now;
+            pinned.beat = self.beats;
             effects.send(from, pinned.tree());
             return;
         }
@@ -67,7 +68,9 @@ impl Causal {
             effects.send(from, Message::SyncRefused { session });
             return;
         }
-        let (clock, lamport, store) = (self.clock.clone(), self.lamport, self.store.clone());
+        let clock = self.clock.clone();
+        let lamport = self.lamport;
+        let store = self.store.clone();
         let buckets = BucketSet::default();
         let pinned = PinnedTransferSnapshot {
             session,
@@ -112,7 +115,8 @@ impl Causal {
         let pinned = self.pinned_states.get_mut(&from).filter(|pinned| pinned.session == session);
         match pinned {
             Some(pinned) => {
-                (pinned.requested_at, pinned.beat) = (now, self.beats);
+                pinned.requested_at = now;
+                pinned.beat = self.beats;
                 Some(pinned)
             }
             None => {
@@ -162,13 +166,17 @@ fn is_later(session: u64, other: u64) -> bool {
 
 impl PinnedTransferSnapshot {
     fn tree(&self) -> Message {
-        let (session, clock, lamport) = (self.session, self.clock.clone(), self.lamport);
+        let session = self.session;
+        let clock = self.clock.clone();
+        let lamport = self.lamport;
         Message::SyncTree { session, clock, lamport, tops: self.store.tree().tops() }
     }
 
     /// The next chunk after a position.
     fn chunk(&self, after: Option<Cursor>) -> SyncChunk {
-        let (mut entries, mut bytes, mut last) = (Vec::new(), 0, None);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let mut last = None;
         let mut left = self.store.behind(after.as_ref());
         for (key, version) in left.by_ref().take(CHUNK_VERSIONS) {
             last = Some((key, version));

@@ -28,7 +28,8 @@ impl WriteReceipt {
     /// The reply to a client with this `context`, whose write the members of `acks` have.
     pub(super) fn into_reply(self, acks: Vec<NodeName>, context: String) -> Reply {
         let Self { action, revision, duplicate } = self;
-        let (acks, context) = (Some(acks), Some(context));
+        let acks = Some(acks);
+        let context = Some(context);
         let written = Written { acks, context, duplicate, ..Written::at(revision) };
         match action {
             WriteEffect::Put => Reply::Put(written),

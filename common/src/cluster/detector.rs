@@ -127,7 +127,8 @@ impl Detector {
 
     /// Records a heartbeat.
     pub fn hear(&mut self, now: Time) -> Option<Transition> {
-        let (level, silence) = (self.level(now), micros(self.silence(now)));
+        let level = self.level(now);
+        let silence = micros(self.silence(now));
         let longest = micros(self.interval * GAP_INTERVALS_MAX);
         self.gaps.push(silence.min(self.suspect_after_us()).min(longest));
         self.heard = self.heard.max(now);
@@ -152,7 +153,8 @@ impl Detector {
 
     /// For a peer that sends only when it is asked: the prober knows how much silence counts.
     pub(crate) fn set_silence(&mut self, now: Time, silence: Duration) {
-        (self.heard, self.looked) = (Time(now.0.saturating_sub(silence)), now);
+        self.heard = Time(now.0.saturating_sub(silence));
+        self.looked = now;
     }
 
     /// Checks whether the peer has been silent for too long. Call it once per interval: between two

@@ -171,7 +171,8 @@ impl ClusterFormation {
             let standing = ClusterFormationPhase::Member(cluster, acceptance);
             return Some((DiscoveryNodeInfo { standing, ..self.node_info(own) }, Vec::new()));
         }
-        let (node, known) = (caller.node, self.contacts.get(&caller.node));
+        let node = caller.node;
+        let known = self.contacts.get(&caller.node);
         let was_candidate = caller.standing == ClusterFormationPhase::Candidate
             || known.is_some_and(|it| it.was_candidate);
         let fits = known.is_some() || self.contacts.len() < MEMBERS_MAX;
@@ -190,13 +191,14 @@ impl ClusterFormation {
         let rivals =
             round.node_infos().filter(|(_, it)| it.standing == ClusterFormationPhase::Candidate);
         let rival = rivals.map(|(_, it)| (&it.name, it.node)).min();
-        (self.standing, self.has_rival) = (ClusterFormationPhase::Empty, rival.is_some());
+        self.standing = ClusterFormationPhase::Empty;
+        self.has_rival = rival.is_some();
         if let Some(verdict) = round.about_clusters() {
             self.standing = ClusterFormationPhase::Joining;
             return verdict;
         }
-        let (was_candidate, allowed) =
-            (own.standing == ClusterFormationPhase::Candidate, self.check(round));
+        let was_candidate = own.standing == ClusterFormationPhase::Candidate;
+        let allowed = self.check(round);
         if let Some(rival) = rival {
             if was_candidate && allowed.is_ok() && (&own.name, own.node) < rival {
                 self.standing = ClusterFormationPhase::Candidate;

@@ -274,7 +274,8 @@ mod tests {
 
     #[test]
     fn a_later_protocol_is_refused_before_anything_else_is_read() {
-        let (next, last) = (PROTOCOL + 1, PROTOCOL + 2);
+        let next = PROTOCOL + 1;
+        let last = PROTOCOL + 2;
         let later = Hello { protocol_min: next, protocol_max: last, ..hello(2, "b", Some(7)) };
         let refused = hello(1, "a", Some(7)).check(&later, Relation::Member(Keys::default()));
         assert_eq!(refused, Err(HelloError::Version(next, last)));

@@ -146,7 +146,8 @@ impl Members {
             None if self.by_name.len() >= MEMBERS_MAX => return false,
             Some(_) | None => {}
         }
-        (self.hash, self.names) = Default::default();
+        self.hash = MembersCache::default();
+        self.names = MembersCache::default();
         self.by_name.insert(member.name.clone(), member);
         true
     }
@@ -163,7 +164,8 @@ impl Members {
     }
 
     fn remove_all(&mut self, removed: &BTreeMap<NodeId, u64>) -> bool {
-        let (before, members) = (self.removed.clone(), self.by_name.len());
+        let before = self.removed.clone();
+        let members = self.by_name.len();
         for (node, number) in removed {
             let known = self.removed.entry(*node).or_default();
             *known = (*known).max(*number);
@@ -177,7 +179,8 @@ impl Members {
         self.by_name.retain(|_, member| !removed.contains_key(&member.id));
         let has_changed = self.removed != before;
         if has_changed || self.by_name.len() != members {
-            (self.hash, self.names) = Default::default();
+            self.hash = MembersCache::default();
+            self.names = MembersCache::default();
         }
         has_changed
     }
@@ -236,7 +239,8 @@ mod tests {
     /// id.
     #[test]
     fn who_was_removed_never_comes_back() {
-        let (mut here, there) = (merged([member("a", 1, 1)]), merged([member("a", 1, 9)]));
+        let mut here = merged([member("a", 1, 1)]);
+        let there = merged([member("a", 1, 9)]);
         assert!(here.remove(NodeId(1)) && !here.remove(NodeId(1)));
         assert!(!here.merge(member("a", 1, 9)) && here.merge(member("a", 7, 1)));
         let mut merged = there;

@@ -47,8 +47,8 @@ pub struct Record {
 impl Record {
     /// The record of a new cluster's first node before its first start.
     pub fn bootstrap(node: NodeId, name: NodeName, cluster: ClusterId) -> Self {
-        let (incarnation, members) = (Incarnation(0), Members::default());
-        Self { node, name, cluster, incarnation, members }
+        let incarnation = Incarnation(0);
+        Self { node, name, cluster, incarnation, members: Members::default() }
     }
 }
 
@@ -269,7 +269,8 @@ impl Membership {
     /// members must be in one record: after a crash in between, the node would think it is alone.
     pub(crate) fn take_record(&mut self, is_syncing: bool) -> Option<Record> {
         let cluster = self.cluster.filter(|_| self.is_unsaved)?;
-        (self.is_unsaved, self.is_syncing) = (false, is_syncing);
+        self.is_unsaved = false;
+        self.is_syncing = is_syncing;
         Some(Record {
             node: self.config.node,
             name: self.config.name.clone(),

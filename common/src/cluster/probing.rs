@@ -350,14 +350,17 @@ impl Prober {
             self.unhealthy = UNHEALTHY_MAX.min(self.unhealthy + 1);
         }
         if now.since(self.looked_at) > self.interval * 2 {
-            let (from, grace) = (self.looked_at, self.interval * 2);
+            let from = self.looked_at;
+            let grace = self.interval * 2;
             self.links.values_mut().for_each(|link| link.excuse(now, from, grace));
         }
     }
 
     /// Reports overdue answers. Returns the peers that this node is the first to miss.
     fn spread(&mut self, now: Time) -> Vec<NodeId> {
-        let (mut found, mut to_helpers, mut to_all) = (Vec::new(), Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut to_helpers = Vec::new();
+        let mut to_all = Vec::new();
         for (node, link) in &mut self.links {
             match link.escalate(now, self.unhealthy) {
                 Some(SuspicionSpread::Helpers) => {
@@ -427,7 +430,8 @@ impl Prober {
     }
 
     fn plan(&mut self, now: Time) {
-        (self.looked_at, self.hurried) = (now, None);
+        self.looked_at = now;
+        self.hurried = None;
         self.awaited.clear();
         self.timed.clear();
         for (peer, link) in &self.links {

@@ -249,7 +249,8 @@ impl Plan {
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (name, EntryId { term: Term(term), index: Index(index) }) = (&self.survivor, self.last);
+        let name = &self.survivor;
+        let EntryId { term: Term(term), index: Index(index) } = self.last;
         if let Some(Objection::Led { .. } | Objection::MajorityLeft { newer: None, .. }) =
             self.objection
         {
@@ -328,7 +329,8 @@ impl<'a> QuorumRecoveryEvidence<'a> {
     }
 
     fn voters_left_and_gone(&self) -> (Vec<NodeName>, Vec<NodeName>) {
-        let (mut left, mut gone) = (Vec::new(), Vec::new());
+        let mut left = Vec::new();
+        let mut gone = Vec::new();
         for (id, name) in &self.newest.voters {
             // A voter with this node's name and another id has replaced it.
             let is_given = *name != self.own.name && self.id_of_given(name) == Some(*id);
@@ -367,7 +369,8 @@ impl<'a> QuorumRecoveryEvidence<'a> {
 
     /// Rule 1.
     fn objection_of_majority(&self) -> Option<Objection> {
-        let ((survivor, last), (left, _)) = (self.survivor(), self.voters_left_and_gone());
+        let (survivor, last) = self.survivor();
+        let (left, _) = self.voters_left_and_gone();
         if left.len() < self.newest.majority() {
             return None;
         }
@@ -386,7 +389,8 @@ impl<'a> QuorumRecoveryEvidence<'a> {
             ElectionForecast::Depends(ids) => {
                 let behind = self.newest.names().filter(|(id, _)| ids.contains(id));
                 let behind: BTreeSet<_> = behind.map(|(_, name)| name.clone()).collect();
-                let (behind, survivor) = (Vec::from_iter(behind), survivor.clone());
+                let behind = Vec::from_iter(behind);
+                let survivor = survivor.clone();
                 // Removed members must not be introduced.
                 (!behind.is_empty()).then_some(Objection::Outdated { left, behind, survivor })
             }

@@ -121,7 +121,8 @@ impl Knowledge {
 fn member_of(status: &MemberStatus) -> Option<Member> {
     let key = |text: &String| Some(PublicKey(STANDARD_NO_PAD.decode(text).ok()?.try_into().ok()?));
     let keys = Keys { current: key(&status.key)?, next: status.next_key.as_ref().and_then(key) };
-    let (name, address) = (status.name.clone(), status.address.clone());
+    let name = status.name.clone();
+    let address = status.address.clone();
     Some(Member { id: status.id, name, address, epoch: 0, keys })
 }
 
@@ -158,9 +159,15 @@ pub struct Survey {
 impl Survey {
     /// Begins with the members that the asking node knows.
     pub fn new(own: &Knowledge) -> Self {
-        let (unasked, asked, responses, strangers, left_behind, listen_error) = Default::default();
-        let mut survey =
-            Self { own: own.node, unasked, asked, responses, strangers, left_behind, listen_error };
+        let mut survey = Self {
+            own: own.node,
+            unasked: Vec::new(),
+            asked: BTreeSet::new(),
+            responses: BTreeMap::new(),
+            strangers: Vec::new(),
+            left_behind: Vec::new(),
+            listen_error: None,
+        };
         own.members.iter().for_each(|member| survey.add(member));
         survey
     }

@@ -144,7 +144,8 @@ impl<V: SummarizedMapValue> KeyMapNode<V> {
 impl KeyBounds<'_> {
     fn rows<V>(self, rows: &[(Key, V)]) -> &[(Key, V)] {
         let position = |key| find(rows, key).unwrap_or_else(|at| at);
-        let (start, end) = (self.start.map_or(0, position), self.end.map_or(rows.len(), position));
+        let start = self.start.map_or(0, position);
+        let end = self.end.map_or(rows.len(), position);
         #[cfg(test)]
         crate::work_counter::add(end.saturating_sub(start));
         rows.get(start..end).unwrap_or_default()
@@ -160,8 +161,8 @@ impl KeyBounds<'_> {
         (first..=last).map(move |at| {
             #[cfg(test)]
             crate::work_counter::add(1);
-            let (start, end) =
-                (self.start.filter(|_| at == first), self.end.filter(|_| at == last));
+            let start = self.start.filter(|_| at == first);
+            let end = self.end.filter(|_| at == last);
             (&*rows[at].1, Self { start, end, ..self })
         })
     }

@@ -118,7 +118,8 @@ impl Accounts {
         ask: &AuthQuestion,
         unix_ms: u64,
     ) -> Result<AuthFacts, AuthRefusal> {
-        let (enabled, auth_revision) = (self.is_enabled(), self.revision());
+        let enabled = self.is_enabled();
+        let auth_revision = self.revision();
         let mut facts = AuthFacts { enabled, auth_revision, ..AuthFacts::default() };
         match ask {
             AuthQuestion::Identity | AuthQuestion::Status => {}
@@ -222,10 +223,16 @@ impl Accounts {
 
     fn add_user(&mut self, name: &str, hash: Option<&str>) -> Result<(), AuthRefusal> {
         check_new(name, &self.users, AuthRefusal::Anonymous, AuthRefusal::UserExists)?;
-        let (hash, since, roles) = (checked(hash)?, self.revision(), BTreeSet::new());
+        let hash = checked(hash)?;
+        let since = self.revision();
         self.set_user(
             name,
-            Some(EtcdUserAccount { is_passwordless: hash.is_none(), hash, since, roles }),
+            Some(EtcdUserAccount {
+                is_passwordless: hash.is_none(),
+                hash,
+                since,
+                roles: BTreeSet::new(),
+            }),
         );
         Ok(())
     }
@@ -238,8 +245,8 @@ impl Accounts {
     ) -> Result<(), AuthRefusal> {
         let mut user = self.user(name)?.clone();
         user.is_passwordless &= !force;
-        (user.hash, user.since) =
-            (checked(hash)?.filter(|_| !user.is_passwordless), self.revision());
+        user.hash = checked(hash)?.filter(|_| !user.is_passwordless);
+        user.since = self.revision();
         self.set_user(name, Some(user));
         Ok(())
     }

@@ -219,8 +219,8 @@ impl Agents {
         index: u64,
         now: Stamp,
     ) {
-        let (&AgentEnrolRequest { ref name, key, secret, absence_ms, .. }, renewed) =
-            (enrol_request, now);
+        let &AgentEnrolRequest { ref name, key, secret, absence_ms, .. } = enrol_request;
+        let renewed = now;
         let absence_ms = absence_ms.min(ABSENCE_MS_MAX);
         if let Some(known) = self.get(name, key, now) {
             if known.is_due(now, absence_ms) {
@@ -233,7 +233,8 @@ impl Agents {
                 self.drop_expired(now);
             }
             self.invitations.redeem(invitation, user_of(key));
-            let (role, secrets) = (self.roles[&invitation].clone(), [secret; 2]);
+            let role = self.roles[&invitation].clone();
+            let secrets = [secret; 2];
             let new = AgentEnrolment { role, key, index, secrets, invitation, renewed, absence_ms };
             self.revocations += u64::from(self.enrolled.insert(name.clone(), new).is_some());
         }
@@ -265,7 +266,8 @@ impl Agents {
     }
 
     pub(crate) fn forget_invitations(&mut self) {
-        (self.invitations, self.roles) = Default::default();
+        self.invitations = Invitations::default();
+        self.roles = BTreeMap::new();
     }
 
     pub(super) fn revoke(&mut self, name: &NodeName, now: Stamp) -> Outcome {
@@ -281,7 +283,8 @@ impl Agents {
         let rest = start.into_iter().flat_map(|start| self.enrolled.range(start.clone()..));
         let mut rest = rest.filter(|(_, it)| it.remaining_ms(now) > 0);
         let page = rest.by_ref().take(PAGE_AGENTS_MAX).map(|(name, it)| {
-            let (role, key) = (it.role.clone(), it.key.to_string());
+            let role = it.role.clone();
+            let key = it.key.to_string();
             let expires_ms = now.unix_ms.saturating_add(it.remaining_ms(now));
             let seen_ms = it.renewed.unix_ms;
             ListedAgent::from_fields(name.clone(), role, key, seen_ms, expires_ms, None, None, None)
@@ -329,7 +332,8 @@ mod tests {
 
     #[test]
     fn pages_list_each_agent_once_also_after_a_snapshot() {
-        let (agents, mut loaded) = (fleet(1_500), Agents::default());
+        let agents = fleet(1_500);
+        let mut loaded = Agents::default();
         assert!(agents.rows().all(|row| loaded.load(row)));
         assert_eq!(loaded, agents);
         let first = loaded.page(None, at(0));
@@ -347,7 +351,8 @@ mod tests {
     }
 
     fn fleet(count: u16) -> Agents {
-        let (mut agents, mut invite) = (Agents::default(), AgentInvite::new(enrol_request(0).name));
+        let mut agents = Agents::default();
+        let mut invite = AgentInvite::new(enrol_request(0).name);
         invite.uses = u32::MAX;
         agents.invite(&invite, 1, at(0)).expect("a free slot");
         (0..count).for_each(|number| agents.on_enrol_request(&enrol_request(number), 2, at(0)));
@@ -357,7 +362,8 @@ mod tests {
     fn enrol_request(number: u16) -> AgentEnrolRequest {
         let name = format!("a{number}").parse().expect("a name");
         let key = PublicKey(std::array::from_fn(|at| number.to_le_bytes()[at % 2]));
-        let (invitation, secret) = (Some(InvitationId(0)), AgentSharedSecret([0; 32]));
+        let invitation = Some(InvitationId(0));
+        let secret = AgentSharedSecret([0; 32]);
         AgentEnrolRequest { name, key, invitation, secret, absence_ms: 60_000 }
     }
 

@@ -115,8 +115,16 @@ impl Eq for History {}
 
 impl Default for History {
     fn default() -> Self {
-        let (events, deleted, index, times, bytes, unsaved_bytes, digest) = Default::default();
-        Self { events, deleted, index, times, floor: 1, bytes, unsaved_bytes, digest }
+        Self {
+            events: Vector::default(),
+            deleted: KeyMap::default(),
+            index: HistoryKeyIndex::default(),
+            times: Default::default(),
+            floor: 1,
+            bytes: 0,
+            unsaved_bytes: 0,
+            digest: 0,
+        }
     }
 }
 
@@ -160,7 +168,8 @@ impl History {
         let at = self.position_among(self.position(revision), key, revision);
         let at = at.expect("it was changed at this revision");
         let event = self.events.get_mut(at).expect("it was just seen");
-        (event.kind, event.after) = (kind, after);
+        event.kind = kind;
+        event.after = after;
         // Its version may have jumped or begun again.
         self.index.add(key, revision, &mut event.location);
         if event.after.is_some() {
@@ -415,15 +424,20 @@ impl History {
         };
         let share = u128::from(revision - first.revision) * self.len() as u128;
         let guess = share / u128::from(last.revision - first.revision + 1);
-        let (mut at, mut stride) = (usize::try_from(guess).expect("it is a position"), 1_usize);
+        let mut at = usize::try_from(guess).expect("it is a position");
+        let mut stride = 1_usize;
         // The change at `low` is before the revision, and that at `high` is not.
-        let (mut events, mut low, mut high) = (self.events.focus(), 0, self.len() - 1);
+        let mut events = self.events.focus();
+        let mut low = 0;
+        let mut high = self.len() - 1;
         while high - low > 1 {
             at = at.clamp(low + 1, high - 1);
             if events.index(at).revision < revision {
-                (low, at) = (at, at + stride.min((high - at) / 2));
+                low = at;
+                at = at + stride.min((high - at) / 2);
             } else {
-                (high, at) = (at, at - stride.min((at - low) / 2));
+                high = at;
+                at = at - stride.min((at - low) / 2);
             }
             stride = stride.saturating_mul(16);
         }

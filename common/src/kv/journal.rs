@@ -112,7 +112,8 @@ impl Journal {
             backlog.add_entry(state.revision, state.history.unswept_after(self.revision));
         }
         self.revision = state.revision;
-        let (mut removed, mut added) = (Vec::new(), Vec::new());
+        let mut removed = Vec::new();
+        let mut added = Vec::new();
         self.tables.catch_up(state, |before, after| {
             let [before, after] = [before, after].map(|row| row.as_ref().map(encode));
             if before != after {

@@ -313,8 +313,19 @@ impl Leases {
 
     /// Adds a lease without keys or claims. Returns whether its id is new.
     pub fn load(&mut self, Row { id, ttl_ms, ends_ms, is_own, owner }: Row) -> bool {
-        let (keys, locks) = Default::default();
         self.by_end.insert((ends_ms, id));
-        self.all.insert(id, Lease { ttl_ms, ends_ms, keys, locks, is_own, owner }).is_none()
+        self.all
+            .insert(
+                id,
+                Lease {
+                    ttl_ms,
+                    ends_ms,
+                    keys: OrdSet::default(),
+                    locks: OrdMap::default(),
+                    is_own,
+                    owner,
+                },
+            )
+            .is_none()
     }
 }

@@ -342,7 +342,8 @@ impl OpOutcome {
             }
             Self::List { items, next } => {
                 let items: Vec<_> = items.iter().map(|(key, held)| item(key, held)).collect();
-                let (count, more) = (items.len() as u64, next.is_some());
+                let count = items.len() as u64;
+                let more = next.is_some();
                 OpDone::List(reply::List { items, count, more, next, context: None })
             }
             Self::Incr { value } => {

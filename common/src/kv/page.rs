@@ -97,10 +97,13 @@ mod tests {
     #[test]
     fn a_count_goes_beyond_the_limit() {
         let keys: Vec<_> = ["a", "b", "c"].map(|key| Key::try_from(key).expect("a key")).into();
-        let rows = keys.iter().map(|key| {
-            let (create_revision, mod_revision, version) = (1, 1, 1);
-            let (value, lease) = (Value::default(), None);
-            Row { key, value, create_revision, mod_revision, version, lease }
+        let rows = keys.iter().map(|key| Row {
+            key,
+            value: Value::default(),
+            create_revision: 1,
+            mod_revision: 1,
+            version: 1,
+            lease: None,
         });
         let range = Range { limit: Some(2), count_only: true, ..Range::default() };
         assert_eq!(page(&range, rows).count, 3);

@@ -201,7 +201,8 @@ impl Sessions {
         if session.long > 0 {
             self.long.remove(&session.used);
         }
-        (session.used, session.used_ms) = (index, self.now_ms);
+        session.used = index;
+        session.used_ms = self.now_ms;
         let has_changed = outcome.has_changed();
         let done = Done { seq: tag.seq, hash, has_changed, outcome: outcome.into() };
         self.bytes += session.remember(done);
@@ -330,7 +331,9 @@ impl Sessions {
     pub fn load(&mut self, row: Row) -> bool {
         match row {
             Row::Table(emptied, digest, now_ms) => {
-                (self.emptied, self.digest, self.now_ms) = (emptied, digest, now_ms);
+                self.emptied = emptied;
+                self.digest = digest;
+                self.now_ms = now_ms;
                 true
             }
             Row::Client(client, forgotten, used, used_ms) => {

@@ -225,7 +225,8 @@ impl State {
         turns: &mut Vec<GrantEvent>,
     ) -> (Outcome, bool) {
         let Proposal { origin, command, bytes } = proposal;
-        let (owner, etcd_user) = (origin.actor.as_ref(), command.etcd_user());
+        let owner = origin.actor.as_ref();
+        let etcd_user = command.etcd_user();
         if let Some(Err(why)) = command.request().map(|it| self.authorize(etcd_user, it)) {
             return (Outcome::Refused(Refused::Auth(why)), false);
         }

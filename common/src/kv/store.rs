@@ -90,7 +90,8 @@ impl Store {
 
     fn count(&mut self, key: &Key, before: Option<&Item>, after: Option<&Item>) {
         let of = |item: Option<&Item>| item.map_or((0, 0), |it| (weight(key, it), hash(key, it)));
-        let (before, after) = (of(before), of(after));
+        let before = of(before);
+        let after = of(after);
         self.bytes = self.bytes + after.0 - before.0;
         self.hash = self.hash.wrapping_add(after.1).wrapping_sub(before.1);
     }
@@ -167,7 +168,8 @@ impl Item {
 
 impl SummarizedMapValue for Item {
     fn summary(&self) -> KeyMapSubtreeSummary {
-        let (modified, created) = (self.mod_revision, self.create_revision);
+        let modified = self.mod_revision;
+        let created = self.create_revision;
         KeyMapSubtreeSummary {
             bytes: self.bytes().len() as u64,
             modified,

@@ -240,11 +240,13 @@ impl Watches {
             return;
         }
         let Self { all, live, notes, awaiting_read, .. } = self;
-        let (groups, notes) = (live.entry(mode).or_default(), notes.entry(mode).or_default());
+        let groups = live.entry(mode).or_default();
+        let notes = notes.entry(mode).or_default();
         if groups.is_empty() && notes.lacking().next().is_none() {
             return;
         }
-        let (begun, mut full) = (notes.end(), BTreeMap::new());
+        let begun = notes.end();
+        let mut full = BTreeMap::new();
         let mut fan_out = WatchFanOut::new(groups, |to, events: Events, revision| {
             let OpenWatch { watch, unread, .. } = &mut **all.get_mut(&to).expect("it is live");
             unread.add(&events);
@@ -344,7 +346,8 @@ fn progress_at(now: Time, interval: Duration) -> Time {
 
 impl Watch {
     fn line(&self, mode: Mode, events: Events, revision: u64, more: bool) -> Answer {
-        let (id, mode) = (self.id.clone(), Some(mode).filter(|mode| *mode != Mode::Raft));
+        let id = self.id.clone();
+        let mode = Some(mode).filter(|mode| *mode != Mode::Raft);
         Answer::Watch(WatchLine::Events { id, events, revision, more, mode })
     }
 }

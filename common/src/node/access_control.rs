@@ -135,7 +135,8 @@ impl Node {
     #[doc(hidden)]
     pub fn explain_denial(&self, now: Time, call: &Call, host: HostFacts) -> Option<Explain> {
         let Request::Explain(args) = &call.request else { return None };
-        let (key, user) = (args.key.as_ref()?, call.user.as_deref()?);
+        let key = args.key.as_ref()?;
+        let user = call.user.as_deref()?;
         let rules = Some(&*self.raft_mode.as_ref()?.state().rules).filter(|it| it.limit(user))?;
         let asked = [(Purpose::Read, Right::Read), (Purpose::Write, Right::Write)].into_iter();
         let asked = asked.filter(|(purpose, _)| args.purpose.is_none_or(|it| it == *purpose));
@@ -194,7 +195,8 @@ impl Node {
             && request.need() != Need::Nothing
             && !matches!(request, Request::Wait(Condition::Stopping))
         {
-            let (user, request) = (Arc::clone(user), request.clone());
+            let user = Arc::clone(user);
+            let request = request.clone();
             self.guard.open.insert(
                 id,
                 AccessCheckedRead { user, request, verdict: None, unfinished: BTreeSet::new() },

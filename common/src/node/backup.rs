@@ -77,7 +77,8 @@ impl Node {
 
     /// [`Self::into_survivor`] at a Unix time in microseconds.
     pub(super) fn survive(self, unix_us: u64) -> Option<Snapshot> {
-        let (raft, others) = (self.raft()?, self.other_members().map(|member| member.id));
+        let raft = self.raft()?;
+        let others = self.other_members().map(|member| member.id);
         let configuration = raft.configuration().only(self.config.node, others)?;
         let index = Index(index_from(raft.log().last().index.0 + RECOVERY_GAP, unix_us));
         let last = EntryId { term: Term(raft.term() + 1), index };

@@ -25,7 +25,8 @@ impl Node {
 
     /// The answer to `explain` after the other members were asked.
     pub fn explain_with(&self, now: Time, args: &admin::Explain, findings: &Findings) -> Explain {
-        let (key, purpose) = (args.key.as_ref(), args.purpose);
+        let key = args.key.as_ref();
+        let purpose = args.purpose;
         let advice = RecoveryAdvice::new(self.knowledge(), findings);
         let what = match purpose {
             None => "reads and writes",
@@ -165,7 +166,8 @@ fn explain_raft(
         }
     };
     let quorum = advice.quorum();
-    let (falls_behind, writable) = (raft_mode.raft().falls_behind(), raft_mode.takes_writes(now));
+    let falls_behind = raft_mode.raft().falls_behind();
+    let writable = raft_mode.takes_writes(now);
     let disk = match (status.disk_full, falls_behind) {
         (false, _) => "has free space",
         (true, false) => "full: this node still votes, serves reads and accepts deletions",
@@ -242,7 +244,8 @@ fn log_fact(raft_mode: &RaftMode, status: &Status) -> Fact {
 
 /// What to do about members that are down while the cluster works.
 fn about_absence(raft_mode: &RaftMode, advice: &RecoveryAdvice<'_>) -> Option<String> {
-    let (raft, mut next) = (raft_mode.raft(), advice.reconnect()?);
+    let raft = raft_mode.raft();
+    let mut next = advice.reconnect()?;
     if raft.version() >= 3 && raft.absent_non_voters().next().is_some() {
         next += "; if the absent non-voters are gone for good, run distdbctl member prune";
     }

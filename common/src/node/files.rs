@@ -96,7 +96,8 @@ impl<D: Disk> Storage<D> {
     /// The disk has failed.
     pub fn capacity(&self) -> io::Result<Capacity> {
         let files = self.disk.files()?;
-        let (mut bytes, mut newest) = (self.disk.free_bytes()?, 0);
+        let mut bytes = self.disk.free_bytes()?;
+        let mut newest = 0;
         let is_newest = |file: &str| {
             [Kind::Raft, Kind::Causal].into_iter().any(|kind| {
                 let mark = kind.mark_of(file);

@@ -32,7 +32,8 @@ impl Node {
     ) -> io::Result<FreeSpace> {
         let raft = self.raft_mode.as_ref().map_or(0, RaftMode::unsaved_bytes);
         let causal = self.causal.as_ref().map_or(0, Causal::unsaved_bytes);
-        let (unsaved, taken) = (raft + causal, raft + causal + bytes as u64);
+        let unsaved = raft + causal;
+        let taken = raft + causal + bytes as u64;
         self.lacked = self.lacked.max(effects.allowance.lacked);
         // Entries that the leader sends again count only once.
         let sent = self.raft().map_or(0, Raft::lacked_bytes).max(bytes as u64);

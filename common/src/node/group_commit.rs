@@ -63,7 +63,8 @@ impl GroupCommitDelay {
 
     /// The node is about to stop, and no timer will end a pause.
     pub(super) fn stop(&mut self) {
-        (self.pause, self.skips) = (None, u32::MAX);
+        self.pause = None;
+        self.skips = u32::MAX;
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {

@@ -104,7 +104,8 @@ impl Node {
         if self.relation(node) == Relation::Removed {
             return Ok(Reception::Removed);
         }
-        let (version, known) = (self.cluster_version(), hello.protocol_max);
+        let version = self.cluster_version();
+        let known = hello.protocol_max;
         if known < version {
             let reason = format!(
                 "the cluster is at version {version}, but the distdbd of {name} supports only \
@@ -154,7 +155,8 @@ impl Node {
             return Ok(Reception::Wait);
         }
         self.with_membership(effects, |it| it.admit(hello));
-        let (cluster, mode) = (self.cluster(), self.config.mode);
+        let cluster = self.cluster();
+        let mode = self.config.mode;
         let welcome = cluster.zip(self.membership.own_record().cloned());
         let (cluster, host) =
             welcome.ok_or_else(|| Refusal::for_now("the contacted node was removed"))?;
@@ -181,7 +183,8 @@ impl Node {
                 return;
             }
         };
-        let (is_new, mode) = (self.cluster().is_none(), welcome.mode);
+        let is_new = self.cluster().is_none();
+        let mode = welcome.mode;
         let is_ours = self.cluster().is_none_or(|ours| ours == welcome.cluster);
         if !welcome.host.is_plausible() || !is_ours {
             return;

@@ -59,7 +59,8 @@ impl Node {
     /// right. So it is above those of earlier recoveries and restores.
     #[doc(hidden)]
     pub fn into_survivor_at(self, survey: &Survey, unix_us: u64) -> Option<Snapshot> {
-        let (own, running) = (self.config.node, survey.running(&self.knowledge()));
+        let own = self.config.node;
+        let running = survey.running(&self.knowledge());
         let named = survey.knowledge().flat_map(Knowledge::names).map(|(id, _)| id);
         let mut snapshot = self.survive(unix_us)?;
         snapshot.configuration =

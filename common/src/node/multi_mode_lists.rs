@@ -93,7 +93,8 @@ mod tests {
     fn list(keys: &str, next: Option<&str>) -> List {
         let item = |text: &str| Item::new(key(text), None, 1, 1, 1);
         let items: Vec<_> = keys.split_terminator(' ').map(item).collect();
-        let (more, next) = (next.is_some(), next.map(key));
+        let more = next.is_some();
+        let next = next.map(key);
         List { count: items.len() as u64, items, more, next, context: None }
     }
 

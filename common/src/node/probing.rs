@@ -114,7 +114,8 @@ impl Node {
             if let Some(causal) = &mut self.causal {
                 causal.note_state();
             }
-            let (in_broadcast, causal) = (self.broadcast.settled(), self.causal.as_ref());
+            let in_broadcast = self.broadcast.settled();
+            let causal = self.causal.as_ref();
             prober.on_round(now, |peer| {
                 !(self.membership.is_settled(peer)
                     && in_broadcast(peer)

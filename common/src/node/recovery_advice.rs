@@ -78,7 +78,8 @@ impl<'a> RecoveryAdvice<'a> {
         let newest = self.newest();
         let missing = newest.voters.iter().filter(|(id, _)| !self.is_linked(**id));
         let missing: Vec<_> = missing.map(|(_, name)| name).collect();
-        let (all, needed) = (newest.voters.len(), newest.majority());
+        let all = newest.voters.len();
+        let needed = newest.majority();
         let reachable = all - missing.len();
         let mut is = format!("{needed} of {all} voters needed, {reachable} reachable");
         if !missing.is_empty() {
@@ -126,7 +127,8 @@ impl<'a> RecoveryAdvice<'a> {
         let is_unknown = |it: &&Member| self.own.members.iter().all(|known| known.id != it.id);
         let stranger = survey.strangers().filter(is_unknown).find(is_apart);
         if let Some(stranger) = stranger.filter(|_| !has_leader) {
-            let (name, key) = (&stranger.name, stranger.keys.current);
+            let name = &stranger.name;
+            let key = stranger.keys.current;
             let command = command.clone().unwrap_or_else(|| command_of(own));
             return Some(format!(
                 "{name} is trying to connect, and claims that it joined while this node was \

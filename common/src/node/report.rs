@@ -95,8 +95,10 @@ impl Node {
         let mut status = self.broadcast.status(now, &self.membership);
         let Some(raft_mode) = &self.raft_mode else { return status };
         raft_mode.report(now, &mut status);
-        let (own, members) = (self.config.node, raft_mode.raft().configuration());
-        (status.zone, status.zones) = (members.zone_of(own).map(Into::into), zones::list(members));
+        let own = self.config.node;
+        let members = raft_mode.raft().configuration();
+        status.zone = members.zone_of(own).map(Into::into);
+        status.zones = zones::list(members);
         status.progress = match self.is_ready() && self.works(own) {
             true => Some(MemberProgress::CaughtUp),
             false => self.progress_of(own),
@@ -208,7 +210,8 @@ impl Node {
             .and_then(|leader| raft_mode.raft().configuration().get(leader));
         let leader =
             leader.map_or("no leader".to_owned(), |member| format!("leader {}", member.name));
-        let (term, applied) = (raft_mode.raft().term(), raft_mode.raft().applied_index());
+        let term = raft_mode.raft().term();
+        let applied = raft_mode.raft().applied_index();
         format!("{leader}, term {term}, applied {applied}, {up} of {all} reachable")
     }
 }

@@ -103,7 +103,8 @@ impl Node {
         effects: &mut Effects<Self>,
         step: impl FnOnce(&mut ReplicaWithMembership<'_>, &mut Effects<Broadcast>) -> T,
     ) -> T {
-        let (mode, founder) = (self.config.mode, self.founder);
+        let mode = self.config.mode;
+        let founder = self.founder;
         let record = |broadcast| Record::Identity(Box::new(Identity { broadcast, mode, founder }));
         let mut pair = ReplicaWithMembership {
             membership: &mut self.membership,
@@ -141,14 +142,15 @@ impl Node {
             inner.needing(DurabilityRequirement::Raft, |it| step(raft_mode, it))
         };
         let (result, _) = effects.nested(Message::Raft, Record::Raft, Snapshot::Raft, step);
-        let (removed, partial_replies) =
-            (raft_mode.take_removed(), raft_mode.take_partial_replies());
+        let removed = raft_mode.take_removed();
+        let partial_replies = raft_mode.take_partial_replies();
         if let Some(causal) = &mut self.causal
             && raft_mode.knows_modes()
         {
             causal.set_modes(&raft_mode.state().modes, raft_mode.state().revision);
         }
-        let (state, sent_up_to) = (raft_mode.state(), self.watches.position());
+        let state = raft_mode.state();
+        let sent_up_to = self.watches.position();
         self.waits.on_advance(sent_up_to, state);
         // A majority has these changes.
         effects.needing(DurabilityRequirement::Nothing, |effects| {

@@ -88,7 +88,8 @@ impl Node {
         self.flush(now, &mut effects);
         if is_gathering && !self.is_gathering(now) {
             // The flush has added what ends the pause.
-            (is_busy, effects.saving) = (false, FlushSaveMode::Begun);
+            is_busy = false;
+            effects.saving = FlushSaveMode::Begun;
             self.flush(now, &mut effects);
         }
         self.syncing.group_commit.on_uncommitted(self.raft().map_or(0, Raft::uncommitted_entries));

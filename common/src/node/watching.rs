@@ -36,7 +36,8 @@ impl Node {
             let message = "this connection already has a watch with that id";
             return Err(Failure::bad_request(message));
         }
-        let (modes, next) = (watch.modes.clone(), self.revision_of(watch.modes[0]) + 1);
+        let modes = watch.modes.clone();
+        let next = self.revision_of(watch.modes[0]) + 1;
         for mode in &modes {
             match (mode, &self.raft_mode) {
                 (Mode::Causal, _) => self.require_causal()?.check_ready()?,
@@ -61,7 +62,8 @@ impl Node {
             }
         };
         state.iter().for_each(|mode| self.watches.begin_with_state(request, *mode));
-        let (mode, cluster) = (Some(modes[0]).filter(|mode| *mode != Mode::Raft), self.cluster());
+        let mode = Some(modes[0]).filter(|mode| *mode != Mode::Raft);
+        let cluster = self.cluster();
         Ok(Reply::Watch(WatchBegun { from, state, mode, revision: Some(next - 1), cluster }))
     }
 

@@ -17,8 +17,8 @@ pub(super) fn list(members: &Configuration) -> Vec<ZoneStatus> {
     by_name.sort_by_key(|(_, member)| &member.name);
     let mut zones = BTreeMap::new();
     for (node, member) in by_name {
-        let (name, preferred) =
-            (members.zone_of(node).unwrap_or_default(), members.is_in_leader_zone(node));
+        let name = members.zone_of(node).unwrap_or_default();
+        let preferred = members.is_in_leader_zone(node);
         let empty = || ZoneStatus::from_fields(name.to_owned(), Vec::new(), Vec::new(), preferred);
         let zone = zones.entry(name).or_insert_with(empty);
         zone.members.push(member.name.clone());
@@ -34,7 +34,8 @@ pub(super) fn fact(status: &Status) -> Option<Fact> {
         peer.map(|it| status.progress_of(it)).or(status.progress) < Some(MemberProgress::Stalled)
     };
     let working = |zone: &ZoneStatus| zone.voters.iter().filter(works).count();
-    let (all, needed) = (status.zones.iter().map(working).sum::<usize>(), voters(status) / 2 + 1);
+    let all = status.zones.iter().map(working).sum::<usize>();
+    let needed = voters(status) / 2 + 1;
     // Without zones, or without a majority, there is nothing to lose.
     let spare = all.checked_sub(needed)?;
     let counts = status.zones.iter().map(|it| format!("{} in {}", working(it), name(it)));

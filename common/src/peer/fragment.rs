@@ -72,7 +72,8 @@ mod tests {
 
     #[test]
     fn invalid_and_endless_fragments_are_refused() {
-        let (mut reassembly, longest) = (Reassembly::default(), LENGTH_BYTES + FRAME_BYTES_MAX);
+        let mut reassembly = Reassembly::default();
+        let longest = LENGTH_BYTES + FRAME_BYTES_MAX;
         assert_eq!(reassembly.add(b""), Err(FrameError::Payload));
         assert_eq!(reassembly.add(b"\x02a"), Err(FrameError::Payload));
         assert_eq!(reassembly.add(&vec![0; 1 + longest]), Ok(None));

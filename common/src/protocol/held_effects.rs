@@ -118,7 +118,8 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         self.outbox(AwaitedSyncGroup::Over).append(early);
         self.outbox(AwaitedSyncGroup::Over).events.extend(events);
         for (needs, envelope) in messages {
-            let (wait, held) = (wait(needs), &mut self.outbox(wait(needs)).messages);
+            let wait = wait(needs);
+            let held = &mut self.outbox(wait).messages;
             if wait == AwaitedSyncGroup::Over || held.len() < HELD_MAX {
                 held.push(envelope);
             }
@@ -308,7 +309,9 @@ mod tests {
 
     #[test]
     fn an_answer_that_needs_nothing_stays_behind_a_held_one_of_its_connection() {
-        let (mut held, mut first, mut second) = Default::default();
+        let mut held = EffectsAwaitingSync::default();
+        let mut first = Effects::default();
+        let mut second = Effects::default();
         add(&mut first, DurabilityRequirement::Causal, 1, 0);
         add(&mut second, DurabilityRequirement::Nothing, 1, 1);
         add(&mut second, DurabilityRequirement::Nothing, 2, 2);

@@ -150,7 +150,8 @@ impl Raft {
 
     /// This node or another has become the leader, and gets this node's copy.
     pub(super) fn pass_on_absences(&mut self, now: Time, leader: NodeId, effects: &mut Effects) {
-        let (timeout, updated) = (self.config.election_timeout, self.absences.updated);
+        let timeout = self.config.election_timeout;
+        let updated = self.absences.updated;
         if self.leader_heard_at.since(updated) > timeout * COPY_TIMEOUTS
             || now.since(updated) > timeout * LEADERLESS_TIMEOUTS
         {
@@ -158,7 +159,8 @@ impl Raft {
         }
         let listed = self.absences.listed(timeout);
         if leader == self.config.node {
-            (self.absences.updated, self.absences.sent) = (now, (now, !listed.is_empty()));
+            self.absences.updated = now;
+            self.absences.sent = (now, !listed.is_empty());
         } else if !listed.is_empty() {
             self.send_at_version_3(leader, Message::Absent(listed), effects);
         }
@@ -171,7 +173,8 @@ impl Raft {
         listed: Vec<(NodeId, MemberAbsence)>,
     ) {
         if self.leader() == Some(from) {
-            (self.absences.clocks, self.absences.updated) = (listed.into_iter().collect(), now);
+            self.absences.clocks = listed.into_iter().collect();
+            self.absences.updated = now;
             return;
         }
         let RaftRole::Leader(leader) = &self.role else { return };
@@ -203,7 +206,8 @@ impl Raft {
         };
         let absent = leader.progress.iter().filter(|(node, _)| !is_present(**node));
         let clocks = absent.map(|(node, progress)| {
-            let (before, is_down) = (self.absences.clocks.get(node), !self.is_connected(*node));
+            let before = self.absences.clocks.get(node);
+            let is_down = !self.is_connected(*node);
             let has_stopped = self.is_stopping(*node) || before.is_some_and(|it| it.has_stopped);
             let unnoticed = now.since(progress.last_working_at).min(timeout);
             let absence = MemberAbsence {
@@ -213,7 +217,8 @@ impl Raft {
             };
             (*node, absence)
         });
-        (self.absences.clocks, self.absences.updated) = (clocks.collect(), now);
+        self.absences.clocks = clocks.collect();
+        self.absences.updated = now;
         if now.since(self.absences.sent.0) >= timeout {
             self.share_absences(now, effects);
         }
@@ -246,7 +251,8 @@ impl Raft {
             return;
         }
         for (node, member) in members.members().filter(|(node, _)| due.contains(node)) {
-            let (name, down_ms) = (member.name.clone(), millis(self.down_for(node)));
+            let name = member.name.clone();
+            let down_ms = millis(self.down_for(node));
             effects.observe(Event::Forget { name, down_ms });
         }
         let next = members.without_non_voters(&due);

@@ -45,10 +45,12 @@ impl Raft {
             return; // Two leaders in a term: the peer is broken (§5.2).
         }
         self.become_follower(now, append.term, Some(from), effects);
-        (self.leader_heard_at, self.relay.leader) = (now, Some(from));
+        self.leader_heard_at = now;
+        self.relay.leader = Some(from);
         self.await_leader(now);
         let Append { term, prev, entries, commit, round, has_room: has_space } = append;
-        (self.leader_has_space, self.leader_commit) = (has_space, commit);
+        self.leader_has_space = has_space;
+        self.leader_commit = commit;
         let count = entries.len();
         let outcome = match self.take(prev, entries, has_space) {
             Ok(outcome) => outcome,
@@ -201,12 +203,17 @@ impl Raft {
         if !is_complete && !owed.is_urgent && stored <= owed.reported {
             return;
         }
-        let (leader, is_idle) = (owed.leader, owed.is_idle);
+        let leader = owed.leader;
+        let is_idle = owed.is_idle;
         let outcome = owed.conflict.take().unwrap_or(Match::Up(stored));
-        (owed.reported, owed.is_urgent, owed.is_idle) = (stored, false, false);
+        owed.reported = stored;
+        owed.is_urgent = false;
+        owed.is_idle = false;
         self.acknowledgement.take_if(|_| is_complete);
         let checkpoint = self.checkpoint(is_idle);
-        let (term, round, free_space) = (self.term, self.round, self.free_space);
+        let term = self.term;
+        let round = self.round;
+        let free_space = self.free_space;
         let appended = Appended { term, round, outcome, checkpoint, room: free_space };
         self.trace_appended(leader, &appended, effects);
         send(leader, Message::Appended(appended), when, effects);
@@ -215,7 +222,8 @@ impl Raft {
     /// Answers at once: the leader of an earlier term only needs to learn the current term.
     fn acknowledge_at_once(&self, leader: NodeId, round: u64, effects: &mut Effects) {
         let outcome = Match::Up(Index(0));
-        let (term, free_space) = (self.term, self.free_space);
+        let term = self.term;
+        let free_space = self.free_space;
         let appended = Appended { term, round, outcome, checkpoint: None, room: free_space };
         self.send_in_term(leader, Message::Appended(appended), effects);
     }

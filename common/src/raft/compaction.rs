@@ -78,19 +78,19 @@ enum SnapshotTransfer {
 
 impl SnapshotTracker {
     pub(super) fn of(index: Index) -> Self {
-        let (writing, bytes, is_wanted, applied_bytes, passed, sending) = Default::default();
-        let (finished_at, cut, due_since) = (index, Index(0), None);
+        let finished_at = index;
+        let cut = Index(0);
         Self {
             index,
             finished_at,
             cut,
-            writing,
-            bytes,
-            is_wanted,
-            due_since,
-            applied_bytes,
-            passed,
-            sending,
+            writing: None,
+            bytes: 0,
+            is_wanted: false,
+            due_since: None,
+            applied_bytes: 0,
+            passed: 0,
+            sending: BTreeMap::new(),
         }
     }
 
@@ -138,7 +138,8 @@ impl SnapshotTracker {
             Some(SnapshotTransfer::Since(begun, pause)) => (now.since(*begun), *pause),
             Some(SnapshotTransfer::NotBefore(..)) | None => Default::default(),
         };
-        let (first, longest) = (heartbeat * RETRY_HEARTBEATS, heartbeat * RETRY_HEARTBEATS_MAX);
+        let first = heartbeat * RETRY_HEARTBEATS;
+        let longest = heartbeat * RETRY_HEARTBEATS_MAX;
         let pause = (last_pause * 2).clamp(first, longest);
         let not_before = now + pause.max(took * RETRY_SHARE);
         self.sending.insert(to, SnapshotTransfer::NotBefore(not_before, pause));
@@ -171,8 +172,10 @@ impl Raft {
             self.snapshots.due_since = Some(due_since);
             return None;
         }
-        (self.snapshots.writing, self.snapshots.is_wanted) = (Some(index), false);
-        (self.snapshots.applied_bytes, self.snapshots.bytes) = (0, self.machine.saved_bytes);
+        self.snapshots.writing = Some(index);
+        self.snapshots.is_wanted = false;
+        self.snapshots.applied_bytes = 0;
+        self.snapshots.bytes = self.machine.saved_bytes;
         let last = self.log.id_at(index).expect("what is applied is in the log, or its base");
         Some((last, self.configurations.at(index).clone()))
     }
@@ -208,12 +211,14 @@ impl Raft {
     /// There was no free space for the snapshot. The next one is of a later state, which may be
     /// smaller.
     pub(super) fn on_snapshot_lacking(&mut self) {
-        (self.snapshots.writing, self.snapshots.is_wanted) = (None, true);
+        self.snapshots.writing = None;
+        self.snapshots.is_wanted = true;
         self.snapshots.finished_at = self.last_applied;
     }
 
     pub(super) fn on_snapshot_written(&mut self, index: Index, effects: &mut Effects) {
-        (self.snapshots.writing, self.snapshots.passed) = (None, 0);
+        self.snapshots.writing = None;
+        self.snapshots.passed = 0;
         self.snapshots.finished_at = self.last_applied;
         // A received snapshot may have replaced it meanwhile.
         if index > self.snapshots.index {
@@ -286,7 +291,8 @@ impl Raft {
             return;
         }
         self.snapshots.passed = 0;
-        let (from, last) = (self.snapshots.index.next(), self.log.last().index);
+        let from = self.snapshots.index.next();
+        let last = self.log.last().index;
         let saved = self.log.slice(from, ANEW_BYTES_MAX);
         let bytes = saved.iter().map(Entry::bytes).sum();
         let is_all = from.0 + saved.len() as u64 > last.0 && bytes <= effects.bytes_left();
@@ -328,7 +334,8 @@ impl Raft {
         self.keep_only(end);
         self.durable = self.durable.max(last.index);
         self.checkpoints.clear();
-        (self.commit_index, self.last_applied) = (last.index, last.index);
+        self.commit_index = last.index;
+        self.last_applied = last.index;
         self.snapshots.index = last.index;
         effects.observe(Event::InstallSnapshot { last });
         effects.task(Task::Release(Kind::Raft, last.index.0));
@@ -343,7 +350,8 @@ impl Raft {
                 self.snapshots.retry_later(now, to, self.config.heartbeat_interval);
                 // The member may have free space only for a smaller one. The size of a
                 // snapshot that this process did not take is unknown.
-                let (old, new) = (self.snapshots.bytes, self.machine.saved_bytes);
+                let old = self.snapshots.bytes;
+                let new = self.machine.saved_bytes;
                 self.snapshots.is_wanted |= old == 0 || new < old / 8 * 7;
             }
         }
@@ -370,7 +378,8 @@ mod tests {
     #[test]
     fn a_snapshot_that_did_not_arrive_is_sent_again_ever_later() {
         let at = |seconds| Time(Duration::from_secs(seconds));
-        let (mut snapshots, to) = (SnapshotTracker::of(Index(1)), NodeId(2));
+        let mut snapshots = SnapshotTracker::of(Index(1));
+        let to = NodeId(2);
         assert!(snapshots.begin_sending(at(0), to, false).is_some());
         snapshots.retry_later(at(10), to, Duration::from_secs(1));
         assert!(snapshots.begin_sending(at(89), to, false).is_none());

@@ -179,7 +179,8 @@ impl Configuration {
         let mut next =
             others.fold(self.clone(), |it, other| it.after(&Change::Remove(other)).unwrap_or(it));
         let member = next.members.get_mut(&node)?;
-        (member.votes, member.is_observer) = (true, false);
+        member.votes = true;
+        member.is_observer = false;
         Some(next.recounted())
     }
 
@@ -271,16 +272,20 @@ impl Configuration {
                 if is_known || self.named(name).is_some() || self.len() >= MEMBERS_MAX {
                     return None;
                 }
-                let (name, key, is_observer) = (name.clone(), *key, *is_observer);
+                let name = name.clone();
+                let key = *key;
+                let is_observer = *is_observer;
                 next.members.insert(*node, Member { name, votes: false, is_observer, key });
             }
             Change::Promote(node) => {
                 let member = next.members.get_mut(node).filter(|member| !member.votes)?;
-                (member.votes, member.is_observer) = (true, false);
+                member.votes = true;
+                member.is_observer = false;
             }
             Change::Demote(node) => {
                 let member = next.members.get_mut(node).filter(|it| it.votes)?;
-                (member.votes, member.is_observer) = (false, false);
+                member.votes = false;
+                member.is_observer = false;
             }
             Change::Seats(seats) => next.seats = Some(*seats).filter(|it| *it != self.seats)?,
             Change::Version(to) => next.version = Some(*to).filter(|it| *it > self.version)?,
@@ -477,7 +482,8 @@ mod tests {
 
     #[test]
     fn a_placement_is_read_back_before_other_data_and_leaves_no_trace() {
-        let (plain, zone) = (of(4).with_seats(3), "z".repeat(NAME_BYTES_MAX));
+        let plain = of(4).with_seats(3);
+        let zone = "z".repeat(NAME_BYTES_MAX);
         let voting = VotingSettings::default();
         let profile = Profile { zone: Some(zone.clone()), forget_after_ms: Some(u64::MAX), voting };
         let placed = plain.with_profiles([(NodeId(2), profile.clone())].into());

@@ -89,12 +89,14 @@ impl Raft {
         let Some((fastest, others)) = self.fast_majority(now) else { return };
         let timeout = self.config.election_timeout;
         let RaftRole::Leader(leader) = &mut self.role else { return };
-        let (disk, slow_limit) = (&mut leader.disk, timeout * SLOW_TIMEOUTS);
+        let disk = &mut leader.disk;
+        let slow_limit = timeout * SLOW_TIMEOUTS;
         let took = disk.delay.at(now);
         let stays_slow = disk.slow.0 >= SLOW_TIMEOUTS && disk.slow.1 >= slow_limit;
         let is_due = stays_slow || disk.delay.pending(now) >= slow_limit;
         if is_due && is_slow(took, others) && now >= disk.not_before && leader.transfer.is_none() {
-            (disk.slow, disk.not_before) = (Default::default(), now + timeout * RETRY_TIMEOUTS);
+            disk.slow = Default::default();
+            disk.not_before = now + timeout * RETRY_TIMEOUTS;
             effects.observe(Event::SlowDisk { ms: millis(took), majority_ms: millis(others) });
             self.zones.on_slow_disk(now);
             self.begin_transfer(now, Some(fastest), effects);

@@ -132,7 +132,8 @@ impl Raft {
                 term == self.term && is_free && self.is_up_to_date(last)
             }
         };
-        let (at, asked) = (self.term.0, term.0);
+        let at = self.term.0;
+        let asked = term.0;
         effects.observe(Event::HandleRequestVote { from, term: at, asked, ballot, granted });
         if granted && ballot != Ballot::Pre {
             self.voted_for = Some(from);

@@ -107,7 +107,9 @@ impl ObserverFeedStatus {
     }
 
     pub(super) fn set_feeder(&mut self, feeder: Option<NodeId>) {
-        (self.feeder, self.is_poll_due, self.lagging) = (feeder, feeder.is_some(), None);
+        self.feeder = feeder;
+        self.is_poll_due = feeder.is_some();
+        self.lagging = None;
     }
 
     /// Whether it has lagged lately.

@@ -87,7 +87,8 @@ impl Raft {
     /// Updates what is known of each member. Returns the commit index at the last heartbeat.
     fn review_members(&mut self, now: Time) -> Index {
         let RaftRole::Leader(leader) = &mut self.role else { return self.commit_index };
-        let (overdue, timeout) = (leader.feeders.overdue(), self.config.election_timeout);
+        let overdue = leader.feeders.overdue();
+        let timeout = self.config.election_timeout;
         for progress in leader.progress.values_mut() {
             let matched = progress.match_index();
             progress.feed.forgive(now, |feeder| self.peers.contains_key(feeder));
@@ -145,7 +146,8 @@ impl Raft {
         committed: Index,
     ) -> Vec<ObserverNeedingFeeder<'_>> {
         let RaftRole::Leader(leader) = &self.role else { return Vec::new() };
-        let (members, candidates) = (self.configuration(), self.candidates(now));
+        let members = self.configuration();
+        let candidates = self.candidates(now);
         // While a seat is free, all observers count as learners.
         let are_many = members.len() - members.voters().count() > FED_MAX;
         let may_be_fed = |(id, it): &(&NodeId, &FollowerProgress)| {
@@ -186,8 +188,9 @@ impl Raft {
 
     /// Gives each member its feeder in `tree`, or else this leader. Returns whether any is new.
     fn assign(&mut self, tree: &BTreeMap<NodeId, NodeId>, effects: &mut Effects) -> bool {
-        let (has_relay, when, own) =
-            (self.has_relay(), self.when_term_is_durable(), self.config.node);
+        let has_relay = self.has_relay();
+        let when = self.when_term_is_durable();
+        let own = self.config.node;
         let RaftRole::Leader(leader) = &mut self.role else { return false };
         let mut is_changed = false;
         for (member, progress) in &mut leader.progress {
@@ -204,7 +207,8 @@ impl Raft {
 
     /// Whether this heartbeat goes down the tree. One does in each election timeout.
     fn begin_relay(&mut self, now: Time, is_changed: bool) -> bool {
-        let (timeout, heartbeat) = (self.config.election_timeout, self.config.heartbeat_interval);
+        let timeout = self.config.election_timeout;
+        let heartbeat = self.config.heartbeat_interval;
         let RaftRole::Leader(leader) = &mut self.role else { return false };
         let (count, last) = leader.feeders.relayed;
         if !is_changed && now.since(last) + heartbeat / 2 < timeout {
@@ -246,7 +250,8 @@ impl Raft {
     /// The observers to poll: those that are due, and the next ones that may lack entries. With
     /// each relayed heartbeat, one more is polled whatever it has.
     fn choose_polls(&mut self, is_relayed: bool) -> BTreeSet<NodeId> {
-        let (has_relay, commit) = (self.has_relay(), self.commit_index);
+        let has_relay = self.has_relay();
+        let commit = self.commit_index;
         let RaftRole::Leader(leader) = &mut self.role else { return BTreeSet::new() };
         let fed: Vec<_> =
             leader.progress.iter().filter(|(_, it)| it.pace == ReplicationPace::Fed).collect();
@@ -268,14 +273,18 @@ impl Raft {
 
     /// Asks observers how far they are, and repeats who feeds them.
     fn poll(&mut self, now: Time, observers: &BTreeSet<NodeId>, effects: &mut Effects) {
-        let (has_space, when) = (self.check_disks(now).is_ok(), self.when_term_is_durable());
+        let has_space = self.check_disks(now).is_ok();
+        let when = self.when_term_is_durable();
         let RaftRole::Leader(leader) = &mut self.role else { return };
-        let (term, commit, round) = (self.term, self.commit_index, leader.rounds.last);
+        let term = self.term;
+        let commit = self.commit_index;
+        let round = leader.rounds.last;
         for member in observers {
             let Some(progress) = leader.progress.get_mut(member) else { continue };
             let Some(feeder) = progress.feed.feeder else { continue };
             let feed = &mut progress.feed;
-            (feed.is_silent, feed.is_polled) = (feed.is_polled, true);
+            feed.is_silent = feed.is_polled;
+            feed.is_polled = true;
             feed.is_poll_due = false;
             feed.round_trip.on_sent(now, round);
             let prev = self.log.id_at(progress.match_index()).unwrap_or(self.log.base());
@@ -293,8 +302,10 @@ impl Raft {
     pub(super) fn on_position(&mut self, now: Time, member: NodeId) {
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&member) else { return };
-        let (matched, feed) = (progress.match_index(), &mut progress.feed);
-        (feed.is_polled, feed.is_silent) = (false, false);
+        let matched = progress.match_index();
+        let feed = &mut progress.feed;
+        feed.is_polled = false;
+        feed.is_silent = false;
         feed.on_answer(now, progress.round);
         feed.lag = self.log.last().index.0 - matched.0;
         if progress.pace == ReplicationPace::Fed {
@@ -337,7 +348,8 @@ impl Raft {
         feeder: Option<NodeId>,
         effects: &mut Effects,
     ) {
-        let (timeout, heartbeat) = (self.config.election_timeout, self.config.heartbeat_interval);
+        let timeout = self.config.election_timeout;
+        let heartbeat = self.config.heartbeat_interval;
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
         if progress.pace != ReplicationPace::Fed {
@@ -353,8 +365,9 @@ impl Raft {
         if let Some(blamed) =
             leader.progress.get_mut(&feeder).filter(|it| it.pace == ReplicationPace::Fed)
         {
-            (blamed.feed.is_poll_due, blamed.feed.is_polled, blamed.last_heard_at) =
-                (true, true, None);
+            blamed.feed.is_poll_due = true;
+            blamed.feed.is_polled = true;
+            blamed.last_heard_at = None;
         }
     }
 }

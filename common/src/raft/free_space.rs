@@ -46,7 +46,8 @@ const FULL_DISK_TIMEOUTS: u32 = 2;
 
 impl Raft {
     pub(super) fn on_disk(&mut self, free_space: FreeSpace, effects: &mut Effects) {
-        let (was_full, is_full) = (self.free_space.is_full(), free_space.is_full());
+        let was_full = self.free_space.is_full();
+        let is_full = free_space.is_full();
         self.free_space = free_space;
         if is_full != was_full {
             effects.observe(Event::DiskFull { is_full });

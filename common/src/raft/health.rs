@@ -181,8 +181,8 @@ impl Raft {
                 true => MemberProgress::CatchingUp,
                 false => MemberProgress::CaughtUp,
             };
-            let (progress, obstacle) =
-                (self.health.gauge.progress().max(least), self.health.blocker);
+            let progress = self.health.gauge.progress().max(least);
+            let obstacle = self.health.blocker;
             HealthReport { progress, is_disk_full: self.free_space != FreeSpace::Free, obstacle }
         } else if self.is_connected(member) {
             self.health.exchange.of(member)
@@ -225,7 +225,8 @@ impl Raft {
         self.health.reviewed = now;
         self.health.led_since = led_in.and(self.health.led_since.or(Some(now)));
         self.health.blocker = self.find_write_blocker(now);
-        let (own, members) = (self.report_of(self.config.node), self.configuration().len());
+        let own = self.report_of(self.config.node);
+        let members = self.configuration().len();
         let expired = self.health.exchange.expire(now, members);
         for member in expired.into_iter().chain([self.config.node]) {
             self.review_probation(now, member);

@@ -38,7 +38,8 @@ pub(super) struct HeartbeatRelay {
 impl HeartbeatRelay {
     /// Starts both waits again.
     pub(super) fn restart(&mut self, now: Time) {
-        (self.last_heard_at, self.waiting_since) = (now, None);
+        self.last_heard_at = now;
+        self.waiting_since = None;
     }
 
     pub(super) fn on_progress(&mut self) {
@@ -108,7 +109,8 @@ impl Raft {
             return;
         }
         let keeps_up = before.is_none_or(|it| it.commit <= self.commit_index);
-        (self.relay.last, self.relay.passed) = (Some(relayed), keeps_up.then_some(now));
+        self.relay.last = Some(relayed);
+        self.relay.passed = keeps_up.then_some(now);
         for observer in self.feeding.observers().filter(|_| keeps_up) {
             self.send_if_connected(
                 observer,
@@ -118,7 +120,8 @@ impl Raft {
             );
         }
         if is_feeder && self.leader().is_some() {
-            (self.leader_has_space, self.everywhere) = (relayed.has_space, relayed.everywhere);
+            self.leader_has_space = relayed.has_space;
+            self.everywhere = relayed.everywhere;
             self.expect_commit(relayed.commit);
             self.leader_heard_at = now;
             self.await_leader(now);

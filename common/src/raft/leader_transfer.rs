@@ -37,7 +37,8 @@ impl Raft {
             Some(target) => Some(target).filter(|target| self.is_heard(now, *target)),
             None => self.best_successor(now),
         }?;
-        let (timeout, delay) = (self.config.election_timeout, self.delay_of(now, target)?);
+        let timeout = self.config.election_timeout;
+        let delay = self.delay_of(now, target)?;
         let deadline = now + timeout + delay.min(timeout * 2) * DELAYS_MAX;
         let RaftRole::Leader(leader) = &mut self.role else { return None };
         if let Some(transfer) = &leader.transfer {
@@ -96,7 +97,8 @@ impl Raft {
 
     /// Sends `TimeoutNow` to the target once it has all entries of this leader (R27).
     pub(super) fn hand_over_if_ready(&mut self, effects: &mut Effects) {
-        let (last, term) = (self.log.last().index, self.term);
+        let last = self.log.last().index;
+        let term = self.term;
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(transfer) = &mut leader.transfer else { return };
         let progress = leader.progress.get(&transfer.target);

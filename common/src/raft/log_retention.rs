@@ -33,7 +33,8 @@ impl Raft {
             });
             positions.extend(members.map(|(_, it)| it.needs_after()));
         }
-        let (base, bytes_max) = (self.log.base().index, self.retained_bytes_max());
+        let base = self.log.base().index;
+        let bytes_max = self.retained_bytes_max();
         positions
             .into_iter()
             .filter(|at| *at >= base && self.log.bytes_behind(*at) <= bytes_max)

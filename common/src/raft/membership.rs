@@ -80,7 +80,8 @@ impl Raft {
             members: next.members().map(|(node, _)| node).collect(),
             removed,
         });
-        let (node, id) = (self.config.node, self.log.last());
+        let node = self.config.node;
+        let id = self.log.last();
         let RaftRole::Leader(leader) = &mut self.role else { return id };
         leader.progress.retain(|member, _| next.get(*member).is_some());
         leader.agreement.retain(|member, _| next.get(*member).is_some());
@@ -148,7 +149,8 @@ impl Raft {
         }
         // A learner need not be faster than the leader's own disk.
         let own = self.delay_of(now, self.config.node).unwrap_or_default();
-        let (last, within) = (self.log.last().index, self.config.election_timeout + own);
+        let last = self.log.last().index;
+        let within = self.config.election_timeout + own;
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&node) else { return };
         let matched = progress.match_index();

@@ -103,7 +103,8 @@ impl ObserverReplicationState {
     }
 
     fn forget_gap(&mut self) {
-        (self.restarted_at, self.is_gap_lasting) = (None, false);
+        self.restarted_at = None;
+        self.is_gap_lasting = false;
     }
 
     /// A delivery has brought the entries up to `commit`, of those up to `known`. Returns for how
@@ -184,7 +185,8 @@ impl Raft {
             self.send_if_connected(before, Message::Sated, SendTiming::Now, effects);
         }
         self.feeding.forget_gap();
-        (self.feeding.owed, self.feeding.paused_until) = (None, now);
+        self.feeding.owed = None;
+        self.feeding.paused_until = now;
         self.relay.restart(now);
         self.await_leader(now);
         true
@@ -218,7 +220,8 @@ impl Raft {
         if self.configuration().get(from).is_none() {
             return;
         }
-        let (has_relay, is_new) = (self.has_relay(), !self.feeding.hungry.contains_key(&from));
+        let has_relay = self.has_relay();
+        let is_new = !self.feeding.hungry.contains_key(&from);
         let progress = self.feeding.hungry.entry(from).or_default();
         let sent = progress.sent;
         if has_relay && after < sent {
@@ -259,7 +262,9 @@ impl Raft {
     }
 
     fn send_fed(&self, to: NodeId, prev: EntryId, entries: Vec<Entry>, effects: &mut Effects) {
-        let (term, commit, has_room) = (self.term, self.commit_index, self.leader_has_space);
+        let term = self.term;
+        let commit = self.commit_index;
+        let has_room = self.leader_has_space;
         let fed = Append { term, prev, entries, commit, round: 0, has_room };
         self.send_if_connected(to, Message::Fed(fed), self.when_term_is_durable(), effects);
     }
@@ -272,7 +277,8 @@ impl Raft {
             // An earlier leader must not go on from entries that these replace.
             self.become_follower(now, fed.term, None, effects);
         }
-        let (before, end) = (self.commit_index, Index(fed.prev.index.0 + fed.entries.len() as u64));
+        let before = self.commit_index;
+        let end = Index(fed.prev.index.0 + fed.entries.len() as u64);
         let has_entries = end > fed.prev.index;
         let traced = self.traced_fed(from, &fed);
         match self.take(fed.prev, fed.entries, fed.has_room) {
@@ -313,7 +319,8 @@ impl Raft {
         let Some(leader) = self.leader().filter(|it| is_slow && self.is_connected(*it)) else {
             return false;
         };
-        (self.feeding.owed, self.feeding.paused_until) = (None, now + self.leader_timeout());
+        self.feeding.owed = None;
+        self.feeding.paused_until = now + self.leader_timeout();
         self.send_if_connected(
             leader,
             Message::Unfed(self.feeding.feeder),

@@ -137,7 +137,9 @@ impl Raft {
         if self.unsaved.is_empty() || effects.saving == FlushSaveMode::Postponed {
             return;
         }
-        let (term, voted_for, commit_index) = (self.term, self.voted_for, self.commit_index);
+        let term = self.term;
+        let voted_for = self.voted_for;
+        let commit_index = self.commit_index;
         let mut from = self.unsaved.from;
         loop {
             let tail = from.map(|from| {
@@ -190,7 +192,8 @@ impl Raft {
     fn end_sync(&mut self, now: Time, effects: &mut Effects) {
         let Some(RunningSync { saved, last, kept, .. }) = self.syncing.take() else { return };
         // A snapshot may have got ahead of these frames.
-        (self.saved, self.durable) = (saved, self.durable.max(kept));
+        self.saved = saved;
+        self.durable = self.durable.max(kept);
         let HardState { term, voted_for, .. } = saved;
         self.trace(effects, |_| RaftEvent::Sync { term: term.0, voted_for, last });
         self.time_own_disk(now);

@@ -120,7 +120,8 @@ impl Raft {
 
     /// Starts or interrupts a member's probation. Called whenever its fitness may have changed.
     pub(super) fn review_probation(&mut self, now: Time, member: NodeId) {
-        let (is_fit, progress) = (self.is_fit(member), self.progress_of(member));
+        let is_fit = self.is_fit(member);
+        let progress = self.progress_of(member);
         let probation = self.probation.members.entry(member).or_default();
         if is_fit {
             probation.on_fit(now, self.config.election_timeout);
@@ -170,7 +171,8 @@ impl Raft {
                 let probation = self.probation.members.entry(member).or_default();
                 // The sender may have restarted, and forgotten earlier failures.
                 let failures = failures.max(probation.remembered_failures(now));
-                (probation.failures, probation.ends_at) = (failures, None);
+                probation.failures = failures;
+                probation.ends_at = None;
                 self.review_probation(now, member);
             }
         }

@@ -138,7 +138,8 @@ impl FollowerProgress {
     }
 
     pub(super) fn begin_snapshot(&mut self, index: Index) {
-        (self.pace, self.snapshot_index) = (ReplicationPace::Snapshot, index);
+        self.pace = ReplicationPace::Snapshot;
+        self.snapshot_index = index;
         self.rate.restart_window();
     }
 
@@ -157,7 +158,8 @@ impl FollowerProgress {
     /// The member has connected again: earlier messages don't count.
     pub(super) fn reconnect(&mut self) {
         self.probe(self.next_index);
-        (self.delay, self.rate) = Default::default();
+        self.delay = AckLatency::default();
+        self.rate = ReceiveRateMeter::default();
         self.feed.reachable = None;
         self.round_sent = self.round;
         self.commit_sent = Index(0);
@@ -205,7 +207,8 @@ impl FollowerProgress {
 
     /// The member was sent a message that it has to answer.
     pub(super) fn on_append_sent(&mut self, round: u64, commit: Index) {
-        (self.round_sent, self.commit_sent) = (round, commit);
+        self.round_sent = round;
+        self.commit_sent = commit;
         self.messages = self.messages.saturating_add(1);
     }
 
@@ -254,7 +257,8 @@ impl FollowerProgress {
         reported: MemberProgress,
         log: &Log,
     ) {
-        (self.last_match_round, self.last_match_at) = (round, now);
+        self.last_match_round = round;
+        self.last_match_at = now;
         if reported == MemberProgress::CaughtUp {
             self.rate = ReceiveRateMeter::default();
         } else if self.pace != ReplicationPace::Snapshot && self.match_index >= log.base().index {

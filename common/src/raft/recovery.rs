@@ -50,7 +50,8 @@ pub(crate) struct RaftLogReplay {
 impl RaftLogReplay {
     /// Repeats the next record.
     pub(crate) fn add(&mut self, raft: &mut Raft, record: Record) {
-        (raft.term, raft.voted_for) = (record.term, record.voted_for);
+        raft.term = record.term;
+        raft.voted_for = record.voted_for;
         self.commit_index = self.commit_index.max(record.commit_index);
         self.has_records = true;
         if let Some(tail) = record.tail {
@@ -60,7 +61,8 @@ impl RaftLogReplay {
 
     /// Gives the member the entries that are known to be committed.
     pub(crate) fn pass_committed(&mut self, raft: &mut Raft) {
-        let (held, last) = (raft.log.last(), self.log.last().index);
+        let held = raft.log.last();
+        let last = self.log.last().index;
         if self.log.id_at(held.index) == Some(held) {
             self.pass_up_to(raft, self.commit_index.min(last));
             raft.commit_index = raft.log.last().index;
@@ -82,13 +84,15 @@ impl RaftLogReplay {
     pub(crate) fn finish(mut self, raft: &mut Raft, bootstraps: bool) -> Result<(), RecoverError> {
         let held = raft.log.last();
         if self.log.base().index > held.index {
-            let (log, snapshot) = (self.log.base().index.0, raft.snapshots.index.0);
+            let log = self.log.base().index.0;
+            let snapshot = raft.snapshots.index.0;
             return Err(RecoverError::Gap { log, snapshot });
         }
         self.log.restart(held);
         self.pass_up_to(raft, self.log.last().index);
         raft.commit_index = raft.commit_index.max(self.commit_index.min(raft.log.last().index));
-        let (term, voted_for) = (raft.term.max(raft.log.last().term), raft.voted_for);
+        let term = raft.term.max(raft.log.last().term);
+        let voted_for = raft.voted_for;
         if bootstraps && !self.has_records {
             raft.bootstrap();
         }
@@ -115,7 +119,8 @@ impl Raft {
         records: Vec<Record>,
     ) -> Result<Self, RecoverError> {
         let bootstraps = bootstraps && snapshot.is_none();
-        let (mut raft, mut replay) = (Self::blank(config, snapshot), RaftLogReplay::default());
+        let mut raft = Self::blank(config, snapshot);
+        let mut replay = RaftLogReplay::default();
         records.into_iter().for_each(|record| replay.add(&mut raft, record));
         replay.finish(&mut raft, bootstraps)?;
         Ok(raft)

@@ -104,13 +104,17 @@ impl Raft {
         has_space: bool,
         effects: &mut Effects,
     ) -> bool {
-        let (when, is_old) = (self.when_term_is_durable(), self.is_snapshot_old());
+        let when = self.when_term_is_durable();
+        let is_old = self.is_snapshot_old();
         let RaftRole::Leader(leader) = &mut self.role else { return false };
-        let (round, is_notice_due) = (leader.rounds.last, leader.is_notice_due);
+        let round = leader.rounds.last;
+        let is_notice_due = leader.is_notice_due;
         let Some(progress) = leader.progress.get_mut(&to) else { return false };
-        let (last, base, commit) =
-            (self.log.last().index, self.log.base().index, self.commit_index);
-        let (term, is_traced) = (self.term, self.config.is_traced);
+        let last = self.log.last().index;
+        let base = self.log.base().index;
+        let commit = self.commit_index;
+        let term = self.term;
+        let is_traced = self.config.is_traced;
         let send = |prev, entries, effects: &mut Effects| {
             let append = Append { term, prev, entries, commit, round, has_room: has_space };
             if is_traced {
@@ -145,7 +149,8 @@ impl Raft {
         }
         let prev = progress.last_sent().min(last).max(base);
         let prev = self.log.id_at(prev).expect("it is between the log's ends");
-        let (is_begun, is_new) = (progress.round_sent < round, progress.commit_sent < commit);
+        let is_begun = progress.round_sent < round;
+        let is_new = progress.commit_sent < commit;
         if is_begun {
             progress.on_append_sent(round, commit);
             send(prev, Vec::new(), effects);
@@ -176,7 +181,8 @@ impl Raft {
         if appended.term < self.term {
             return; // It answers an earlier leader, maybe this node (R8).
         }
-        (progress.last_heard_at, progress.free_space) = (Some(now), appended.room);
+        progress.last_heard_at = Some(now);
+        progress.free_space = appended.room;
         let is_stalled = reported == MemberProgress::Stalled;
         progress.last_working_at = if is_stalled { progress.last_working_at } else { now };
         if appended.round <= leader.rounds.last {
@@ -231,7 +237,8 @@ impl Raft {
     /// Log Matching. Spec: AdvanceCommit.
     pub(super) fn advance_commit(&mut self, now: Time, effects: &mut Effects, when: SendTiming) {
         let RaftRole::Leader(leader) = &self.role else { return };
-        let (node, durable) = (self.config.node, self.durable);
+        let node = self.config.node;
+        let durable = self.durable;
         let stored = |voter: NodeId| {
             if voter == node {
                 return durable;
@@ -275,6 +282,7 @@ pub(super) fn send(to: NodeId, message: Message, when: SendTiming, effects: &mut
 }
 
 fn handled(from: NodeId, appended: &Appended, ok: bool, Index(index): Index) -> Event {
-    let (term, round) = (appended.term.0, appended.round);
+    let term = appended.term.0;
+    let round = appended.round;
     Event::HandleAppended { from, term, round, ok, index }
 }

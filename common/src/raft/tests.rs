@@ -95,11 +95,10 @@ impl<P: TestMember<Message: Clone + From<Message>>> TestCluster<P> {
     /// A cluster with one voter for each log. A log is a list of terms. Its first entry, of term 1,
     /// has the members, and is committed; the others are no-ops.
     pub(crate) fn with_logs(logs: &[&[u64]]) -> Self {
-        let (nodes, disks) = (BTreeMap::new(), BTreeMap::new());
         let mut cluster = Self {
             now: Time::default(),
-            nodes,
-            disks,
+            nodes: BTreeMap::new(),
+            disks: BTreeMap::new(),
             slow: BTreeMap::new(),
             pool: Vec::new(),
             events: Vec::new(),
@@ -398,11 +397,12 @@ pub(crate) fn append(term: u64, prev: (u64, u64), terms: &[u64], commit: u64) ->
     let prev = EntryId { term: Term(prev.0), index: Index(prev.1) };
     let entry = |term: &u64| Entry { term: Term(*term), payload: Payload::Noop };
     let entries = terms.iter().map(entry).collect();
-    let (term, commit) = (Term(term), Index(commit));
+    let term = Term(term);
+    let commit = Index(commit);
     Message::Append(Append { term, prev, entries, commit, round: 0, has_room: true })
 }
 
 pub(crate) fn appended(term: u64, outcome: Match, round: u64) -> Message {
-    let (term, room) = (Term(term), FreeSpace::Free);
-    Message::Appended(Appended { term, round, outcome, checkpoint: None, room })
+    let term = Term(term);
+    Message::Appended(Appended { term, round, outcome, checkpoint: None, room: FreeSpace::Free })
 }

@@ -61,7 +61,8 @@ impl Raft {
         fed: &Append,
     ) -> Option<impl FnOnce(Index) -> RaftEvent + use<>> {
         let entries = self.config.is_traced.then(|| fed.entries.iter().map(held).collect())?;
-        let (term, prev) = (fed.term.0, fed.prev);
+        let term = fed.term.0;
+        let prev = fed.prev;
         Some(move |Index(last)| RaftEvent::HandleFed { from, term, prev, entries, last })
     }
 
@@ -71,7 +72,8 @@ impl Raft {
                 Match::Up(index) => (true, index),
                 Match::Conflict { prev, .. } => (false, prev),
             };
-            let (term, round) = (appended.term.0, appended.round);
+            let term = appended.term.0;
+            let round = appended.round;
             RaftEvent::SendAppended { to, term, round, ok, index }
         });
     }

@@ -59,7 +59,8 @@ impl Raft {
         }
         let unreliable = members.voters().find(|it| self.is_unreliable(now, *it))?;
         let spare = members.spares().find(|it| self.can_store(*it))?;
-        let (voter, spare) = (name(unreliable)?, name(spare)?);
+        let voter = name(unreliable)?;
+        let spare = name(spare)?;
         Some(format!("{voter} has failed recently, and {spare} may get its vote"))
     }
 
@@ -70,7 +71,8 @@ impl Raft {
     /// Whether this leader may give `node` a vote.
     pub(super) fn has_seat_for(&self, now: Time, node: NodeId) -> bool {
         let members = self.configuration();
-        let (voters, seats) = (members.voters().count(), members.seats());
+        let voters = members.voters().count();
+        let seats = members.seats();
         let Some(member) = members.get(node) else { return false };
         let is_for_stop = self.must_replace_stopping(now);
         // A leader that is stopping records no zone, and the majority matters more.
@@ -164,7 +166,8 @@ impl Raft {
         standing_of: impl Fn(NodeId) -> Option<(VoterFitness, VoterTieBreakRank)>,
     ) -> BTreeSet<NodeId> {
         let spares = members.spares().filter_map(|node| {
-            let ((fitness, rank), zone) = (standing_of(node)?, members.zone_of(node));
+            let (fitness, rank) = standing_of(node)?;
+            let zone = members.zone_of(node);
             Some(VoterCandidate { node, zone, fitness, rank, idle: Duration::ZERO })
         });
         let all = members.voters().map(|voter| self.incumbent(now, members, voter)).chain(spares);
@@ -190,7 +193,8 @@ impl Raft {
             (false, MemberProgress::CaughtUp) => VoterTieBreakRank::Voter,
             (false, _) => VoterTieBreakRank::LaggingVoter,
         };
-        let (zone, idle) = (members.zone_of(node), self.absence_of(node).idle);
+        let zone = members.zone_of(node);
+        let idle = self.absence_of(node).idle;
         VoterCandidate { node, zone, fitness, rank, idle }
     }
 
@@ -220,8 +224,8 @@ impl Raft {
         joining_as: impl Fn(&NodeName) -> Vec<NodeId>,
     ) {
         let timeout = self.seat_timeout();
-        let (before, after) =
-            (self.configurations.at(index.previous()), self.configurations.at(index));
+        let before = self.configurations.at(index.previous());
+        let after = self.configurations.at(index);
         self.successors.retain(|name, since| match after.named(name) {
             Some(node) => !after.is_voter(node),
             None => before.named(name).is_none() && now.since(*since) < timeout,
@@ -234,7 +238,8 @@ impl Raft {
 
     /// The voter that is missed least. One that fails goes before one that works, in any zone.
     fn least_wanted(&self, now: Time) -> Option<NodeId> {
-        let (members, is_for_stop) = (self.configuration(), self.must_replace_stopping(now));
+        let members = self.configuration();
+        let is_for_stop = self.must_replace_stopping(now);
         let voters = members.voters().map(|node| {
             let it = self.incumbent(now, members, node);
             let works = self.is_working(now, node) && !self.is_stopping(node);

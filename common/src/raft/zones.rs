@@ -52,7 +52,8 @@ impl Raft {
         let is_due = now >= self.zones.speaks_at && self.version() >= 3 && self.is_member();
         let Some(leader) = self.leader().filter(|_| is_due) else { return };
         self.zones.speaks_at = now + self.config.election_timeout / 2;
-        let (own, members) = (self.config.node, self.configuration());
+        let own = self.config.node;
+        let members = self.configuration();
         let profile = self.recordable(self.policy.profile.clone());
         if *members.profile_of(own) != profile {
             let voting = profile.voting;
@@ -81,7 +82,8 @@ impl Raft {
 
     /// Whether this node should not vote, but the configuration does not say so.
     fn is_unrecorded_observer(&self) -> bool {
-        let (own, members) = (self.config.node, self.configuration());
+        let own = self.config.node;
+        let members = self.configuration();
         self.policy.profile.voting.is_observer
             && !members.profile_of(own).voting.is_observer
             && !members.is_permanent_observer(own)

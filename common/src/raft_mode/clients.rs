@@ -89,8 +89,13 @@ pub(super) enum LeaderRequestWork {
 impl ClientRequests {
     /// `draw` is a random number.
     pub(super) fn new(draw: u64) -> Self {
-        let (requests, reads, grants, reading) = Default::default();
-        Self { requests, forwarding: ForwardedRequests::new(draw), reads, grants, reading }
+        Self {
+            requests: PendingRequests::default(),
+            forwarding: ForwardedRequests::new(draw),
+            reads: WaitingReads::default(),
+            grants: LockWaiters::default(),
+            reading: ReadExecutor::default(),
+        }
     }
 
     /// Answers a request at once, or keeps it. Returns whether it needs the leader.
@@ -125,7 +130,8 @@ impl ClientRequests {
         // Request ids are no longer remembered then, and repeating a claim is harmless.
         let is_remembered = call.tag.is_some() && lock.is_none();
         let timeout = if is_remembered { timeout.min(session::REMEMBERED) } else { timeout };
-        let (name, feature) = (call.id.clone(), call.request.newest_feature());
+        let name = call.id.clone();
+        let feature = call.request.newest_feature();
         let rules = depends_on_rules(&call).then(|| replica.rules_digest());
         let (action, freshness) =
             RequestDispatch::of(call, etcd_user.as_ref(), &replica.state().rules);
@@ -149,7 +155,9 @@ impl ClientRequests {
             return Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(RETRY_AFTER_MS));
         }
         let mut pending = PendingRequest::new(name, action, form, feature, session, lock);
-        (pending.rules, pending.etcd_user, pending.omits_user) = (rules, etcd_user, omits_user);
+        pending.rules = rules;
+        pending.etcd_user = etcd_user;
+        pending.omits_user = omits_user;
         self.requests.add(id, pending, replica.now() + timeout);
         if let Some(revision) = session {
             self.reads.await_revision(id, revision);
@@ -165,8 +173,10 @@ impl ClientRequests {
         holds_writes: bool,
         out: &mut RaftResponder<'_>,
     ) -> Option<LeaderRequestWork> {
-        let (replica, pending) = (out.replica(), self.requests.get(id)?);
-        let (term, own) = (replica.raft().term(), replica.config().node);
+        let replica = out.replica();
+        let pending = self.requests.get(id)?;
+        let term = replica.raft().term();
+        let own = replica.config().node;
         let is_write = matches!(pending.action, RequestDispatch::Write { .. });
         let is_held = || holds_writes || replica.copies_much() && pending.copies();
         let overtakes = (holds_writes || replica.copies_much()) && pending.may_overtake(replica);
@@ -256,7 +266,8 @@ impl ClientRequests {
 
     /// Forwards all reads that were collected, in one message.
     pub(super) fn forward_reads(&mut self, out: &mut RaftResponder<'_>) {
-        let (replica, reads) = (out.replica(), self.forwarding.take_reads());
+        let replica = out.replica();
+        let reads = self.forwarding.take_reads();
         if reads.is_empty() {
             return;
         }
@@ -590,7 +601,8 @@ impl ClientRequests {
 
     fn on_facts(&mut self, request: RequestId, facts: ReplyFacts, out: &mut RaftResponder<'_>) {
         let Some(pending) = self.take(request) else { return };
-        let (header, when) = (pending.reply_header(out.replica()), out.when());
+        let header = pending.reply_header(out.replica());
+        let when = out.when();
         match pending.form {
             FullOrPartialReply::Reply => out.answer(request, header, Ok(facts.into_bare_reply())),
             FullOrPartialReply::Partial => {

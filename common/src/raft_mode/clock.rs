@@ -79,7 +79,8 @@ impl LogClock {
     }
 
     pub(super) fn on_stamped(&mut self) {
-        (self.stamped, self.led) = (self.running_time(), Duration::ZERO);
+        self.stamped = self.running_time();
+        self.led = Duration::ZERO;
     }
 
     /// Returns the running time that this node had no leader, if the term is new or it was longer

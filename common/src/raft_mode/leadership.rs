@@ -138,7 +138,8 @@ pub(super) struct LeaderStepContext<'a> {
 impl LeaderStepContext<'_> {
     /// A client of this node needs the leader.
     pub(super) fn on_task(&mut self, now: Time, id: RequestId, task: LeaderRequestWork) {
-        let (requester, term) = (LeaderRequestOrigin::Client(id), self.replica.raft().term());
+        let requester = LeaderRequestOrigin::Client(id);
+        let term = self.replica.raft().term();
         match task {
             LeaderRequestWork::Read(leases) => {
                 self.parts.rounds.queue(QueuedRead(requester, leases));

@@ -122,7 +122,8 @@ impl ReadExecutor {
             }
         }
         while let Some((reader, operation, state)) = self.next_waiting() {
-            let (stamp, its) = (replica.read_stamp(), operation.clone());
+            let stamp = replica.read_stamp();
+            let its = operation.clone();
             let found = replica.jobs().begin(move || find(&state, stamp, &its, None));
             self.running.push(RunningRead { reader, operation, found, is_abandoned: false });
         }
@@ -150,7 +151,8 @@ impl ReadExecutor {
             let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
             out.answer(*request, header.clone(), Err(failure));
         }
-        (self.waiting, self.running) = Default::default();
+        self.waiting = VecDeque::new();
+        self.running = Vec::new();
     }
 
     pub(super) fn queue_partial_reply(&mut self, reply: RaftReplyPart) {
@@ -183,8 +185,8 @@ impl ReadExecutor {
         (mut outcome, sorted): ReadResult,
         out: &mut RaftResponder<'_>,
     ) {
-        let (ReadRecipient { request, form, header, when, revision }, now) =
-            (reader, out.replica().now());
+        let ReadRecipient { request, form, header, when, revision } = reader;
+        let now = out.replica().now();
         if let Ok(Reply::Agents(page)) = &mut outcome {
             out.replica().presence().describe(page);
         } else if let Ok(Reply::Transacted(done)) = &outcome {

@@ -15,7 +15,8 @@ use crate::raft_mode::failures::{RETRY_AFTER_MS, has_keys};
 pub(super) fn incomparable(command: &[u8]) -> Option<Failure> {
     const NAMED_MAX: usize = 8;
     let request = Proposal::read(command)?.command.into_request()?;
-    let (mut keys, mut counted) = (BTreeSet::new(), Vec::new());
+    let mut keys = BTreeSet::new();
+    let mut counted = Vec::new();
     request.view().each(|access| {
         let name = || match access.keys.cover() {
             Selection::Key(key) => key.to_string(),

@@ -84,22 +84,21 @@ impl Replica {
     pub(super) fn new(config: Config, raft: Raft, state: State) -> Self {
         let journal = Journal::new(raft.applied_index(), &state);
         let rules = (Arc::clone(&state.rules), state.rules.digest());
-        let (clock, versions, jobs, applying, retention, changes, copying) = Default::default();
         Self {
             config,
             raft,
             state,
             journal,
-            clock,
+            clock: LogClock::default(),
             renewals: LeaseRenewalTimes::default(),
             presence: AgentPresence::default(),
-            versions,
+            versions: BTreeMap::new(),
             rules,
-            jobs,
-            applying,
-            retention,
-            changes,
-            copying,
+            jobs: BackgroundJobQueue::default(),
+            applying: None,
+            retention: HistoryRetention::default(),
+            changes: 0,
+            copying: Default::default(),
             repeated_modes: VecDeque::new(),
         }
     }
@@ -266,8 +265,12 @@ impl Replica {
     }
 
     pub(super) fn presence(&self) -> AgentPresenceView<'_> {
-        let (presence, agents, raft) = (&self.presence, &*self.state.agents, &self.raft);
-        let (node, now, stamp) = (self.config.node, self.clock.now, self.read_stamp());
+        let presence = &self.presence;
+        let agents = &*self.state.agents;
+        let raft = &self.raft;
+        let node = self.config.node;
+        let now = self.clock.now;
+        let stamp = self.read_stamp();
         AgentPresenceView { presence, agents, raft, node, now, stamp }
     }
 
@@ -289,7 +292,8 @@ impl Replica {
     /// applies none while a job has the entry, or once the step has `spent` enough.
     pub(super) fn apply_next(&mut self, spent: &mut u64) -> Option<(EntryId, Option<Applied>)> {
         let (id, entry) = self.raft.next_committed()?;
-        let (floor, modes) = (self.state.history.floor(), self.state.modes.digest());
+        let floor = self.state.history.floor();
+        let modes = self.state.modes.digest();
         let applied = match entry.payload.command() {
             Some((stamp, command)) => Some(self.try_execute(id.index, stamp, command, spent)?),
             None => None,
@@ -332,7 +336,8 @@ impl Replica {
             self.replace_state(state);
             return Some(applied);
         }
-        let (proposal, cost_max) = (Proposal::read(command), self.cost_max());
+        let proposal = Proposal::read(command);
+        let cost_max = self.cost_max();
         let cost =
             self.state.cost_of_entry(stamp, proposal.as_ref().map(|it| &it.command), cost_max);
         *spent += cost;
@@ -343,7 +348,8 @@ impl Replica {
             return Some(applied);
         }
         if cost > cost_max {
-            let (mut state, mut journal) = (self.state.clone(), self.journal.clone());
+            let mut state = self.state.clone();
+            let mut journal = self.journal.clone();
             let command = command.clone();
             self.applying = Some(self.jobs.begin(move || {
                 let swept = sweep(&mut state, usize::MAX);
@@ -424,7 +430,8 @@ impl Replica {
         if !Arc::ptr_eq(&self.rules.0, &self.state.rules) {
             self.rules = (Arc::clone(&self.state.rules), self.state.rules.digest());
         }
-        let (hash, bytes) = (self.state.hash(), self.state.bytes());
+        let hash = self.state.hash();
+        let bytes = self.state.bytes();
         self.raft.describe(Machine { hash, bytes, saved_bytes: self.state.saved_bytes() });
         hash
     }
@@ -527,7 +534,8 @@ impl Replica {
 
     /// The failure while this node does not apply the entries that it knows to be committed.
     pub(super) fn cannot_apply(&self) -> Failure {
-        let (name, lacking) = (&self.config.name, self.raft.lacking());
+        let name = &self.config.name;
+        let lacking = self.raft.lacking();
         let message = if self.raft.free_space().is_full() {
             format!("the disk of {name} is full, so it is falling behind")
         } else {

@@ -53,7 +53,8 @@ impl Content for Snapshot {
     }
 
     fn frames(&self) -> impl Iterator<Item = Vec<u8>> {
-        let (configuration, state) = (self.configuration.clone(), self.state.head());
+        let configuration = self.configuration.clone();
+        let state = self.state.head();
         snapshot::frames(
             RaftSnapshotHead { last: self.last, configuration, state },
             self.state.parts(),
@@ -88,8 +89,8 @@ mod tests {
     fn r25_a_snapshot_that_goes_too_far_is_damage() {
         let read = |index| {
             let last = EntryId { index: Index(index), ..EntryId::default() };
-            let (configuration, state) = (Configuration::default(), State::new(Mode::Raft));
-            let snapshot = Snapshot { last, configuration, state };
+            let state = State::new(Mode::Raft);
+            let snapshot = Snapshot { last, configuration: Configuration::default(), state };
             let bytes: Vec<u8> = snapshot.frames().flatten().collect();
             Snapshot::read(&mut bytes.as_slice())
         };
@@ -103,10 +104,12 @@ mod tests {
         let key = Key::try_from("key").expect("a key");
         let mut state = State::new(Mode::Raft);
         state.store.put(&key, Writing { value: b"value", lease: None, revision: 1 });
-        let (last, name) = (EntryId::default(), "n1".parse().expect("a name"));
+        let last = EntryId::default();
+        let name = "n1".parse().expect("a name");
         let configuration = Configuration::alone(NodeId(1), name, Default::default());
         let read = |times| {
-            let (configuration, head) = (configuration.clone(), state.head());
+            let configuration = configuration.clone();
+            let head = state.head();
             let key = || state.parts().filter(|part| matches!(part, Part::Key(..)));
             let parts = state.parts().chain((1..times).flat_map(|_| key()));
             let frames =

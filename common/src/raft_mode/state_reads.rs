@@ -45,14 +45,16 @@ pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<
             Reply::History(history_of(state, key, *from, *limit)?)
         }
         RaftReadRequest::Diff(args @ Diff { from, to, .. }) => {
-            let (from, to) = (check_revision(state, *from)?, to.unwrap_or(state.revision));
+            let from = check_revision(state, *from)?;
+            let to = to.unwrap_or(state.revision);
             let to = check_revision(state, to)?;
             Reply::Diff(diff(state, args, from, to))
         }
         RaftReadRequest::LeaseShow(args @ LeaseShow { lease: id, .. }) => {
             let lease = state.leases.get(*id).ok_or_else(no_lease)?;
             let (keys, next) = keys_of(lease, args);
-            let (keys, more) = (Some(keys), next.is_some());
+            let keys = Some(keys);
+            let more = next.is_some();
             Reply::Lease(Lease { keys, more, next, ..lease_reply(stamp, *id, lease) })
         }
         RaftReadRequest::LeaseList(LeaseList { start, .. }) => {
@@ -133,12 +135,13 @@ pub(super) fn as_scan(state: &State, request: &Request) -> Option<Scan> {
     if let Request::List(it) = request {
         let mut scan = Scan::new(Span::bounded(&it.prefix, it.start.as_deref(), it.end.as_deref()));
         scan.revision = it.at.map(|at| revision_of(state, at));
-        (scan.limit, scan.visible) = (it.limit.unwrap_or(0), it.visible.clone());
+        scan.limit = it.limit.unwrap_or(0);
+        scan.visible = it.visible.clone();
         Some(scan)
     } else if let Request::Diff(it) = request {
         let mut scan = Scan::new(Span::bounded(&it.prefix, it.start.as_deref(), None));
-        (scan.limit, scan.revision) =
-            (it.limit.unwrap_or(0), Some(it.from.min(it.to.unwrap_or(u64::MAX))));
+        scan.limit = it.limit.unwrap_or(0);
+        scan.revision = Some(it.from.min(it.to.unwrap_or(u64::MAX)));
         Some(scan)
     } else if let Request::Scan(scan) = request {
         Some(dated(state, scan))
@@ -187,7 +190,8 @@ fn history_of(
     }
     let from = from.unwrap_or(floor);
     let limit = at_most(limit);
-    let (mut versions, mut bytes) = (Vec::new(), 0);
+    let mut versions = Vec::new();
+    let mut bytes = 0;
     for event in history.of_since(store, key, from) {
         if versions.len() >= limit.min(PAGE_ITEMS_MAX) || bytes >= PAGE_BYTES_MAX {
             let next = Some(event.revision);
@@ -228,10 +232,12 @@ fn diff(
 ) -> reply::Diff {
     let at = |key: &Key, revision| state.history.at(&state.store, key, revision);
     let limit = at_most(*limit);
-    let (mut items, mut bytes) = (Vec::new(), 0);
+    let mut items = Vec::new();
+    let mut bytes = 0;
     let span = Span::bounded(prefix, start.as_deref(), None);
     for key in state.changed_after(&span, from.min(to)).filter(|key| visible.shows(key.as_str())) {
-        let (before, after) = (at(key, from), at(key, to));
+        let before = at(key, from);
+        let after = at(key, to);
         if before.map(store::Item::bytes) == after.map(store::Item::bytes) {
             continue;
         }
@@ -245,7 +251,8 @@ fn diff(
         let split = |item: Option<&store::Item>| {
             item.map_or((None, None), |item| bytes::split(item.value()))
         };
-        let ((before, before_b64), (after, after_b64)) = (split(before), split(after));
+        let (before, before_b64) = split(before);
+        let (after, after_b64) = split(after);
         items.push(Difference { key: key.clone(), before, before_b64, after, after_b64 });
     }
     reply::Diff { items, more: false, next: None, to }
@@ -267,7 +274,8 @@ fn lease_reply(stamp: Stamp, id: LeaseId, lease: &lease::Lease) -> Lease {
 
 /// A page of a lease's keys, and the start of the next page.
 fn keys_of(lease: &lease::Lease, args: &LeaseShow) -> (Vec<Key>, Option<Key>) {
-    let (mut keys, mut bytes) = (Vec::new(), 0);
+    let mut keys = Vec::new();
+    let mut bytes = 0;
     let binary = args.start_bytes();
     let start = binary.as_deref().or(args.start.as_deref().map(str::as_bytes)).unwrap_or_default();
     let from = Key::from_bytes(start).map_or(Bound::Unbounded, Bound::Included);

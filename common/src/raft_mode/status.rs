@@ -53,7 +53,8 @@ impl RaftMode {
 
     /// Adds the status of the log and its state.
     pub fn report(&self, now: Time, status: &mut Status) {
-        let (raft, state) = (self.raft(), self.state());
+        let raft = self.raft();
+        let state = self.state();
         let leader = raft.leader().and_then(|leader| raft.configuration().get(leader));
         status.role = raft.role_of(self.replica.config().node).to_owned();
         status.leader = leader.map(|member| member.name.clone());
@@ -119,7 +120,8 @@ impl RaftMode {
             return Err(self.replica.cannot_apply().message);
         }
         if !self.raft().has_caught_up() {
-            let (name, lacking) = (&self.replica.config().name, self.raft().lacking());
+            let name = &self.replica.config().name;
+            let lacking = self.raft().lacking();
             return Err(match lacking {
                 0 => format!("{name} is catching up"),
                 _ => format!("{name} is catching up, and lacks {lacking} committed entries"),

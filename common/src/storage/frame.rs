@@ -207,7 +207,8 @@ impl<R: BufRead> WalFrameReader<R> {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error),
             };
-            let (bytes, written) = (chunk.len(), written(chunk));
+            let bytes = chunk.len();
+            let written = written(chunk);
             if written > 0 {
                 self.rest.resize(self.rest.len() + std::mem::take(&mut self.zeros), 0);
                 self.rest.extend(&chunk[..written]);

@@ -262,7 +262,8 @@ impl Wal {
             bytes = self.segment_bytes.max(needed);
             disk.create(&name(number), bytes)?;
         }
-        (self.spare_bytes, self.lacking) = (0, 0);
+        self.spare_bytes = 0;
+        self.lacking = 0;
         self.begin(disk, number, bytes)
     }
 
@@ -309,7 +310,8 @@ impl Wal {
             self.lacking = 0;
             return Ok(free_space);
         }
-        let (file, bytes) = (name(last.number + 1), self.segment_bytes);
+        let file = name(last.number + 1);
+        let bytes = self.segment_bytes;
         let allocated = if bytes.max(if fits { 0 } else { needed }) > free {
             Err(io::ErrorKind::StorageFull.into()) // The rest of the last segment is the reserve.
         } else if fits {
@@ -320,7 +322,10 @@ impl Wal {
         };
         match allocated {
             Ok(0) => {}
-            Ok(bytes) => (self.spare_bytes, self.lacking) = (bytes, 0),
+            Ok(bytes) => {
+                self.spare_bytes = bytes;
+                self.lacking = 0;
+            }
             Err(error) if is_full(&error) => self.lacking = needed,
             Err(error) => return Err(error),
         }

@@ -21,9 +21,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let key = arguments.next().unwrap_or_else(|| "visits".to_owned());
     let count: usize = arguments.next().map_or(Ok(1_000), |count| count.parse())?;
     let client = Client::connect(Config::from_env()?).await?;
-    let (began, mut tasks) = (Instant::now(), JoinSet::new());
+    let began = Instant::now();
+    let mut tasks = JoinSet::new();
     for task in 0..TASKS {
-        let (client, key) = (client.clone(), key.clone());
+        let client = client.clone();
+        let key = key.clone();
         tasks.spawn(async move {
             for _ in (task..count).step_by(TASKS) {
                 client.incr(&key, 1).await?;

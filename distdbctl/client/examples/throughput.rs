@@ -20,7 +20,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut arguments = std::env::args().skip(1);
     let is_blocking = arguments.next().is_some_and(|driver| driver == "blocking");
     let seconds: u64 = arguments.next().map_or(Ok(3), |seconds| seconds.parse())?;
-    let (config, end) = (Config::from_env()?, Instant::now() + Duration::from_secs(seconds));
+    let config = Config::from_env()?;
+    let end = Instant::now() + Duration::from_secs(seconds);
     let counts = if is_blocking { blocking(&config, end) } else { multiplexed(config, end) };
     println!("{}", counts.into_iter().sum::<Result<u64, _>>()? / seconds.max(1));
     Ok(())
@@ -28,7 +29,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
 fn blocking(config: &Config, end: Instant) -> Vec<Result<u64, Error>> {
     let write = |writer| {
-        let (client, mut count) = (Client::connect(config.clone())?, 0);
+        let client = Client::connect(config.clone())?;
+        let mut count = 0;
         while Instant::now() < end {
             client.put(&key(writer, count), VALUE)?;
             count += 1;
@@ -45,7 +47,8 @@ fn blocking(config: &Config, end: Instant) -> Vec<Result<u64, Error>> {
 async fn multiplexed(config: Config, end: Instant) -> Vec<Result<u64, Error>> {
     let client = distdb_client::tokio::Client::new(config);
     let write = |writer| {
-        let (client, mut count) = (client.clone(), 0);
+        let client = client.clone();
+        let mut count = 0;
         async move {
             while Instant::now() < end {
                 client.put(&key(writer, count), VALUE).await?;

@@ -95,8 +95,8 @@ impl Client {
     /// nobody leads. A leader that is replaced before the observer has asked again is skipped.
     pub fn observe(&self, name: &str) -> Result<Observer, Error> {
         let request = locks::Leader::new(to_key(name)?);
-        let (current, link) =
-            (self.request_result(Request::Leader(request.clone()))?, self.another());
+        let current = self.request_result(Request::Leader(request.clone()))?;
+        let link = self.another();
         Ok(Observer { poller: Some(LeaderPoller::new(request, current, link.policy())), link })
     }
 

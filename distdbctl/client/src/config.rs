@@ -53,7 +53,8 @@ impl Config {
         let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
         let text = |name| variable(name).map(|value| value.to_string_lossy().trim().to_owned());
         let given = variable("DISTDB_RUNTIME_DIR");
-        let (is_given, is_root) = (given.is_some(), nix::unistd::geteuid().is_root());
+        let is_given = given.is_some();
+        let is_root = nix::unistd::geteuid().is_root();
         let dir = discovery::runtime_dir(given, is_root, variable("XDG_RUNTIME_DIR"));
         let dir = dir.filter(|dir| is_given || dir.exists()).unwrap_or_else(|| SYSTEM.into());
         let sockets = match (variable("DISTDB_SOCKET"), text("DISTDB_NODE")) {

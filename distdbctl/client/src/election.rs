@@ -71,7 +71,8 @@ impl Machine for LeaderPoller {
     type Event = Option<Leader>;
 
     fn on_line(&mut self, now: Time, line: &[u8]) -> Result<(), Error> {
-        (self.due, self.is_in_flight) = (now, false);
+        self.due = now;
+        self.is_in_flight = false;
         decode::result(line).map(|it| self.on_holder(it)).or_else(|it| self.on_error(now, it))
     }
 
@@ -79,7 +80,8 @@ impl Machine for LeaderPoller {
         if !self.policy.may_pass(&error, Patience::Lasting) {
             return Err(error);
         }
-        (self.due, self.is_in_flight) = (now + self.policy.pause_after(now, &error), false);
+        self.due = now + self.policy.pause_after(now, &error);
+        self.is_in_flight = false;
         self.outputs.push_back(Output::Disconnect);
         Ok(())
     }
@@ -91,7 +93,8 @@ impl Machine for LeaderPoller {
         if self.is_in_flight {
             return self.on_error(now, invalid(ErrorCode::Timeout, "the node does not answer"));
         }
-        (self.due, self.is_in_flight) = (now + POLL + GRACE, true);
+        self.due = now + POLL + GRACE;
+        self.is_in_flight = true;
         let call = Call { timeout: Some(POLL), ..Call::new(Request::Leader(self.request.clone())) };
         self.outputs.push_back(Output::Send(Box::new(call), self.policy.timeout));
         Ok(())

@@ -45,8 +45,17 @@ impl Entry {
         let reply::Item { key, value, value_b64, create_revision, mod_revision, version, lease } =
             item;
         let value = joined(value, value_b64).unwrap_or_default();
-        let (key, conflict, siblings) = (key.to_string(), false, Vec::new());
-        Self { key, value, create_revision, mod_revision, version, lease, conflict, siblings }
+        let key = key.to_string();
+        Self {
+            key,
+            value,
+            create_revision,
+            mod_revision,
+            version,
+            lease,
+            conflict: false,
+            siblings: Vec::new(),
+        }
     }
 
     pub(crate) fn of_get(got: reply::Get) -> Option<Self> {
@@ -145,7 +154,8 @@ impl Range {
 
     /// All keys from `start` up to, but not including, `end`.
     pub fn between(start: &str, end: &str) -> Self {
-        let (start, end) = (Some(start.to_owned()), Some(end.to_owned()));
+        let start = Some(start.to_owned());
+        let end = Some(end.to_owned());
         Self(keys::Range { start, end, ..keys::Range::new() })
     }
 

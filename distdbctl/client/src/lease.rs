@@ -32,8 +32,8 @@ pub struct Lock {
 impl Lock {
     /// An exclusive lock that is waited for as long as it takes.
     pub fn new(name: &str) -> Self {
-        let (ttl, sharing) = (Duration::from_secs(10), Sharing::Exclusive);
-        Self { name: name.to_owned(), ttl, wait: None, sharing, value: None }
+        let ttl = Duration::from_secs(10);
+        Self { name: name.to_owned(), ttl, wait: None, sharing: Sharing::Exclusive, value: None }
     }
 
     /// An election: `value` is what `Client::leader` shows while this client leads.
@@ -74,7 +74,8 @@ impl Lock {
         policy: Policy,
     ) -> Result<Claim, Error> {
         let value = to_value(self.value.as_deref().unwrap_or_default())?;
-        let (sharing, no_wait) = (self.sharing, self.wait == Some(Duration::ZERO));
+        let sharing = self.sharing;
+        let no_wait = self.wait == Some(Duration::ZERO);
         let lock =
             locks::Lock { sharing, value, no_wait, ..locks::Lock::new(to_key(&self.name)?, lease) };
         let request = if self.value.is_some() { Request::Elect(lock) } else { Request::Lock(lock) };

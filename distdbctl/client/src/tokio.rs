@@ -67,7 +67,8 @@ impl Client {
     /// A client that connects when it is first used.
     pub fn new(config: impl Into<Config>) -> Self {
         let config = config.into();
-        let (policy, session) = (config.policy(), SharedSession::new(&config));
+        let policy = config.policy();
+        let session = SharedSession::new(&config);
         Self { pool: Arc::new(ConnectionPool::new(config)), policy, session }
     }
 
@@ -93,7 +94,8 @@ impl Client {
     pub async fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
         let (selection, request) = watch.into_request()?;
         let mut watches = Watches::new(Clock::Monotonic.now(), vec![request], self.policy);
-        let (mut link, deadline) = (self.link(), Deadline::after(self.policy.timeout));
+        let mut link = self.link();
+        let deadline = Deadline::after(self.policy.timeout);
         let mut last =
             invalid(ErrorCode::Timeout, "the node did not confirm the start of the watch");
         while !watches.is_running() {

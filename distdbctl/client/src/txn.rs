@@ -89,7 +89,8 @@ impl Txn {
     }
 
     fn build(self) -> Result<(Transaction, TxnRequirements), Error> {
-        let (mut it, mut all) = (Transaction::new(), self.requirements);
+        let mut it = Transaction::new();
+        let mut all = self.requirements;
         it.compares = self.compares.into_iter().map(|it| it.0).collect::<Result<_, _>>()?;
         for (ops, steps) in [(self.then, &mut it.then), (self.otherwise, &mut it.otherwise)] {
             for op in ops {
@@ -228,7 +229,8 @@ impl Op {
     /// Stores a value under a key that exists, and keeps its lease.
     pub fn put_keeping_lease(key: &str, value: impl AsRef<[u8]>) -> Self {
         Self::new(to_key(key).map(Assign::new).and_then(|mut put| {
-            (put.value, put.keep_lease) = (Some(to_value(value.as_ref())?), true);
+            put.value = Some(to_value(value.as_ref())?);
+            put.keep_lease = true;
             Ok(Step::Put(put))
         }))
     }
@@ -236,7 +238,8 @@ impl Op {
     /// Gives a key that exists another lease, or none, and keeps its value.
     pub fn set_lease(key: &str, lease: Option<LeaseId>) -> Self {
         Self::new(to_key(key).map(Assign::new).map(|mut put| {
-            (put.keep_value, put.lease) = (true, lease);
+            put.keep_value = true;
+            put.lease = lease;
             Step::Put(put)
         }))
     }

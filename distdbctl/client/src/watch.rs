@@ -61,7 +61,9 @@ impl Watch {
         let Some(mut range) = self.1.map(WatchRange::new) else {
             return Ok((watch.selection.clone(), Request::Watch(watch)));
         };
-        (range.from, range.previous, range.progress) = (watch.from, watch.previous, watch.progress);
+        range.from = watch.from;
+        range.previous = watch.previous;
+        range.progress = watch.progress;
         Ok((watch.selection, Request::WatchRange(range)))
     }
 }
@@ -98,7 +100,8 @@ impl Event {
     fn of(event: WatchEvent) -> Self {
         let WatchEvent { kind, key, value, value_b64, previous, previous_b64, revision, .. } =
             event;
-        let (value, previous) = (joined(value, value_b64), joined(previous, previous_b64));
+        let value = joined(value, value_b64);
+        let previous = joined(previous, previous_b64);
         Self { kind, key: key.to_string(), value, previous, revision }
     }
 }

@@ -118,11 +118,10 @@ pub(crate) fn parse(words: &[OsString]) -> Result<CliArgs, clap::Error> {
     });
     let matches = match matches.map_err(|error| variables.blame(error)) {
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
-            let (globals, warnings) = Default::default();
             return Ok(CliArgs {
-                globals,
+                globals: GlobalFlags::default(),
                 command: Command::Help(help(words)),
-                warnings,
+                warnings: Vec::new(),
                 variables,
             });
         }

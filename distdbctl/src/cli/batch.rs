@@ -23,7 +23,9 @@ pub(crate) fn batch(
     batch: &BatchArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (mut first_failure, mut warning, mut is_in_doubt) = (None, None, false);
+    let mut first_failure = None;
+    let mut warning = None;
+    let mut is_in_doubt = false;
     let input = pipeline::open(batch.file.as_deref())?;
     let checker = BatchPrefixChecker::new(CliNodeClient::new(globals)?, output.style());
     let script = BatchScript::new(input, checker, output.style());

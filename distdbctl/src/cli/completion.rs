@@ -46,7 +46,8 @@ pub(crate) fn script(shell: Shell, output: &mut CliOutputStreams) -> Result<CliE
         .mut_subcommand("help", offer("topic", topics));
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut command, "distdbctl", &mut script);
-    let (script, head) = (String::from_utf8_lossy(&script), "_distdbctl() {\n");
+    let script = String::from_utf8_lossy(&script);
+    let head = "_distdbctl() {\n";
     let script = match shell {
         Shell::Bash => {
             script.replacen(head, &[head, include_str!("completion/keys.bash")].concat(), 1)
@@ -104,9 +105,13 @@ fn marked(matches: &ArgMatches) -> Option<&str> {
 
 /// The keys that begin so, up to their next slash, like files.
 fn keys(globals: &GlobalFlags, typed: &str) -> Result<BTreeSet<String>, CliError> {
-    let (mut words, mut start, deadline) = (BTreeSet::new(), None, Deadline::after(TIME_MAX));
+    let mut words = BTreeSet::new();
+    let mut start = None;
+    let deadline = Deadline::after(TIME_MAX);
     while words.len() < WORDS_MAX && !deadline.remaining().is_zero() {
-        let (prefix, limit, read) = (typed.to_owned(), Some(WORDS_MAX as u64), Some(Read::Stale));
+        let prefix = typed.to_owned();
+        let limit = Some(WORDS_MAX as u64);
+        let read = Some(Read::Stale);
         let range = Range { prefix, start, limit, read, keys_only: true, ..Range::new() };
         let page: List = call(globals, Request::List(range), deadline)?;
         let folder =

@@ -67,8 +67,8 @@ enum UsageWarningCondition {
 
 impl<'a> UsageWarnings<'a> {
     pub(crate) fn new(args: &CliArgs, words: &'a [OsString], output: &CliOutputStreams) -> Self {
-        let (globals, is_watched) =
-            (args.globals.clone(), output.is_terminal() && !output.is_json());
+        let globals = args.globals.clone();
+        let is_watched = output.is_terminal() && !output.is_json();
         // Each look at a remote node is another login.
         let setting = rules::UsageWarningContext { is_watched, is_local: globals.host.is_none() };
         let all = if globals.quiet { Vec::new() } else { setting.warnings(&args.command) };
@@ -140,7 +140,9 @@ impl UsageWarningProbe<'_> {
     }
 
     fn has_keys(&mut self, prefix: &str) -> Option<bool> {
-        let (prefix, limit, read) = (prefix.to_owned(), Some(1), Some(Read::Stale));
+        let prefix = prefix.to_owned();
+        let limit = Some(1);
+        let read = Some(Read::Stale);
         let range = Range { prefix, limit, read, keys_only: true, ..Range::new() };
         self.call(Request::List(range)).map(|page: List| page.more || !page.items.is_empty())
     }

@@ -34,7 +34,8 @@ pub(crate) fn unescape<'a>(text: &'a [u8], word: &mut Vec<u8>) -> &'a [u8] {
 
 /// Replaces all escapes. Fails with the offset of a backslash that begins none.
 pub(crate) fn unescape_all(text: &[u8]) -> Result<Vec<u8>, usize> {
-    let (mut bytes, mut rest) = (Vec::new(), text);
+    let mut bytes = Vec::new();
+    let mut rest = text;
     while let Some(at) = rest.iter().position(|byte| *byte == b'\\') {
         let after = &rest[at + 1..];
         bytes.extend(&rest[..at]);

@@ -19,7 +19,9 @@ const SINGLE_QUOTES: &str = "put the exact value in single quotes";
 
 pub(crate) fn read(document: &ImportDocument, entries: &mut ImportEntries) -> Result<(), CliError> {
     let text = with_newlines(&document.text);
-    let (mut rest, mut line, mut count) = (text.as_slice(), document.line, 0);
+    let mut rest = text.as_slice();
+    let mut line = document.line;
+    let mut count = 0;
     while !rest.is_empty() {
         let start = rest;
         rest = skip_blanks(text::unmarked(rest));
@@ -126,7 +128,8 @@ impl<'a> DotenvValue<'a> {
         self.has_variable = value.windows(2).any(is_variable);
         self.has_escape =
             value.windows(2).any(|it| it[0] == b'\\' && b"$?*()[]{}|^\\".contains(&it[1]));
-        (self.bytes, self.rest) = (value.to_vec(), rest);
+        self.bytes = value.to_vec();
+        self.rest = rest;
         Ok(())
     }
 

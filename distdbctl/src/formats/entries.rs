@@ -37,8 +37,14 @@ pub(crate) struct ImportEntries {
 
 impl ImportEntries {
     pub(crate) fn new(prefix: String, is_partial: bool) -> Self {
-        let (waiting, remarks) = Default::default();
-        Self { prefix, is_partial, takes_binary: false, waiting, has_had_any: false, remarks }
+        Self {
+            prefix,
+            is_partial,
+            takes_binary: false,
+            waiting: VecDeque::new(),
+            has_had_any: false,
+            remarks: ImportWarnings::default(),
+        }
     }
 
     pub(crate) fn add(

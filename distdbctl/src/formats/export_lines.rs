@@ -38,8 +38,8 @@ impl ExportLine {
         ttl_ms: Option<u64>,
         value: Value,
     ) -> Self {
-        let (ttl_ms, (value, value_b64)) =
-            (ttl_ms.map(|ms| ms.max(TTL_MS_MIN)), bytes::split(value));
+        let ttl_ms = ttl_ms.map(|ms| ms.max(TTL_MS_MIN));
+        let (value, value_b64) = bytes::split(value);
         Self { key, mode, element, ttl_ms, lease: None, value, value_b64 }
     }
 }

@@ -126,7 +126,9 @@ fn mandatory(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Er
 
 fn ternary(_: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let [value, yes, no, none] = bind(arguments, "value true_val false_val none_val")?;
-    let (value, yes, no) = (value.value()?, yes.value()?, no.value()?);
+    let value = value.value()?;
+    let yes = yes.value()?;
+    let no = no.value()?;
     let chosen = none.optional().filter(|_| value.is_none());
     Ok(chosen.unwrap_or(if value.is_true() { yes } else { no }).clone())
 }
@@ -199,7 +201,8 @@ fn groupby(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Erro
 /// To Jinja2, the fields of a map are not attributes.
 fn attr(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let [value, name] = bind(arguments, "value name")?;
-    let (value, name) = (value.value()?, name.string()?);
+    let value = value.value()?;
+    let name = name.string()?;
     let found = methods::check_field(state, value, name, None)?.get_attr(name)?;
     if python::is_dict(value) && !found.is_undefined() {
         return Err(invalid("attr does not read fields; write VALUE[NAME]"));

@@ -24,7 +24,8 @@ pub(super) fn add(
     node: &NodeName,
 ) {
     let reader = TemplateKeyReader(Arc::downgrade(snapshot));
-    let (for_key, for_exists) = (reader.clone(), reader.clone());
+    let for_key = reader.clone();
+    let for_exists = reader.clone();
     to.add_function("key", move |name: &str, rest: Rest<ValueOrKwargs>| for_key.key(name, &rest));
     to.add_function("exists", move |name: &str| for_exists.exists(name));
     to.add_function("keys", move |prefix: &str| reader.keys(prefix));

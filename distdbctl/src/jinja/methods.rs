@@ -124,7 +124,8 @@ fn of_string(
     name: &str,
     all: &[Value],
 ) -> Result<Value, Error> {
-    let (own, arguments) = (&all[0], &all[1..]);
+    let own = &all[0];
+    let arguments = &all[1..];
     Ok(match name {
         "center" | "ljust" | "rjust" => pad(name, all)?,
         "endswith" | "startswith"
@@ -187,7 +188,9 @@ fn of_string(
 
 pub(super) fn pad(method: &str, arguments: &[Value]) -> Result<Value, Error> {
     let [value, width, fillchar] = bind(arguments, "value width fillchar")?;
-    let (text, width, fill) = (value.string()?, width.size()?, fillchar.string_or(" ")?);
+    let text = value.string()?;
+    let width = width.size()?;
+    let fill = fillchar.string_or(" ")?;
     if fill.chars().count() != 1 {
         return Err(fillchar.expected("one character"));
     }
@@ -203,7 +206,8 @@ pub(super) fn pad(method: &str, arguments: &[Value]) -> Result<Value, Error> {
 pub(super) fn split(arguments: &[Value], is_from_right: bool) -> Result<Value, Error> {
     let [value, mark, most] = bind(arguments, "value sep maxsplit")?;
     let turned = |it: &str| if is_from_right { it.chars().rev().collect() } else { it.to_owned() };
-    let (text, most): (String, _) = (turned(value.string()?), limit(&most)?);
+    let text: String = turned(value.string()?);
+    let most = limit(&most)?;
     let mut parts: Vec<_> = match mark.optional() {
         Some(_) => {
             text.splitn(most.saturating_add(1), &turned(separator(&mark)?)).map(turned).collect()

@@ -187,7 +187,8 @@ fn concat(state: &mut State<'_, '_>, left: &Value, right: &Value) -> Result<Valu
 
 /// With a string on its left, it formats.
 fn remainder(state: &mut State<'_, '_>, left: &Value, right: &Value) -> Result<Value, Error> {
-    let (left, right) = (defined(state, left)?, defined(state, right)?);
+    let left = defined(state, left)?;
+    let right = defined(state, right)?;
     if left.as_str().is_some() {
         let values = if right.is_tuple() { python::items(&right)? } else { vec![right] };
         return state.apply_filter("format", &[vec![left], values].concat());
@@ -204,11 +205,13 @@ pub(super) fn modulo(left: &Value, right: &Value) -> Result<Value, Error> {
         return Err(invalid("division by zero"));
     }
     if left.is_integer() && right.is_integer() {
-        let (left, right) = (i128::try_from(left)?, i128::try_from(right)?);
+        let left = i128::try_from(left)?;
+        let right = i128::try_from(right)?;
         let rest = left.wrapping_rem(right);
         return Ok(Value::from(if rest.signum() == -right.signum() { rest + right } else { rest }));
     }
-    let (left, right) = (f64::try_from(left)?, f64::try_from(right)?);
+    let left = f64::try_from(left)?;
+    let right = f64::try_from(right)?;
     let rest = left % right;
     Ok(Value::from(if rest * right.signum() < 0.0 { rest + right } else { rest.copysign(right) }))
 }

@@ -165,7 +165,8 @@ pub(super) fn order(left: &Value, right: &Value) -> Result<Ordering, Error> {
         return Err(invalid("a range has no order; add the filter list"));
     }
     if is_list(left) && is_list(right) && left.is_tuple() == right.is_tuple() {
-        let (left, right) = (items(left)?, items(right)?);
+        let left = items(left)?;
+        let right = items(right)?;
         let different = left.iter().zip(&right).find(|(left, right)| left != right);
         return different.map_or(Ok(left.len().cmp(&right.len())), |it| order(it.0, it.1));
     }
@@ -195,7 +196,8 @@ pub(super) fn is_space(it: char) -> bool {
 
 /// Python's `split` without a separator.
 pub(super) fn words(text: &str, most_cuts: usize) -> Vec<&str> {
-    let (mut words, mut rest) = (Vec::new(), text.trim_start_matches(is_space));
+    let mut words = Vec::new();
+    let mut rest = text.trim_start_matches(is_space);
     while !rest.is_empty() {
         let cut = rest.split_once(is_space).filter(|_| words.len() < most_cuts);
         let (word, after) = cut.unwrap_or((rest, ""));
@@ -209,7 +211,8 @@ pub(super) fn words(text: &str, most_cuts: usize) -> Vec<&str> {
 pub(super) fn lines(text: &str, keeps_ends: bool) -> Vec<&str> {
     let is_break =
         |it| matches!(it, '\n'..='\r' | '\x1c'..='\x1e' | '\u{85}' | '\u{2028}' | '\u{2029}');
-    let (mut lines, mut rest) = (Vec::new(), text);
+    let mut lines = Vec::new();
+    let mut rest = text;
     while !rest.is_empty() {
         let (at, found) = rest.match_indices(is_break).next().unwrap_or((rest.len(), ""));
         let end = at + if rest[at..].starts_with("\r\n") { 2 } else { found.len() };

@@ -53,7 +53,8 @@ pub(super) fn listed(value: &Value) -> Result<Value, Error> {
 
 pub(super) fn contains(range: &Value, item: &Value) -> Option<bool> {
     let range = range.downcast_object_ref::<PythonRange>()?;
-    let (start, step) = (range.start as i128, range.step as i128);
+    let start = range.start as i128;
+    let step = range.step as i128;
     Some(item.as_i64().map(|it| i128::from(it) - start).is_some_and(|distance| {
         distance % step == 0 && (0..range.count as i128).contains(&(distance / step))
     }))
@@ -65,7 +66,8 @@ impl Object for PythonRange {
     }
 
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        let (at, count) = (isize::try_from(key.as_i64()?).ok()?, isize::try_from(self.count).ok()?);
+        let at = isize::try_from(key.as_i64()?).ok()?;
+        let count = isize::try_from(self.count).ok()?;
         let at = (-count..count).contains(&at).then(|| at.rem_euclid(count))?;
         Some(self.start.wrapping_add(self.step.wrapping_mul(at)).into())
     }

@@ -57,10 +57,11 @@ pub(super) fn braces(
     arguments: &[Value],
 ) -> Result<Value, Error> {
     let (positional, named) = arguments::split(arguments);
-    let (positional, named) =
-        (Value::from(positional.to_vec()), named.first().cloned().unwrap_or_default());
+    let positional = Value::from(positional.to_vec());
+    let named = named.first().cloned().unwrap_or_default();
     let index = |name: &str| name.parse::<usize>().map_or_else(|_| name.into(), Value::from);
-    let (mut counted, mut is_numbered) = (0_usize, false);
+    let mut counted = 0_usize;
+    let mut is_numbered = false;
     fill(&BRACES, pattern, |field| {
         let name = match field.get(1).map(|it| it.as_str()) {
             None if field[0].len() == 2 => return Ok(field[0][1..].to_owned()),
@@ -109,7 +110,8 @@ fn fill(
     pattern: &str,
     mut text_of: impl FnMut(&Captures<'_>) -> Result<String, Error>,
 ) -> Result<Value, Error> {
-    let (mut text, mut copied) = (String::new(), 0);
+    let mut text = String::new();
+    let mut copied = 0;
     for field in fields.captures_iter(pattern) {
         let whole = field.get(0).expect("it is the match itself");
         text += &pattern[copied..whole.start()];

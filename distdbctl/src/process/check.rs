@@ -27,8 +27,9 @@ impl RunningCheck {
         timeout: Duration,
         style: StderrMessageStyle,
     ) -> Result<Self, String> {
-        let (kill_at, stdin, stdout) =
-            (BootClockInstant::now() + timeout, io::stdin(), io::stdout());
+        let kill_at = BootClockInstant::now() + timeout;
+        let stdin = io::stdin();
+        let stdout = io::stdout();
         let deadlines = KillDeadlines { term_at: kill_at, kill_at };
         let pipes = (stdin.as_fd(), stdout.as_fd());
         let settings = GuardProcessSettings::new(pipes, deadlines, ChildSetup::apart(style));

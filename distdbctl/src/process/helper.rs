@@ -104,7 +104,8 @@ impl ChildLaunchSpec {
         if let Some(theirs) = &theirs {
             fcntl(theirs, FcntlArg::F_SETFD(FdFlag::empty()))?;
         }
-        let (parent, on_orphaned) = (getpid().as_raw(), on_orphaned as i32);
+        let parent = getpid().as_raw();
+        let on_orphaned = on_orphaned as i32;
         let launch =
             Self { parent, on_orphaned, gate: theirs.as_ref().map(AsRawFd::as_raw_fd), setup };
         let mut command = launch.setup.command(LAUNCH, &launch, words);

@@ -94,7 +94,8 @@ impl UnixSignalReader {
         loop {
             let info = self.fd.read_signal().ok().flatten()?;
             let signal = Signal::try_from(i32::try_from(info.ssi_signo).ok()?).ok()?;
-            let (is_from_terminal, mut seen) = (info.ssi_code == SI_KERNEL, self.seen());
+            let is_from_terminal = info.ssi_code == SI_KERNEL;
+            let mut seen = self.seen();
             let may_be_kept = signal == Signal::SIGHUP && seen.hangup.is_some();
             if may_be_kept && !is_from_terminal && !seen.is_relayed_hangup(info.ssi_pid) {
                 seen.hangup = Some(true);

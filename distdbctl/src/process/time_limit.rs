@@ -41,7 +41,9 @@ impl CommandTimeLimit {
         launched: &mut LaunchedChild,
         style: StderrMessageStyle,
     ) -> Option<CliExitCode> {
-        let (now, what, output) = (Instant::now(), self.what, CliOutputStreams::with_style(style));
+        let now = Instant::now();
+        let what = self.what;
+        let output = CliOutputStreams::with_style(style);
         if self.warn_at.take_if(|at| *at <= now).is_some() {
             let seconds = WARN_AFTER.as_secs();
             output.note(&format!(

@@ -46,7 +46,8 @@ impl BinaryKeysFlag {
         start: Option<&OsStr>,
         end: Option<&OsStr>,
     ) -> Result<Span, CliError> {
-        let (prefix, bounds) = (prefix.unwrap_or_default(), [start, end]);
+        let prefix = prefix.unwrap_or_default();
+        let bounds = [start, end];
         if self.is_on {
             let [start, end] = bounds.map(|it| it.map(unescaped).transpose());
             return Ok(Span::bytes(&unescaped(prefix)?, start?.as_deref(), end?.as_deref()));
@@ -78,7 +79,8 @@ pub(crate) fn scan(span: Span, at: Option<Moment>) -> Scan {
 /// The node has just answered for the text keys, so it needs to ask no other.
 fn counting(span: Span, at: Option<Moment>) -> Request {
     let mut scan = scan(span, at);
-    (scan.count_only, scan.read) = (true, Some(Read::Stale));
+    scan.count_only = true;
+    scan.read = Some(Read::Stale);
     Request::Scan(scan)
 }
 

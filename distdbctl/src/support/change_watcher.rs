@@ -59,7 +59,8 @@ impl KeyChangeWatcher {
     pub(crate) fn watch_instead(&mut self, selections: Vec<Selection>) {
         // The old ones end with their connection.
         self.client = self.client.another();
-        (self.watches, self.has_begun) = (watches_of(selections, &self.client), false);
+        self.watches = watches_of(selections, &self.client);
+        self.has_begun = false;
     }
 
     /// Waits for a change, at most `until` then. A hangup that is kept ends the wait, too.

@@ -43,9 +43,16 @@ pub(crate) struct LazyKeyValueSnapshot {
 impl LazyKeyValueSnapshot {
     pub(crate) fn new(client: CliNodeClient, hello: &Hello) -> Self {
         let is_limited = hello.peer.as_ref().is_none_or(|peer| peer.uid != 0);
-        let (freshness, may_fall_back, was_raft_mode) = Default::default();
-        let (revision, read, values) = Default::default();
-        Self { client, is_limited, freshness, may_fall_back, was_raft_mode, revision, read, values }
+        Self {
+            client,
+            is_limited,
+            freshness: None,
+            may_fall_back: false,
+            was_raft_mode: false,
+            revision: None,
+            read: BTreeSet::new(),
+            values: BTreeMap::new(),
+        }
     }
 
     #[must_use]
@@ -175,7 +182,8 @@ impl LazyKeyValueSnapshot {
                     && matches!(error.code, CliErrorCode::Node(_))
                     && self.client.may_pass(&error, Patience::Lasting) =>
             {
-                (self.freshness, self.may_fall_back) = (Some(Read::Stale), false);
+                self.freshness = Some(Read::Stale);
+                self.may_fall_back = false;
                 let read = self.call_as_set(selection, at)?;
                 CliOutputStreams::new(&self.client.globals)
                     .note(&format!("warning: {error}; using the node's copy, which may be stale"));
@@ -190,7 +198,9 @@ impl LazyKeyValueSnapshot {
         selection: &Selection,
         at: Option<Moment>,
     ) -> Result<(Vec<u64>, Vec<Item>), CliError> {
-        let (mut revisions, mut items, read) = (Vec::new(), Vec::new(), self.freshness);
+        let mut revisions = Vec::new();
+        let mut items = Vec::new();
+        let read = self.freshness;
         self.was_raft_mode = true;
         let mut add = |header: &Header, more: Vec<Item>| {
             self.was_raft_mode &= header.mode == Some(Mode::Raft);

@@ -50,7 +50,8 @@ pub(crate) struct LockSpec {
 
 impl LockSpec {
     pub(crate) fn claim(&self, lease: LeaseId, no_wait: bool) -> Request {
-        let (sharing, value) = (self.sharing, self.value.clone());
+        let sharing = self.sharing;
+        let value = self.value.clone();
         let lock = Lock { sharing, value, no_wait, ..Lock::new(self.name.clone(), lease) };
         if self.is_election { Request::Elect(lock) } else { Request::Lock(lock) }
     }
@@ -155,7 +156,8 @@ pub(crate) fn get(
                 return Ok(Err(signals::die_of(signal)));
             }
             Err(error) => {
-                let (client, lease) = (held_lease.another_client(), held_lease.id);
+                let client = held_lease.another_client();
+                let lease = held_lease.id;
                 release_lease(held_lease, None, output);
                 if error.code != CliErrorCode::Node(ErrorCode::Busy) {
                     return Err(error);

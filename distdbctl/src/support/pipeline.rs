@@ -133,7 +133,8 @@ fn abandoned<T>(
     may_change: bool,
     pending: &Receiver<InFlightPipelineLine<T>>,
 ) -> CliError {
-    let (mut lines, mut is_unknown) = (1, may_change);
+    let mut lines = 1;
+    let mut is_unknown = may_change;
     for next in pending.try_iter() {
         lines += 1;
         is_unknown |= next.may_change();

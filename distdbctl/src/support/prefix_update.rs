@@ -72,7 +72,8 @@ impl PrefixSnapshot {
             return Err(needs_raft(prefix, modes.mode_of(prefix)));
         }
         let at = at.map_or_else(|| latest(client, prefix).map(Moment::Revision), Ok)?;
-        let (mut revision, mut settings) = (0, BTreeMap::new());
+        let mut revision = 0;
+        let mut settings = BTreeMap::new();
         for item in items_at(client, prefix, at, &modes)? {
             revision = revision.max(item.mod_revision);
             settings.insert(item.key.clone(), ValueWithLease::of(&item)?);
@@ -232,8 +233,8 @@ pub(crate) fn items_at(
     at: Moment,
     modes: &ModeTable,
 ) -> Result<Vec<Item>, CliError> {
-    let (range, mut items) =
-        (Range { prefix: prefix.to_owned(), at: Some(at), ..Range::new() }, Vec::new());
+    let range = Range { prefix: prefix.to_owned(), at: Some(at), ..Range::new() };
+    let mut items = Vec::new();
     client.pages(Request::List(range), |_, page: List| {
         items.extend(
             page.items.into_iter().filter(|it| modes.mode_of(it.key.as_str()) == Mode::Raft),

@@ -49,7 +49,8 @@ pub(crate) fn if_ambiguous_at_node(
     let limit = if client.globals.host.is_some() { Duration::MAX } else { LOOK_UP_TIME_MAX };
     let deadline = Deadline::after(client.timeout().min(limit));
     let first_from = |suffix| {
-        let (start, read) = (Some(format!("{prefix}{suffix}")), Some(Read::Stale));
+        let start = Some(format!("{prefix}{suffix}"));
+        let read = Some(Read::Stale);
         let range = Range { start, read, limit: Some(1), keys_only: true, ..Range::new() };
         let list = Call::new(Request::List(Range { prefix: prefix.to_owned(), ..range }));
         decode::result::<List>(&client.call_once(&list, deadline).ok()?).ok()

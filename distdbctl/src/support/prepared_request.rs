@@ -70,7 +70,8 @@ impl PreparedRequest {
         self,
         explain: impl Fn(CliError) -> CliError + Send + Sync + 'static,
     ) -> Self {
-        let (view, explain): (ReplyDecoder, ErrorExplainer) = (self.view, Arc::new(explain));
+        let view: ReplyDecoder = self.view;
+        let explain: ErrorExplainer = Arc::new(explain);
         let of_view = Arc::clone(&explain);
         Self { view: Box::new(move |line| view(line).map_err(&*of_view)), explain, ..self }
     }
@@ -82,7 +83,8 @@ impl PreparedRequest {
 
     /// With that flag, it succeeds if its object does not exist.
     pub(crate) fn if_exists(self, IfExistsFlag { if_exists }: IfExistsFlag) -> Self {
-        let (inner, request) = (self.view, self.request.clone());
+        let inner = self.view;
+        let request = self.request.clone();
         let view: ReplyDecoder = Box::new(move |line| match inner(line) {
             Err(it) if if_exists => changed_field::excuse(&request, it),
             outcome => outcome,

@@ -45,7 +45,8 @@ impl RangeFlags {
         prefix: Option<&OsStr>,
         binary: BinaryKeysFlag,
     ) -> Result<Span, CliError> {
-        let (start, end) = (self.start.as_deref(), self.end.as_deref());
+        let start = self.start.as_deref();
+        let end = self.end.as_deref();
         // It is usually an empty variable.
         if [start, end].into_iter().flatten().any(OsStr::is_empty) {
             return Err(CliError::usage("--start and --end must not be empty")
@@ -75,8 +76,11 @@ words! {
 pub(crate) fn put_keeping(put: keys::Put, keep_value: bool, keep_lease: bool) -> PreparedRequest {
     let keys::Put { key, value, conditions, lease, previous, .. } = put;
     let mut assign = Assign::new(key.clone());
-    (assign.value, assign.keep_value) = ((!keep_value).then_some(value), keep_value);
-    (assign.lease, assign.keep_lease, assign.previous) = (lease, keep_lease, previous);
+    assign.value = (!keep_value).then_some(value);
+    assign.keep_value = keep_value;
+    assign.lease = lease;
+    assign.keep_lease = keep_lease;
+    assign.previous = previous;
     let conditions = [
         conditions.if_exists.then_some((Relation::Greater, Target::Version(0))),
         conditions.if_revision.map(|revision| (Relation::Equal, Target::Mod(revision))),

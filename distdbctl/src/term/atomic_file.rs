@@ -46,7 +46,8 @@ impl AtomicFile {
 
     /// Like [`Self::begin`], with a `prefix` for the temporary name.
     pub(crate) fn begin_as(prefix: &str, path: &Path) -> Result<Self, CliError> {
-        let (mut path, mut unfinished) = (path.to_owned(), None);
+        let mut path = path.to_owned();
+        let mut unfinished = None;
         // A descriptor shares its offset with its copy, and a socket can't be opened by name.
         let copy = |fd: BorrowedFd<'_>| fd.try_clone_to_owned().map(File::from);
         let file = WriteDestinationKind::of(&path).and_then(|destination| match destination {
@@ -71,7 +72,8 @@ impl AtomicFile {
         self.unsynced += bytes.len();
         let mut written = self.file.write_all(bytes);
         if self.unfinished.is_some() && self.unsynced >= SYNC_BYTES {
-            (written, self.unsynced) = (written.and_then(|()| self.file.sync_data()), 0);
+            written = written.and_then(|()| self.file.sync_data());
+            self.unsynced = 0;
         }
         written.map_err(|error| unwritable(&self.path, &error))
     }

@@ -95,14 +95,15 @@ impl CliNodeClient {
 
     /// A second connection of this client, which starts with its current node.
     pub(crate) fn another(&self) -> Self {
-        let (globals, session) = (Arc::clone(&self.globals), self.session.clone());
+        let globals = Arc::clone(&self.globals);
+        let session = self.session.clone();
         Self { globals, link: self.link.another(), session }
     }
 
     fn of(globals: GlobalFlags, purpose: ClientPurpose, sockets: Vec<PathBuf>) -> Self {
         let mut policy = Policy::new(globals.timeout, raw::random());
-        (policy.is_lasting, policy.is_relayed) =
-            (purpose == ClientPurpose::Lasting, globals.host.is_some());
+        policy.is_lasting = purpose == ClientPurpose::Lasting;
+        policy.is_relayed = globals.host.is_some();
         let globals = Arc::new(globals);
         let route = NodeConnector {
             globals: Arc::clone(&globals),

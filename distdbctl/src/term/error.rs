@@ -100,9 +100,17 @@ impl CliError {
     pub(crate) fn new(code: LocalErrorCode, message: impl Into<String>) -> Self {
         let message = message.into();
         let code = CliErrorCode::Own(code);
-        let (applied, acks, context, floor) = Default::default();
-        let (revision, retry_after_ms, hint) = Default::default();
-        Self { code, applied, acks, context, revision, floor, message, retry_after_ms, hint }
+        Self {
+            code,
+            applied: None,
+            acks: None,
+            context: None,
+            revision: 0,
+            floor: None,
+            message,
+            retry_after_ms: None,
+            hint: None,
+        }
     }
 
     pub(crate) fn usage(message: impl Into<String>) -> Self {
@@ -198,8 +206,9 @@ impl From<Failure> for CliError {
     fn from(failure: Failure) -> Self {
         let Failure { code, applied, acks, context, floor, message, retry_after_ms, hint } =
             failure;
-        let (code, context, revision) = (CliErrorCode::Node(code), context.map(Into::into), 0);
-        Self { code, applied, acks, context, revision, floor, message, retry_after_ms, hint }
+        let code = CliErrorCode::Node(code);
+        let context = context.map(Into::into);
+        Self { code, applied, acks, context, revision: 0, floor, message, retry_after_ms, hint }
     }
 }
 

@@ -77,7 +77,8 @@ impl StateFile {
     /// Whether the name still belongs to this file.
     fn is_still(&self, file: &File) -> bool {
         let identity = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
-        let (ours, named) = (file.metadata(), fs::metadata(&self.path));
+        let ours = file.metadata();
+        let named = fs::metadata(&self.path);
         ours.is_ok_and(|ours| named.is_ok_and(|named| identity(ours) == identity(named)))
     }
 

@@ -56,7 +56,8 @@ pub(crate) fn top(
 ) -> Result<CliExitCode, CliError> {
     let client = CliNodeClient::of_any(globals)?;
     let mut source = NodeReportFetcher { client, others: BTreeMap::new(), before: BTreeMap::new() };
-    let (first, interval) = (source.fetch()?, top.interval.max(INTERVAL_MIN));
+    let first = source.fetch()?;
+    let interval = top.interval.max(INTERVAL_MIN);
     if !output.is_for_people() || output::is_dumb() {
         thread::sleep(interval);
         let cluster = source.fetch()?;
@@ -67,7 +68,8 @@ pub(crate) fn top(
         ));
     }
     // Keys must work while a node hangs.
-    let (signals, (sender, updates)) = (UnixSignalReader::catch()?, mpsc::sync_channel(0));
+    let signals = UnixSignalReader::catch()?;
+    let (sender, updates) = mpsc::sync_channel(0);
     thread::spawn(move || {
         thread::sleep(interval);
         while sender.send(source.fetch()).is_ok() {
@@ -84,14 +86,20 @@ fn live(
     signals: &UnixSignalReader,
     output: &mut CliOutputStreams,
 ) -> Result<ProcessTermination, CliError> {
-    let (screen, stdin) = (AlternateScreen::enter(), io::stdin());
+    let screen = AlternateScreen::enter();
+    let stdin = io::stdin();
     let keyboard = screen.before.is_some().then(|| stdin.as_fd());
-    let (mut first, mut is_paused, mut drawn) = (0, false, String::new());
-    let (mut updated_at, mut trouble) = (Instant::now(), None);
+    let mut first = 0;
+    let mut is_paused = false;
+    let mut drawn = String::new();
+    let mut updated_at = Instant::now();
+    let mut trouble = None;
     loop {
         match updates.try_recv() {
             Ok(Ok(new)) if !is_paused => {
-                (cluster, updated_at, trouble) = (new, Instant::now(), None);
+                cluster = new;
+                updated_at = Instant::now();
+                trouble = None;
             }
             Ok(Err(error)) => trouble = Some(error.message),
             Ok(Ok(_)) | Err(_) => {}
@@ -137,7 +145,8 @@ fn live(
 fn frame(cluster: &ClusterSample, first: &mut usize, last: &str) -> String {
     let size = terminal_size::terminal_size().map(|(width, height)| (width.0, height.0));
     let (width, height) = size.map_or((80, 24), |(width, height)| (width.into(), height.into()));
-    let (lines, rows_max) = (layout::lines(cluster, (width, height)), height.saturating_sub(1));
+    let lines = layout::lines(cluster, (width, height));
+    let rows_max = height.saturating_sub(1);
     *first = lines.len().saturating_sub(rows_max).min(*first);
     let shown =
         lines[*first..].iter().map(String::as_str).chain(std::iter::repeat("")).take(rows_max);

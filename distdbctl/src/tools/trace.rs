@@ -97,7 +97,8 @@ fn of_nodes(
     let sockets = sockets::named_or_all(globals)?;
     let request = Request::Trace(Recent { last: Some(trace.last), limit: None });
     let answers = client::call_each::<trace::Trace>(globals, &sockets, &request, globals.timeout);
-    let (mut events, mut failed) = (Vec::new(), None);
+    let mut events = Vec::new();
+    let mut failed = None;
     for (path, answer) in sockets.iter().zip(answers) {
         match answer {
             Ok(reply) => {

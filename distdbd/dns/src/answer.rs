@@ -37,7 +37,8 @@ const OPT_BYTES: usize = 11;
 /// `None` for less than a header, and for a response: two servers would answer each other for ever.
 pub(crate) fn respond(server: &DnsServer, query: &[u8], route: DnsRoute) -> Option<BytesMut> {
     let query = Message::from_slice(query).ok().filter(|it| !it.header().qr())?;
-    let (question, edns) = (query.sole_question().ok(), read_edns(query));
+    let question = query.sole_question().ok();
+    let edns = read_edns(query);
     let found = match (&question, &edns) {
         _ if query.header().opcode() != Opcode::QUERY => Err(OptRcode::NOTIMP),
         (_, Err(code)) => Err(*code),
@@ -112,7 +113,8 @@ fn begin(
 ) -> Option<AnswerBuilder<DnsResponseBuffer>> {
     let buffer = StaticCompressor::new(BytesMut::with_capacity(UDP_BYTES_MIN.into()));
     let mut response = MessageBuilder::from_target(buffer).ok()?.question();
-    let (header, query_header) = (response.header_mut(), query.header());
+    let header = response.header_mut();
+    let query_header = query.header();
     header.set_id(query_header.id());
     header.set_qr(true);
     header.set_opcode(query_header.opcode());
@@ -154,7 +156,9 @@ impl<'a> ZoneLookup<'a> {
         // A name above another of our domains exists, too (RFC 8020 §2).
         let exists = found.is_some() || server.zones.iter().any(|it| it.path.starts_with(&path));
         let code = if exists { OptRcode::NOERROR } else { OptRcode::NXDOMAIN };
-        let (is_apex, ttl, records_max) = (below.is_empty(), server.ttl, server.records_max);
+        let is_apex = below.is_empty();
+        let ttl = server.ttl;
+        let records_max = server.records_max;
         // A cached CNAME would hide the SRV records of a name such as `_web._tcp`.
         let may_alias = !question.qname().first().as_slice().starts_with(b"_");
         let addresses = match question.qtype() {
@@ -221,7 +225,8 @@ impl<'a> ZoneLookup<'a> {
         answer: &mut AnswerBuilder<DnsResponseBuffer>,
         count: usize,
     ) -> Result<(), PushError> {
-        let (name, ttl) = (self.question.qname(), self.ttl);
+        let name = self.question.qname();
+        let ttl = self.ttl;
         answer.rewind();
         self.addresses.iter().take(count).try_for_each(|it| {
             let target = || self.zone.target(&it.host);
@@ -250,8 +255,8 @@ impl<'a> ZoneLookup<'a> {
 
     /// There are no secondary servers, so only the last number matters.
     fn soa(&self) -> impl ComposeRecord {
-        let (server, mailbox) =
-            (self.zone.target(&InstanceHost::Ip(self.route.server)), Name::root());
+        let server = self.zone.target(&InstanceHost::Ip(self.route.server));
+        let mailbox = Name::root();
         let soa = Soa::new(server, mailbox, Serial(1), Ttl::HOUR, Ttl::MINUTE, Ttl::DAY, self.ttl);
         (&self.zone.name, self.ttl, soa)
     }

@@ -22,7 +22,8 @@ pub(crate) struct ServiceCatalog {
 impl ServiceCatalog {
     /// Stores or removes a key. Returns why it is skipped, unless it was skipped before.
     pub(crate) fn set(&mut self, key: &str, value: Option<&[u8]>) -> Option<&'static str> {
-        let (service, was_skipped) = (service_of(key), self.skipped.remove(key));
+        let service = service_of(key);
+        let was_skipped = self.skipped.remove(key);
         if let Some(service) = &service
             && let Some(instances) = self.services.get_mut(service)
             && instances.remove(key).is_some()

@@ -82,7 +82,8 @@ fn load(client: &Client, server: &DnsServer) -> Result<u64, Error> {
         }
         list => list?,
     };
-    let (revision, mut catalog) = (list.revision(), ServiceCatalog::default());
+    let revision = list.revision();
+    let mut catalog = ServiceCatalog::default();
     for entry in list {
         let entry = entry?;
         let is_new = || server.catalog().as_ref().is_none_or(|old| !old.skips(&entry.key));

@@ -32,10 +32,14 @@ pub(crate) fn exchange(
     buffer: &mut [u8],
     respond: impl FnOnce(&[u8], DnsRoute) -> Option<BytesMut>,
 ) -> Option<usize> {
-    let (fd, flags) = (socket.as_raw_fd(), MsgFlags::empty());
-    let (mut parts, mut control) = ([IoSliceMut::new(buffer)], nix::cmsg_space!(in6_pktinfo));
+    let fd = socket.as_raw_fd();
+    let flags = MsgFlags::empty();
+    let mut parts = [IoSliceMut::new(buffer)];
+    let mut control = nix::cmsg_space!(in6_pktinfo);
     let received = recvmsg::<SockaddrStorage>(fd, &mut parts, Some(&mut control), flags).ok()?;
-    let (length, peer, info) = (received.bytes, received.address?, received.cmsgs().ok()?.next()?);
+    let length = received.bytes;
+    let peer = received.address?;
+    let info = received.cmsgs().ok()?.next()?;
     // Interface 0 leaves the choice to the routes, which may be asymmetric.
     let (v4, v6);
     let (client, server, source) = if let ControlMessageOwned::Ipv4PacketInfo(info) = info {

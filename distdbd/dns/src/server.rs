@@ -35,9 +35,16 @@ pub(crate) struct DnsServer {
 
 impl DnsServer {
     pub(crate) fn new(zones: Vec<DnsZone>, ttl: Ttl, records_max: Option<u16>) -> Self {
-        let (is_current, catalog, responses, truncated) = Default::default();
         let records_max = records_max.map_or(usize::MAX, usize::from);
-        Self { zones, ttl, records_max, is_current, catalog, responses, truncated }
+        Self {
+            zones,
+            ttl,
+            records_max,
+            is_current: AtomicBool::default(),
+            catalog: RwLock::default(),
+            responses: Default::default(),
+            truncated: AtomicU64::default(),
+        }
     }
 
     /// `None` before the first load.

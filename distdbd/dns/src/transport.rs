@@ -30,7 +30,9 @@ pub(crate) async fn listen(
     tasks: &mut JoinSet<()>,
 ) -> io::Result<SocketAddr> {
     let (listener, socket) = bind(address).await?;
-    let (bound, of_udp, of_tcp) = (socket.local_addr()?, Arc::clone(server), Arc::clone(server));
+    let bound = socket.local_addr()?;
+    let of_udp = Arc::clone(server);
+    let of_tcp = Arc::clone(server);
     tasks.spawn_blocking(move || serve_datagrams(&socket, &of_udp));
     let handle = move |stream| serve_stream(stream, Arc::clone(&of_tcp));
     tasks.spawn(tcp::serve(listener, CONNECTIONS_MAX, None, handle));
@@ -61,7 +63,8 @@ fn serve_datagrams(socket: &UdpSocket, server: &DnsServer) {
 
 async fn serve_stream(mut stream: TcpStream, server: Arc<DnsServer>) -> Option<()> {
     stream.set_nodelay(true).ok()?;
-    let (peer, local) = (stream.peer_addr().ok()?, stream.local_addr().ok()?);
+    let peer = stream.peer_addr().ok()?;
+    let local = stream.local_addr().ok()?;
     let route = DnsRoute::new(DnsTransport::Tcp, peer.ip(), local.ip());
     loop {
         let exchanged = exchange(&mut stream, &server, route);

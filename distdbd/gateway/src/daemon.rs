@@ -240,7 +240,8 @@ pub(crate) async fn publish_urls(node: &Arc<NodeHandle>, is_agent: bool) -> Infa
     if is_agent || node.settings.client_urls.is_empty() {
         return std::future::pending().await;
     }
-    let (context, mut reported) = (CallContext::new(node, TIMEOUT), None);
+    let context = CallContext::new(node, TIMEOUT);
+    let mut reported = None;
     let request = Request::MemberUrls(MemberUrls::new(node.settings.client_urls.clone()));
     while let Err(error) = context.request::<UrlsSet>(request.clone()).await {
         if reported.replace(error.kind()) != Some(error.kind()) {

@@ -73,8 +73,8 @@ impl GatewayRunError {
 /// Runs the gateway until SIGTERM or SIGINT. A second signal ends it at once.
 pub async fn serve(args: &Args) -> Result<(), GatewayRunError> {
     let signals = ShutdownSignals::listen().context("can't handle signals");
-    let (mut signals, stop) =
-        (signals.map_err(GatewayRunError::Unready)?, CancellationToken::new());
+    let mut signals = signals.map_err(GatewayRunError::Unready)?;
+    let stop = CancellationToken::new();
     let second_signal = async {
         let signal = signals.next().await;
         tracing::info!(signal, "stopping");

@@ -53,8 +53,8 @@ impl PasswdArgs {
         let client = Client::new(args.config()?);
         let password = if stdin().is_terminal() { prompt_twice()? } else { prompt::read_line()? };
         ensure!(!password.is_empty(), "the password is empty");
-        let (hash, failed) =
-            (password::hash(&password)?, format!("can't set the password of {user}"));
+        let hash = password::hash(&password)?;
+        let failed = format!("can't set the password of {user}");
         let change = AuthChange::SetPassword { user, hash: Some(hash), force: true };
         let call = Call::new(Request::EtcdAuthChange(change));
         client.request::<AuthChanged>(call).await.map(drop).context(failed)

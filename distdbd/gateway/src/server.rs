@@ -191,13 +191,14 @@ impl SharedServerState {
                 if max < CONNECTIONS_MAX { "; raise LimitNOFILE or ulimit -n" } else { "" };
             return REFUSED.log(client, format_args!("the limit of {max} is reached{advice}"));
         };
-        let (server, node, evicted) = (Arc::clone(self), Arc::clone(node), Arc::default());
+        let server = Arc::clone(self);
+        let node = Arc::clone(node);
         let connection = ClientConnection {
             server,
             node,
             client,
             certified: OnceLock::new(),
-            evicted,
+            evicted: Arc::default(),
             uses_http2: Notify::new(),
         };
         connections.spawn(async move {
@@ -262,7 +263,8 @@ impl ClientConnection {
         if is_http2 {
             self.uses_http2.notify_one();
         }
-        let (responding, node) = (methods::route(self, request), Arc::clone(&self.node));
+        let responding = methods::route(self, request);
+        let node = Arc::clone(&self.node);
         async move {
             let mut response = responding.await?;
             if !is_http2 && node.stopping.is_cancelled() {
@@ -333,7 +335,8 @@ pub(crate) async fn serve_probes(
             REFUSED.log(client, format_args!("--metrics serves {PROBES_MAX} at a time"));
             continue;
         }
-        let (daemon, node) = (daemon.clone(), node.clone());
+        let daemon = daemon.clone();
+        let node = node.clone();
         let service = service_fn(move |request: hyper::Request<_>| {
             probes::answer(daemon.clone(), node.borrow().clone(), request.into_parts().0)
         });

@@ -176,7 +176,8 @@ impl TlsFileSet<PemFile> {
         let Some(crl) = &self.client_crl else {
             return Ok(Arc::new(CertRecordingVerifier(builder.build()?)));
         };
-        let (builder, name) = (builder.with_crls(crl.revocation_lists(ca)), &crl.name);
+        let builder = builder.with_crls(crl.revocation_lists(ca));
+        let name = &crl.name;
         // As in etcd, an authority needs no list, and an outdated list still applies.
         let verifier = builder.allow_unknown_revocation_status().build().map_err(|_| {
             anyhow!(
@@ -189,7 +190,8 @@ impl TlsFileSet<PemFile> {
 }
 
 fn roots(file: &PemFile) -> Result<RootCertStore> {
-    let (mut roots, name) = (RootCertStore::empty(), &file.name);
+    let mut roots = RootCertStore::empty();
+    let name = &file.name;
     for certificate in file.certificates()? {
         if let Some(CertificateSummary { subject, is_p521: true, .. }) =
             CertificateSummary::of(&certificate)

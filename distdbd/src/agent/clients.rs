@@ -94,7 +94,8 @@ async fn serve(
             },
             own = answer(&mut client, &states) => own?,
         };
-        let (header, mut line) = (Header::of(states.borrow().name.clone()), Vec::new());
+        let header = Header::of(states.borrow().name.clone());
+        let mut line = Vec::new();
         ReplyLine::new(own.id, header, own.outcome).append_to(&mut line);
         line.push(b'\n');
         client.socket.write_all(&line).await?;
@@ -138,7 +139,8 @@ async fn answer(
             return Ok(AgentOfflineReply { id: error.id, outcome: Err(error.failure), length });
         }
     };
-    let (link_timeout, mut changes) = (link_timeout(&call, &state.borrow()), state.clone());
+    let link_timeout = link_timeout(&call, &state.borrow());
+    let mut changes = state.clone();
     tokio::select! {
         () = sleep(link_timeout) => {}
         _ = changes.wait_for(|it| it.denial().is_some()) => {}

@@ -113,7 +113,8 @@ impl AgentCredentials {
     ) -> Result<Result<(AgentTunnel, AgentWelcome), Refusal>, HandshakeError> {
         let mut channel =
             TlsChannel::open(address::connect(address).await?, self.key.dial_as_agent()?).await?;
-        let (binding, enrolled) = (channel.tls.binding(self.key.public)?, self.enrolled.as_ref());
+        let binding = channel.tls.binding(self.key.public)?;
+        let enrolled = self.enrolled.as_ref();
         let used = enrolled.and_then(|it| it.invitation);
         let token = self.token.as_ref().filter(|token| used != Some(token.invitation));
         let application = AgentHello {

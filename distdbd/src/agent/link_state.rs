@@ -49,7 +49,8 @@ pub(super) struct UplinkState {
 
 impl UplinkState {
     pub(super) fn new(AgentCredentials { name, enrolled, .. }: &AgentCredentials) -> Self {
-        let (name, cluster) = (name.clone(), enrolled.as_ref().map(|it| it.cluster));
+        let name = name.clone();
+        let cluster = enrolled.as_ref().map(|it| it.cluster);
         Self {
             name,
             cluster,
@@ -64,7 +65,8 @@ impl UplinkState {
         welcome: &AgentWelcome,
         clients: mpsc::Sender<ClientAwaitingUplink>,
     ) {
-        (self.cluster, self.refusals) = (Some(welcome.cluster), UplinkErrorsByAddress::new());
+        self.cluster = Some(welcome.cluster);
+        self.refusals = UplinkErrorsByAddress::new();
         self.link = Some((welcome.member.clone(), clients));
     }
 

@@ -27,8 +27,10 @@ pub(super) async fn search(
     applicant: AgentCredentials,
     addresses: Vec<String>,
 ) -> Result<AgentToMemberLink, UplinkErrorsByAddress> {
-    let (mut addresses, mut attempts) = (addresses.into_iter(), JoinSet::new());
-    let (mut refusals, mut stale) = (UplinkErrorsByAddress::new(), None);
+    let mut addresses = addresses.into_iter();
+    let mut attempts = JoinSet::new();
+    let mut refusals = UplinkErrorsByAddress::new();
+    let mut stale = None;
     loop {
         if let Some(address) = addresses.next() {
             let applicant = applicant.clone();

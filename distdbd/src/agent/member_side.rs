@@ -87,9 +87,12 @@ impl AgentRegistry {
         let has_changed = has_other_members
             || keeps_agents != self.keeps_agents
             || agents.revocations() != self.agents.revocations();
-        (self.agents, self.now) = (Arc::clone(agents), stamp);
+        self.agents = Arc::clone(agents);
+        self.now = stamp;
         self.logged = Stamp { log_ms: node.raft_mode().map_or(0, |it| it.state().log_ms), ..stamp };
-        (self.is_fresh, self.keeps_agents, self.is_leaving) = (is_fresh, keeps_agents, is_leaving);
+        self.is_fresh = is_fresh;
+        self.keeps_agents = keeps_agents;
+        self.is_leaving = is_leaving;
         self.version = node.cluster_version();
         self.applied_index = node.raft().map_or(0, Raft::applied_index);
         has_changed
@@ -129,14 +132,20 @@ impl MemberSideAgentServer {
         let Some(cluster) = ours else { return channel.refuse(HelloError::NoCluster).await };
         let claim = claim.filter(|it| it.cluster == cluster);
         let enrolled = enrolled.filter(|(its, _)| *its == cluster).map(|(_, index)| index);
-        let (key, binding) = (channel.peer, channel.tls.binding(channel.peer)?);
+        let key = channel.peer;
+        let binding = channel.tls.binding(channel.peer)?;
         let secret = AgentSharedSecret(rand::random());
         let request =
             AgentEnrolRequest { name: name.clone(), key, invitation: None, secret, absence_ms };
         let admitted = self.admit(&request, enrolled, claim.as_ref(), &binding).await;
         let admitted = admitted.and_then(|it| {
-            let (role, gone) = (it.role.clone(), CancellationToken::new());
-            let agent = Arc::new(ConnectedAgent { name: name.clone(), role, key, gone });
+            let role = it.role.clone();
+            let agent = Arc::new(ConnectedAgent {
+                name: name.clone(),
+                role,
+                key,
+                gone: CancellationToken::new(),
+            });
             let Some(permit) = self.clients.permit(&agent) else {
                 self.renew(&it, &request, it.secrets[1]);
                 return Err(Refusal::for_now("it has too many clients"));
@@ -165,7 +174,8 @@ impl MemberSideAgentServer {
         self.clients.writers.clone().spawn(async move {
             let _held = (permit, agent.gone.clone().drop_guard());
             let tunnel = AgentTunnel::new(channel, TunnelSide::Member);
-            let (inputs, index) = (self.shared.inputs.clone(), enrolment.index);
+            let inputs = self.shared.inputs.clone();
+            let index = enrolment.index;
             // The receiver ends only when the process does.
             let _ = inputs.send(PeerInput::AgentLink { index, is_up: true }).await;
             let error = self.serve(tunnel, &agent, request, index).await;
@@ -193,7 +203,8 @@ impl MemberSideAgentServer {
     ) -> Result<AgentEnrolment, Refusal> {
         let needed = enrolled.max(claim.map(|it| it.index));
         let needed = needed.ok_or_else(|| Refusal::for_now(OTHER_CLUSTER))?;
-        let (begun, mut is_proposed) = (Instant::now(), false);
+        let begun = Instant::now();
+        let mut is_proposed = false;
         while begun.elapsed() < DECISION_TIME_MAX {
             let invitation = claim.and_then(|it| self.prove(it, binding).map(|_| it.invitation));
             let request = AgentEnrolRequest { invitation, ..request.clone() };
@@ -271,7 +282,9 @@ impl MemberSideAgentServer {
         request: AgentEnrolRequest,
         index: u64,
     ) -> io::Error {
-        let (mut beats, mut last_sent, mut received) = (interval(BEAT_INTERVAL), None, None);
+        let mut beats = interval(BEAT_INTERVAL);
+        let mut last_sent = None;
+        let mut received = None;
         let mut is_full = false;
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

@@ -58,8 +58,14 @@ pub(super) struct TunnelStream {
 
 impl TunnelStream {
     pub(super) fn new(id: u64, link: mpsc::Sender<(u64, TunnelStreamMessage)>) -> Self {
-        let (inbox, arrived, closed) = Default::default();
-        Self { id, link, inbox, arrived, window: Semaphore::new(WINDOW_BYTES), closed }
+        Self {
+            id,
+            link,
+            inbox: Mutex::default(),
+            arrived: Notify::default(),
+            window: Semaphore::new(WINDOW_BYTES),
+            closed: CancellationToken::default(),
+        }
     }
 
     /// Takes a piece from the other side. Fails if that ignores the window.

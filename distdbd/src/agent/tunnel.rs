@@ -75,9 +75,19 @@ impl AgentTunnel {
         // Without this option, the kernel only takes longer.
         let _ = SockRef::from(&channel.stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIME_MAX));
         let (sender, pieces) = mpsc::channel(PIECES_MAX);
-        let (unsent, streams, pumps) = Default::default();
-        let (received, heard_at) = (Vec::with_capacity(CHUNK_BYTES), Instant::now());
-        Self { channel, side, received, unsent, streams, pumps, sender, pieces, heard_at }
+        let received = Vec::with_capacity(CHUNK_BYTES);
+        let heard_at = Instant::now();
+        Self {
+            channel,
+            side,
+            received,
+            unsent: BytesMut::default(),
+            streams: BTreeMap::new(),
+            pumps: JoinSet::default(),
+            sender,
+            pieces,
+            heard_at,
+        }
     }
 
     /// When any bytes last arrived.
@@ -102,7 +112,8 @@ impl AgentTunnel {
         first: BytesMut,
         permit: ConnectionPermit,
     ) {
-        let (stream, side) = (Arc::new(TunnelStream::new(id, self.sender.clone())), self.side);
+        let stream = Arc::new(TunnelStream::new(id, self.sender.clone()));
+        let side = self.side;
         self.streams.insert(id, Arc::clone(&stream));
         self.pumps.spawn(async move {
             stream.pump(socket, first, side).await;
@@ -155,7 +166,8 @@ impl AgentTunnel {
     fn take_frames(&mut self) -> io::Result<Option<TunnelControl>> {
         let plain = &mut self.channel.rest;
         while let Some(frame) = frame::decode(plain, FRAME_BYTES_MAX).map_err(io::Error::other)? {
-            let (length, message) = (frame.length, frame.message().map_err(io::Error::other)?);
+            let length = frame.length;
+            let message = frame.message().map_err(io::Error::other)?;
             plain.advance(length);
             match message {
                 TunnelMessage::Notice(control) => return Ok(Some(control)),

@@ -110,7 +110,8 @@ impl AgentUplink {
         &mut self,
         link: AgentToMemberLink,
     ) -> Result<AgentToMemberLink, UplinkErrorsByAddress> {
-        let (member, address) = (link.welcome.member.clone(), link.address.clone());
+        let member = link.welcome.member.clone();
+        let address = link.address.clone();
         tracing::info!(%member, address, role = %link.welcome.role, "connected to a member");
         self.on_welcome(&link.welcome);
         let earliest = Instant::now() + PAUSE_MIN;
@@ -134,7 +135,9 @@ impl AgentUplink {
         let (sender, mut clients) = mpsc::channel(CLIENTS_MAX);
         self.state.send_modify(|state| state.on_linked(&welcome, sender));
         let silence_max = BEAT_INTERVAL + self.election_timeout * 3 / 2;
-        let (mut stream, mut searches, mut pause) = (0, JoinSet::new(), self.election_timeout);
+        let mut stream = 0;
+        let mut searches = JoinSet::new();
+        let mut pause = self.election_timeout;
         loop {
             let heard_at = tunnel.heard_at();
             let silence = async {
@@ -153,7 +156,8 @@ impl AgentUplink {
                 },
                 control = tunnel.next() => match control? {
                     TunnelControl::Beat { is_fresh: true } => {
-                        (searches, pause) = (JoinSet::new(), self.election_timeout);
+                        searches = JoinSet::new();
+                        pause = self.election_timeout;
                     }
                     TunnelControl::Beat { is_fresh: false } if searches.is_empty() => {
                         let clients = Some(tunnel.clients());
@@ -237,7 +241,8 @@ async fn save(
     mut changes: watch::Receiver<Option<StoredAgentEnrolment>>,
 ) {
     while changes.changed().await.is_ok() {
-        let (directory, enrolled) = (Arc::clone(&directory), changes.borrow_and_update().clone());
+        let directory = Arc::clone(&directory);
+        let enrolled = changes.borrow_and_update().clone();
         if let Ok(Err(error)) = spawn_blocking(move || directory.save(&enrolled)).await {
             tracing::error!("{error:#}; after a restart, this agent may not find the members");
             sleep(SAVE_PAUSE).await;

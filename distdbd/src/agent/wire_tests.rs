@@ -15,8 +15,10 @@ use crate::tls;
 
 #[test]
 fn the_messages_of_a_tunnel_keep_their_bytes() {
-    let (secret, keys) = (AgentSharedSecret([2; 32]), Keys::of(PublicKey([3; 32])));
-    let (name, address) = ("n".parse().expect("a name"), "a".to_owned());
+    let secret = AgentSharedSecret([2; 32]);
+    let keys = Keys::of(PublicKey([3; 32]));
+    let name = "n".parse().expect("a name");
+    let address = "a".to_owned();
     let roster = [Member { id: NodeId(5), name, address, epoch: 6, keys }];
     let listed = [&[1, 2, 1, 5, 1, b'n', 1, b'a', 6][..], &[3; 32], &[0], &[2; 32]].concat();
     for (message, expected) in [
@@ -38,7 +40,8 @@ fn the_messages_of_a_tunnel_keep_their_bytes() {
 
 #[test]
 fn the_handshake_and_the_enrolment_file_keep_their_fields() {
-    let (id, bytes) = ("0000000000000007", [1_u8; 32]);
+    let id = "0000000000000007";
+    let bytes = [1_u8; 32];
     assert_eq!(Kind::Agent as u8, 9);
     assert_kept::<AgentHello>(&json!({
         "name": "a", "enrolled": [id, 3], "absence_ms": 300,

@@ -23,10 +23,8 @@ fn generated_flags_are_up_to_date() {
     let mut page = "<!-- `make manual` writes this from distdbd/src/args.rs. -->\n\n".to_owned();
     page += "| flag | meaning |\n|---|---|\n";
     for arg in DaemonArgs::command().get_arguments() {
-        let (mut label, mut text) = (
-            format!("`--{}`", arg.get_long().expect("a name")),
-            format!("{}.", arg.get_help().expect("help")),
-        );
+        let mut label = format!("`--{}`", arg.get_long().expect("a name"));
+        let mut text = format!("{}.", arg.get_help().expect("help"));
         if arg.get_action().takes_values() {
             label += &format!(" {}", arg.get_value_names().expect("a name")[0]);
             for value in arg.get_possible_values() {

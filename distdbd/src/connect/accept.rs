@@ -54,7 +54,8 @@ pub(crate) async fn accept(
         tokio::spawn(rebinder.run(host.shared.views(), sender));
     }
     // The second listener is for the other IP version.
-    let ((sender, mut additions), mut second) = (mpsc::channel(1), None);
+    let (sender, mut additions) = mpsc::channel(1);
+    let mut second = None;
     tokio::spawn(monitor.run(host.shared.clone(), sender));
     widen_queue(&listener);
     let mut pending = HandshakeLimiter::new(descriptors.handshakes, descriptors.agent_handshakes);
@@ -83,7 +84,8 @@ pub(crate) async fn accept(
         };
         let is_agent = Arc::new(AtomicBool::new(false));
         let mark = Arc::clone(&is_agent);
-        let (host, refusals) = (host.clone(), Arc::clone(&refusals));
+        let host = host.clone();
+        let refusals = Arc::clone(&refusals);
         let task = tokio::spawn(async move {
             if let Err(error) = receive(stream, host, &mark).await {
                 refusals.lock().expect("no holder panics").log(from, &error);
@@ -211,7 +213,9 @@ async fn receive_node(
         && let Some(twin) = twin_detection::find(&greeting, shared).await
     {
         twin_detection::note(&theirs, shared);
-        let (name, refused, error) = (theirs.name, theirs.address, HelloError::Copy);
+        let name = theirs.name;
+        let refused = theirs.address;
+        let error = HelloError::Copy;
         tracing::error!(%name, refused, twin, %error, "two processes run as one member; replace it");
         return channel.refuse_twin(twin).await;
     }
@@ -270,13 +274,15 @@ impl PeerRefusalLog {
     fn log(&mut self, from: SocketAddr, error: &HandshakeError) {
         self.since += 1;
         if self.logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
-            (self.logged_at, self.denials) = (Some(Instant::now()), 0);
+            self.logged_at = Some(Instant::now());
+            self.denials = 0;
         } else if matches!(error, HandshakeError::Denied(_)) && self.denials < DENIALS_LOGGED_MAX {
             self.denials += 1;
         } else {
             return;
         }
-        let (error, refused) = (error.to_string(), std::mem::take(&mut self.since));
+        let error = error.to_string();
+        let refused = std::mem::take(&mut self.since);
         tracing::warn!(%from, error, refused, "refused a connection");
     }
 }

@@ -106,12 +106,16 @@ impl AddressMonitor {
         shared: SharedPeerState,
         listeners: mpsc::Sender<TcpListener>,
     ) {
-        let (mut state, mut views, mut number) = (AddressState::Unchecked, shared.views(), 0);
+        let mut state = AddressState::Unchecked;
+        let mut views = shared.views();
+        let mut number = 0;
         self.first_address = shared.view().hello.address.parse().ok();
-        let (mut doubted_since, mut failing_rounds) = (None, 0_usize);
+        let mut doubted_since = None;
+        let mut failing_rounds = 0_usize;
         while !shared.excluded.is_cancelled() {
             let ours = shared.view();
-            let (had_links, members) = (ours.has_links(), ours.members.len());
+            let had_links = ours.has_links();
+            let members = ours.members.len();
             if state == AddressState::Reached && !had_links {
                 state = AddressState::Unchecked;
             }
@@ -134,13 +138,16 @@ impl AddressMonitor {
                     _ = views.wait_for(PeerLinkClusterView::has_links) => Vec::new(),
                     seeds = self.resolve_seeds(&ours.hello.address) => seeds,
                 };
-                let (shared, listeners, before) = (&shared, &listeners, ours.hello.address.clone());
+                let shared = &shared;
+                let listeners = &listeners;
+                let before = ours.hello.address.clone();
                 let round = CheckRound { monitor: &self, shared, listeners, ours, seeds, number };
                 state = round.run(state, is_lost, may_change).await;
                 failing_rounds =
                     if state == AddressState::Failing { failing_rounds + 1 } else { 0 };
                 if shared.view.borrow().hello.address != before {
-                    (doubted_since, failing_rounds) = (None, 0);
+                    doubted_since = None;
+                    failing_rounds = 0;
                 }
             }
             let mut pause = ROUND_PAUSE;
@@ -299,11 +306,13 @@ impl CheckRound<'_> {
 
     /// Asks whether peers reach this node at `address`. Returns one answer for each node.
     async fn ask(&self, peers: Vec<DialBackPeer>, address: &str) -> Vec<DialBackAnswer> {
-        let (mut waiting, mut queries) = (peers.into_iter(), JoinSet::new());
+        let mut waiting = peers.into_iter();
+        let mut queries = JoinSet::new();
         let mut by_key = BTreeMap::new();
         loop {
             for peer in waiting.by_ref().take(QUERIES_MAX - queries.len()) {
-                let (secret, shared) = (self.monitor.secret, self.shared.clone());
+                let secret = self.monitor.secret;
+                let shared = self.shared.clone();
                 queries.spawn(dial_back::ask(peer, address.to_owned(), secret, shared));
             }
             let Some(ended) = queries.join_next().await else { break };
@@ -313,7 +322,8 @@ impl CheckRound<'_> {
     }
 
     fn finding(&self, answers: &[DialBackAnswer], is_lost: bool) -> Option<String> {
-        let (name, address) = (&self.ours.hello.name, &self.ours.hello.address);
+        let name = &self.ours.hello.name;
+        let address = &self.ours.hello.address;
         let name_of = |answer: &DialBackAnswer| {
             let member = self.ours.members.iter().find(|(id, _)| self.ours.knows(**id, answer.key));
             member.map_or_else(|| answer.peer.address.clone(), |(_, it)| it.name.to_string())
@@ -339,7 +349,8 @@ impl CheckRound<'_> {
         answers: &[DialBackAnswer],
         is_lost: bool,
     ) -> Option<String> {
-        let (mut best, mut most) = (None, if is_lost { 0 } else { count(answers, true) });
+        let mut best = None;
+        let mut most = if is_lost { 0 } else { count(answers, true) };
         let peers: Vec<_> = answers.iter().filter(|it| it.is_reached.is_some()).collect();
         let mut others = spawn_blocking(own_address::of_interfaces).await.ok()?;
         // A machine may have more addresses than a round tries.
@@ -353,7 +364,8 @@ impl CheckRound<'_> {
             let asked = peers.iter().map(|it| it.peer.clone()).collect();
             let reached = count(&self.ask(asked, &address).await, true);
             if reached > most {
-                (best, most) = (Some(address.clone()), reached);
+                best = Some(address.clone());
+                most = reached;
             }
             tried.push(address);
             if most == peers.len() || tried.len() > CANDIDATES_MAX {

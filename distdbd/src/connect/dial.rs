@@ -220,7 +220,8 @@ impl PeerDialler {
                 if let Some(state) = self.targets.get_mut(&DialTarget::Member(peer)) {
                     state.phase = DialPhase::Linked(Instant::now());
                     state.knocks = 0;
-                    (state.was_linked, state.rare) = (true, None);
+                    state.was_linked = true;
+                    state.rare = None;
                 }
             }
             DialEvent::Unlinked(peer) => {
@@ -304,7 +305,8 @@ impl PeerDialler {
     }
 
     fn spawn(&self, target: DialTarget, address: String) {
-        let (shared, seeds) = (self.shared.clone(), Arc::clone(&self.seeds));
+        let shared = self.shared.clone();
+        let seeds = Arc::clone(&self.seeds);
         let keeps_failing = self.targets.get(&target).is_some_and(|it| it.pause == PAUSE_MAX);
         let was_invited = seeds.token.is_some() || seeds.secret.is_some();
         let is_stranded = keeps_failing && self.linked.is_empty() && was_invited;

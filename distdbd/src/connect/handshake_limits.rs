@@ -115,7 +115,8 @@ mod tests {
 
     #[tokio::test]
     async fn agents_displace_only_agents_also_from_the_address_of_a_member() {
-        let (mut pending, member) = (HandshakeLimiter::new(64, 128), handshake(1, false));
+        let mut pending = HandshakeLimiter::new(64, 128);
+        let member = handshake(1, false);
         let task = member.task.abort_handle();
         pending.add(member).await;
         for last in [1; 200].into_iter().chain(2..=255) {

@@ -54,7 +54,8 @@ impl ConnectedAgent {
         match answer {
             Answer::Reply(_, Ok(Reply::Hello(hello))) => {
                 // With a uid of 0, a client would believe that no key is hidden from it.
-                (hello.node, hello.peer) = (self.name.clone(), None);
+                hello.node = self.name.clone();
+                hello.peer = None;
                 hello.features.push(AGENT.to_owned());
             }
             Answer::Reply(_, Ok(Reply::Status(status))) => self.adapt_status(status),
@@ -125,8 +126,8 @@ impl AgentClientAcceptor {
         let permits = self.permit(agent).zip(ClientFlowControl::of_agent(&budget, agent));
         let (permit, flow) = permits.ok_or_else(refusal)?;
         let (ours, theirs) = UnixStream::pair().map_err(|_| refusal())?;
-        let (peer, number) =
-            (UnixPeerCredentials::claimed(uid), CONNECTION.fetch_add(1, Ordering::Relaxed));
+        let peer = UnixPeerCredentials::claimed(uid);
+        let number = CONNECTION.fetch_add(1, Ordering::Relaxed);
         tokio::spawn(connection::serve(ours, peer, flow, number, node, inputs, &writers));
         Ok((theirs, permit))
     }

@@ -176,7 +176,7 @@ impl ConnectedClients {
         if taken.in_flight.is_some() {
             self.in_flight.push_back((Instant::now() + WINDOW_TIME_MAX, request));
         }
-        let (id, resume) = (call.id.clone(), 0);
+        let id = call.id.clone();
         let is_displaced = call.request.lists() && taken.list.is_none();
         // An injected fault is not stored, so it also works without a disk.
         let may_change = call.request.may_change() && !matches!(call.request, Request::Fault(_));
@@ -188,7 +188,7 @@ impl ConnectedClients {
             has_begun: false,
             long_reply,
             is_displaced,
-            resume,
+            resume: 0,
             taken,
         };
         client.waiting.insert(request.sequence, waiting);
@@ -225,13 +225,17 @@ impl ConnectedClients {
         if client.lines.is_empty() {
             self.written_to.push(request.connection);
         }
-        let (id, stopwatch, is_watch) = (waiting.id.clone(), waiting.stopwatch, waiting.is_watch);
-        let (long_reply, resume) = (waiting.long_reply.is_some(), waiting.resume);
+        let id = waiting.id.clone();
+        let stopwatch = waiting.stopwatch;
+        let is_watch = waiting.is_watch;
+        let long_reply = waiting.long_reply.is_some();
+        let resume = waiting.resume;
         let has_permit = !waiting.is_displaced || {
             waiting.taken.list = client.flow.share.lists.try_take();
             waiting.taken.list.is_some()
         };
-        (waiting.taken.in_flight, waiting.has_begun) = (None, is_watch);
+        waiting.taken.in_flight = None;
+        waiting.has_begun = is_watch;
         waiting.resume = next_of(&answer).unwrap_or(resume);
         let is_writable = client.is_writable();
         let is_slow = matches!(answer, Answer::Watch(_)) && !answer.is_last() && !is_writable;
@@ -339,7 +343,8 @@ impl ConnectedClients {
         {
             let client = self.clients.get_mut(&request.connection);
             if let Some(waiting) = client.and_then(|it| it.waiting.get_mut(&request.sequence)) {
-                (waiting.taken.list, waiting.is_displaced) = (None, true);
+                waiting.taken.list = None;
+                waiting.is_displaced = true;
             }
             self.lists.pop_front();
         }
@@ -423,7 +428,8 @@ impl UnansweredRequest {
     /// The last answer to a request that is given up.
     fn end(&self, header: &Header, mut failure: Failure) -> Answer {
         if self.has_begun {
-            let (id, resume) = (self.id.clone(), self.resume);
+            let id = self.id.clone();
+            let resume = self.resume;
             return Answer::Watch(WatchLine::End { id, end: true, resume, error: Some(failure) });
         }
         if self.may_change {

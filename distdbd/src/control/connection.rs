@@ -247,7 +247,9 @@ impl RequestReader {
 
     /// Takes space for a request, and waits until it is its user's turn.
     async fn await_admission(&self, line: &[u8], call: &Call) -> Option<RequestPermits> {
-        let (read_at, request, share) = (Some(Instant::now()), &call.request, &self.flow.share);
+        let read_at = Some(Instant::now());
+        let request = &call.request;
+        let share = &self.flow.share;
         let mut taken = match request.is_watch() {
             true => RequestPermits::for_watch(share, line.len())?,
             false => self.await_space(line, call).await?,
@@ -266,7 +268,8 @@ impl RequestReader {
             let is_local = call.request.is_local();
             self.until(|flow| flow.allows_long_reply(is_local)).await;
         }
-        let (share, timeout) = (&self.flow.share, call.timeout.unwrap_or(ADMISSION_TIME_MAX));
+        let share = &self.flow.share;
+        let timeout = call.timeout.unwrap_or(ADMISSION_TIME_MAX);
         let request = match matches!(call.request, Request::Cancel(_)) {
             true => UserQuotaPermit::default(), // It frees one.
             false => share.requests.take_within(timeout.min(ADMISSION_TIME_MAX)).await?,

@@ -148,7 +148,8 @@ impl EncodedReplyLines {
     /// Returns the lines of watches that do not fit: with ids and escapes, they may be many times
     /// as long as they count.
     fn append_queued(&mut self, queued: QueuedReplyLines) -> Option<QueuedReplyLines> {
-        let (unread, mut rest) = (self.unread + queued.bytes(), None);
+        let unread = self.unread + queued.bytes();
+        let mut rest = None;
         match queued {
             QueuedReplyLines::Lines(lines) if self.bytes.is_empty() => *self = lines,
             QueuedReplyLines::Lines(lines) => {
@@ -224,11 +225,13 @@ impl ReplySender {
 
     /// Queues the first line, and if it is of a watch, as many further ones as fill a block.
     fn push_first(&self, lines: &mut VecDeque<OutgoingReplyLine>) {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         while bytes < WRITE_BYTES
             && let Some(more) = lines.get(count).and_then(OutgoingReplyLine::watch_bytes)
         {
-            (count, bytes) = (count + 1, bytes + more);
+            count += 1;
+            bytes += more;
         }
         if count > 0 {
             self.queue(QueuedReplyLines::Watch(lines.drain(..count).collect(), bytes));
@@ -349,7 +352,8 @@ mod tests {
 
     /// Runs of watch lines that fill several blocks, with replies between them.
     fn line(id: u64) -> OutgoingReplyLine {
-        let (name, events) = (Some(Id::Unsigned(id)), Events::new(Vec::new()));
+        let name = Some(Id::Unsigned(id));
+        let events = Events::new(Vec::new());
         let line = match id % 500 {
             0..100 => return reply(id),
             100..110 => WatchLine::Progress { id: name, progress: id },
@@ -363,12 +367,15 @@ mod tests {
         let id = serde_json::from_value(serde_json::json!("\u{1}".repeat(1_024))).ok();
         let line = WatchLine::Progress { id, progress: 1 };
         let lines = (0..100).map(|_| OutgoingReplyLine::watch(line.clone(), 0)).collect();
-        let (mut rest, mut written, mut unread) = (Some(QueuedReplyLines::Watch(lines, 100)), 0, 0);
+        let mut rest = Some(QueuedReplyLines::Watch(lines, 100));
+        let mut written = 0;
+        let mut unread = 0;
         while let Some(queued) = rest {
             let mut buffer = EncodedReplyLines::default();
             rest = buffer.append_queued(queued);
             assert!((6_000..WRITE_BYTES + 7_000).contains(&buffer.bytes.len()));
-            (written, unread) = (written + buffer.watch_lines, unread + buffer.unread);
+            written += buffer.watch_lines;
+            unread += buffer.unread;
         }
         assert_eq!((written, unread), (100, 100));
     }

@@ -129,8 +129,10 @@ impl ControlSocket {
     ) -> anyhow::Result<(Self, ControlListener)> {
         directory.remember();
         let path = directory.path.join(NAME);
-        let (current, (sender, successors)) = (listen(&path, &access)?, mpsc::channel(1));
-        let (file, checked) = (Some(file_id(&path)?), Instant::now());
+        let current = listen(&path, &access)?;
+        let (sender, successors) = mpsc::channel(1);
+        let file = Some(file_id(&path)?);
+        let checked = Instant::now();
         let socket =
             Self { directory, access, file, checked, has_failed: false, successors: sender };
         Ok((socket, ControlListener { current, successors }))
@@ -146,7 +148,8 @@ impl ControlSocket {
         if !file_id(&path).is_err_and(|error| error.kind() == ErrorKind::NotFound) {
             return self.directory.remember();
         }
-        let (outcome, shown) = (self.restore(&path), path.display());
+        let outcome = self.restore(&path);
+        let shown = path.display();
         match &outcome {
             Ok(()) => tracing::warn!("{shown} was deleted; created it again"),
             Err(_) if self.has_failed => {}

@@ -35,7 +35,9 @@ impl UnixPeerCredentials {
 
     pub(super) fn of(stream: &UnixStream) -> io::Result<Self> {
         let peer = stream.peer_cred()?;
-        let (uid, gid, pid) = (peer.uid(), peer.gid(), peer.pid().unwrap_or(0));
+        let uid = peer.uid();
+        let gid = peer.gid();
+        let pid = peer.pid().unwrap_or(0);
         let mut groups = vec![gid];
         if !is_privileged(uid) {
             let more = zocket::peer_credentials(stream)?.groups.unwrap_or_default();
@@ -59,7 +61,8 @@ struct CachedUnixUser {
 impl UserNameCache {
     /// The user of a connection.
     pub(super) async fn of_client(&self, peer: UnixPeerCredentials, node: NodeName) -> Arc<User> {
-        let (uid, groups) = (peer.credentials.uid, peer.groups);
+        let uid = peer.credentials.uid;
+        let groups = peer.groups;
         let mut known = self.0.lock().await;
         let is_valid = |it: &&CachedUnixUser| {
             it.user.is_privileged || it.groups == groups && it.at.elapsed() < KEPT

@@ -41,7 +41,8 @@ impl FileReleaser {
         let capacity = usize::try_from(WAITING_MAX.min(descriptors / DESCRIPTOR_PARTS));
         let (files, removed) = mpsc::sync_channel::<(File, u64)>(capacity.unwrap_or(0));
         let waiting_bytes = Arc::new(AtomicU64::new(0));
-        let (directory, waiting) = (directory.to_owned(), Arc::clone(&waiting_bytes));
+        let directory = directory.to_owned();
+        let waiting = Arc::clone(&waiting_bytes);
         spawn(move || {
             for (file, bytes) in removed {
                 // After an error, closing the file frees the rest.
@@ -106,7 +107,8 @@ mod tests {
     #[test]
     fn only_a_file_that_nobody_needs_is_shortened() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (path, link) = (dir.path().join("file"), dir.path().join("link"));
+        let path = dir.path().join("file");
+        let link = dir.path().join("link");
         let left = |prepare: &dyn Fn(&File), waiting| {
             let file = File::create(&path).expect("it can be created");
             file.set_len(STEP_BYTES * 2 + 1).expect("it is sparse");

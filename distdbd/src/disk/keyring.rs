@@ -28,7 +28,8 @@ impl Keyring {
     /// Reads the keys by which a member is `known`. Any other node gets a key that has never been a
     /// member's: it has lost that member's votes. It keeps the one that it has tried to join with.
     pub(crate) fn open(directory: &Path, known: Option<Keys>) -> Result<Self, DaemonError> {
-        let (directory, mut next) = (directory.to_owned(), read(directory, NEXT)?);
+        let mut next = read(directory, NEXT)?;
+        let directory = directory.to_owned();
         let Some(known) = known else {
             let used = next.map_or_else(|| write_next(&directory), Ok);
             let used = used.context("can't store the node's key").map_err(DaemonError::at_start)?;
@@ -65,7 +66,8 @@ impl Keyring {
             None => NodeTlsIdentity::read(self.made.insert(NodeTlsIdentity::generate()?))
                 .map_err(io::Error::other)?,
         };
-        let (key, made) = (self.next.insert(next).public, self.made.clone());
+        let key = self.next.insert(next).public;
+        let made = self.made.clone();
         let directory = self.directory.clone();
         Ok(move || made.map_or(Ok(()), |made| store_next(&directory, &made)).map(|()| key))
     }
@@ -76,7 +78,8 @@ impl Keyring {
         &mut self,
         key: PublicKey,
     ) -> Option<impl FnOnce() -> io::Result<()> + Send + use<>> {
-        (self.used, self.made) = (self.next.take_if(|next| next.public == key)?, None);
+        self.used = self.next.take_if(|next| next.public == key)?;
+        self.made = None;
         tracing::info!(%key, "using a new key");
         let directory = self.directory.clone();
         Some(move || {

@@ -48,7 +48,8 @@ const SYNCED_MAX: usize = 4;
 pub(super) fn start(
     disk: DataDir,
 ) -> io::Result<(mpsc::Sender<LogWriterJob>, Receiver<DiskSyncOutcome>)> {
-    let ((jobs, coming), (outcomes, synced)) = (mpsc::channel(), channel(SYNCED_MAX));
+    let (jobs, coming) = mpsc::channel();
+    let (outcomes, synced) = channel(SYNCED_MAX);
     thread::Builder::new()
         .name("log writer".to_owned())
         .spawn(move || run(disk, &coming, &outcomes))?;

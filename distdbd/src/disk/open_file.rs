@@ -82,7 +82,8 @@ mod tests {
         let path = directory.path().join(NAME);
         let open = || InPlaceWriteFile::open(directory.path(), NAME, true).expect("it exists");
         for (reopen_every, filled) in [(1, 0), (3, 8_192), (usize::MAX, 0), (usize::MAX, total)] {
-            let (mut expected, mut offset) = (vec![0; total], 0);
+            let mut expected = vec![0; total];
+            let mut offset = 0;
             segment(&path, total, filled);
             let mut file = open();
             let is_supported = file.direct.is_some();

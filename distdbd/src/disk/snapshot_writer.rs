@@ -87,7 +87,9 @@ async fn run(
             put(&mut waiting, next);
             continue;
         };
-        let (files, begun, kind) = (files.clone(), Instant::now(), snapshot.kind());
+        let files = files.clone();
+        let begun = Instant::now();
+        let kind = snapshot.kind();
         let writing = tokio::task::spawn_blocking(move || match &snapshot {
             Snapshot::Raft(snapshot) => write(&files, owner, &**snapshot),
             Snapshot::Causal(snapshot) => write(&files, owner, &**snapshot),

@@ -42,7 +42,7 @@ impl TempFile {
         let file = options.custom_flags(flags.bits()).open(&path)?;
         directories::give_to_owner(&file, directory);
         nocow::prepare(&file, name);
-        let (directory, rename_reserve) = (directory.to_owned(), RenameSpaceReserve::default());
+        let directory = directory.to_owned();
         Ok(Self {
             directory,
             path,
@@ -51,7 +51,7 @@ impl TempFile {
             bytes: 0,
             unsynced: 0,
             is_named: false,
-            rename_reserve,
+            rename_reserve: RenameSpaceReserve::default(),
         })
     }
 

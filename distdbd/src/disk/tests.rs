@@ -199,7 +199,8 @@ fn a_snapshot_or_key_that_is_truncated_before_its_first_listing_is_noticed() {
 
 #[test]
 fn a_snapshot_that_is_truncated_while_it_is_written_gets_no_name() {
-    let (dir, name) = (tempfile::tempdir().expect("a directory"), Kind::Raft.name(7));
+    let dir = tempfile::tempdir().expect("a directory");
+    let name = Kind::Raft.name(7);
     let mut file = TempFile::create(dir.path(), &name, true).expect("free space");
     file.write(b"first").expect("free space");
     truncate(&dir.path().join(format!("{name}{TEMPORARY}")), 1);
@@ -276,7 +277,8 @@ fn d8_a_foreign_and_a_damaged_directory_are_refused_untouched() {
 #[test]
 fn r18_a_snapshot_arrives_whole_or_not_at_all() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+    let from = dir.path().join("from");
+    let to = dir.path().join("to");
     fs::create_dir(&from).expect("made");
     fs::create_dir(&to).expect("made");
     let sent = snapshot_at(7);
@@ -314,9 +316,17 @@ fn d4_full_is_full() {
 /// every put.
 #[test]
 fn a_disk_without_a_size_has_no_limit() {
-    let (path, lock) = (PathBuf::from("/proc"), File::open("/dev/null").expect("there"));
-    let (lengths, read_back) = Default::default();
+    let path = PathBuf::from("/proc");
+    let lock = File::open("/dev/null").expect("there");
     let releaser = FileReleaser::start(&path, false);
-    let disk = DataDir { path, sync: false, open: None, lengths, read_back, releaser, lock };
+    let disk = DataDir {
+        path,
+        sync: false,
+        open: None,
+        lengths: Default::default(),
+        read_back: Default::default(),
+        releaser,
+        lock,
+    };
     assert_eq!(disk.total_bytes(), u64::MAX);
 }

@@ -77,22 +77,22 @@ impl BackgroundWriteDisk {
         mut disk: DataDir,
     ) -> io::Result<(Self, tokio::sync::mpsc::Receiver<DiskSyncOutcome>)> {
         let listing = DataDirListing::of(&mut disk, &Needed::default(), false)?;
-        let (path, sync) = (disk.path.clone(), disk.sync);
+        let path = disk.path.clone();
+        let sync = disk.sync;
         let (jobs, synced) = log_writer::start(disk)?;
-        let (changes, filling, spare, has_grown, was_refused, coming) = Default::default();
         let listed_at = Instant::now();
         let disk = Self {
             path,
             sync,
             jobs,
-            changes,
-            filling,
-            spare,
-            has_grown,
-            was_refused,
+            changes: Vec::new(),
+            filling: None,
+            spare: None,
+            has_grown: false,
+            was_refused: false,
             listing,
             listed_at,
-            coming,
+            coming: None,
         };
         Ok((disk, synced))
     }
@@ -160,7 +160,8 @@ impl BackgroundWriteDisk {
     /// Requests a listing after the changes so far, which leave the `needed` files.
     pub(crate) fn list(&mut self, needed: Needed, needs_key: bool) {
         let (result_sender, coming) = mpsc::channel();
-        (self.coming, self.listed_at) = (Some(coming), Instant::now());
+        self.coming = Some(coming);
+        self.listed_at = Instant::now();
         self.queue(move |disk| {
             let _ = DataDirListing::of(disk, &needed, needs_key)
                 .map(|listing| result_sender.send(listing));
@@ -223,14 +224,16 @@ impl BackgroundWriteDisk {
 
     fn add_spare(&mut self, (spare, naming): (PreallocatedSegment, QueuedDiskOperation)) {
         self.changes.push(naming);
-        (self.spare, self.has_grown) = (Some(spare), false);
+        self.spare = Some(spare);
+        self.has_grown = false;
         self.record_spare();
     }
 
     /// Gives the writer the length of the next segment.
     fn record_spare(&mut self) {
         let Some(spare) = &self.spare else { return };
-        let (file, bytes) = (spare.name.clone(), spare.bytes);
+        let file = spare.name.clone();
+        let bytes = spare.bytes;
         self.queue(move |disk| {
             disk.lengths.set(&disk.path, &file, bytes);
             Ok(())
@@ -248,7 +251,8 @@ impl Disk for BackgroundWriteDisk {
     }
 
     fn replace(&mut self, file: &str, bytes: &[u8]) -> io::Result<()> {
-        let (file, bytes) = (file.to_owned(), bytes.to_vec());
+        let file = file.to_owned();
+        let bytes = bytes.to_vec();
         self.queue(move |disk| disk.replace(&file, &bytes));
         Ok(())
     }

@@ -32,7 +32,8 @@ pub(super) struct MemberTimingMeasurements {
 
 impl Driver {
     pub(super) fn host_facts(&self) -> HostFacts {
-        let (shared, members) = (self.peers.shared(), self.node.other_members());
+        let shared = self.peers.shared();
+        let members = self.node.other_members();
         let errors =
             members.filter_map(|it| Some((it.name.clone(), shared.link_errors.of(it.id)?)));
         let mut host = HostFacts::default();
@@ -78,12 +79,14 @@ impl Driver {
 
     /// A sentence for each advertised address that can't be reached, or is in doubt.
     fn address_faults(&self) -> impl Iterator<Item = String> {
-        let (findings, own) = (&self.peers.shared().addresses, self.node.header().node);
+        let findings = &self.peers.shared().addresses;
+        let own = self.node.header().node;
         let in_doubt = findings.unchecked().filter(|ip| self.peers.use_other_than(*ip));
         let in_doubt =
             in_doubt.map(|ip| format!("{own} is checking whether peers reach it at {ip}"));
         let others = self.node.other_members().filter_map(move |member| {
-            let (name, address) = (&member.name, findings.unreachable(member)?);
+            let name = &member.name;
+            let address = findings.unreachable(member)?;
             Some(format!("{own} can't reach {name} at its advertised address {address}"))
         });
         findings.own().or(in_doubt).into_iter().chain(others)
@@ -102,7 +105,8 @@ impl Driver {
 
     /// The other members.
     pub(super) fn measured(&self) -> Vec<MemberTimingMeasurements> {
-        let (now, raft) = (self.now(), self.node.raft());
+        let now = self.now();
+        let raft = self.node.raft();
         let of = |id: NodeId, name: &NodeName| MemberTimingMeasurements {
             name: name.clone(),
             timing: self.peers.timing(id),
@@ -142,7 +146,8 @@ impl Driver {
 }
 
 fn low_memory(name: &NodeName, shortage: MemoryShortage) -> Fact {
-    let (used, limit) = (shortage.resident_bytes >> 20, shortage.limit_bytes >> 20);
+    let used = shortage.resident_bytes >> 20;
+    let limit = shortage.limit_bytes >> 20;
     let is = format!(
         "{name} uses {used} of {limit} MiB, and may need twice that for a snapshot; add memory, \
          or delete keys and lower --quota and --history-size"

@@ -41,7 +41,8 @@ impl Driver {
     /// busy. Returns whether the node's state has to be reported.
     pub(super) fn commit(&mut self, mut effects: Effects<Node>) -> io::Result<bool> {
         self.check_free_space(0, &mut effects)?;
-        let (now, was_syncing) = (self.now(), self.node.is_syncing());
+        let now = self.now();
+        let was_syncing = self.node.is_syncing();
         let Submitted { mut outbox, delegated, group, .. } = match self.fencing.is_fenced() {
             true => self.node.submit(now, effects, &mut self.fencing)?,
             false => self.node.submit(now, effects, &mut self.storage)?,
@@ -130,7 +131,8 @@ impl Driver {
 
     /// Takes the events, messages and disconnects. Returns whether the node's state has changed.
     fn send_to_peers(&mut self, outbox: &mut Outbox<Node>) -> io::Result<bool> {
-        let (events, messages) = (take(&mut outbox.events), take(&mut outbox.messages));
+        let events = take(&mut outbox.events);
+        let messages = take(&mut outbox.messages);
         // The trace must have the events before their effects can be seen elsewhere.
         let has_changed =
             watchdog::at_disk(|| self.event_sink.observe(self.origin.elapsed(), events))?;
@@ -236,7 +238,8 @@ impl Driver {
 
     /// The log writer stores the key, after the rename of the previous one.
     fn make_key(&mut self) {
-        let (store, (sender, stored)) = (self.keyring.make_next(), oneshot::channel());
+        let store = self.keyring.make_next();
+        let (sender, stored) = oneshot::channel();
         self.storage.disk_mut().queue(move |_| {
             let _ = sender.send(store.and_then(|store| store())); // The process may be ending.
             Ok(())

@@ -35,7 +35,8 @@ const HOLDER_BYTES_MAX: usize = 64;
 
 impl Driver {
     pub(super) fn metrics(&self) -> String {
-        let (mut page, status) = (MetricsPage::default(), self.node.status(self.now()));
+        let mut page = MetricsPage::default();
+        let status = self.node.status(self.now());
         let help = "The version. If it differs between nodes, finish the upgrade.";
         page.family("distdb_build_info", "gauge", help);
         page.sample(format_args!("{{version=\"{}\"}}", env!("CARGO_PKG_VERSION")), 1);
@@ -198,7 +199,8 @@ impl Driver {
     /// What `distdbctl top` shows.
     pub(super) fn activity(&self) -> Activity {
         let meter = &self.clients.meter;
-        let (mut locks, mut locks_held) = (Vec::new(), 0);
+        let mut locks = Vec::new();
+        let mut locks_held = 0;
         if let Some(all) = self.node.raft_mode().map(|raft_mode| &raft_mode.state().locks) {
             locks_held = all.names_held().count();
             locks.extend(all.names_held().take(ROWS_MAX).map(|name| {

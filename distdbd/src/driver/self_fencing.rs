@@ -155,7 +155,9 @@ impl Driver {
     /// The outcome of a request that the fencing decides.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others go by their kind")]
     pub(super) fn answer_while_fenced(&self, request: &Request) -> Option<Result<Reply, Failure>> {
-        let (cause, node, now) = (self.fencing.cause.as_ref()?, &self.node, self.now());
+        let cause = self.fencing.cause.as_ref()?;
+        let node = &self.node;
+        let now = self.now();
         let reply = match request {
             Request::Status => Reply::Status(Box::new(node.status_with(now, &self.host_facts()))),
             Request::Members => node.member_list(),
@@ -181,7 +183,8 @@ impl Driver {
     pub(super) fn request_listing(&mut self) {
         let age = self.housekeeping.listing_age(Instant::now());
         if self.storage.disk().is_listing_older(age) && !self.fencing.is_fenced() {
-            let (needed, needs_key) = (self.storage.needed(), self.keyring.is_settled());
+            let needed = self.storage.needed();
+            let needs_key = self.keyring.is_settled();
             self.storage.disk_mut().list(needed, needs_key);
         }
     }
@@ -200,7 +203,8 @@ impl Driver {
         if self.fencing.is_fenced() {
             return;
         }
-        let (what, advice) = (cause.what(), cause.advice());
+        let what = cause.what();
+        let advice = cause.advice();
         tracing::error!(
             "{what}, so this node refuses writes and disconnects from its peers; {advice}"
         );
@@ -208,7 +212,8 @@ impl Driver {
         for request in self.clients.end_long(&self.node.header(), &cause.refusal()) {
             self.node.step(self.now(), Input::Abandoned(request), effects);
         }
-        (self.fencing.cause, self.full_since) = (Some(cause), None);
+        self.fencing.cause = Some(cause);
+        self.full_since = None;
         for peer in self.node.other_members().map(|member| member.id).collect::<Vec<_>>() {
             self.peers.disconnect(peer);
             self.node.step(self.now(), Input::PeerDown(peer), effects);

@@ -90,8 +90,10 @@ impl Driver {
     pub(super) fn on_signal(&mut self, signal: &'static str) {
         tracing::info!(signal, "shutting down");
         self.supervisor.stopping();
-        let (begun, step) = (Instant::now(), ShutdownPhase::Draining(BTreeSet::new()));
-        let (until, voters) = (begun + DRAINED_BY, self.voter_names());
+        let begun = Instant::now();
+        let step = ShutdownPhase::Draining(BTreeSet::new());
+        let until = begun + DRAINED_BY;
+        let voters = self.voter_names();
         self.shutdown = Some(GracefulShutdown { begun, until, step, voters });
     }
 
@@ -183,15 +185,21 @@ impl Driver {
         self.supervisor.stopping();
         self.socket.remove();
         let begun = self.shutdown.as_ref().map_or_else(Instant::now, |shutdown| shutdown.begun);
-        let (step, voters) = (ShutdownPhase::Retiring, self.voter_names());
-        self.shutdown = Some(GracefulShutdown { begun, until: begun + LEFT_BY, step, voters });
+        let voters = self.voter_names();
+        self.shutdown = Some(GracefulShutdown {
+            begun,
+            until: begun + LEFT_BY,
+            step: ShutdownPhase::Retiring,
+            voters,
+        });
     }
 
     /// Whether the loop can end: there is nothing left to hand over or to answer, or no time.
     pub(super) fn may_end(&mut self) -> bool {
         let is_vote_needed = self.shutdown.is_some() && self.is_vote_needed();
         let Some(GracefulShutdown { until, step, .. }) = &mut self.shutdown else { return false };
-        let (now, node) = (Instant::now(), &self.node);
+        let now = Instant::now();
+        let node = &self.node;
         let is_alone = !node.other_members().any(|member| node.is_connected(member.id));
         let is_led = !is_vote_needed
             && !node.is_handing_over()

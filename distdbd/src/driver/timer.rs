@@ -106,7 +106,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_quiet_node_postpones_it() {
-        let (mut loop_timer, now) = (EventLoopTimer::new(), Instant::now());
+        let mut loop_timer = EventLoopTimer::new();
+        let now = Instant::now();
         let mut due_after = |seconds, is_quiet| {
             loop_timer.set(now, now + Duration::from_secs(seconds), is_quiet);
             loop_timer.distant.as_ref().and_then(|timer| timer.due).map(|due| (due - now).as_secs())

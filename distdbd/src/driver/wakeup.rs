@@ -82,8 +82,13 @@ impl EventLoopWaitState {
     pub(super) fn new(wait_max: Option<Duration>) -> Self {
         let wait_max = wait_max.unwrap_or(SLEEP_MAX).min(SLEEP_MAX);
         let may_poll = !thread::available_parallelism().is_ok_and(|cores| cores.get() == 1);
-        let (loop_timer, waited) = (EventLoopTimer::new(), Duration::ZERO);
-        Self { loop_timer, waited, short: 0, wait_max, may_poll }
+        Self {
+            loop_timer: EventLoopTimer::new(),
+            waited: Duration::ZERO,
+            short: 0,
+            wait_max,
+            may_poll,
+        }
     }
 }
 
@@ -103,7 +108,8 @@ impl Driver {
         let deadlines = [deadline, space_check, look, turn, shutdown].into_iter().flatten();
         let deadline = deadlines.fold(Instant::now() + waiting.wait_max, Instant::min);
         let EventLoopWaitState { loop_timer, short, waited, may_poll, .. } = waiting;
-        let (begun, has_work) = (Instant::now(), is_writable || self.clients.has_more());
+        let begun = Instant::now();
+        let has_work = is_writable || self.clients.has_more();
         loop_timer.set(begun, deadline, *waited >= QUIET_WAIT);
         let has_work = has_work || self.can_release();
         if *may_poll && *short == SHORT_WAITS && !has_work {

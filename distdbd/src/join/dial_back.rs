@@ -62,14 +62,16 @@ pub(crate) async fn ask(
 ) -> Option<DialBackAnswer> {
     let ours = shared.view().with_purpose(Purpose::Report);
     let mut channel = connect(&peer, &ours, &shared).await?;
-    let (key, source) = (channel.peer, channel.stream.local_addr().ok()?);
+    let key = channel.peer;
+    let source = channel.stream.local_addr().ok()?;
     let is_empty = ours.hello.cluster.is_none();
     if key == ours.key.public || !is_empty && !ours.relations.values().any(|it| it.has_key(key)) {
         return None;
     }
     let binding = channel.tls.binding(ours.key.public).ok()?;
     let prove = |ClusterSecret(it)| (proof::verifier(&it).id(), proof::of_newcomer(&it, &binding));
-    let (mut hello, secret) = (ours.greeting(), secret.filter(|_| is_empty).map(prove));
+    let mut hello = ours.greeting();
+    let secret = secret.filter(|_| is_empty).map(prove);
     hello.asks_knowledge = true;
     let request = DialBackRequest { hello, dial_back: address, secret };
     channel.say(Kind::Application, &request).await.ok()?;
@@ -111,7 +113,8 @@ pub(crate) async fn answer(
     request: DialBackRequest,
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
-    let (theirs, address) = (&request.hello.hello, &request.dial_back);
+    let theirs = &request.hello.hello;
+    let address = &request.dial_back;
     if shared.faults.is_cut_off(&theirs.name) || shared.excluded.is_cancelled() {
         return Ok(());
     }

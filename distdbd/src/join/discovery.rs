@@ -51,7 +51,8 @@ pub(crate) fn start(
     shared: &SharedPeerState,
     data_dir: &Path,
 ) -> Option<mpsc::Sender<PendingClusterInit>> {
-    let ((sender, queue), seeks) = (mpsc::channel(REQUESTS_MAX), seeds.joins_by_secret());
+    let (sender, queue) = mpsc::channel(REQUESTS_MAX);
+    let seeks = seeds.joins_by_secret();
     let mut discovery = ClusterDiscovery {
         secret: seeds.secret?,
         seeds: seeds.addresses.clone(),
@@ -123,7 +124,8 @@ impl ClusterDiscovery {
 
     /// Only a default directory changes with the host name.
     async fn look_for_other_data(&self) -> Option<String> {
-        let (directory, own) = (self.data_dir.clone(), self.shared.view().hello);
+        let directory = self.data_dir.clone();
+        let own = self.shared.view().hello;
         if own.cluster.is_some() || !self.shared.formation.has_default_directory {
             return None;
         }
@@ -159,7 +161,8 @@ impl ClusterDiscovery {
 
     async fn join(&mut self, cluster: ClusterId, addresses: &[String]) {
         self.report(cluster, false);
-        let (secret, invitation) = (self.secret.0, proof::verifier(&self.secret.0).id());
+        let secret = self.secret.0;
+        let invitation = proof::verifier(&self.secret.0).id();
         let token = Token { secret, cluster, invitation, index: 0, addresses: Vec::new() };
         let seeds = JoinSeeds { token: Some(token), ..JoinSeeds::default() };
         // Any one member may be cut off from the leader.
@@ -224,7 +227,8 @@ async fn canvass(
         while queries.len() < QUERIES_MAX
             && let Some(address) = round.take_unasked()
         {
-            let (info, shared) = (round.card().clone(), shared.clone());
+            let info = round.card().clone();
+            let shared = shared.clone();
             queries.spawn(async move {
                 (node_inquiry::query(&address, info, secret, &shared).await, address)
             });
@@ -259,7 +263,8 @@ async fn report_all(queue: &mut mpsc::Receiver<PendingClusterInit>, cluster: Clu
 async fn offer_secret(shared: &SharedPeerState) {
     let Some(secret) = shared.formation.secret else { return };
     let is_settled = |view: &PeerLinkClusterView| !view.invitations.would_adopt(secret.id());
-    let (mut views, mut pause) = (shared.views(), REPEAT_PAUSE);
+    let mut views = shared.views();
+    let mut pause = REPEAT_PAUSE;
     while shared.inputs.send(PeerInput::Forming(Step::Offer(secret))).await.is_ok() {
         if timeout(pause, views.wait_for(is_settled)).await.is_ok() {
             return;

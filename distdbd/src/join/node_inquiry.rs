@@ -71,7 +71,8 @@ async fn exchange(
     let ours = shared.view().with_purpose(Purpose::Join);
     let mut channel = TlsChannel::connect(address, &ours).await?;
     let binding = channel.tls.binding(ours.key.public)?;
-    let (id, proof) = (proof::verifier(&secret).id(), proof::of_newcomer(&secret, &binding));
+    let id = proof::verifier(&secret).id();
+    let proof = proof::of_newcomer(&secret, &binding);
     channel
         .say(
             Kind::Application,
@@ -93,7 +94,8 @@ pub(crate) async fn answer(
     if shared.faults.is_cut_off(&hello.name) {
         return Err(HandshakeError::Fault);
     }
-    let (ours, binding) = (shared.view(), channel.tls.binding(channel.peer)?);
+    let ours = shared.view();
+    let binding = channel.tls.binding(channel.peer)?;
     let stored = ours.invitations.get(secret).filter(|it| it.is_secret());
     let known = stored.map(|it| it.verifier).or(shared.formation.secret);
     let Some(proof) = known.and_then(|known| proof::of_member(&known, &theirs, &binding)) else {

@@ -54,8 +54,11 @@ mod tests {
 
     #[test]
     fn a_proof_needs_the_secret_and_holds_on_one_connection() {
-        let (secret, here, elsewhere) = ([1; 32], [2; 32], [3; 32]);
-        let (known, proof) = (verifier(&secret), of_newcomer(&secret, &here));
+        let secret = [1; 32];
+        let here = [2; 32];
+        let elsewhere = [3; 32];
+        let known = verifier(&secret);
+        let proof = of_newcomer(&secret, &here);
         let answer = of_member(&known, &proof, &here).expect("it is right");
         assert!(is_of_member(&secret, &answer, &here));
         assert!(!is_of_member(&secret, &answer, &elsewhere));

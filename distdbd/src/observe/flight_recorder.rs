@@ -74,7 +74,8 @@ impl FlightRecorder {
         let mut state_changes =
             self.state_changes.iter().rev().take(recent(&self.state_changes)).peekable();
         let mut routine = self.routine.iter().rev().take(recent(&self.routine)).peekable();
-        let (mut newest_first, mut bytes) = (Vec::new(), 0);
+        let mut newest_first = Vec::new();
+        let mut bytes = 0;
         while newest_first.len() < limit {
             let is_state_change = match (state_changes.peek(), routine.peek()) {
                 (Some(one), Some(other)) => one.seq > other.seq,

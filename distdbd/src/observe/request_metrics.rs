@@ -63,7 +63,8 @@ impl RequestMetrics {
     /// Begins to time a request whose line was read at `read_at`.
     pub(crate) fn begin(&mut self, request: &Request, read_at: Instant) -> RequestStopwatch {
         let only_reads = request.kind() == Kind::Write && !request.is_write();
-        let (op, kind) = (request.name(), if only_reads { Kind::Read } else { request.kind() });
+        let op = request.name();
+        let kind = if only_reads { Kind::Read } else { request.kind() };
         let key = request.key().cloned().map(Selection::Key);
         if let Some(keys) = key.or_else(|| request.selections().into_iter().next()) {
             if self.recent.len() == RECENT_MAX {
@@ -77,7 +78,8 @@ impl RequestMetrics {
     /// Counts a sync.
     pub(crate) fn on_synced(&mut self, took: Duration) {
         self.syncs.add(took);
-        (self.last_syncs, self.has_synced) = ([self.last_syncs[1], took], true);
+        self.last_syncs = [self.last_syncs[1], took];
+        self.has_synced = true;
     }
 
     /// Counts an answer.
@@ -160,7 +162,8 @@ mod tests {
 
     #[test]
     fn the_busiest_prefixes_come_first_and_are_soon_forgotten() {
-        let (mut meter, begun) = (RequestMetrics::default(), Instant::now());
+        let mut meter = RequestMetrics::default();
+        let begun = Instant::now();
         for key in ["a/b/c/1", "a/b/2", "a/b/3", "d/1", "d/2", "e"].repeat(5) {
             meter.begin(&Request::get(Key::try_from(key).expect("a key"), None), begun);
         }

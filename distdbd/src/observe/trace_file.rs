@@ -118,7 +118,8 @@ mod tests {
     #[test]
     fn a_trace_goes_on_where_a_killed_process_has_left_it() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (path, name) = (dir.path().join("trace"), "n1".parse().expect("a name"));
+        let path = dir.path().join("trace");
+        let name = "n1".parse().expect("a name");
         let mut trace = TraceFile::open(&path).expect("free space");
         assert_eq!(trace.clock, 0);
         trace.write((&name, NodeId(1)), Duration::ZERO, &started(7)).expect("free space");

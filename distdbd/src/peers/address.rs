@@ -197,7 +197,8 @@ pub(crate) async fn look_up_all(address: &str) -> io::Result<Vec<SocketAddr>> {
 /// Connects to the first of these addresses that answers.
 pub(crate) async fn race(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    let (mut waiting, mut attempts) = (addresses.into_iter(), JoinSet::new());
+    let mut waiting = addresses.into_iter();
+    let mut attempts = JoinSet::new();
     loop {
         if let Some(address) = waiting.next() {
             attempts.spawn(timeout(CONNECT_TIME_MAX, TcpStream::connect(address)));
@@ -234,7 +235,9 @@ mod tests {
             let socket = TcpSocket::new_v4()?;
             socket.bind(SocketAddr::from(([127, 0, 0, 1], 0))).map(|()| socket)
         };
-        let (refusing, silent, open) = (bound()?, bound()?.listen(0)?, bound()?.listen(8)?);
+        let refusing = bound()?;
+        let silent = bound()?.listen(0)?;
+        let open = bound()?.listen(8)?;
         // With its queue full, it drops further requests.
         let _queued = TcpStream::connect(silent.local_addr()?).await?;
         let addresses = vec![silent.local_addr()?, refusing.local_addr()?, open.local_addr()?];

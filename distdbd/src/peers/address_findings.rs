@@ -66,7 +66,8 @@ impl AddressFindings {
         let members = &mut self.lock().members;
         let earlier = members.get(&node).filter(|it| it.address == address);
         let failures = earlier.map_or(1, |it| it.failures.saturating_add(1));
-        let (address, failed_at) = (address.to_owned(), Instant::now());
+        let address = address.to_owned();
+        let failed_at = Instant::now();
         members.insert(node, FailedAddress { address, epoch, failures, failed_at });
     }
 

@@ -100,11 +100,13 @@ pub(crate) async fn answer(
     SameClusterQuery { cluster_hash, name_hash }: SameClusterQuery,
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
-    let (own, binding) = (shared.view.borrow().hello.clone(), channel.tls.binding(channel.peer)?);
+    let own = shared.view.borrow().hello.clone();
+    let binding = channel.tls.binding(channel.peer)?;
     let is_foreign = own.cluster.is_some_and(|it| hash(&it, &binding) != cluster_hash)
         && name_hash.as_ref().is_none_or(|it| *it == hash(&own.name, &binding));
     if is_foreign && name_hash.is_some() {
-        let (name, from) = (own.name, channel.stream.peer_addr()?.ip());
+        let name = own.name;
+        let from = channel.stream.peer_addr()?.ip();
         let finding = format!(
             "another cluster, at {from}, still expects its member {name} here, so --bootstrap, \
              --restore or init has probably created a second cluster; see distdbctl help cluster"
@@ -117,7 +119,8 @@ pub(crate) async fn answer(
 /// Checks the seeds that are not connected members, until the process ends.
 pub(crate) async fn watch_seeds(seeds: &[String], shared: &SharedPeerState) {
     while !seeds.is_empty() {
-        let (mut addresses, ours) = (Vec::new(), shared.view());
+        let mut addresses = Vec::new();
+        let ours = shared.view();
         for seed in seeds.iter().filter(|seed| !ours.is_linked_at(seed)) {
             let found = address::each_of(&ours.hello.address, seed).await;
             addresses.extend(found.into_iter().flatten().filter(|it| !ours.is_linked_at(it)));

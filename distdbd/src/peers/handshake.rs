@@ -167,7 +167,8 @@ impl TlsChannel {
         stream.set_nodelay(true)?;
         // A kernel without this option only queues more.
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
-        let (mut rest, mut budget) = (BytesMut::new(), HANDSHAKE_BYTES_MAX);
+        let mut rest = BytesMut::new();
+        let mut budget = HANDSHAKE_BYTES_MAX;
         in_time(async move {
             loop {
                 stream.write_all(&tls.seal(&[])).await?;
@@ -250,7 +251,8 @@ impl TlsChannel {
                 if frame.kind == Kind::Refused {
                     return Err(frame.json::<HandshakeRefusal>()?.into());
                 }
-                let (length, what) = (frame.length, decode(&frame)?);
+                let length = frame.length;
+                let what = decode(&frame)?;
                 self.rest.advance(length);
                 return Ok(what);
             }

@@ -146,7 +146,8 @@ impl PeerLink {
     }
 
     pub(super) fn timing(&self) -> PeerLinkTimings {
-        let (sending, receiving) = (self.outgoing.busy.time(), self.receiving.time());
+        let sending = self.outgoing.busy.time();
+        let receiving = self.receiving.time();
         PeerLinkTimings { sending, receiving, ..self.pulses.timing() }
     }
 
@@ -169,10 +170,12 @@ pub(crate) async fn start(
 ) {
     static SERIALS: AtomicU64 = AtomicU64::new(1);
     let serial = SERIALS.fetch_add(1, Ordering::Relaxed);
-    let (from, name) = (hello.node, hello.name.clone());
+    let from = hello.node;
+    let name = hello.name.clone();
     let cancelled = CancellationToken::new();
     let local_ip = stream.local_addr().ok().map(|it| it.ip().to_canonical());
-    let (mut views, address) = (shared.views(), ours.address.clone());
+    let mut views = shared.views();
+    let address = ours.address.clone();
     let is_tied_to_address = hello.protocol_max < ADDRESS_CHANGE_VERSION;
     let (read_half, write_half) = stream.into_split();
     let faults = shared.faults.clone();
@@ -193,7 +196,8 @@ pub(crate) async fn start(
     if shared.inputs.send(up).await.is_err() {
         return; // The process ends.
     }
-    let (writer, stop) = (outgoing.run(Arc::clone(&shared.drained)), cancelled.clone());
+    let writer = outgoing.run(Arc::clone(&shared.drained));
+    let stop = cancelled.clone();
     shared.writers.spawn(async move {
         tokio::select! {
             () = stop.cancelled() => {}
@@ -231,9 +235,10 @@ impl LinkReader {
     /// Runs until the connection or the driver ends.
     async fn run(mut self, mut buffer: BytesMut, inputs: &mpsc::Sender<PeerInput>) {
         let mut sealed = Vec::with_capacity(READ_BYTES);
-        let (mut incoming, mut arrival) =
-            (PeerFrameDecoder::default(), FrameReceiveProgress::default());
-        let (mut is_within_record, mut turn) = (false, 0);
+        let mut incoming = PeerFrameDecoder::default();
+        let mut arrival = FrameReceiveProgress::default();
+        let mut is_within_record = false;
+        let mut turn = 0;
         loop {
             let taken = match incoming.take(&mut buffer) {
                 Ok(taken) => taken,
@@ -246,7 +251,8 @@ impl LinkReader {
             let has_delivered = taken.is_some() && !incoming.is_reassembling();
             if let Some((mut stamped, bytes)) = taken {
                 stamped.messages = self.suffer(stamped.messages).await;
-                let (from, serial) = (self.from, self.serial);
+                let from = self.from;
+                let serial = self.serial;
                 if bytes > LONG_BYTES {
                     let permits = Arc::clone(&self.long_frames);
                     stamped.permit = permits.acquire_owned().await.ok();

@@ -62,7 +62,8 @@ impl MemberSurveyor {
 
     /// Completes a survey that others read meanwhile.
     pub(crate) async fn fill(&self, survey: &watch::Sender<Survey>) {
-        let (mut queries, mut unasked) = (JoinSet::new(), Vec::new());
+        let mut queries = JoinSet::new();
+        let mut unasked = Vec::new();
         loop {
             survey.send_modify(|survey| unasked = survey.take_unasked());
             for member in unasked.drain(..) {
@@ -115,7 +116,8 @@ impl MemberSurveyor {
 
     /// Reads the greetings of those that dial within `step_timeout`, and answers none.
     pub(crate) async fn listen(&self, listener: TcpListener) -> Vec<InboundPeerTrust> {
-        let (until, mut greetings) = (Instant::now() + self.step_timeout, JoinSet::new());
+        let until = Instant::now() + self.step_timeout;
+        let mut greetings = JoinSet::new();
         for _ in 0..ACCEPTED_MAX {
             let Ok(accepted) = timeout_at(until, listener.accept()).await else { break };
             if let Ok((stream, _)) = accepted {
@@ -161,7 +163,8 @@ pub(crate) async fn fetch(
     ours: &PeerLinkClusterView,
 ) -> Result<Option<Knowledge>, HandshakeError> {
     let mut greeting = ours.greeting();
-    (greeting.hello.purpose, greeting.asks_knowledge) = (Purpose::Report, true);
+    greeting.hello.purpose = Purpose::Report;
+    greeting.asks_knowledge = true;
     channel.say(Kind::Hello, &greeting).await?;
     channel.hear(|frame| frame.json_of::<Hello>(Kind::Hello)).await?;
     let report = channel.hear_up_to(LINE_BYTES_MAX, |frame| frame.json_of(Kind::Report)).await?;

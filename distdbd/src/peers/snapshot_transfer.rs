@@ -90,7 +90,8 @@ async fn dial_and_send(
     let ours = shared.view().with_purpose(Purpose::Snapshot);
     let (channel, Greeting { hello: theirs, .. }) = handshake::dial(to, address, &ours).await?;
     let link = SnapshotConnection::new(channel, &theirs, shared)?;
-    let (files, cluster) = (shared.files.clone(), ours.hello.cluster);
+    let files = shared.files.clone();
+    let cluster = ours.hello.cluster;
     let owner =
         Owner { cluster: cluster.ok_or(SnapshotTransferError::None)?, node: ours.hello.node };
     let view = shared.views();
@@ -135,7 +136,8 @@ async fn take(
     permit: OwnedSemaphorePermit,
     shared: SharedPeerState,
 ) {
-    let (files, inputs) = (shared.files.clone(), shared.inputs.clone());
+    let files = shared.files.clone();
+    let inputs = shared.inputs.clone();
     let receiving = tokio::task::spawn_blocking(move || {
         let mut incoming = IncomingSnapshot::begin(&files.path, owner, files.sync)?;
         // On a thin link, the snapshot may crowd out the leader's heartbeats.
@@ -189,9 +191,12 @@ impl SnapshotConnection {
         let probes =
             TcpKeepalive::new().with_time(PROGRESS_TIME_MAX).with_interval(ANSWER_POLL * 5);
         SockRef::from(&stream).set_tcp_keepalive(&probes)?;
-        let (faults, name) = (shared.faults.clone(), peer.name.clone());
+        let faults = shared.faults.clone();
+        let name = peer.name.clone();
         let rate = Box::new(move || faults.rate(&name));
-        let (node, name, shared) = (peer.node, peer.name.clone(), shared.clone());
+        let node = peer.node;
+        let name = peer.name.clone();
+        let shared = shared.clone();
         let is_cut_off = Box::new(move || {
             shared.faults.is_cut_off(&name)
                 || shared.view.borrow().relations.get(&node) == Some(&Relation::Removed)
@@ -212,7 +217,9 @@ impl SnapshotConnection {
         is_there: impl Fn() -> bool,
         report: impl Fn(u64),
     ) -> Result<(), SnapshotTransferError> {
-        let (mut piece, mut sent, mut reported_at) = (vec![0; PIECE_BYTES], 0, Instant::now());
+        let mut piece = vec![0; PIECE_BYTES];
+        let mut sent = 0;
+        let mut reported_at = Instant::now();
         loop {
             let rate = (self.rate)();
             let length = rate.map_or(PIECE_BYTES, BandwidthLimit::slice_bytes).min(PIECE_BYTES);
@@ -267,7 +274,8 @@ impl SnapshotConnection {
         incoming: &mut IncomingSnapshot,
         notify: impl Fn(),
     ) -> Result<(), SnapshotTransferError> {
-        let (mut piece, mut notified_at) = (vec![0; PIECE_BYTES], Instant::now());
+        let mut piece = vec![0; PIECE_BYTES];
+        let mut notified_at = Instant::now();
         loop {
             incoming.write(&self.rest)?;
             self.rest.clear();
@@ -358,7 +366,8 @@ mod tests {
     #[test]
     fn r18_a_snapshot_is_acknowledged_when_it_is_whole() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+        let from = dir.path().join("from");
+        let to = dir.path().join("to");
         std::fs::create_dir(&from).expect("made");
         std::fs::create_dir(&to).expect("made");
         let sent = written(&from);

@@ -111,7 +111,8 @@ const VERDICT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A member that has a link has dialled. Returns the address of its twin, if one is proven.
 pub(crate) async fn find(caller: &Greeting, shared: &SharedPeerState) -> Option<String> {
-    let (from, process) = (caller.hello.node, caller.process);
+    let from = caller.hello.node;
+    let process = caller.process;
     let polling = async {
         loop {
             let (answer, verdict) = oneshot::channel();
@@ -190,14 +191,16 @@ async fn announce_to(address: &str, shared: &SharedPeerState) -> Result<(), Hand
         return Err(HandshakeError::Another);
     }
     let mut greeting = ours.greeting();
-    (greeting.is_excluded, greeting.asks_knowledge) = (true, true);
+    greeting.is_excluded = true;
+    greeting.asks_knowledge = true;
     channel.say(Kind::Hello, &greeting).await?;
     channel.hear(|_| Ok(())).await
 }
 
 /// Lists a twin that has proven its key, unless its member has been replaced.
 pub(crate) fn note(twin: &Hello, shared: &SharedPeerState) {
-    let (ours, member) = (shared.view.borrow(), member_of(twin));
+    let ours = shared.view.borrow();
+    let member = member_of(twin);
     if ours.knows(twin.node, twin.keys.current) && member.is_plausible() {
         shared.twins.note(member);
     }
@@ -213,7 +216,8 @@ mod tests {
         let at = |ms| begun + Duration::from_millis(ms);
         let next =
             |end: &mut RoundTripMeter, ms| end.next(at(ms), Duration::ZERO).expect("it is due");
-        let (mut near, mut far) = (RoundTripMeter::new(at(0)), RoundTripMeter::new(at(0)));
+        let mut near = RoundTripMeter::new(at(0));
+        let mut far = RoundTripMeter::new(at(0));
         let mut twin_detector =
             DuplicateNodeDetector::new(Some(DaemonIncarnationId(1)), "n3:7101".to_owned());
         far.hear(at(10), next(&mut near, 10));

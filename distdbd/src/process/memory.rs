@@ -66,7 +66,8 @@ impl MemoryShortage {
     }
 
     fn measure() -> Option<Self> {
-        let (resident_bytes, limit_bytes) = (resident_bytes()?, limit_bytes()?);
+        let resident_bytes = resident_bytes()?;
+        let limit_bytes = limit_bytes()?;
         (resident_bytes > limit_bytes / 2).then_some(Self { resident_bytes, limit_bytes })
     }
 }

@@ -94,7 +94,8 @@ impl RecoverArgs {
             faults: FaultInjector::new(false),
             step_timeout: SURVEY_STEP_TIMEOUT,
         };
-        let (mut own, history) = (node.knowledge(), node.configuration_history());
+        let mut own = node.knowledge();
+        let history = node.configuration_history();
         let mut survey = self.survey(&surveyor, &own)?;
         let unix_us = if self.apply { startup::unix_us_after_pause() } else { startup::unix_us() };
         let snapshot = node.into_survivor_at(&survey, unix_us).expect("it is a member");
@@ -188,8 +189,9 @@ impl RecoverArgs {
             if callers.as_ref().is_ok_and(Vec::is_empty) && !first.has_hearsay(own) {
                 return first;
             }
-            let (mut second, mut strangers, mut left_behind) =
-                (Survey::new(own), Vec::new(), Vec::new());
+            let mut second = Survey::new(own);
+            let mut strangers = Vec::new();
+            let mut left_behind = Vec::new();
             let callers = callers.map_err(|error| second.set_listen_error(format!("{error:#}")));
             for caller in callers.unwrap_or_default() {
                 match caller {
@@ -213,7 +215,8 @@ impl RecoverArgs {
     /// Listening fails if the address is this machine's, but can't be used. A disk that was moved
     /// to another machine only gets a warning: nothing could be heard at its old address.
     async fn callers(&self, surveyor: &MemberSurveyor) -> anyhow::Result<Vec<InboundPeerTrust>> {
-        let (listen, known) = (&self.args.listen, &surveyor.ours.hello.address);
+        let listen = &self.args.listen;
+        let known = &surveyor.ours.hello.address;
         let address = if listen.is_empty() || listen.ends_with(":0") { known } else { listen };
         let began = Instant::now();
         match peers::address::bind(address).await {
@@ -241,7 +244,8 @@ impl RecoverArgs {
 /// they count as gone.
 fn give_up_frozen(survey: &mut Survey, own_address: &str) -> Result<(), DaemonError> {
     let silent: Vec<_> = survey.responding(Response::Unresponsive).cloned().collect();
-    let (names, seconds) = (silent.iter().map(|it| it.name.as_str()), FROZEN_AFTER.as_secs());
+    let names = silent.iter().map(|it| it.name.as_str());
+    let seconds = FROZEN_AFTER.as_secs();
     let names = names.collect::<Vec<_>>().join(", ");
     note(&format!(
         "waiting up to {seconds} s for daemons that accept connections, but don't answer: {names}"

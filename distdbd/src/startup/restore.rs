@@ -34,19 +34,22 @@ pub(crate) fn open(
     let Some((Restored { contents, reached, .. }, warnings)) = wanted(args, path)? else {
         return open_existing(args, path, seeds);
     };
-    let (hash, revision) = (contents.hash(), contents.state.revision);
+    let hash = contents.hash();
+    let revision = contents.state.revision;
     let mut contents = write(args, path, contents, reached)?;
     // What counts is what the files hold.
     let mut start = startup::open(args, path, seeds)?;
     if let Some((raft, causal)) =
         start.found.snapshot.as_ref().zip(start.found.causal_snapshot.as_ref())
     {
-        (contents.state, contents.causal) = (raft.state.clone(), causal.clone());
+        contents.state = raft.state.clone();
+        contents.causal = causal.clone();
     }
     if contents.hash() != hash {
         return Err(DaemonError::Broken(anyhow!("the restored data differs from the backup")));
     }
-    let (time, hash) = (show_unix_ms(contents.unix_ms), format!("{hash:016x}"));
+    let time = show_unix_ms(contents.unix_ms);
+    let hash = format!("{hash:016x}");
     tracing::info!(revision, %time, %hash, "restored a backup, and created a new cluster");
     tracing::info!(
         "agents need new tokens, and member seats and leader-zone must be set again; see \
@@ -156,10 +159,8 @@ fn write(
         let configuration =
             Configuration::alone(owner.node, args.node.clone(), keyring.used.public)
                 .with_seats(args.seats.into());
-        let (raft, sync) = (
-            raft_mode::snapshot::Snapshot { last, configuration, state },
-            args.fsync == FsyncMode::Always,
-        );
+        let raft = raft_mode::snapshot::Snapshot { last, configuration, state };
+        let sync = args.fsync == FsyncMode::Always;
         snapshot_file::write(path, owner, &raft, sync).map_err(failed)?;
         snapshot_file::write(path, owner, &std::mem::take(&mut contents.causal), sync)
             .map_err(failed)?;

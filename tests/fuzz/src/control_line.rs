@@ -53,8 +53,10 @@ fn read(message: &[u8]) {
 
 /// How deep the brackets of a line nest that stand in no string.
 fn nesting(line: &[u8]) -> usize {
-    let (mut depth, mut deepest) = (0_usize, 0);
-    let (mut is_text, mut is_escaped) = (false, false);
+    let mut depth = 0_usize;
+    let mut deepest = 0;
+    let mut is_text = false;
+    let mut is_escaped = false;
     for byte in line {
         match byte {
             _ if is_escaped => is_escaped = false,

@@ -20,8 +20,9 @@ pub fn run(bytes: &[u8]) {
 
 /// The output, and whether it has ended without an error.
 fn repaired(sent: &[u8], size: usize) -> (Vec<u8>, bool) {
-    let (mut client, mut all, mut space) =
-        (Http2RepairStream::new(sent), Vec::new(), vec![0; size]);
+    let mut client = Http2RepairStream::new(sent);
+    let mut all = Vec::new();
+    let mut space = vec![0; size];
     let mut context = Context::from_waker(Waker::noop());
     loop {
         let mut buffer = ReadBuf::new(&mut space);

@@ -89,8 +89,16 @@ impl Life {
         if kind & 4 == 0 {
             host.bootstrap(own, CLUSTER);
         }
-        let (now, inbox, requests, starts, syncing, is_disk_hung) = Default::default();
-        let mut life = Self { host, own, now, inbox, requests, starts, syncing, is_disk_hung };
+        let mut life = Self {
+            host,
+            own,
+            now: Time::default(),
+            inbox: Default::default(),
+            requests: 0,
+            starts: 0,
+            syncing: None,
+            is_disk_hung: false,
+        };
         life.start();
         life
     }
@@ -109,7 +117,8 @@ impl Life {
         self.host.end();
         self.host.disk_mut().set_capacity(u64::MAX);
         self.inbox.clear();
-        (self.syncing, self.is_disk_hung) = (None, false);
+        self.syncing = None;
+        self.is_disk_hung = false;
         self.start();
     }
 
@@ -149,12 +158,11 @@ impl Life {
     }
 
     fn greet(&mut self, theirs: Hello) {
-        let (Hello { node: id, name, address, epoch, mode, keys, .. }, cluster) =
-            (theirs.clone(), CLUSTER);
+        let Hello { node: id, name, address, epoch, mode, keys, .. } = theirs.clone();
         let input = match theirs.purpose {
             _ if self.node().cluster().is_none() => {
                 let host = Member { id, name, address, epoch, keys };
-                let welcome = Welcome { cluster, mode, host };
+                let welcome = Welcome { cluster: CLUSTER, mode, host };
                 Input::Reception(Reception::Welcome(Box::new(welcome)))
             }
             Purpose::Join => {

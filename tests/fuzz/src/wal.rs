@@ -111,7 +111,8 @@ impl History {
     }
 
     fn record(&self, tail: Option<Tail>) -> Record {
-        let (voted_for, commit_index) = (Some(NodeId(self.term)), Index(self.commit_index));
+        let voted_for = Some(NodeId(self.term));
+        let commit_index = Index(self.commit_index);
         Record::Raft(raft::record::Record { term: Term(self.term), voted_for, commit_index, tail })
     }
 
@@ -142,7 +143,8 @@ impl History {
 }
 
 fn write(source: &mut Source<'_>) -> (Files, History) {
-    let (files, mut history) = (Files::default(), History::default());
+    let files = Files::default();
+    let mut history = History::default();
     let mut storage = open(&files).expect("nothing is there").0;
     let broadcast = broadcast::Record::bootstrap(NodeId(1), name(), ClusterId(7));
     let identity = Identity { broadcast, mode: Mode::Raft, founder: false };
@@ -175,12 +177,13 @@ fn first_difference(one: &Contents, other: &Contents) -> Option<(String, usize)>
     let mut files: Vec<&String> = files.collect();
     files.sort();
     files.into_iter().find_map(|file| {
-        let (one, other) = (one.get(file), other.get(file));
+        let one = one.get(file);
+        let other = other.get(file);
         if one == other {
             return None;
         }
-        let (one, other) =
-            (one.map_or(&[][..], Vec::as_slice), other.map_or(&[][..], Vec::as_slice));
+        let one = one.map_or(&[][..], Vec::as_slice);
+        let other = other.map_or(&[][..], Vec::as_slice);
         let same = one.iter().zip(other).take_while(|(one, other)| one == other).count();
         // A longer file of zeros is as good as a shorter one, up to its end.
         (same < one.len().max(other.len())).then(|| (file.clone(), same))
@@ -322,7 +325,8 @@ struct Opened {
 impl Opened {
     /// How many commits of the history were found: these and no others. A node starts from them.
     fn found(self, history: &History) -> usize {
-        let (mut raft, mut causal) = (self.found.records.iter(), self.found.causal_records.iter());
+        let mut raft = self.found.records.iter();
+        let mut causal = self.found.causal_records.iter();
         let mut count = 0;
         for commit in &history.commits {
             let mut is_there = |record: &Record| match record {

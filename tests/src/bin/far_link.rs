@@ -22,8 +22,10 @@ fn main() -> io::Result<()> {
     let usage = || io::Error::other("usage: far_link DIR DELAY_MS LOSS_PERCENT");
     let number = |at| std::env::args().nth(at).and_then(|it| it.parse().ok()).ok_or_else(usage);
     let dir = PathBuf::from(std::env::args_os().nth(1).ok_or_else(usage)?);
-    let (delay, loss_percent): (_, u64) = (Duration::from_millis(number(2)?), number(3)?);
-    let (inlet, outlet) = (UnixDatagram::bind(dir.join("link.sock"))?, UnixDatagram::unbound()?);
+    let delay = Duration::from_millis(number(2)?);
+    let loss_percent: u64 = number(3)?;
+    let inlet = UnixDatagram::bind(dir.join("link.sock"))?;
+    let outlet = UnixDatagram::unbound()?;
     let (under_way, arriving) = mpsc::sync_channel::<(Instant, Vec<u8>)>(PACKETS_MAX);
     thread::spawn(move || {
         for (due, packet) in arriving {
@@ -36,7 +38,8 @@ fn main() -> io::Result<()> {
             }
         }
     });
-    let (dice, mut packet) = (RandomState::new(), [0; PACKET_BYTES_MAX]);
+    let dice = RandomState::new();
+    let mut packet = [0; PACKET_BYTES_MAX];
     for count in 0_u64.. {
         let length = inlet.recv(&mut packet)?;
         if dice.hash_one(count) % 100 >= loss_percent {

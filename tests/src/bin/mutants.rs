@@ -79,7 +79,8 @@ fn run(arguments: &[String]) -> io::Result<bool> {
         && option == "--sample"
     {
         let seed = seed.first().map_or_else(|| Ok(day()), |seed| seed.parse());
-        let (count, seed) = (count.parse(), seed.map_err(io::Error::other)?);
+        let count = count.parse();
+        let seed = seed.map_err(io::Error::other)?;
         println!("a sample from seed {seed}");
         mutants = sample(mutants, count.map_err(io::Error::other)?, seed);
     } else {
@@ -91,7 +92,8 @@ fn run(arguments: &[String]) -> io::Result<bool> {
         let path = tree.join(&mutant.file);
         let sound = fs::read_to_string(&path)?;
         fs::write(&path, planted(mutant, &sound)?)?;
-        let (mut told, mut is_caught) = (Vec::new(), true);
+        let mut told = Vec::new();
+        let mut is_caught = true;
         for check in &mutant.checks {
             let (is_one, what) = match check.judge(&tree) {
                 Ok(MutantVerdict::Failed(by)) => (true, by),
@@ -206,7 +208,8 @@ fn parse(file: &Path) -> io::Result<Mutant> {
         checks.push(check.ok_or_else(wrong)?);
     }
     let name = file.file_stem().ok_or_else(wrong)?.to_string_lossy().into_owned();
-    let (before, after) = (before.to_owned(), after.trim_end_matches('\n').to_owned());
+    let before = before.to_owned();
+    let after = after.trim_end_matches('\n').to_owned();
     Ok(Mutant { name, meaning, file: target, checks, before, after })
 }
 
@@ -291,7 +294,8 @@ impl MutantCheck {
 /// Plays seeds until one violates the property. A bug may violate others in earlier seeds.
 fn simulate(tree: &Path, lab: &str, seeds: u64, property: &str) -> io::Result<MutantVerdict> {
     cargo(tree, &["build", "--release", "-p", "tests", "--bin", "sim"])?;
-    let (mut played, mut other) = (0, None);
+    let mut played = 0;
+    let mut other = None;
     while played < seeds
         && let Some((seed, violation)) = first_violation(tree, lab, played + 1, seeds - played)?
     {

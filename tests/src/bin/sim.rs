@@ -51,7 +51,10 @@ fn main() -> ExitCode {
 
 /// None if the command line says anything else.
 fn arguments() -> Option<SimArgs> {
-    let (mut labs, mut seed, mut seeds, mut members) = (Lab::ALL.to_vec(), None, None, None);
+    let mut labs = Lab::ALL.to_vec();
+    let mut seed = None;
+    let mut seeds = None;
+    let mut members = None;
     let mut arguments = std::env::args().skip(1);
     while let Some(name) = arguments.next() {
         let value = arguments.next()?;
@@ -100,7 +103,8 @@ fn show(lab: Lab, seed: u64) -> bool {
 fn try_many(lab: Lab, first: u64, seeds: u64) -> bool {
     let end = first.saturating_add(seeds);
     println!("{lab}, seeds {first} to {}", end - 1);
-    let (begun, next) = (Instant::now(), AtomicU64::new(first));
+    let begun = Instant::now();
+    let next = AtomicU64::new(first);
     let work = || {
         let mut statistics = Statistics::default();
         loop {

@@ -93,7 +93,8 @@ fn main() -> ExitCode {
 /// None if the command line says anything else.
 fn arguments() -> Option<TracesArgs> {
     let mut found = TracesArgs { labs: Lab::ALL.to_vec(), ..TracesArgs::default() };
-    let (mut first, mut count) = (None::<u64>, None);
+    let mut first = None::<u64>;
+    let mut count = None;
     let mut arguments = std::env::args().skip(1);
     while let Some(name) = arguments.next() {
         match name.as_str() {
@@ -195,7 +196,8 @@ fn of(lab: Lab, source: String, lines: Vec<Line>) -> io::Result<Option<SourcedTr
 /// Whether the specification of the lab allows none of them once a line is wrong.
 fn judge_corrupted(lab: Lab, traces: &[SourcedTrace]) -> io::Result<bool> {
     let corrupted = traces.iter().flat_map(|trace| trace::corruptions(lab, &trace.lines));
-    let (mut whats, mut behaviours) = (Vec::new(), Vec::new());
+    let mut whats = Vec::new();
+    let mut behaviours = Vec::new();
     let mut counts = BTreeMap::<String, u64>::new();
     for corrupted in corrupted {
         *counts.entry(corrupted.what.clone()).or_default() += 1;
@@ -210,7 +212,8 @@ fn judge_corrupted(lab: Lab, traces: &[SourcedTrace]) -> io::Result<bool> {
     }
     match check::check_corrupted(lab, &behaviours, Path::new(FOLDER))? {
         Verdict::Accepted { .. } => {
-            let (kinds, all) = (counts.len(), counts.values().sum::<u64>());
+            let kinds = counts.len();
+            let all = counts.values().sum::<u64>();
             println!("{lab:<10} none of {all} traces with a wrong line, {kinds} kinds, is allowed");
             Ok(!counts.is_empty())
         }

@@ -12,8 +12,9 @@ impl Bounds<'_> {
         if op == "etcd_auth" {
             return Request::EtcdAuth(AuthQuery::new(AuthQuestion::Role(role)));
         }
-        let (key, range_end) = (Binary(self.value().into()), Binary::default());
-        let permission = EtcdPermission { access: EtcdAccess::Read, key, range_end };
+        let key = Binary(self.value().into());
+        let permission =
+            EtcdPermission { access: EtcdAccess::Read, key, range_end: Binary::default() };
         Request::EtcdAuthChange(match self.dice.below(5) {
             0 => AuthChange::AddRole { role },
             1 => AuthChange::DeleteRole { role },

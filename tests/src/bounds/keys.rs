@@ -12,7 +12,9 @@ use super::Bounds;
 
 impl Bounds<'_> {
     pub(super) fn of_keys(&mut self, op: &str) -> Request {
-        let (key, acks, context) = (self.key(), self.acks(), self.context());
+        let key = self.key();
+        let acks = self.acks();
+        let context = self.context();
         let prefix = self.dice.pick(self.folders).to_owned();
         match op {
             "put" if self.dice.chance(0.4) => Request::Put(self.put(key)),
@@ -31,7 +33,8 @@ impl Bounds<'_> {
             }
             "resolve" => Request::Resolve(Resolve { key, value: self.value(), context }),
             _ => {
-                let (limit, read) = (self.maybe_number(), self.read());
+                let limit = self.maybe_number();
+                let read = self.read();
                 Request::List(Range { prefix, limit, read, context, ..Range::new() })
             }
         }

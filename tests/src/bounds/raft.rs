@@ -17,7 +17,9 @@ const LEASES: [u64; 5] = [0, 1, 2, 3, u64::MAX];
 
 impl Bounds<'_> {
     pub(super) fn of_raft(&mut self, op: &str) -> Request {
-        let (name, lease, read) = (self.key(), self.lease(), self.read());
+        let name = self.key();
+        let lease = self.lease();
+        let read = self.read();
         let prefix = self.dice.pick(self.folders).to_owned();
         match op {
             "txn" => Request::Txn(self.txn()),
@@ -26,12 +28,14 @@ impl Bounds<'_> {
                 Request::History(History { limit, read, ..History::new(name) })
             }
             "diff" => {
-                let (from, limit) = (self.number(), self.maybe_number());
+                let from = self.number();
+                let limit = self.maybe_number();
                 Request::Diff(Diff { prefix, limit, read, ..Diff::new(from) })
             }
             "compact" => Request::Compact(Compact::To(self.number())),
             "lease_grant" => {
-                let (ttl_ms, lease) = (self.ttl_ms(), self.dice.chance(0.6).then_some(lease));
+                let ttl_ms = self.ttl_ms();
+                let lease = self.dice.chance(0.6).then_some(lease);
                 Request::LeaseGrant(LeaseGrant { ttl_ms, lease })
             }
             "lease_revoke" => Request::LeaseRevoke(NamedLease { lease }),
@@ -84,7 +88,8 @@ impl Bounds<'_> {
     }
 
     fn txn_op(&mut self, position: usize, is_large: bool) -> Request {
-        let (key, previous) = (self.key(), self.dice.chance(0.5));
+        let key = self.key();
+        let previous = self.dice.chance(0.5);
         match self.dice.below(8) {
             0 => Request::get(key, None),
             1 => Request::delete(self.selection()),

@@ -26,7 +26,8 @@ impl Bounds<'_> {
             }
             "watch_range" => {
                 let mut watch = WatchRange::new(self.span());
-                (watch.from, watch.previous) = (self.maybe_number(), self.dice.chance(0.7));
+                watch.from = self.maybe_number();
+                watch.previous = self.dice.chance(0.7);
                 Request::WatchRange(watch)
             }
             "progress" => Request::Progress(Progress::new()),
@@ -52,14 +53,17 @@ impl Bounds<'_> {
         if self.dice.chance(0.6) {
             return self.selection().into();
         }
-        let (folder, start, end) = (self.dice.pick(self.folders), self.key(), self.key());
+        let folder = self.dice.pick(self.folders);
+        let start = self.key();
+        let end = self.key();
         Span::bounded(folder, Some(start.as_str()), Some(end.as_str()))
     }
 
     fn scan(&mut self) -> Scan {
         let mut scan = Scan::new(self.span());
         scan.sort = self.dice.pick(&[Sort::Key, Sort::Mod, Sort::Value]);
-        (scan.limit, scan.descending) = (self.number(), self.dice.chance(0.3));
+        scan.limit = self.number();
+        scan.descending = self.dice.chance(0.3);
         scan.revision = self.dice.chance(0.2).then(|| self.number());
         scan.after = self.dice.chance(0.2).then(|| self.key());
         scan
@@ -78,7 +82,8 @@ impl Bounds<'_> {
         for _ in 1..self.dice.pick(&[1, 1, 2, DEPTH_MAX]) {
             transaction = Transaction::of([Step::Transact(transaction)]);
         }
-        let (span, target) = (self.span(), Target::Mod(self.number()));
+        let span = self.span();
+        let target = Target::Mod(self.number());
         transaction.compares.push(Comparison::new(span, Relation::NotEqual, target));
         transaction
     }

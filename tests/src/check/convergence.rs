@@ -26,7 +26,8 @@ pub fn check<'a>(mut nodes: impl Iterator<Item = (&'a str, &'a Node)>) -> Result
 }
 
 fn difference(left: &Node, right: &Node) -> Option<String> {
-    let (left, right) = (left.store(), right.store());
+    let left = left.store();
+    let right = right.store();
     let mut theirs = right.entries_after(None);
     for (key, entry) in left.entries_after(None) {
         let their = theirs.next();

@@ -43,7 +43,8 @@ impl Check for OwnWriteVisible {
             {
                 let confirmed = self.confirmed.get(&(batch.node, item.key.clone()));
                 if confirmed.is_some_and(|confirmed| item.mod_revision < *confirmed) {
-                    let (key, shown) = (&item.key, item.mod_revision);
+                    let key = &item.key;
+                    let shown = item.mod_revision;
                     return Err(format!("get {key} shows {shown}, behind {confirmed:?}"));
                 }
             }

@@ -115,7 +115,8 @@ impl RaftChecks {
         }
         named("committed entries stay", self.ledger.follow(node, raft))?;
         named("states are equal", self.ledger.compare(raft_mode, &outbox.events))?;
-        let (answers, state) = (&outbox.answers, raft_mode.state());
+        let answers = &outbox.answers;
+        let state = raft_mode.state();
         named("lines of watches", self.streams.on_round(&self.ledger, node, inputs, answers, state))
     }
 

@@ -30,7 +30,8 @@ impl Check for NoResurrection {
             } else if let Some(deleted) = self.deletions.get(&node_key)
                 && entry.version < *deleted
             {
-                let (key, version) = (changed.key, entry.version);
+                let key = changed.key;
+                let version = entry.version;
                 return Err(format!("{key}, deleted at {deleted:?}, is back at {version:?}"));
             }
         }

@@ -42,7 +42,8 @@ impl UniqueVersions {
         if *known == write {
             return Ok(());
         }
-        let (one, other) = (&known.key, &write.key);
+        let one = &known.key;
+        let other = &write.key;
         Err(format!("{version:?} is a write of {one} and another one of {other}"))
     }
 }

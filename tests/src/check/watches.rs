@@ -47,8 +47,8 @@ impl Check for WatchWithoutGap {
         for input in batch.inputs {
             self.note(batch.node, input);
         }
-        let (mut applied, mut told) =
-            (AppliedWrites::of(batch), BTreeMap::<RequestId, usize>::new());
+        let mut applied = AppliedWrites::of(batch);
+        let mut told = BTreeMap::<RequestId, usize>::new();
         for (id, answer) in &batch.outbox.answers {
             let watch_key = (batch.node, *id);
             let begun = matches!(answer, Answer::Reply(_, Ok(Reply::Watch(_))));
@@ -146,7 +146,8 @@ impl WatcherState {
             self.behind += 1;
             return Ok(());
         }
-        let (told, there) = (known.keys(), held.keys());
+        let told = known.keys();
+        let there = held.keys();
         Err(format!("of {:?} was told {told:?}, there is {there:?}", self.selection))
     }
 }

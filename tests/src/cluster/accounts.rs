@@ -101,7 +101,8 @@ fn get(cluster: &LocalCluster, node: usize, name: &str) -> BTreeSet<String> {
 /// All keys with a prefix and their values, page by page.
 fn texts(cluster: &LocalCluster, node: usize, prefix: &str) -> BTreeMap<String, String> {
     let mut client = cluster.client(node);
-    let (mut all, mut start) = (BTreeMap::new(), None);
+    let mut all = BTreeMap::new();
+    let mut start = None;
     loop {
         let range = Range { prefix: prefix.to_owned(), start, ..Range::new() };
         let page: List = client.ask(Request::List(range)).expect("it serves");

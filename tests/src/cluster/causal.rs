@@ -144,11 +144,13 @@ pub fn write_during(
     number: u64,
     meanwhile: impl FnOnce(&Progress),
 ) -> Written {
-    let (is_over, progress) = (AtomicBool::new(false), Progress::default());
+    let is_over = AtomicBool::new(false);
+    let progress = Progress::default();
     thread::scope(|scope| {
         let runs = (0..clients).map(|client| {
             let writer = Writer::new(sockets, number, client as u64);
-            let (is_over, progress) = (&is_over, &progress);
+            let is_over = &is_over;
+            let progress = &progress;
             scope.spawn(move || writer.run(is_over, progress))
         });
         let runs: Vec<_> = runs.collect();

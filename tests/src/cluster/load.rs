@@ -44,7 +44,8 @@ impl Load {
             read: None,
             seed: number,
         };
-        let (is_over, progress) = (AtomicBool::new(false), Progress::default());
+        let is_over = AtomicBool::new(false);
+        let progress = Progress::default();
         thread::scope(|scope| {
             let written = scope.spawn(|| writer.run(&is_over, &progress));
             let history = workload.run_during(|| {

@@ -30,7 +30,8 @@ impl LocalCluster {
     /// Starts a node that does not run, at this address and told this, and does not wait for it.
     pub fn launch_at(&mut self, node: usize, address: String, founding: Vec<String>) {
         let daemon = &mut self.daemons[node];
-        (daemon.listen, daemon.founding) = (address, founding);
+        daemon.listen = address;
+        daemon.founding = founding;
         daemon.launch();
     }
 }

@@ -77,7 +77,8 @@ impl Transfers {
         let txn = Txn { then: (0..ACCOUNTS).map(put).collect(), ..Txn::default() };
         let done: Result<TxnDone, _> = cluster.client(cluster.leader()).ask(Request::Txn(txn));
         assert!(done.expect("it leads").succeeded);
-        let (is_over, latest) = (AtomicBool::new(false), AtomicU64::new(1));
+        let is_over = AtomicBool::new(false);
+        let latest = AtomicU64::new(1);
         Self { sockets: cluster.sockets(), is_over, latest }
     }
 
@@ -106,8 +107,9 @@ impl Transfers {
 
     fn client(&self, seed: u64, only_reads: bool) -> TransferResults {
         let connections = self.sockets.iter().map(|_| None).collect();
-        let (dice, results) = (Dice::new(seed), TransferResults::default());
-        let mut client = TransferClient { run: self, dice, connections, results };
+        let dice = Dice::new(seed);
+        let mut client =
+            TransferClient { run: self, dice, connections, results: TransferResults::default() };
         while !self.is_over.load(Ordering::Relaxed) {
             let outcome = if only_reads { client.add_up() } else { client.transfer() };
             if outcome.is_none() {
@@ -142,7 +144,8 @@ impl Transfers {
 
 /// What a key was given, by revision, and from which on that is kept.
 fn history(client: &mut Client, name: &str) -> (BTreeMap<u64, String>, u64) {
-    let (mut all, mut from) = (BTreeMap::new(), None);
+    let mut all = BTreeMap::new();
+    let mut from = None;
     loop {
         let request = Request::History(keys::History { from, ..keys::History::new(key(name)) });
         let page: History = client.ask(request).expect("it serves");

@@ -25,7 +25,8 @@ impl Names {
     fn causal_write(&self, write: &Write) -> String {
         let Write { dot, past, key, replaces, value: held, .. } = write;
         let held = held.as_ref().map_or("deleted".to_owned(), value);
-        let (past, replaces) = (self.dots(past.clone()), self.dots(replaces.clone()));
+        let past = self.dots(past.clone());
+        let replaces = self.dots(replaces.clone());
         format!("{} {key}={held} past {past} replaces {replaces}", self.dot(*dot))
     }
 

@@ -44,7 +44,8 @@ impl Names {
                 format!("BecomeCandidate in term {term}, last {}", id(*last))
             }
             Event::HandleRequestVote { from, term, ballot, granted, .. } => {
-                let (from, ballot) = (self.of(*from), name(*ballot));
+                let from = self.of(*from);
+                let ballot = name(*ballot);
                 let granted = if *granted { "granted" } else { "refused" };
                 format!("HandleRequestVote of {from}, {ballot}, {granted} in term {term}")
             }
@@ -58,7 +59,8 @@ impl Names {
                 format!("ProposeConfiguration {index}: {}, voters {}", of(members), of(voters))
             }
             Event::HandleAppend { from, term, prev, entries, outcome, .. } => {
-                let (from, prev) = (self.of(*from), id(*prev));
+                let from = self.of(*from);
+                let prev = id(*prev);
                 let outcome = matched(outcome);
                 format!("HandleAppend of {from}, term {term}, {prev} + {entries}: {outcome}")
             }

@@ -23,7 +23,8 @@ pub(super) fn draw(seed: u64, count: usize) -> Vec<Value> {
 }
 
 fn request(dice: &mut Dice) -> Value {
-    let (lease, prefix) = (dice.pick(&LEASES), dice.pick(&PREFIXES));
+    let lease = dice.pick(&LEASES);
+    let prefix = dice.pick(&PREFIXES);
     match dice.below(100) {
         0..30 => put(dice),
         30..40 => json!({"op": "get", "key": dice.pick(&KEYS), "revision": maybe(dice, revision)}),
@@ -39,7 +40,8 @@ fn request(dice: &mut Dice) -> Value {
 }
 
 fn put(dice: &mut Dice) -> Value {
-    let (key, value) = (dice.pick(&KEYS), dice.pick(&VALUES));
+    let key = dice.pick(&KEYS);
+    let value = dice.pick(&VALUES);
     let lease = maybe(dice, |dice| dice.pick(&LEASES).into());
     json!({"op": "put", "key": key, "value": value, "lease": lease, "previous": dice.chance(0.5)})
 }

@@ -21,7 +21,8 @@ impl EtcdProcess {
     /// The only member of a new cluster, which keeps its files in `dir`.
     pub(super) fn start(dir: &Path) -> Self {
         // As etcd has it, a socket's address has a port, and the file is named after both.
-        let (clients, peers) = ("unix://client:0", "unix://peer:0");
+        let clients = "unix://client:0";
+        let peers = "unix://peer:0";
         let process = Command::new("etcd")
             .current_dir(dir)
             .args(["--data-dir", "etcd", "--initial-cluster", &format!("default={peers}")])

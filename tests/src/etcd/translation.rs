@@ -46,7 +46,8 @@ fn operation(op: &Value) -> (&'static str, Value) {
     match text(&op["op"]) {
         "put" => {
             let value = STANDARD.encode(text(&op["value"]));
-            let (lease, previous) = (&op["lease"], &op["previous"]);
+            let lease = &op["lease"];
+            let previous = &op["previous"];
             ("put", json!({"key": key, "value": value, "lease": lease, "prev_kv": previous}))
         }
         "delete" => {
@@ -152,7 +153,8 @@ fn item(held: &Value, with_value: bool) -> Value {
 }
 
 fn event(event: &Value) -> Value {
-    let (held, is_put) = (&event["kv"], event["type"] != "DELETE");
+    let held = &event["kv"];
+    let is_put = event["type"] != "DELETE";
     json!({"type": if is_put { "put" } else { "delete" }, "key": decode(&held["key"]),
         "value": value(held).filter(|_| is_put), "previous": value(&event["prev_kv"]),
         "revision": number(&held["mod_revision"])})

@@ -122,7 +122,8 @@ impl Model {
             self.check_mode(key)?;
             lease.map(|lease| self.running(lease)).transpose()?;
         }
-        let (mut after, mut last) = (self.clone(), Outcome::Refused(Refused::Unreadable));
+        let mut after = self.clone();
+        let mut last = Outcome::Refused(Refused::Unreadable);
         for PlainPut { key, value, lease, .. } in puts.iter().cloned() {
             last = after.put(&Put { lease, ..Put::new(key, value) })?;
         }
@@ -185,7 +186,8 @@ impl Model {
         for compare in &txn.compares {
             succeeded = succeeded && self.holds(compare)?;
         }
-        let (mut results, mut writes) = (Vec::new(), false);
+        let mut results = Vec::new();
+        let mut writes = false;
         for op in if succeeded { &txn.then } else { &txn.otherwise } {
             let result = self.op(op)?;
             writes |= match result {

@@ -118,7 +118,8 @@ impl Model {
     }
 
     fn scan(&self, scan: &Scan) -> Result<Rows, Refused> {
-        let (latest, floor) = (self.revision(), self.floor);
+        let latest = self.revision();
+        let floor = self.floor;
         let keys = match scan.revision {
             None => &self.keys,
             Some(at) if at > latest => return Err(Refused::FutureRevision { latest }),

@@ -218,7 +218,8 @@ impl BroadcastHarness {
             let Some(((from, to), _)) = next else {
                 return Ok(output);
             };
-            let (from, to) = (from.clone(), to.clone());
+            let from = from.clone();
+            let to = to.clone();
             output += &self.deliver_first(&from, &to, Verbosity::NoMessages)?;
         }
         Err("it does not settle".into())

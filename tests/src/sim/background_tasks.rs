@@ -211,7 +211,8 @@ impl World {
         machine.wake_at = None;
         machine.is_paused = false;
         machine.hello = None;
-        let (id, life) = (machine.host.id(), machine.life);
+        let id = machine.host.id();
+        let life = machine.life;
         self.judge.on_crash(id);
         self.callers.on_crash(index, life);
         self.followers.on_crash(self.now, index);

@@ -58,8 +58,9 @@ impl World {
         let timeout = self.dice.chance(0.8).then(|| self.dice.about(Duration::from_millis(500)));
         let session = &mut self.clients.sessions[client];
         session.sequence += 1;
-        let (machine, connection, sequence) =
-            (session.machine, session.connection, session.sequence);
+        let machine = session.machine;
+        let connection = session.connection;
+        let sequence = session.sequence;
         let call = Call { id: Some(Id::Unsigned(sequence)), timeout, ..Call::new(request) };
         let id = RequestId { connection, sequence };
         self.statistics.operations += 1;

@@ -91,7 +91,8 @@ impl CausalClient {
             Ok(reply) => return self.check.on_reply(reply),
             // What a disk has lost will never come: the user begins a new session.
             Err(failure) if matches!(failure.code, ErrorCode::Behind | ErrorCode::BadRequest) => {
-                (self.seen, self.check) = Default::default();
+                self.seen = Seen::default();
+                self.check = SessionCheck::default();
             }
             Err(_) => {}
         }
@@ -153,8 +154,12 @@ impl World {
     }
 
     fn draw_causal_open(&mut self, session: usize) -> OpenCausalCall {
-        let (id, machine) = (Some(Id::Unsigned(1)), self.draw_machine());
-        let (attempts, is_of_session, server, is_cut_off) = (None, false, None, false);
+        let id = Some(Id::Unsigned(1));
+        let machine = self.draw_machine();
+        let attempts = None;
+        let is_of_session = false;
+        let server = None;
+        let is_cut_off = false;
         if self.is_storm
             && self.dice.chance(0.3)
             && let Some(call) = self.draw_at_bound()
@@ -172,7 +177,8 @@ impl World {
         let timeout = self.dice.chance(0.7).then(|| self.dice.about(Duration::from_secs(1)));
         let call = Call { id, timeout, ..Call::new(request) };
         let attempts = is_repeated.then(|| {
-            let (policy, ids) = (Policy::new(TIMEOUT, session as u64), self.sessions.ids(session));
+            let policy = Policy::new(TIMEOUT, session as u64);
+            let ids = self.sessions.ids(session);
             Attempts::new(self.now, call.clone(), self.now + TIMEOUT, policy, ids)
         });
         self.statistics.operations += 1;
@@ -225,7 +231,8 @@ impl World {
         let mut pause = self.dice.about(self.profile.operations);
         match step {
             Some(Step::Retry(after)) if self.dice.chance(0.9) => {
-                (self.sessions.all[session].open, pause) = (Some(open), after);
+                self.sessions.all[session].open = Some(open);
+                pause = after;
             }
             Some(Step::Continue) => self.sessions.all[session].open = Some(open),
             Some(Step::Retry(_) | Step::Done(_) | Step::Failed(_)) | None => {}
@@ -251,7 +258,8 @@ impl World {
         if let Ok(Reply::Get(get)) = outcome {
             self.statistics.siblings += u64::from(get.conflict);
         }
-        let (line, ids) = (line_of(None, answer), self.sessions.ids(session));
+        let line = line_of(None, answer);
+        let ids = self.sessions.ids(session);
         let step = open.attempts.as_mut().map(|it| it.on_line(self.now, &line, ids));
         let is_last = !matches!(step, Some(Step::Retry(_) | Step::Continue));
         if is_last && open.is_of_session && !matches!(outcome, Ok(Reply::Status(_))) {
@@ -265,11 +273,13 @@ impl World {
         let acks = self.draw_acks();
         match self.dice.below(100) {
             0..26 => {
-                let (key, value) = (self.draw_key_below("k"), self.draw_value());
+                let key = self.draw_key_below("k");
+                let value = self.draw_value();
                 Request::Put(Put { acks, ..Put::new(key, value) })
             }
             26..34 => {
-                let (key, value) = (self.draw_key_below("l"), self.draw_value());
+                let key = self.draw_key_below("l");
+                let value = self.draw_value();
                 Request::Put(Put { acks, ..Put::new(key, value) })
             }
             34..46 => {
@@ -277,11 +287,13 @@ impl World {
                 Request::Incr(Incr { key: self.draw_key_below("n"), delta, acks, context: None })
             }
             46..53 => {
-                let (key, value) = (self.draw_key_below("s"), self.draw_element());
+                let key = self.draw_key_below("s");
+                let value = self.draw_element();
                 Request::Add(Element { key, value, acks, context: None })
             }
             53..57 => {
-                let (key, value) = (self.draw_key_below("s"), self.draw_element());
+                let key = self.draw_key_below("s");
+                let value = self.draw_element();
                 Request::Remove(Element { key, value, acks, context: None })
             }
             57..64 => {
@@ -295,7 +307,8 @@ impl World {
                 Request::Delete(Delete { acks, ..Delete::new(selection) })
             }
             65..68 => {
-                let (key, value) = (self.draw_key_below("k"), self.draw_value());
+                let key = self.draw_key_below("k");
+                let value = self.draw_value();
                 Request::Resolve(Resolve { key, value, context: None })
             }
             68..90 => {

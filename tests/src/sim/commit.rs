@@ -97,7 +97,8 @@ impl World {
     /// Plans the end of a sync. One that takes no time ends within this round. Returns whether the
     /// disk works.
     fn begin_sync(&mut self, index: usize, group: Group, outbox: &mut Outbox<Node>) -> bool {
-        let (machine, pace) = (&mut self.machines[index], self.profile.pace);
+        let machine = &mut self.machines[index];
+        let pace = self.profile.pace;
         if self.profile.sync_max.is_zero() {
             let clock = machine.clock.read(self.now);
             let synced = machine.host.disk_mut().work(usize::MAX);
@@ -163,18 +164,21 @@ impl World {
         if !self.recorder.is_on() {
             return;
         }
-        let (host, names) = (&self.machines[index].host, &self.names);
+        let host = &self.machines[index].host;
+        let names = &self.names;
         let name = host.name();
         for event in outbox.events() {
             self.recorder.note(self.now, format_args!("{name}   {}", names.event(event)));
         }
         for envelope in &outbox.messages {
             let to: Vec<_> = envelope.to.as_slice().iter().map(|peer| names.of(*peer)).collect();
-            let (to, message) = (to.join(" "), names.message(&envelope.message));
+            let to = to.join(" ");
+            let message = names.message(&envelope.message);
             self.recorder.note(self.now, format_args!("{name} > {to}: {message}"));
         }
         for (id, answer) in &outbox.answers {
-            let (client, answer) = (id.connection, names.answer(answer));
+            let client = id.connection;
+            let answer = names.answer(answer);
             self.recorder.note(self.now, format_args!("{name} = {client}: {answer}"));
         }
     }

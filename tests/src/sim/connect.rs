@@ -32,7 +32,8 @@ impl World {
         let Some(node) = machine.host.node() else {
             return;
         };
-        let (mut targets, mut seeds) = (BTreeSet::new(), Vec::new());
+        let mut targets = BTreeSet::new();
+        let mut seeds = Vec::new();
         if !machine.is_paused && machine.has_begun() {
             let members = node.other_members();
             let missing: Vec<_> =
@@ -175,7 +176,8 @@ impl World {
             return;
         };
         let ends = self.network.get(connection).expect("it has a side");
-        let (peer, life) = (ends.end(side.other()).node, ends.end(side).life);
+        let peer = ends.end(side.other()).node;
+        let life = ends.end(side).life;
         self.network.close(connection, side);
         let machine = &mut self.machines[index];
         if machine.life == life && machine.connections.get(&peer) == Some(&connection) {
@@ -210,7 +212,8 @@ impl World {
         {
             self.send_fragments(connection, to);
         }
-        let (dice, statistics) = (&mut self.dice, &mut self.statistics);
+        let dice = &mut self.dice;
+        let statistics = &mut self.statistics;
         let network = &mut self.network;
         for at in network.send(self.now, endpoint, &packet, &self.profile, dice, statistics) {
             let packet = packet.clone();
@@ -221,7 +224,8 @@ impl World {
 
     /// Makes the next message a long one: its bytes keep arriving, and all later ones wait.
     fn send_fragments(&mut self, connection: ConnectionId, to: Side) {
-        let (pace, latest) = (self.profile.pace, self.now + self.profile.delay_max);
+        let pace = self.profile.pace;
+        let latest = self.now + self.profile.delay_max;
         let time = self.dice.between(pace.heartbeat_interval, pace.election_timeout * 3);
         let Some(begun) = self.network.occupy((self.now, latest), (connection, to), time) else {
             return;
@@ -239,8 +243,11 @@ impl World {
         let Some(ends) = self.network.get(connection) else {
             return;
         };
-        let (end, other) = (ends.end(to), ends.end(to.other()));
-        let (index, peer, peer_machine) = (end.machine, other.node, other.machine);
+        let end = ends.end(to);
+        let other = ends.end(to.other());
+        let index = end.machine;
+        let peer = other.node;
+        let peer_machine = other.machine;
         let machine = &self.machines[index];
         if !machine.is_up() || machine.life != end.life {
             self.network.close(connection, to); // Its process is gone, perhaps before a hello.

@@ -154,7 +154,8 @@ impl World {
             return;
         }
         self.note_used(other);
-        let (node, keys) = (NodeId(self.dice.draw()), Keys::of(INTRUDER));
+        let node = NodeId(self.dice.draw());
+        let keys = Keys::of(INTRUDER);
         self.trust.intruders.insert(node);
         let impostor = Hello { keys, address: HIDEOUT.to_owned(), epoch: 1 << 20, ..member };
         let stranger = Hello { node, cluster: None, ..impostor.clone() };

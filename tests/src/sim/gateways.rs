@@ -103,7 +103,8 @@ impl Gateways {
         if self.dice.chance(0.7) {
             self.span = self.draw_span();
         }
-        let (from, previous) = (self.draw_start(state), self.dice.chance(0.5));
+        let from = self.draw_start(state);
+        let previous = self.dice.chance(0.5);
         let kinds = [EventKind::Put, EventKind::Delete, EventKind::Expire];
         let events: EventKinds = kinds.into_iter().filter(|_| self.dice.chance(0.6)).collect();
         if self.dice.chance(0.15) {
@@ -111,14 +112,16 @@ impl Gateways {
             return Request::FilteredWatch(FilteredWatch { watch, events });
         }
         let mut watch = WatchRange::new(self.span.clone());
-        (watch.from, watch.previous) = (from, previous);
+        watch.from = from;
+        watch.previous = previous;
         watch.events = self.dice.chance(0.4).then_some(events);
         Request::WatchRange(watch)
     }
 
     /// Around the compaction revision, within history, around the present, or in the future.
     fn draw_start(&mut self, state: &State) -> Option<u64> {
-        let (floor, latest) = (state.history.floor(), state.revision);
+        let floor = state.history.floor();
+        let latest = state.revision;
         let (least, most) = match self.dice.below(5) {
             0 => return None,
             1 => (floor.saturating_sub(1), floor + 1),

@@ -44,7 +44,8 @@ impl World {
     pub(super) fn judge_stranger(&self) -> Result<(), Violation> {
         let strangers = self.machines.iter().filter(|machine| machine.is_stranger);
         for node in strangers.filter_map(|machine| machine.host.node()) {
-            let (members, keys) = (node.other_members().count(), node.store().range("", None));
+            let members = node.other_members().count();
+            let keys = node.store().range("", None);
             if members > 0 || keys.count() > 0 {
                 return Err(violation("clusters stay apart", format!("{:?}", node.hello())));
             }
@@ -62,7 +63,8 @@ impl World {
         self.profile.think_max = self.profile.think_max.min(self.profile.delay_max);
         self.profile.snapshot_loss = 0.0;
         self.profile.sync_max = self.profile.sync_max.min(self.profile.delay_max);
-        (self.profile.disk_stalls, self.profile.slow_disk) = (0.0, None);
+        self.profile.disk_stalls = 0.0;
+        self.profile.slow_disk = None;
         // With a round for each message a node falls behind what four others tell it in time.
         self.profile.batch_max = self.profile.batch_max.max(BATCH_WHOLE);
         self.reunite();
@@ -93,7 +95,8 @@ impl World {
         let ill = self.ours().filter(|machine| !machine.sees_all_up(count));
         let ill = ill.map(|machine| {
             let node = machine.host.node().expect("all were started");
-            let (ready, up) = (node.is_ready(), node.members_up());
+            let ready = node.is_ready();
+            let up = node.members_up();
             format!("{} (ready: {ready}, members up: {up:?})", machine.host.name())
         });
         let ill: Vec<String> = ill.collect();
@@ -160,7 +163,8 @@ impl World {
                 return Err(violation("status", format!("{answer:?}")));
             };
             if let Some(peer) = status.peers.iter().find(|peer| peer.lag > 0) {
-                let (node, lag) = (&status.node, peer.lag);
+                let node = &status.node;
+                let lag = peer.lag;
                 let what = format!("{node} lacks {lag} writes of {} after a sync", peer.name);
                 return Err(violation("lag accounted", what));
             }

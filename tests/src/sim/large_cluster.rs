@@ -84,7 +84,8 @@ pub fn run(lab: Lab, members: usize, seed: u64) -> Result<DetectionResults, Viol
     }
     let last = members - 1;
     let group: Vec<usize> = (members - (members / 4).min(10)..members).collect();
-    let (hung, leader) = (hang(&mut sim, &[last])?, sim.leader());
+    let hung = hang(&mut sim, &[last])?;
+    let leader = sim.leader();
     Ok(DetectionResults {
         idle: rates(&counts),
         hung,

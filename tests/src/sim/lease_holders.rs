@@ -243,7 +243,8 @@ impl LeaseHolder {
         if !it.is_open && now >= it.due {
             let (call, due) = it.attempts.next_call(now, None);
             sent = self.lease_link.send(call.clone(), world);
-            (it.due, it.is_open) = (due, true);
+            it.due = due;
+            it.is_open = true;
         }
         let step = match sent.and_then(|()| self.lease_link.receive(world)) {
             Ok(Some(line)) => it.attempts.on_line::<Lease>(now, &line, &mut self.ids),
@@ -257,9 +258,14 @@ impl LeaseHolder {
                 let granted = reply.result.filter(|granted| granted.lease.0 > LEASES as u64)?;
                 let keep_alive = KeepAlive::new(it.first_sent, &granted, policy(self.seed));
                 let claim = world.dice.chance(0.7).then(|| self.claim(&granted, now, world));
-                let (reconnects, token, validity, done_at) = Default::default();
-                let keeping =
-                    KeepingLease { keep_alive, claim, reconnects, token, validity, done_at };
+                let keeping = KeepingLease {
+                    keep_alive,
+                    claim,
+                    reconnects: 0,
+                    token: None,
+                    validity: None,
+                    done_at: None,
+                };
                 return self.keep(Box::new(keeping), now, world);
             }
             Step::Continue => it.due = now,
@@ -330,7 +336,8 @@ impl LeaseHolder {
                 claim.on_moved(now);
             }
             let Some(claimed) = self.claim_link.turn(claim, now, world)? else { return Ok(()) };
-            (it.claim, it.token) = (None, Some(claimed.token));
+            it.claim = None;
+            it.token = Some(claimed.token);
         }
         if it.keep_alive.is_fresh(now) {
             it.validity = Some(Validity::of(&it.keep_alive));

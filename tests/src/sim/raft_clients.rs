@@ -146,17 +146,18 @@ impl World {
         };
         let call = Call { id: Some(Id::Unsigned(1)), timeout, once, ..Call::new(request) };
         let attempts = is_tagged.then(|| {
-            let (policy, ids) = (policy(caller as u64), self.callers.ids(caller));
+            let policy = policy(caller as u64);
+            let ids = self.callers.ids(caller);
             Attempts::new(self.now, call.clone(), self.now + TIMEOUT, policy, ids)
         });
         let recorded = operation.map(|operation| {
-            let (invoked, outcome) = (self.now.0, CallOutcome::Nothing);
+            let invoked = self.now.0;
             self.callers.recorded.push(RecordedCall {
                 caller,
                 operation,
                 tag: None,
                 invoked,
-                outcome,
+                outcome: CallOutcome::Nothing,
             });
             self.callers.recorded.len() - 1
         });
@@ -225,7 +226,8 @@ impl World {
                 self.hear(&open, CallOutcome::Failure);
             }
             Some(Step::Retry(after)) if self.is_chaos && self.dice.chance(0.9) => {
-                (self.callers.all[caller].open, pause) = (Some(open), after);
+                self.callers.all[caller].open = Some(open);
+                pause = after;
             }
             Some(Step::Continue) if self.is_chaos => self.callers.all[caller].open = Some(open),
             Some(_) | None => {}
@@ -263,7 +265,9 @@ impl World {
         let is_done = matches!(step, None | Some(Step::Done(_)));
         match answer {
             Answer::Reply(header, Ok(reply)) if is_done => {
-                let (returned, revision, reply) = (self.now.0, header.revision, Box::new(reply));
+                let returned = self.now.0;
+                let revision = header.revision;
+                let reply = Box::new(reply);
                 self.hear(
                     &open,
                     CallOutcome::Reply { returned, server: (index, life), revision, reply },

@@ -99,7 +99,8 @@ impl World {
         if !machine.is_disk_hung {
             machine.host.disk_mut().leave_free(0);
         }
-        let (name, hangs) = (machine.host.name(), machine.is_disk_hung);
+        let name = machine.host.name();
+        let hangs = machine.is_disk_hung;
         self.recorder.note(self.now, format_args!("{name} stalls for good, hung: {hangs}"));
         for other in self.others(index) {
             if self.dice.chance(0.3) {
@@ -190,7 +191,8 @@ impl World {
             self.request(waiter.machine, Request::LeaseRevoke(NamedLease::new(waiter.lease)));
         }
         self.run(self.now + LIVENESS_TIMEOUT, |world| world.inquiries.is_empty())?;
-        (self.inquiries, self.findings) = Default::default();
+        self.inquiries = Default::default();
+        self.findings = Vec::new();
         self.become_one()
     }
 

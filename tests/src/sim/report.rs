@@ -31,7 +31,8 @@ pub fn examine(lab: Lab, seed: u64) -> Result<Statistics, String> {
     let first = run(lab, seed, Recording::Everything);
     let second = run(lab, seed, Recording::Everything);
     if first.hash != second.hash {
-        let (one, other) = (first.lines.join("\n"), second.lines.join("\n"));
+        let one = first.lines.join("\n");
+        let other = second.lines.join("\n");
         let runs = format!("one run ended\n{one}\nand the other\n{other}");
         return Err(format!("{lab}, seed {seed}: two runs differ; {runs}\n{}", replay(lab, seed)));
     }

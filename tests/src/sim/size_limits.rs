@@ -42,7 +42,8 @@ impl World {
         if !self.is_storm {
             return Ok(());
         }
-        let (mut sent, mut again) = (Vec::new(), Vec::new());
+        let mut sent = Vec::new();
+        let mut again = Vec::new();
         frame::encode(message, &mut sent);
         let frame = frame::decode(&sent, FRAME_BYTES_MAX).ok().flatten();
         let received: Option<Message> = frame.and_then(|frame| frame.message().ok());

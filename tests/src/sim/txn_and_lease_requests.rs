@@ -65,7 +65,8 @@ impl World {
 
     /// Moves an amount within a nested transaction, and removes a range in the same revision.
     fn draw_sweep(&mut self) -> Request {
-        let (start, end) = (self.draw_key_below("e"), self.draw_key_below("e"));
+        let start = self.draw_key_below("e");
+        let end = self.draw_key_below("e");
         let span = Span::bounded("e/", Some(start.as_str()), Some(end.as_str()));
         let mut delete = DeleteRange::new(span.clone());
         delete.previous = true;
@@ -88,7 +89,8 @@ impl World {
     }
 
     fn draw_swap(&mut self) -> (Request, Option<ClientOperation>) {
-        let (key, value) = (self.draw_key_below("r"), self.draw_value());
+        let key = self.draw_key_below("r");
+        let value = self.draw_value();
         let held = self.judge.of_raft().and_then(|checks| checks.held(&key)).cloned();
         // Now and then it is gone by then, or was never there.
         let before = held.filter(|_| self.dice.chance(0.9));
@@ -186,7 +188,8 @@ impl World {
             }
             1 => Request::History(History::new(key)),
             2 => {
-                let (from, prefix) = (self.dice.below(300) as u64, format!("{folder}/"));
+                let from = self.dice.below(300) as u64;
+                let prefix = format!("{folder}/");
                 Request::Diff(Diff { prefix, ..Diff::new(from) })
             }
             3 => Request::LeaseList(LeaseList::new()),

@@ -84,7 +84,8 @@ impl WatchClient {
     /// Gives the watch an input, and carries out what it wants. Returns the call to send, if any.
     fn step(&mut self, input: impl FnOnce(&mut Watches) -> Result<(), Error>) -> Option<Call> {
         let mut watches = self.watches.take()?;
-        let (outcome, mut call) = (input(&mut watches), None);
+        let outcome = input(&mut watches);
+        let mut call = None;
         while let Some(output) = watches.output() {
             match output {
                 Output::Send(it, _) => call = Some(*it),
@@ -143,7 +144,8 @@ impl World {
     /// A follower that follows nowhere begins somewhere; another one goes elsewhere now and then.
     pub(super) fn look_after_watch(&mut self, follower: usize) {
         self.plan_look(follower);
-        let (now, before) = (self.now, self.followers.all[follower].server);
+        let now = self.now;
+        let before = self.followers.all[follower].server;
         let is_cut_off = before.is_some() && self.is_chaos && self.dice.chance(0.3);
         let state = &mut self.followers.all[follower];
         state.watches.get_or_insert_with(|| begin(now, PREFIXES[follower]));
@@ -160,7 +162,8 @@ impl World {
         if !machine.is_up() || !machine.has_begun() {
             return self.followers.all[follower].cut_off(now);
         }
-        let (life, id) = (machine.life, self.callers.connect());
+        let life = machine.life;
+        let id = self.callers.connect();
         self.followers.all[follower].server = Some(WatchTarget { machine: index, life, id });
         self.give(index, Input::Request { id, call });
     }
@@ -170,17 +173,20 @@ impl World {
         let server = Some(WatchTarget { machine: index, life: self.machines[index].life, id });
         let found = self.followers.all.iter().position(|follower| follower.server == server);
         let Some(follower) = found else { return false };
-        let (now, line) = (self.now, line_of(None, answer));
+        let now = self.now;
+        let line = line_of(None, answer);
         self.followers.all[follower].step(|watches| watches.on_line(now, &line));
         true
     }
 }
 
 fn begin(now: Time, prefix: &str) -> Watches {
-    let (previous, progress) = (true, Some(Duration::from_millis(100)));
+    let previous = true;
+    let progress = Some(Duration::from_millis(100));
     let request = if RANGES.contains(&prefix) {
         let mut watch = WatchRange::new(Span::prefix(prefix));
-        (watch.previous, watch.progress) = (previous, progress);
+        watch.previous = previous;
+        watch.progress = progress;
         Request::WatchRange(watch)
     } else {
         let selection = Selection::Prefix(prefix.to_owned());

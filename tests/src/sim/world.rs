@@ -214,7 +214,8 @@ impl World {
     /// Another cluster in the same network. It moves to where others were.
     fn add_stranger(&mut self) {
         self.add_machine();
-        let (node, cluster) = (NodeId(self.dice.draw()), ClusterId(self.dice.draw()));
+        let node = NodeId(self.dice.draw());
+        let cluster = ClusterId(self.dice.draw());
         let stranger = self.machines.last_mut().expect("it was just added");
         stranger.host.bootstrap(node, cluster);
         stranger.is_stranger = true;
@@ -284,7 +285,8 @@ impl World {
     }
 
     pub(super) fn start(&mut self, index: usize) -> Result<(), Violation> {
-        let (fresh, seed) = (NodeId(self.dice.draw()), self.dice.draw());
+        let fresh = NodeId(self.dice.draw());
+        let seed = self.dice.draw();
         let moves = self.dice.chance(self.profile.moves);
         let others = self.others(index);
         let address = self.draw_address(index);
@@ -313,7 +315,8 @@ impl World {
         if !machine.is_stranger {
             self.judge.on_start(machine.host.id(), node)?;
         }
-        let (id, name) = (machine.host.id(), machine.host.name().to_string());
+        let id = machine.host.id();
+        let name = machine.host.name().to_string();
         self.recorder.note(self.now, format_args!("{name} starts as {id}"));
         self.names.insert(id, name);
         self.give(index, Input::Start);

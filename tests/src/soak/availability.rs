@@ -37,8 +37,8 @@ struct WriteGaps {
 impl AvailabilityProbe {
     /// All is well.
     pub fn new() -> Self {
-        let (last, longest, is_excused) = (Instant::now(), Duration::ZERO, false);
-        Self(Mutex::new(WriteGaps { last, longest, is_excused }))
+        let last = Instant::now();
+        Self(Mutex::new(WriteGaps { last, longest: Duration::ZERO, is_excused: false }))
     }
 
     /// Writes through one node until `is_over`.
@@ -74,7 +74,8 @@ impl AvailabilityProbe {
     /// A majority is back: the next gap begins here.
     pub fn expect(&self) {
         let mut gaps = self.gaps();
-        (gaps.last, gaps.is_excused) = (Instant::now(), false);
+        gaps.last = Instant::now();
+        gaps.is_excused = false;
     }
 
     /// The longest gap.

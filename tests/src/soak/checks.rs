@@ -45,7 +45,8 @@ impl Checks {
     ///
     /// If one did not pass.
     pub fn judge(&mut self) -> (u64, u64) {
-        let (mut operations, mut unknown) = (0, 0);
+        let mut operations = 0;
+        let mut unknown = 0;
         for (check, report) in &mut self.0 {
             let status = check.wait().expect("it is our child");
             let text = fs::read_to_string(report).expect("it was created");

@@ -197,7 +197,8 @@ impl<'a> FaultInjector<'a> {
 
     /// Whom it is done to: the leader more often than others.
     fn choose(&mut self, machines: &Machines, kind: Kind) -> usize {
-        let (anyone, is_leader) = (self.dice.below(machines.members), self.dice.chance(0.4));
+        let anyone = self.dice.below(machines.members);
+        let is_leader = self.dice.chance(0.4);
         if kind == Kind::FullDisk {
             SMALL
         } else if kind == Kind::PowerCut {
@@ -211,7 +212,8 @@ impl<'a> FaultInjector<'a> {
 
     /// Lets a fault, or the time between two, last: nothing is waited for.
     fn last(&mut self, least_ms: u64, most_ms: u64) {
-        let (least, most) = (Duration::from_millis(least_ms), Duration::from_millis(most_ms));
+        let least = Duration::from_millis(least_ms);
+        let most = Duration::from_millis(most_ms);
         thread::sleep(self.dice.between(least, most));
         self.undone = Instant::now();
     }

@@ -58,8 +58,13 @@ pub struct Gateways {
 impl Gateways {
     /// Starts them, and waits until each one serves. Their logs are in `dir`.
     pub fn start(dir: &Path, sockets: &[PathBuf], round: u64) -> Self {
-        let (processes, addresses, history) = Default::default();
-        let mut gateways = Self { processes, addresses, round, began: Instant::now(), history };
+        let mut gateways = Self {
+            processes: Vec::new(),
+            addresses: Vec::new(),
+            round,
+            began: Instant::now(),
+            history: Mutex::default(),
+        };
         for (node, socket) in sockets.iter().enumerate() {
             let log = dir.join(format!("gateway{}.log", node + 1));
             let mut command = Command::new(program("distdb-etcd"));
@@ -78,7 +83,8 @@ impl Gateways {
         let mut dice = Dice::new(self.round * CLIENTS as u64 + client as u64);
         let mut seen: [Option<String>; KEYS] = Default::default();
         for count in (0_u64..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
-            let (key, fresh) = (dice.below(KEYS), format!("{client}.{count}"));
+            let key = dice.below(KEYS);
+            let fresh = format!("{client}.{count}");
             let action = match (dice.below(10), seen[key].take()) {
                 (0..3, _) => Action::Put(fresh),
                 (3..5, Some(from)) => Action::Swap { from, to: fresh },
@@ -172,7 +178,8 @@ fn request(key: &str, action: &Action) -> (&'static str, Value) {
 /// The answer, if a complete one arrives in time.
 fn post(mut stream: TcpStream, method: &str, body: &Value) -> Option<Value> {
     stream.set_read_timeout(Some(2 * TIMEOUT)).ok()?;
-    let (body, timeout) = (body.to_string(), TIMEOUT.as_millis());
+    let body = body.to_string();
+    let timeout = TIMEOUT.as_millis();
     let headers = format!("Grpc-Timeout: {timeout}m\r\nContent-Length: {}", body.len());
     let request = format!("POST /v3/kv/{method} HTTP/1.0\r\n{headers}\r\n\r\n{body}");
     stream.write_all(request.as_bytes()).ok()?;

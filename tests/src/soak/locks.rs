@@ -57,7 +57,8 @@ pub fn contend(sockets: &[PathBuf], number: u64, is_over: &AtomicBool) -> Locks 
         let clients: Vec<_> = (0..CLIENTS)
             .map(|client| {
                 scope.spawn(move || {
-                    let (mut locks, mut dice) = (Locks::default(), Dice::new(number << 8 | client));
+                    let mut locks = Locks::default();
+                    let mut dice = Dice::new(number << 8 | client);
                     while !is_over.load(Ordering::Relaxed) {
                         let _ = hold(&sockets[dice.below(sockets.len())], number, &mut locks);
                         thread::sleep(PAUSE);

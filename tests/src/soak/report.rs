@@ -120,7 +120,8 @@ impl Report {
 
     /// A round was judged.
     pub fn print_round(&self, number: u64, usage: &ResourceUsage) {
-        let (at, gap) = (self.began.elapsed().as_secs_f64(), self.gap);
+        let at = self.began.elapsed().as_secs_f64();
+        let gap = self.gap;
         println!(
             "{at:8.1} s  round {number} is in order; terms {}, longest gap {gap:.1?}, \
              largest daemon {} MiB",

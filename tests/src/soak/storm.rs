@@ -84,7 +84,8 @@ pub fn scenes(name: &str) -> Vec<StormScenario> {
 ///
 /// If a promise is broken.
 pub fn run(options: &Options, scenes: &[StormScenario]) {
-    let (began, mut dice) = (Instant::now(), Dice::new(options.seed));
+    let began = Instant::now();
+    let mut dice = Dice::new(options.seed);
     let mut deck = Vec::new();
     for number in 1_u64.. {
         if deck.is_empty() {

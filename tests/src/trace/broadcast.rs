@@ -37,7 +37,8 @@ pub(super) fn behaviour(lines: &[Line]) -> Result<Behaviour, String> {
             steps.push(json!({"ev": "Crash", "n": converter.node(own_id(line)?)?}));
         }
     }
-    let (nodes, keys) = (converter.nodes.len().max(1), converter.keys.len().max(1));
+    let nodes = converter.nodes.len().max(1);
+    let keys = converter.keys.len().max(1);
     let header = Map::from_iter(
         [("nodes", nodes), ("keys", keys)].map(|(name, count)| (name.to_owned(), json!(count))),
     );
@@ -178,7 +179,8 @@ impl Converter {
                 self.linked.insert(id, mesh);
             }
             "Link" => {
-                let (peer, incarnation) = (member(line, "peer")?, member(line, "incarnation")?);
+                let peer = member(line, "peer")?;
+                let incarnation = member(line, "incarnation")?;
                 self.linked.entry(id).or_default().insert(peer, incarnation);
             }
             "Unlink" => {

@@ -77,7 +77,8 @@ fn in_batches(
     if behaviours.is_empty() {
         return Err(io::Error::other("there is no trace to check"));
     }
-    let (mut first, mut total) = (0, 0);
+    let mut first = 0;
+    let mut total = 0;
     while first < behaviours.len() {
         let mut steps = 0;
         let fitting = behaviours[first..].iter().take_while(|behaviour| {
@@ -117,7 +118,8 @@ fn run(
     fs::write(folder.join("TraceData.tla"), data)?;
     let module = module_of(lab);
     let folder: PathBuf = fs::canonicalize(folder)?;
-    let (spec, config) = (format!("{module}.tla"), format!("{module}{kind}.cfg"));
+    let spec = format!("{module}.tla");
+    let config = format!("{module}{kind}.cfg");
     let output = Command::new("spec/tlc.sh")
         .args(["-C".as_ref(), folder.as_os_str()])
         .args([&spec, "-config", &config])

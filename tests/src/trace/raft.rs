@@ -115,7 +115,8 @@ impl<'a> Steps<'a> {
                 if self.is_blocking {
                     self.made.push(json!({"ev": "BeginSync", "n": self.names.name(line.id())?}));
                 }
-                let (term, last) = (line.number("term")?, line.entry_id("last")?);
+                let term = line.number("term")?;
+                let last = line.entry_id("last")?;
                 let members = json!({
                     "term": term, "voted": self.voted(line)?,
                     "last": last.index, "last_term": last.term,
@@ -148,7 +149,8 @@ impl<'a> Steps<'a> {
             }
             "HandleRequestVote" if line.word("ballot")? == "Pre" => return Ok(()),
             "HandleRequestVote" => {
-                let (asked, granted) = (line.number("asked")?, line.truth("granted")?);
+                let asked = line.number("asked")?;
+                let granted = line.truth("granted")?;
                 json!({"from": self.from(line)?, "asked": asked, "granted": granted})
             }
             "HandleVote" => json!({"from": self.from(line)?, "term": line.number("term")?}),
@@ -249,7 +251,8 @@ impl<'a> Steps<'a> {
         let mut members = match line.ev.as_str() {
             "SendAppend" if number == 0 => return Ok(()),
             "SendAppend" => {
-                let (term, prev) = (line.number("term")?, line.entry_id("prev")?);
+                let term = line.number("term")?;
+                let prev = line.entry_id("prev")?;
                 let entries = self.told(prev.index, &line.entries()?);
                 json!({
                     "term": term, "prev": prev.index, "prev_term": prev.term, "entries": entries,
@@ -257,7 +260,8 @@ impl<'a> Steps<'a> {
                 })
             }
             "HandleAppend" => {
-                let (term, prev) = (line.number("term")?, line.entry_id("prev")?);
+                let term = line.number("term")?;
+                let prev = line.entry_id("prev")?;
                 let end = prev.index + line.number("entries")?;
                 let taken = line.taken()?;
                 // A full disk takes less than there is.
@@ -265,8 +269,10 @@ impl<'a> Steps<'a> {
                 json!({"term": term, "prev": prev.index, "last": last, "ok": taken.is_some()})
             }
             _ => {
-                let (term, index) = (line.number("term")?, line.number("index")?);
-                let (ok, round) = (line.truth("ok")?, line.number("round")?);
+                let term = line.number("term")?;
+                let index = line.number("index")?;
+                let ok = line.truth("ok")?;
+                let round = line.number("round")?;
                 let fed = self.fed.contains(line.id());
                 json!({"term": term, "index": index, "ok": ok, "round": round, "fed": fed})
             }
@@ -330,8 +336,10 @@ impl<'a> Steps<'a> {
 
     fn restart(&mut self, at: usize) -> Result<(), String> {
         let line = self.lines[at];
-        let (base, prev) = (line.entry_id("base")?, line.entry_id("prev")?);
-        let (term, commit) = (line.number("term")?, line.number("commit")?);
+        let base = line.entry_id("base")?;
+        let prev = line.entry_id("prev")?;
+        let term = line.number("term")?;
+        let commit = line.number("commit")?;
         // A sole voter may have lost a term that it led, and lead it again with other entries.
         let is_kept = |of: &u64| *of <= term || self.leaders.get(of) != Some(&line.id());
         self.entries.retain(|(_, of), _| is_kept(of));

@@ -10,7 +10,9 @@ use super::Behaviour;
 /// The module that `TraceX.tla` extends.
 pub(super) fn module(behaviours: &[Behaviour]) -> Result<String, String> {
     let mut text = String::from("---- MODULE TraceData ----\n\\* Made by `make trace-check`.\n");
-    let (mut headers, mut traces, mut shared) = (Vec::new(), Vec::new(), SharedSteps::default());
+    let mut headers = Vec::new();
+    let mut traces = Vec::new();
+    let mut shared = SharedSteps::default();
     for behaviour in behaviours {
         headers.push(value(&Value::Object(behaviour.header.clone()))?);
         let steps: Vec<String> = behaviour.steps.iter().map(value).collect::<Result<_, _>>()?;

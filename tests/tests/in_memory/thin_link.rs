@@ -39,11 +39,13 @@ impl ThinLink {
 
     /// What arrives in one heartbeat, and from whom. `None` is a part of something long.
     pub(super) fn flow(&mut self) -> Vec<(usize, Option<Transfer>)> {
-        let (mut left, mut arrived) = (self.bytes_per_beat, Vec::new());
+        let mut left = self.bytes_per_beat;
+        let mut arrived = Vec::new();
         for ((from, _), queue) in &mut self.connections {
             while let Some((bytes, _)) = queue.front_mut() {
                 let taken = left.min(*bytes);
-                (left, *bytes) = (left - taken, *bytes - taken);
+                left -= taken;
+                *bytes -= taken;
                 if *bytes > 0 {
                     arrived.push((*from, None));
                     break;

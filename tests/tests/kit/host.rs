@@ -42,8 +42,7 @@ impl Alone {
         let mut host = Host::new("n1".parse().expect("a name"), "n1:7101".to_owned(), setup);
         host.bootstrap(NodeId(1), ClusterId(1));
         host.start(NodeId(1), 1).expect("an empty disk");
-        let (now, asked, answers) = (Time::default(), 0, BTreeMap::new());
-        let mut alone = Self { host, now, asked, answers };
+        let mut alone = Self { host, now: Time::default(), asked: 0, answers: BTreeMap::new() };
         alone.take([Input::Start]);
         alone.pass(Duration::from_secs(1));
         alone

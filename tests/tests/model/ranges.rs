@@ -60,11 +60,15 @@ fn any_scan() -> impl Strategy<Value = Scan> {
     let sort = select(&[Sort::Key, Sort::Version, Sort::Create, Sort::Mod, Sort::Value]);
     let flags = (any::<bool>(), weighted(0.2), weighted(0.1));
     let filters = proptest::array::uniform4(prop_oneof![6 => Just(0), 1 => 1_u64..20]);
-    let (revision, after) = (option::weighted(0.3, 0_u64..15), option::weighted(0.2, any_key()));
+    let revision = option::weighted(0.3, 0_u64..15);
+    let after = option::weighted(0.2, any_key());
     let all = (any_span(), 0_u64..3, sort, flags, filters, revision, after);
     all.prop_map(|(span, limit, sort, flags, filters, revision, after)| {
         let mut it = Scan::new(span);
-        (it.limit, it.sort, it.revision, it.after) = (limit, sort, revision, after);
+        it.limit = limit;
+        it.sort = sort;
+        it.revision = revision;
+        it.after = after;
         (it.descending, it.keys_only, it.count_only) = flags;
         [
             it.min_create_revision,
@@ -77,12 +81,16 @@ fn any_scan() -> impl Strategy<Value = Scan> {
 }
 
 fn any_put() -> impl Strategy<Value = Assign> {
-    let (value, lease) = (option::weighted(0.9, any_value()), option::weighted(0.2, any_lease()));
+    let value = option::weighted(0.9, any_value());
+    let lease = option::weighted(0.2, any_lease());
     let all = (any_key(), value, lease, weighted(0.1), any::<bool>());
     all.prop_map(|(key, value, lease, keep_lease, previous)| {
         let mut it = Assign::new(key);
-        (it.keep_value, it.keep_lease) = (value.is_none(), keep_lease && lease.is_none());
-        (it.value, it.lease, it.previous) = (value, lease, previous);
+        it.keep_value = value.is_none();
+        it.keep_lease = keep_lease && lease.is_none();
+        it.value = value;
+        it.lease = lease;
+        it.previous = previous;
         it
     })
 }
@@ -104,7 +112,8 @@ fn any_transaction(depth: usize) -> BoxedStrategy<Transaction> {
     let all = (vec(comparison, 0..3), vec(step.clone(), 0..4), vec(step, 0..4));
     let made = all.prop_map(|(compares, then, otherwise)| {
         let mut it = Transaction::of(then);
-        (it.compares, it.otherwise) = (compares, otherwise);
+        it.compares = compares;
+        it.otherwise = otherwise;
         it
     });
     made.boxed()

@@ -155,7 +155,8 @@ impl Operator<'_> {
         if is_stopped {
             self.fleet.open(machine);
         }
-        let (node, name) = (self.fleet.node(machine), self.fleet.hosts[machine].name().clone());
+        let node = self.fleet.node(machine);
+        let name = self.fleet.hosts[machine].name().clone();
         let last = node.raft().filter(|raft| raft.is_member()).map(|raft| raft.log().last());
         let summary =
             last.zip(node.cluster()).map(|(last, cluster)| LogSummary { name, last, cluster });

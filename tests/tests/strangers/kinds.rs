@@ -41,9 +41,15 @@ pub(crate) const STRANGER: NodeId = NodeId(1);
 
 /// One of each kind, of all modes.
 pub(crate) fn all() -> Vec<Message> {
-    let (ready, disk_full, doubt) = (true, false, None);
-    let heartbeat =
-        Heartbeat { number: HIGH, clock: HIGH, ready, members: 1, mesh: 1, disk_full, doubt };
+    let heartbeat = Heartbeat {
+        number: HIGH,
+        clock: HIGH,
+        ready: true,
+        members: 1,
+        mesh: 1,
+        disk_full: false,
+        doubt: None,
+    };
     let broadcast = successors(Some(Broadcast::Heartbeat(heartbeat)), after_broadcast);
     let raft = successors(Some(RaftMode::Raft(Raft::Removed)), after_raft_mode);
     let causal = successors(Some(Causal::Behind), after_causal);
@@ -56,7 +62,8 @@ fn after_broadcast(kind: &Broadcast) -> Option<Broadcast> {
     Some(match kind {
         Broadcast::Heartbeat(_) => Broadcast::Write { number: HIGH, write: write() },
         Broadcast::Write { .. } => {
-            let (name, address) = ("stranger".parse().expect("a name"), "127.0.0.1:1".to_owned());
+            let name = "stranger".parse().expect("a name");
+            let address = "127.0.0.1:1".to_owned();
             let mut members = Members::default();
             members.merge(Member {
                 id: STRANGER,
@@ -133,7 +140,8 @@ fn after_raft_mode(kind: &RaftMode) -> Option<RaftMode> {
 
 fn after_raft(kind: &Raft) -> Option<Raft> {
     let (term, last) = (Term(HIGH), EntryId { term: Term(HIGH), index: Index(HIGH) });
-    let (node, name) = (STRANGER, || "stranger".parse().expect("a name"));
+    let node = STRANGER;
+    let name = || "stranger".parse().expect("a name");
     Some(match kind {
         Raft::Removed => Raft::RequestVote { term, last, ballot: Ballot::Transfer },
         Raft::RequestVote { .. } => Raft::Vote { term, ballot: Ballot::Real, granted: false },
@@ -141,12 +149,25 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
             let alone = Configuration::alone(node, name(), Default::default());
             let payload = Payload::Configuration(Box::new(alone));
             let entries = vec![LogEntry { term, payload }];
-            let (prev, commit) = (EntryId::default(), Index(1));
-            Raft::Append(Append { term, prev, entries, commit, round: 1, has_room: true })
+            let commit = Index(1);
+            Raft::Append(Append {
+                term,
+                prev: EntryId::default(),
+                entries,
+                commit,
+                round: 1,
+                has_room: true,
+            })
         }
         Raft::Append(_) => {
-            let (outcome, checkpoint, room) = (Match::Up(Index(HIGH)), None, FreeSpace::Free);
-            Raft::Appended(Appended { term, round: HIGH, outcome, checkpoint, room })
+            let outcome = Match::Up(Index(HIGH));
+            Raft::Appended(Appended {
+                term,
+                round: HIGH,
+                outcome,
+                checkpoint: None,
+                room: FreeSpace::Free,
+            })
         }
         Raft::Appended(_) => Raft::TimeoutNow { term },
         Raft::TimeoutNow { .. } => Raft::Diverged { index: Index(1) },
@@ -155,8 +176,15 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
         Raft::FeedFrom(_) => Raft::Hungry(Index(0)),
         Raft::Hungry(_) => {
             let entries = vec![LogEntry { term, payload: Payload::Noop }];
-            let (prev, commit) = (EntryId::default(), Index(1));
-            Raft::Fed(Append { term, prev, entries, commit, round: 1, has_room: true })
+            let commit = Index(1);
+            Raft::Fed(Append {
+                term,
+                prev: EntryId::default(),
+                entries,
+                commit,
+                round: 1,
+                has_room: true,
+            })
         }
         Raft::Fed(_) => Raft::Relayed(Relayed {
             term,
@@ -206,9 +234,16 @@ fn after_causal(kind: &Causal) -> Option<Causal> {
         }
         Causal::Writes { .. } => Causal::Ack(ack),
         Causal::Ack(_) => {
-            let (wall_ms, ready, number, hears, hash) = (HIGH, true, 1, Vec::new(), 1);
             let disk_full = false;
-            Causal::Beat(Beat { ack, wall_ms, ready, number, hears, hash, disk_full })
+            Causal::Beat(Beat {
+                ack,
+                wall_ms: HIGH,
+                ready: true,
+                number: 1,
+                hears: Vec::new(),
+                hash: 1,
+                disk_full,
+            })
         }
         Causal::Beat(_) => Causal::Want(ack),
         Causal::Want(_) => Causal::SyncAsk { session },

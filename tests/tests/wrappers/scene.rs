@@ -54,8 +54,8 @@ impl Scene {
             (None, open(&dir.path().join("shown")))
         };
         let copy = || theirs.try_clone().expect("a descriptor");
-        let (bin, path) =
-            (program("distdbctl").with_file_name(""), env::var("PATH").expect("PATH"));
+        let bin = program("distdbctl").with_file_name("");
+        let path = env::var("PATH").expect("PATH");
         let shell = Command::new("setsid")
             .args(has_tty.then_some("--ctty"))
             .args(["env", "--default-signal", "bash", "-c"])

@@ -113,14 +113,16 @@ impl<'a> TimestampScanner<'a> {
         let after_mark = self.rest.chars().nth(1).unwrap_or(' ');
         match (digits.len(), mark) {
             (4, Some(mark @ ('-' | '/' | '.'))) => {
-                let (month, day) = (self.after(mark)?, self.after(mark)?);
+                let month = self.after(mark)?;
+                let day = self.after(mark)?;
                 self.on_date(digits, month, day)
             }
             (8, Some('T' | 't' | '_')) => self.on_date(&digits[..4], &digits[4..6], &digits[6..]),
             (4, _) => once(&mut self.fields.year, digits.parse().ok()?),
             (1 | 2, Some(':')) => self.on_time(digits, ':'),
             (1 | 2, Some('.')) if after_mark.is_ascii_digit() => {
-                let (month, year) = (self.after('.')?, self.after('.')?);
+                let month = self.after('.')?;
+                let year = self.after('.')?;
                 self.on_date(year, month, digits)
             }
             // Web servers print 26/Dec/2026:02:49:24.

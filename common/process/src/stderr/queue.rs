@@ -128,12 +128,14 @@ mod tests {
     #[test]
     fn a_blocked_log_keeps_the_oldest_lines_in_order_and_counts_the_others() {
         // Each write blocks until the line is received.
-        let ((write, lines), (report, reports)) = (mpsc::sync_channel(0), mpsc::channel());
+        let (write, lines) = mpsc::sync_channel(0);
+        let (report, reports) = mpsc::channel();
         let queue = StderrLogQueue::start(
             move |line| drop(write.send(line.to_owned())),
             move |count| report.send(count).expect("the test waits for it"),
         );
-        let (queue, line) = (queue.expect("a thread"), |n: u64| format!("{n:1024}"));
+        let queue = queue.expect("a thread");
+        let line = |n: u64| format!("{n:1024}");
         (0..3_000).for_each(|n| queue.push(line(n)));
         let kept = queue.lock().queued;
         assert!((1_024..=1_025).contains(&kept), "one may be in the thread: {kept}");

@@ -46,10 +46,22 @@ pub struct Renewed;
 impl KeepAlive {
     /// For a lease that was `granted` in answer to a request whose first attempt was `sent` then.
     pub fn new(sent: Time, granted: &Lease, policy: Policy) -> Self {
-        let (lease, ttl) = (granted.lease, Duration::from_millis(granted.ttl_ms));
-        let (pending, count, reconnects, denial, outputs) = Default::default();
-        let (confirmed, next_at) = (sent, sent + ttl / 3);
-        Self { lease, ttl, policy, confirmed, pending, next_at, count, reconnects, denial, outputs }
+        let lease = granted.lease;
+        let ttl = Duration::from_millis(granted.ttl_ms);
+        let confirmed = sent;
+        let next_at = sent + ttl / 3;
+        Self {
+            lease,
+            ttl,
+            policy,
+            confirmed,
+            pending: None,
+            next_at,
+            count: 0,
+            reconnects: 0,
+            denial: None,
+            outputs: VecDeque::new(),
+        }
     }
 
     /// The lease's id.
@@ -98,7 +110,8 @@ impl KeepAlive {
     fn leave(&mut self, next_at: Time) {
         self.outputs.push_back(Output::Disconnect);
         self.reconnects += 1;
-        (self.pending, self.next_at) = (None, next_at);
+        self.pending = None;
+        self.next_at = next_at;
     }
 }
 
@@ -112,7 +125,8 @@ impl Machine for KeepAlive {
         };
         if let Some((_, sent)) = self.pending.take_if(|it| reply.id == Some(Id::Unsigned(it.0))) {
             self.confirmed = self.confirmed.max(sent);
-            (self.next_at, self.denial) = (sent + self.ttl / 3, None);
+            self.next_at = sent + self.ttl / 3;
+            self.denial = None;
             self.outputs.push_back(Output::Event(Renewed));
         }
         Ok(())
@@ -142,7 +156,8 @@ impl Machine for KeepAlive {
         if self.pending.is_none() && now >= self.next_at {
             self.count += 1;
             self.pending = Some((self.count, now));
-            let (id, timeout) = (Some(Id::Unsigned(self.count)), Some(self.timeout_of(now)));
+            let id = Some(Id::Unsigned(self.count));
+            let timeout = Some(self.timeout_of(now));
             let call = Call::new(Request::LeaseKeepAlive(NamedLease::new(self.lease)));
             // Nothing else is done meanwhile, and a live node accepts a connection at once.
             let call = Box::new(Call { id, timeout, ..call });

@@ -59,7 +59,10 @@ pub fn go_on(request: &mut Request, line: &[u8]) -> Result<bool, Error> {
             return Ok(range.limit != Some(0));
         }
         Request::Conflicts(conflicts) => conflicts.start = start,
-        Request::Diff(diff) => (diff.start, diff.to) = (start, to),
+        Request::Diff(diff) => {
+            diff.start = start;
+            diff.to = to;
+        }
         Request::History(history) => history.from = revision,
         Request::LeaseList(list) => list.start = start.and_then(|start| start.parse().ok()),
         _ => return Ok(false),
@@ -84,7 +87,8 @@ mod tests {
         let next = r#","next":"c""#;
         let mut request = Request::List(Range { limit: Some(3), ..Range::new() });
         assert_eq!(go_on(&mut request, &line("raft", next)), Ok(true));
-        let (start, at) = (Some("c".to_owned()), Some(Moment::Revision(7)));
+        let start = Some("c".to_owned());
+        let at = Some(Moment::Revision(7));
         let rest = Range { start, at, limit: Some(1), ..Range::new() };
         assert_eq!(request, Request::List(rest));
         assert_eq!(go_on(&mut request, &line("raft", next)), Ok(false));

@@ -126,8 +126,8 @@ impl Order {
     pub fn add(&mut self, request: &Asked) -> bool {
         let must_wait = request.may_change() != self.may_change || self.written.overlaps(request);
         if must_wait {
-            (self.may_change, self.written) =
-                (request.may_change(), UnansweredWriteKeys::default());
+            self.may_change = request.may_change();
+            self.written = UnansweredWriteKeys::default();
         }
         if self.has_session {
             self.written.add(request);
@@ -196,7 +196,8 @@ mod tests {
 
     #[test]
     fn reads_and_writes_wait_for_each_other_and_a_session_for_its_own_write() {
-        let (put, get) = (r#"{"op":"put","key":"a","value":"1"}"#, r#"{"op":"get","key":"a"}"#);
+        let put = r#"{"op":"put","key":"a","value":"1"}"#;
+        let get = r#"{"op":"get","key":"a"}"#;
         for has_session in [false, true] {
             let mut order = Order::new(has_session);
             let waits = [get, get, put, put, get].map(|line| order.add(&request(line)));
@@ -213,12 +214,14 @@ mod tests {
             written.overlaps(&request(second))
         };
         let put = |key: &str| format!(r#"{{"op":"put","key":"{key}","value":"1"}}"#);
-        let (put_a, put_b) = (&*put("a"), &*put("b"));
+        let put_a = &*put("a");
+        let put_b = &*put("b");
         let delete_a = r#"{"op":"delete","key":"a"}"#;
         let delete_b = r#"{"op":"delete","prefix":"b"}"#;
         let [add, remove] =
             ["add", "remove"].map(|op| format!(r#"{{"op":"{op}","key":"a","value":"x"}}"#));
-        let (incr, get) = (r#"{"op":"incr","key":"a"}"#, r#"{"op":"get","key":"a"}"#);
+        let incr = r#"{"op":"incr","key":"a"}"#;
+        let get = r#"{"op":"get","key":"a"}"#;
         for (first, second) in [
             (put_a, put_a),
             (put_a, delete_a),

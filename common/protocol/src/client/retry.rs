@@ -169,7 +169,8 @@ impl Attempts {
         let must_inquire = self.unknown.is_some() && self.is_once.is_none();
         self.inquiry = must_inquire.then(|| Box::new(Call::new(Request::Status)));
         let call = self.inquiry.as_deref_mut().unwrap_or(&mut self.call);
-        (call.id, call.timeout) = (id, Some(timeout));
+        call.id = id;
+        call.timeout = Some(timeout);
         (call, now + timeout)
     }
 

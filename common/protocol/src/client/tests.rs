@@ -22,7 +22,8 @@ use crate::time::Time;
 
 #[test]
 fn an_unknown_outcome_keeps_its_request_id_and_a_refusal_does_not() {
-    let (mut ids, policy) = (RequestIds::new(1), policy(false));
+    let mut ids = RequestIds::new(1);
+    let policy = policy(false);
     let mut attempts = Attempts::new(at(0), incr(), at(5_000), policy, &mut ids);
     let mut seqs = Vec::new();
     for applied in [Applied::No, Applied::Unknown, Applied::No, Applied::No] {

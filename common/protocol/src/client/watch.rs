@@ -94,9 +94,17 @@ impl Watches {
     /// counts as silent.
     pub fn new(now: Time, requests: Vec<Request>, policy: Policy) -> Self {
         let all = requests.into_iter().map(|request| (request, WatchPosition::default())).collect();
-        let (phase, outputs) = (WatchPhase::Resting(now), VecDeque::new());
-        let (is_replay, skipped_to) = (false, 0);
-        Self { all, policy, is_replay, skipped_to, phase, heard_at: now, is_silent: false, outputs }
+        let phase = WatchPhase::Resting(now);
+        Self {
+            all,
+            policy,
+            is_replay: false,
+            skipped_to: 0,
+            phase,
+            heard_at: now,
+            is_silent: false,
+            outputs: VecDeque::new(),
+        }
     }
 
     /// Takes over one watch that has just begun on the driver's connection.
@@ -139,7 +147,9 @@ impl Watches {
         let is_connected = !matches!(self.phase, WatchPhase::Resting(_));
         self.outputs.retain(|output| matches!(output, Output::Disconnect));
         self.outputs.extend(is_connected.then_some(Output::Disconnect));
-        (self.phase, self.heard_at, self.is_silent) = (WatchPhase::Resting(at), at, false);
+        self.phase = WatchPhase::Resting(at);
+        self.heard_at = at;
+        self.is_silent = false;
     }
 
     /// Whether all changes of raft mode up to this revision have been output.
@@ -242,7 +252,8 @@ impl Watches {
 
     fn on_begun(&mut self, now: Time, watch: usize, begun: WatchBegun) -> Result<(), Error> {
         if self.resume(watch).is_none() {
-            (self.heard_at, self.is_silent) = (now, false);
+            self.heard_at = now;
+            self.is_silent = false;
         }
         self.all[watch].1.on_begun(&begun)?;
         begun.revision.into_iter().for_each(|revision| self.on_shown(watch, revision));
@@ -407,6 +418,8 @@ pub fn has_reached(selection: &Selection, revision: u64) -> Request {
         Selection::Key(key) => text_prefix(key.as_bytes()).to_owned(),
         Selection::Prefix(prefix) => prefix.clone(),
     };
-    let (limit, read, min_revision) = (Some(1), Some(Read::Seen), Some(revision));
+    let limit = Some(1);
+    let read = Some(Read::Seen);
+    let min_revision = Some(revision);
     Request::List(Range { prefix, limit, keys_only: true, read, min_revision, ..Range::default() })
 }

@@ -141,7 +141,9 @@ impl FromStr for Context {
 
     fn from_str(text: &str) -> Result<Self, ContextError> {
         let wrong = || ContextError(text.chars().take(80).collect());
-        let (mut all, mut single, mut awaited) = (Vec::new(), Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut single = Vec::new();
+        let mut awaited = Vec::new();
         for part in text.split(',').filter(|_| !text.is_empty()) {
             let position = part.find([':', '=', '>']).ok_or_else(wrong)?;
             let dot = dot(&part[..position], &part[position + 1..]).ok_or_else(wrong)?;
@@ -151,7 +153,8 @@ impl FromStr for Context {
                 _ => awaited.push(dot),
             }
         }
-        let (clock, awaited) = (VectorClock::from(all), VectorClock::from(awaited));
+        let clock = VectorClock::from(all);
+        let awaited = VectorClock::from(awaited);
         if !clock.is_plausible() || !awaited.is_plausible() || single.len() > DOTS_MAX {
             return Err(wrong());
         }

@@ -147,7 +147,8 @@ mod tests {
 
     #[test]
     fn a_removed_secret_outlasts_any_number_of_tokens() {
-        let (mut table, secret) = (Invitations::default(), Verifier([255; 32]));
+        let mut table = Invitations::default();
+        let secret = Verifier([255; 32]);
         assert!(table.merge(Invitation::of_secret(secret)) && table.withdraw(secret.id()));
         for number in 0..1_000_u64 {
             let mut verifier = Verifier::default();

@@ -66,7 +66,9 @@ mod tests {
 
     #[test]
     fn every_typo_and_every_missing_end_is_noticed() {
-        let (cluster, invitation, addresses) = (ClusterId(1), InvitationId(2), vec!["a:1".into()]);
+        let cluster = ClusterId(1);
+        let invitation = InvitationId(2);
+        let addresses = vec!["a:1".into()];
         let token = Token { secret: [7; 32], cluster, invitation, index: 3, addresses };
         let text = token.to_string();
         assert!(text.parse() == Ok(token));

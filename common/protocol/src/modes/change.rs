@@ -67,8 +67,14 @@ impl ModeTable {
 
     /// Starts to ask the members for their consent.
     pub fn begin(&mut self, index: u64, prefix: String, rule: Rule) {
-        let (ticks_left, agreed, stage) = (TICKS, BTreeSet::new(), Stage::Open);
-        self.put(ModeChange { index, prefix, rule, ticks_left, agreed, stage });
+        self.put(ModeChange {
+            index,
+            prefix,
+            rule,
+            ticks_left: TICKS,
+            agreed: BTreeSet::new(),
+            stage: Stage::Open,
+        });
     }
 
     /// Records whether a member holds keys.
@@ -145,7 +151,8 @@ mod tests {
 
     #[test]
     fn a_mode_stays_where_a_member_holds_keys_or_says_nothing() {
-        let (mut held, mut late) = (changing(), changing());
+        let mut held = changing();
+        let mut late = changing();
         held.hear(7, NodeId(2), true);
         (0..TICKS).for_each(|_| late.tick());
         for (mut table, stage) in [(held, Stage::HasKeys(NodeId(2))), (late, Stage::Late)] {

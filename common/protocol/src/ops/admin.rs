@@ -217,13 +217,15 @@ impl FieldGroup for Option<Fault> {
                 return Err(from.wrong("set", &why));
             }
         };
-        let (peers, direction) = (from.take("peers")?, from.take("direction")?);
+        let peers = from.take("peers")?;
+        let direction = from.take("direction")?;
         let is_own = matches!(kind, FaultKind::Disk(_) | FaultKind::Clock(_));
         if is_own && (peers.is_some() || direction.is_some()) {
             let message = format!("a {set} fault does not accept `peers` or `direction`");
             return Err(Failure::bad_request(message));
         }
-        let (peers, direction) = (peers.unwrap_or_default(), direction.unwrap_or_default());
+        let peers = peers.unwrap_or_default();
+        let direction = direction.unwrap_or_default();
         Ok(Some(Fault { kind, peers, direction }))
     }
 

@@ -112,7 +112,8 @@ fn open<'a, T>(
         return Err(FrameError::Lengths);
     }
     let mut rest = &frame[HEAD_BYTES..];
-    let (json, mut attachments) = (take_part(&mut rest)?, Vec::new());
+    let json = take_part(&mut rest)?;
+    let mut attachments = Vec::new();
     while !rest.is_empty() {
         if attachments.len() == ATTACHMENTS_MAX {
             return Err(FrameError::TooManyAttachments);
@@ -140,7 +141,8 @@ pub fn of_line(to_line: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
 
 /// Appends the JSON that `write` appends: as a frame if it has long values, else as it is.
 pub fn append(bytes: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-    let (start, mut attachments) = (bytes.len(), Vec::new());
+    let start = bytes.len();
+    let mut attachments = Vec::new();
     collect(&mut attachments, || write(bytes));
     if !attachments.is_empty() {
         enclose(bytes, start, &attachments);

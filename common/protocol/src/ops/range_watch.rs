@@ -67,7 +67,8 @@ impl RangeEvent {
 
     /// The key before the change.
     pub fn previous_item(&self) -> Option<Item> {
-        let (value, value_b64) = (self.event.previous.clone(), self.event.previous_b64.clone());
+        let value = self.event.previous.clone();
+        let value_b64 = self.event.previous_b64.clone();
         Some(Item { value, value_b64, ..self.bare(self.previous_meta?) })
     }
 

@@ -116,7 +116,9 @@ impl Page {
     /// Adds the answer to [`Scan::rest`].
     pub fn append(&mut self, rest: Self) {
         self.items.extend(rest.items);
-        (self.more, self.cut, self.checksum) = (rest.more, rest.cut, rest.checksum);
+        self.more = rest.more;
+        self.cut = rest.cut;
+        self.checksum = rest.checksum;
     }
 }
 

@@ -12,7 +12,8 @@ impl Page {
     /// without its value, as the position of the next page.
     #[doc(hidden)]
     pub fn into_checksum(mut self, initial: u32) -> Self {
-        let (mut hasher, mut bytes) = (crc32fast::Hasher::new_with_initial(initial), Vec::new());
+        let mut hasher = crc32fast::Hasher::new_with_initial(initial);
+        let mut bytes = Vec::new();
         for item in &self.items {
             bytes.clear();
             let start = encode(item, &mut bytes);

@@ -236,8 +236,8 @@ impl Serialize for RaftStatus {
             node_version,
             held_back_by,
         } = self;
-        let (mut map, is_complete) =
-            (serializer.serialize_map(None)?, self.known_version().is_some());
+        let mut map = serializer.serialize_map(None)?;
+        let is_complete = self.known_version().is_some();
         map.serialize_entry("floor", floor)?;
         map.serialize_entry("history_events", history_events)?;
         map.serialize_entry("history_bytes", history_bytes)?;

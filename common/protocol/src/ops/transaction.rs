@@ -135,7 +135,8 @@ impl Transaction {
 
     /// The steps of all branches, at any depth.
     pub fn steps(&self) -> impl Iterator<Item = &Step> {
-        let (mut branch, mut later) = (self.then.iter().chain(&self.otherwise), Vec::new());
+        let mut branch = self.then.iter().chain(&self.otherwise);
+        let mut later = Vec::new();
         std::iter::from_fn(move || {
             loop {
                 let Some(step) = branch.next() else {
@@ -292,7 +293,8 @@ impl Assign {
 /// - `to` (bytes or number): As in **Compare**.
 impl FieldGroup for Comparison {
     fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
-        let (span, relation) = (from.require("key")?, from.require("is")?);
+        let span = from.require("key")?;
+        let relation = from.require("is")?;
         Ok(Self { span, relation, target: read_target(from)? })
     }
 

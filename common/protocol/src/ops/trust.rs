@@ -46,14 +46,14 @@ impl Invite {
     pub fn made(&self, number: u64, now: Stamp) -> Invitation {
         let Self { name, uses, ttl_ms, observer: is_observer, verifier } = self.clone();
         let [log_ms, unix_ms] = [now.log_ms, now.unix_ms].map(|ms| ms.saturating_add(ttl_ms));
-        let (expires, used_by) = (Stamp { log_ms, unix_ms }, Vec::new());
+        let expires = Stamp { log_ms, unix_ms };
         Invitation {
             verifier,
             number,
             name,
             expires,
             uses,
-            used_by,
+            used_by: Vec::new(),
             is_withdrawn: false,
             is_observer,
         }

@@ -91,7 +91,8 @@ impl Request {
     /// `None` if version 1 has all that it uses.
     #[doc(hidden)]
     pub fn newest_feature(&self) -> Option<&'static VersionGatedFeature> {
-        let (request, operation) = (self.unwrapped(), self.operation_feature());
+        let request = self.unwrapped();
+        let operation = self.operation_feature();
         // If both need the same version, a refusal names the operation.
         let mut newer = FEATURES.iter().take_while(|it| it.feature.version > operation.version);
         let newest = newer.find(|it| (it.is_used_by)(request)).map_or(operation, |it| &it.feature);

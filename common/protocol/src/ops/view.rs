@@ -94,7 +94,8 @@ impl Request {
         use Action::{Await, Name, Read, Remove};
         use ReplyShape::{Awaited, Events, List, Long, Short};
         use Keys::Prefix;
-        let (reply, changes) = (View::replying, |answer| View::replying(answer).changing(true));
+        let reply = View::replying;
+let changes = |answer| View::replying(answer).changing(true);
         match self.unwrapped() {
             Self::OfEtcdUser(_) => unreachable!("a request is wrapped only once"),
             Self::Put(it) => View::put(it),

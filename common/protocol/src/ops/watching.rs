@@ -245,9 +245,11 @@ impl Piece {
         metas: Option<KeyMetaChange>,
     ) -> Result<(), Box<WatchEvent>> {
         let [meta, previous_meta] = metas.unwrap_or_default();
-        let (event, encoded) = (RangeEvent { event, meta, previous_meta }, &mut self.encoded);
-        let (json, attachments, saved_bytes) =
-            (encoded.json.len(), encoded.attachments.len(), encoded.saved_bytes);
+        let event = RangeEvent { event, meta, previous_meta };
+        let encoded = &mut self.encoded;
+        let json = encoded.json.len();
+        let attachments = encoded.attachments.len();
+        let saved_bytes = encoded.saved_bytes;
         encoded.push(&event);
         if encoded.line_bytes() >= CONTENTS_BYTES_MAX && !self.list.is_empty() {
             encoded.json.truncate(json);

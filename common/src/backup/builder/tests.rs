@@ -136,7 +136,8 @@ fn items_that_do_not_fit_are_refused() {
 
 /// Builds a backup, writes it, and reads it back.
 fn restored(source: Source, items: impl IntoIterator<Item = Item>) -> Contents {
-    let (mut builder, mut file) = (Builder::new(source), Vec::new());
+    let mut builder = Builder::new(source);
+    let mut file = Vec::new();
     builder.extend(items);
     builder.finish().unwrap().write(true, &mut file).unwrap();
     restore(&*file, io::empty(), None).unwrap().contents

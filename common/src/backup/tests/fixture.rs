@@ -167,12 +167,19 @@ pub(super) struct BackupFixture {
 impl BackupFixture {
     pub(super) fn new(keep: &str) -> Self {
         let state = State::new(Mode::Raft);
-        let (causal, broadcast, log) = Default::default();
-        let (journal, snapshot) = (Journal::new(0, &state), (0, state.clone()));
+        let journal = Journal::new(0, &state);
+        let snapshot = (0, state.clone());
         Self {
             now_ms: 1_800_000_000_000,
             offset_ms: 0,
-            node: FakeBackupSourceNode { state, causal, broadcast, journal, log, snapshot },
+            node: FakeBackupSourceNode {
+                state,
+                causal: Default::default(),
+                broadcast: Default::default(),
+                journal,
+                log: Vec::new(),
+                snapshot,
+            },
             directory: MemoryFolder::default(),
             options: Backup::new(),
             keep: keep.parse().unwrap(),
@@ -210,7 +217,8 @@ impl BackupFixture {
     }
 
     pub(super) fn kill_follower(&mut self) {
-        (self.follower, self.connection) = Default::default();
+        self.follower = None;
+        self.connection = BackupFollowerConnection::default();
         self.node.journal.keep_after(None);
         self.directory.fuse.set(None);
     }
@@ -275,7 +283,8 @@ impl BackupFixture {
     }
 
     fn piece(&mut self, last: (Source, Backup)) -> Answer {
-        let (unsent, revision) = (&mut self.connection.unsent, last.0.contents.state.revision);
+        let unsent = &mut self.connection.unsent;
+        let revision = last.0.contents.state.revision;
         let data_b64 = unsent.drain(..unsent.len().min(PIECE_BYTES)).collect::<Vec<_>>().into();
         self.connection.last = Some(last);
         Answer::Piece(BackupPiece { data_b64, more: !unsent.is_empty(), revision })

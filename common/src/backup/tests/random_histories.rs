@@ -50,9 +50,18 @@ impl RandomBackupRun {
         let mut world = BackupFixture::new(KEEP);
         world.send(r#"{"op":"mode_set","prefix":"c/","mode":"causal"}"#);
         world.send(r#"{"op":"mode_set","prefix":"b/","mode":"broadcast"}"#);
-        let (dice, states) = (ChaCha8Rng::seed_from_u64(seed), vec![(0, world.contents())]);
-        let (due_ms, undisturbed_ms, followed) = Default::default();
-        Self { seed, dice, world, states, offsets: vec![(0, 0)], due_ms, undisturbed_ms, followed }
+        let dice = ChaCha8Rng::seed_from_u64(seed);
+        let states = vec![(0, world.contents())];
+        Self {
+            seed,
+            dice,
+            world,
+            states,
+            offsets: vec![(0, 0)],
+            due_ms: 0,
+            undisturbed_ms: None,
+            followed: Vec::new(),
+        }
     }
 
     fn below(&mut self, bound: u64) -> u64 {
@@ -80,7 +89,9 @@ impl RandomBackupRun {
     }
 
     fn request(&mut self, number: u64) -> String {
-        let (key, lease, ttl_ms) = (self.below(5), 1 + self.below(3), 1_000 << self.below(8));
+        let key = self.below(5);
+        let lease = 1 + self.below(3);
+        let ttl_ms = 1_000 << self.below(8);
         let put = format!(r#""op":"put","key":"k{key}","value":"{number}""#);
         let lease = format!(r#""lease":"{lease}""#);
         let members = match self.below(16) {
@@ -144,7 +155,8 @@ impl RandomBackupRun {
     fn check(&mut self) -> usize {
         self.world.directory.fuse.set(None);
         assert!(self.world.follow(true));
-        let (seed, directory) = (self.seed, self.world.directory.clone());
+        let seed = self.seed;
+        let directory = self.world.directory.clone();
         let (scans, spans) = directory.survey();
         for scan in scans {
             assert!(scan.damage.is_none(), "seed {seed}: {scan:?}");
@@ -154,7 +166,8 @@ impl RandomBackupRun {
         self.check_coverage(&spans);
         let mut moments = Vec::new();
         for span in &spans {
-            let (from, to) = (span.from.unix_ms, span.to.unix_ms);
+            let from = span.from.unix_ms;
+            let to = span.to.unix_ms;
             moments.extend([from - 1, from, from + self.below(to - from + 1)].map(Moment::UnixMs));
         }
         for at in (0..self.states.len()).rev().step_by(5) {
@@ -165,7 +178,8 @@ impl RandomBackupRun {
     }
 
     fn check_coverage(&self, spans: &[Span]) {
-        let (seed, all) = (self.seed, self.world.directory.unthinned().survey().1);
+        let seed = self.seed;
+        let all = self.world.directory.unthinned().survey().1;
         for time in self.followed.iter().filter(|time| self.readings(**time).len() == 1) {
             let covers = covers(&all, *time);
             // A section has one cover, also for the idle time before a disturbance.
@@ -221,7 +235,8 @@ impl RandomBackupRun {
                     false => has_tables(&restored.state, model) && (!is_silent || has_others()),
                 }
         };
-        let (times, offsets) = (self.true_times(moment, spans), &self.offsets);
+        let times = self.true_times(moment, spans);
+        let offsets = &self.offsets;
         assert!(
             times.iter().copied().any(fits),
             "{context}: {times:?} by {offsets:?} in {spans:?}"
@@ -247,7 +262,8 @@ impl RandomBackupRun {
     fn readings(&self, time: u64) -> Vec<u64> {
         let mut readings = Vec::new();
         for (at, (start, offset)) in self.offsets.iter().enumerate() {
-            let (reading, next) = (time.saturating_add_signed(-offset), self.offsets.get(at + 1));
+            let reading = time.saturating_add_signed(-offset);
+            let next = self.offsets.get(at + 1);
             match next.filter(|(end, _)| *end <= reading) {
                 None if reading >= *start => readings.push(reading),
                 Some((end, next)) if time < end.saturating_add_signed(*next) => readings.push(*end),
@@ -264,7 +280,8 @@ impl RandomBackupRun {
     /// Whether the keys of other modes are those of the two seconds up to a true time.
     fn had_others(&self, restored: &Contents, true_ms: u64) -> bool {
         // A clock that was set back by 40 ms is not noticed.
-        let (first, last) = (true_ms.saturating_sub(2_040), true_ms + 40);
+        let first = true_ms.saturating_sub(2_040);
+        let last = true_ms + 40;
         let later = self.states.iter().filter(|(time, _)| (first..=last).contains(time));
         let mut models = later.map(|(_, it)| it).chain([self.state_at(first)]);
         models.any(|model| model.other_hashes() == restored.other_hashes())

@@ -74,9 +74,11 @@ fn an_answer_has_a_bound_whatever_stands_side_by_side() {
     let beside = || Some(Context::default());
     let long = |byte| Value::try_from(vec![byte; VALUE_BYTES_MAX]).expect("just allowed");
     for (key, node, value) in [("k", 1, long(255)), ("k", 1, long(254)), ("k", 2, long(253))] {
-        let (key, acks) = (of(key), Acks::default());
-        cluster
-            .request(node, Request::Put(Put { acks, context: beside(), ..Put::new(key, value) }));
+        let key = of(key);
+        cluster.request(
+            node,
+            Request::Put(Put { acks: Acks::default(), context: beside(), ..Put::new(key, value) }),
+        );
     }
     let reply = |cluster: &mut CausalTestCluster| {
         let id = cluster.request(1, Request::get(of("k"), None));

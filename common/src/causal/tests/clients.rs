@@ -173,14 +173,13 @@ fn a_conflict_is_counted_and_listed_behind_10_000_counters() {
         node.store.load(of(&format!("n/{n}")), versions.clone());
     }
     assert_eq!(node.status().conflicts, 1);
-    let (prefix, start, limit) = (String::new(), None, None);
     let id = cluster.request(
         1,
         Request::Conflicts(Conflicts {
             visible: crate::access::Visible::default(),
-            prefix,
-            start,
-            limit,
+            prefix: String::new(),
+            start: None,
+            limit: None,
             context: None,
         }),
     );

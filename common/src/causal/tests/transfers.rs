@@ -229,7 +229,8 @@ fn a_transfer_bears_that_every_message_comes_twice() {
 fn a_transfer_bears_that_a_quarter_of_the_messages_is_lost() {
     let mut took: Vec<Duration> = (1..=99).map(converge_with_losses).collect();
     took.sort_unstable();
-    let (median, worst) = (took[49], took[98]);
+    let median = took[49];
+    let worst = took[98];
     assert!(median < Duration::from_secs(8), "{median:?}");
     assert!(worst < Duration::from_secs(100), "{worst:?}");
 }

@@ -132,7 +132,8 @@ impl Counterexample<'_> {
         let mut answers: Vec<_> =
             positions.filter(|position| self.operations[*position].answer().is_some()).collect();
         answers.sort_by_key(|position| self.operations[*position].returned());
-        let (mut fine, mut wrong) = (0, answers.len());
+        let mut fine = 0;
+        let mut wrong = answers.len();
         while wrong - fine > 1 {
             let middle = fine.midpoint(wrong);
             if self.contradict(&answers[..middle], Duration::ZERO, &mut self.steps_max.clone()) {
@@ -158,7 +159,8 @@ impl Counterexample<'_> {
             }
             busy_until = busy_until.max(operation(position).returned());
         }
-        let (mut wrong, mut fine) = (0, beginnings.len());
+        let mut wrong = 0;
+        let mut fine = beginnings.len();
         while fine - wrong > 1 {
             let middle = wrong.midpoint(fine);
             if self.contradict(&answers, beginnings[middle], &mut self.steps_max.clone()) {

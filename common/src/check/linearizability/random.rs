@@ -34,7 +34,8 @@ fn of_register(draws: &[RandomOperationParams]) -> Vec<Operation> {
             }
             4..7 => (Action::Get, Observed::Got(keys[key].clone()), keys[key].clone()),
             7 if keys[key].is_some() => {
-                let (from, to) = (keys[key].clone().unwrap_or_default(), format!("v{number}"));
+                let from = keys[key].clone().unwrap_or_default();
+                let to = format!("v{number}");
                 (Action::Swap { from, to: to.clone() }, Observed::Stored, Some(to))
             }
             _ => (Action::Delete, Observed::Deleted { existed: keys[key].is_some() }, None),
@@ -120,7 +121,8 @@ fn anything() -> impl Strategy<Value = Vec<Operation>> {
                 4..6 => (Action::Get, Observed::Got(Some(format!("v{seen}")))),
                 6..8 => (Action::Delete, Observed::Deleted { existed }),
                 _ => {
-                    let (from, to) = (format!("v{seen}"), format!("v{number}"));
+                    let from = format!("v{seen}");
+                    let to = format!("v{number}");
                     (Action::Swap { from, to }, Observed::Stored)
                 }
             };

@@ -141,7 +141,8 @@ struct KeyOperationsByOutcome<'a> {
 
 impl<'a> KeyOperationsByOutcome<'a> {
     fn take(&mut self, operation: &'a Operation, answer: Option<&'a Answer>) {
-        let (invoked, returned) = (operation.invoked, answer.map(|answer| answer.returned));
+        let invoked = operation.invoked;
+        let returned = answer.map(|answer| answer.returned);
         if let Some(value) = operation.action.value() {
             let cluster = self.clusters.entry(value).or_default();
             cluster.put = Some(invoked);
@@ -188,7 +189,8 @@ fn join(clusters: &BTreeMap<&str, OperationsOnValue<'_>>) -> Option<Vec<Lineariz
     let mut joined = 0;
     for (value, cluster) in clusters {
         let (Some(mut deadline), None) = (cluster.deadline, cluster.from) else { continue };
-        let (mut release, mut last) = (cluster.release, *value);
+        let mut release = cluster.release;
+        let mut last = *value;
         while let Some(value) = next.get(last) {
             let cluster = &clusters[value];
             let deadline_next = cluster.deadline.filter(|deadline| *deadline >= release)?;

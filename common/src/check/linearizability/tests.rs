@@ -132,7 +132,8 @@ fn keys_are_judged_each_alone() {
 fn a_hot_key_is_judged_in_few_steps() {
     let mut operations = Vec::new();
     for round in 0..20 {
-        let (from, to) = (100 * round, 100 * round + 90);
+        let from = 100 * round;
+        let to = 100 * round + 90;
         for number in 0..25 {
             let name = |kind: &str| format!("{kind}{round}.{number}");
             operations.push(put(&name("put"), from, to));
@@ -158,7 +159,8 @@ fn a_hot_key_is_judged_in_few_steps() {
 fn a_hot_key_is_refused_in_bounded_steps() {
     let mut operations = Vec::new();
     for round in 0..5 {
-        let (from, to) = (100 * round, 100 * round + 90);
+        let from = 100 * round;
+        let to = 100 * round + 90;
         for number in 0..25 {
             operations.push(put(&format!("put{round}.{number}"), from, to));
             operations.push(delete(number % 2 == 0, from, to));

@@ -109,7 +109,9 @@ impl Round {
 
     /// `None` if no node has a cluster. A stranger's word prevents a creation, but not a join.
     pub(super) fn about_clusters(&self) -> Option<Verdict> {
-        let (mut clusters, mut accepting, mut is_removed) = (BTreeMap::new(), Vec::new(), false);
+        let mut clusters = BTreeMap::new();
+        let mut accepting = Vec::new();
+        let mut is_removed = false;
         for (address, info) in self.node_infos() {
             let ClusterFormationPhase::Member(cluster, acceptance) = info.standing else {
                 continue;

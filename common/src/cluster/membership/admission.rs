@@ -71,7 +71,8 @@ impl Membership {
     }
 
     fn enter(&mut self, now: Time, cluster: ClusterId) {
-        (self.cluster, self.wait_reason) = (Some(cluster), None);
+        self.cluster = Some(cluster);
+        self.wait_reason = None;
         self.announce_self();
         self.actions.push(MembershipAction::Notify(now, MembershipEvent::Joined));
     }
@@ -82,7 +83,8 @@ impl Membership {
     }
 
     pub(crate) fn wait_for(&mut self, wait_reason: String) {
-        (self.wait_reason, self.is_roster_due) = (Some(wait_reason), true);
+        self.wait_reason = Some(wait_reason);
+        self.is_roster_due = true;
     }
 
     /// Sets the reason why this node was refused. Returns whether it is new.
@@ -186,6 +188,7 @@ impl Membership {
     pub(super) fn note_members(&mut self) {
         let members = &self.members;
         self.links.forget_all_but(|id| members.get(id).is_some());
-        (self.is_unsaved, self.is_roster_due) = (true, true);
+        self.is_unsaved = true;
+        self.is_roster_due = true;
     }
 }

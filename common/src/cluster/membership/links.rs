@@ -126,7 +126,8 @@ impl Membership {
     /// A peer is connected. First of all it is sent the members: a node that joins must know whom
     /// to connect to before it syncs. Returns whether the link is kept. Spec: Link.
     pub(crate) fn on_peer_up(&mut self, now: Time, hello: &Hello) -> bool {
-        let (peer, name) = (hello.node, hello.name.clone());
+        let peer = hello.node;
+        let name = hello.name.clone();
         if self.is_name_in_use(hello) {
             self.observe(Event::NameTaken { id: peer, name });
             self.actions.push(MembershipAction::Disconnect(peer));
@@ -200,7 +201,9 @@ impl Membership {
 
     /// Ends the heartbeats for good. Returns the connected peers.
     pub(crate) fn begin_probing(&mut self) -> Vec<(NodeId, PeerTiming)> {
-        (self.is_probed, self.is_roster_due, self.beat_due) = (true, true, None);
+        self.is_probed = true;
+        self.is_roster_due = true;
+        self.beat_due = None;
         self.links.iter().map(|(peer, link)| (peer, link.pace)).collect()
     }
 

@@ -60,7 +60,8 @@ impl Membership {
             Some((_, Some(reason))) => return Err(reason),
             Some((_, None)) => {}
             None => {
-                let (key, address) = (hello.keys.current, hello.address.clone());
+                let key = hello.keys.current;
+                let address = hello.address.clone();
                 self.actions.push(MembershipAction::Verify(hello.node, key, address));
             }
         }

@@ -162,8 +162,14 @@ impl ProbedLink {
             since = earlier(now, self.pace.interval * STEADY_INTERVALS);
             self.run = None;
         }
-        let (number, is_seconded, spread) = (self.sent.0 + 1, false, SuspicionSpread::Nobody);
-        self.open_probe = Some(OpenProbe { number, sent_at: now, since, is_seconded, spread });
+        let number = self.sent.0 + 1;
+        self.open_probe = Some(OpenProbe {
+            number,
+            sent_at: now,
+            since,
+            is_seconded: false,
+            spread: SuspicionSpread::Nobody,
+        });
     }
 
     /// Another member has not heard the peer for `silence`.

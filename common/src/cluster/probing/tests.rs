@@ -156,9 +156,17 @@ impl ProberFixture {
             seed: 1,
             is_traced: false,
         };
-        let (now, hung, answers, sent, lost) = Default::default();
+        let now = Time::default();
         let prober = Prober::new(now, &config);
-        let mut rig = Self { prober, now, hung, round_trip, answers, sent, lost };
+        let mut rig = Self {
+            prober,
+            now,
+            hung: BTreeSet::new(),
+            round_trip,
+            answers: Default::default(),
+            sent: Vec::new(),
+            lost: Vec::new(),
+        };
         for peer in 1..=peers {
             rig.prober.on_peer_up(
                 now,

@@ -103,7 +103,8 @@ fn connected_to(
     first: NodeId,
     nodes: &BTreeMap<NodeId, NodeElectionKnowledge>,
 ) -> BTreeSet<NodeId> {
-    let (mut connected, mut known) = (BTreeSet::from([first]), nodes[&first].members.clone());
+    let mut connected = BTreeSet::from([first]);
+    let mut known = nodes[&first].members.clone();
     while let Some((id, next)) = nodes.iter().find(|(id, node)| {
         !connected.contains(id) && known.contains(id) && !node.members.is_disjoint(&connected)
     }) {

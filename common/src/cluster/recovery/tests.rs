@@ -29,7 +29,8 @@ fn a_majority_of_an_outdated_configuration_does_not_count() {
 #[test]
 fn a_majority_by_summaries_points_to_the_newer_log() {
     let plan = plan(&knowledge(3, (1, 5), &[1, 2, 3], &ALL), &[], &["n2:2:9:7"]);
-    let (left, newer) = (names(&[2, 3]), Some(name(2)));
+    let left = names(&[2, 3]);
+    let newer = Some(name(2));
     assert_eq!(plan.objection(), Some(&Objection::MajorityLeft { left, newer }));
     assert!(!plan.to_string().contains("majority is left"), "{plan}");
 }
@@ -37,7 +38,8 @@ fn a_majority_by_summaries_points_to_the_newer_log() {
 #[test]
 fn a_voter_that_has_missed_a_join_needs_an_introduction_or_a_common_acquaintance() {
     let changes = [add(4, 4), add(5, 5), Change::Promote(NodeId(5)), Change::Demote(NodeId(2))];
-    let (left, behind) = (names(&[3, 5]), names(&[3]));
+    let left = names(&[3, 5]);
+    let behind = names(&[3]);
     let outdated = Some(Objection::Outdated { left: left.clone(), behind, survivor: name(5) });
     let elects = Some(Objection::MajorityLeft { left, newer: None });
     assert_eq!(objection_after(&changes, 5, &["n3:1:11:7"]), outdated);

@@ -29,7 +29,8 @@ impl EtcdRole {
     pub(super) fn new(mut permissions: Vec<EtcdPermission>) -> Self {
         permissions.sort_by(|one, other| one.key.cmp(&other.key));
         let all_but = |access| merged(permissions.iter().filter(|it| it.access != access));
-        let (readable, writable) = (all_but(EtcdAccess::Write), all_but(EtcdAccess::Read));
+        let readable = all_but(EtcdAccess::Write);
+        let writable = all_but(EtcdAccess::Read);
         Self { permissions, readable, writable }
     }
 
@@ -107,7 +108,8 @@ fn merged<'a>(
 ) -> Vec<(Bytes, PermissionRangeEnd)> {
     let mut ranges: Vec<(Bytes, PermissionRangeEnd)> = Vec::new();
     for permission in sorted {
-        let (start, end) = (permission.key.0.clone(), PermissionRangeEnd::of(permission));
+        let start = permission.key.0.clone();
+        let end = PermissionRangeEnd::of(permission);
         match ranges.pop_if(|(_, last)| *last >= PermissionRangeEnd::Before(start.clone())) {
             Some((first, last)) => ranges.push((first, last.max(end))),
             None => ranges.push((start, end)),

@@ -79,7 +79,8 @@ fn the_last_write_of_each_client_is_remembered() {
     let outcome = Outcome::Put { revision: 1, previous: Some(previous), lease: None };
     let clients = (OUTCOMES_BYTES_MAX / OUTCOMES_MAX) as u64 / SHORT_BYTES + 1;
     for n in 0..clients * OUTCOMES_MAX as u64 {
-        let (client, seq) = (u128::from(n) / OUTCOMES_MAX as u128, n % OUTCOMES_MAX as u64);
+        let client = u128::from(n) / OUTCOMES_MAX as u128;
+        let seq = n % OUTCOMES_MAX as u64;
         sessions.remember(n + 1, Tag { client, seq }, 7, outcome.clone());
     }
     let last = OUTCOMES_MAX as u64 - 1;

@@ -118,9 +118,15 @@ impl State {
 
 impl Default for Assembly {
     fn default() -> Self {
-        let (rules, mode_change, changes, last) = Default::default();
         let state = State::new(Mode::Raft);
-        Self { state, rules, mode_change, changes, last, is_sound: true }
+        Self {
+            state,
+            rules: BTreeMap::new(),
+            mode_change: None,
+            changes: Vec::new(),
+            last: None,
+            is_sound: true,
+        }
     }
 }
 
@@ -189,7 +195,8 @@ impl Assembly {
         state.history = History::restore(head.history, changes, &state.store);
         state.modes = ModeTable::from_rows(rules)?;
         mode_change.into_iter().for_each(|change| state.modes.put(change));
-        (state.revision, state.log_ms) = (head.revision, head.log_ms);
+        state.revision = head.revision;
+        state.log_ms = head.log_ms;
         Some(state)
     }
 }

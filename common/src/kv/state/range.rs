@@ -107,7 +107,8 @@ fn merge<'a>(
     gone: impl Iterator<Item = &'a Key>,
     descending: bool,
 ) -> impl Iterator<Item = (&'a Key, Option<&'a Item>)> {
-    let (mut there, mut gone) = (there.peekable(), gone.peekable());
+    let mut there = there.peekable();
+    let mut gone = gone.peekable();
     std::iter::from_fn(move || {
         let next = there.peek().map(|(key, _)| *key);
         match gone.next_if(|key| next.is_none_or(|next| (*key < next) != descending)) {

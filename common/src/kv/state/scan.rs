@@ -41,7 +41,10 @@ impl CachedSortedScan {
 
 fn whole(scan: &Scan) -> Scan {
     let mut whole = scan.clone();
-    (whole.after, whole.limit, whole.read, whole.min_revision) = (None, 0, None, None);
+    whole.after = None;
+    whole.limit = 0;
+    whole.read = None;
+    whole.min_revision = None;
     whole.checksum = None;
     whole
 }
@@ -221,7 +224,8 @@ fn fill<'a>(
     found: impl Iterator<Item = KeyRow<'a>>,
     budget: &mut RequestWorkBudget,
 ) -> Rows {
-    let (mut found, mut items) = (found.peekable(), Vec::new());
+    let mut found = found.peekable();
+    let mut items = Vec::new();
     while items.len() < page_len(scan)
         && let Some((key, item)) = found.next_if(|row| budget.take(*row, scan.keys_only))
     {

@@ -64,10 +64,10 @@ impl<'a> RunningTransaction<'a> {
 impl State {
     /// The outcome of a transaction that only reads.
     pub(crate) fn evaluate(&self, transaction: &Request) -> Result<Outcome, Refused> {
-        let (author, turns) = (Author::default(), &mut Vec::new());
+        let turns = &mut Vec::new();
         let mut step = EntryApplyContext {
             index: 0,
-            author,
+            author: Author::default(),
             owner: None,
             turns,
             outcome_max: OUTCOME_BYTES_MAX,
@@ -106,7 +106,8 @@ impl State {
     ) -> Result<Outcome, Refused> {
         fenced.check().map_err(|_| Refused::Unreadable)?;
         self.check_fence(fenced.fence)?;
-        let (run, mut counts_hold) = (self.begin(step), true);
+        let run = self.begin(step);
+        let mut counts_hold = true;
         for expected in &fenced.counts {
             self.check_span(&expected.span)?;
             counts_hold &= self.count(&expected.span, None) == expected.count;

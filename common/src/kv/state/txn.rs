@@ -35,7 +35,8 @@ impl State {
         };
         let mut run = RunningTransaction::new(budget, &step.author);
         let succeeded = self.plan(&general, true, &mut run)?;
-        let (mut steps, mut bytes_left) = (general.branch(succeeded).iter(), step.outcome_max);
+        let mut steps = general.branch(succeeded).iter();
+        let mut bytes_left = step.outcome_max;
         // Even the last step is undone if its result is too long.
         let results = self.do_path(run, true, |state, outcome| {
             let result = state.narrow(steps.next().expect("each outcome has its step"), outcome)?;

@@ -78,7 +78,9 @@ impl State {
                 self.raft_keys(prefix)
             }
         };
-        let (revision, mut deleted, mut held) = (self.revision + 1, 0, None);
+        let revision = self.revision + 1;
+        let mut deleted = 0;
+        let mut held = None;
         for key in keys {
             if let Some(before) = self.remove_at(key, EventKind::Delete, revision, &step.author) {
                 self.revision = revision;

@@ -173,8 +173,14 @@ fn leave(group: &mut WatchGroup, filter: &WatchFilter, request: RequestId) -> bo
 impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
     /// `send` sends the events of a line, and their revision, to requests.
     pub(super) fn new(groups: &'a WatchGroups, send: T) -> Self {
-        let (begun, taken, concerned, batches) = Default::default();
-        Self { groups, send, begun, taken, concerned, batches }
+        Self {
+            groups,
+            send,
+            begun: FanOutRevisionStart::default(),
+            taken: 0,
+            concerned: Vec::new(),
+            batches: BTreeMap::new(),
+        }
     }
 
     /// Adds a change to the lines of all watches of its key.

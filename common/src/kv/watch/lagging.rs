@@ -85,7 +85,8 @@ impl Watches {
     ) -> Vec<RequestId> {
         let id = |sequence| RequestId { connection, sequence };
         let of_it = self.catching_up.range(id(0)..=id(u64::MAX)).copied();
-        let (mut lost, mut slice) = (Vec::new(), WatchCatchUpSlice::default());
+        let mut lost = Vec::new();
+        let mut slice = WatchCatchUpSlice::default();
         for request in of_it.collect::<Vec<_>>() {
             let open = self.all.get_mut(&request).expect("it catches up");
             while let Some(next) = open.next.filter(|_| !slice.is_over()) {
@@ -100,7 +101,8 @@ impl Watches {
                     break;
                 }
                 let end = state.map(|state| state.revision).filter(|end| *end < self.position);
-                (open.next, open.plan) = (end.map(|end| HistoryPosition::at(end + 1)), None);
+                open.next = end.map(|end| HistoryPosition::at(end + 1));
+                open.plan = None;
             }
             if open.next.is_none() {
                 self.catching_up.remove(&request);
@@ -131,8 +133,9 @@ impl OpenWatch {
         slice: &mut WatchCatchUpSlice,
         mut send: impl FnMut(Answer),
     ) -> Option<HistoryPosition> {
-        let (mut piece, mut revision, all) =
-            (Piece::default(), from.revision, WatchCatchUpPlan::default());
+        let mut piece = Piece::default();
+        let mut revision = from.revision;
+        let all = WatchCatchUpPlan::default();
         let mut line = |piece: &mut Piece, revision, more| {
             let bytes = piece.bytes();
             if bytes > 0 {

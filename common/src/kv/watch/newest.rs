@@ -37,7 +37,8 @@ pub trait Holder {
     /// The current value of a key, as a change.
     fn newest(&self, key: &Key) -> Change {
         let (after, revision) = self.held(key);
-        let (key, kind) = (key.clone(), EventKind::of(after.as_ref()));
+        let key = key.clone();
+        let kind = EventKind::of(after.as_ref());
         Change { key, kind, revision, before: None, after, actor: None }
     }
 
@@ -128,7 +129,8 @@ impl UnsentWatchKeyQueue {
     /// Removes the keys that no watch lacks.
     pub(super) fn tidy(&mut self) {
         if self.lacks.is_empty() {
-            (self.first, self.bytes) = (self.end(), 0);
+            self.first = self.end();
+            self.bytes = 0;
             self.keys = VecDeque::new();
         }
     }
@@ -203,7 +205,8 @@ impl Watches {
         let Some(notes) = self.notes.get(&H::MODE) else { return Vec::new() };
         let id = |sequence| RequestId { connection, sequence };
         let of_it = notes.lacks.range(id(0)..=id(u64::MAX));
-        let (mut lost, mut bytes) = (Vec::new(), 0);
+        let mut lost = Vec::new();
+        let mut bytes = 0;
         for (request, lack) in of_it.map(|(id, lack)| (*id, lack.clone())).collect::<Vec<_>>() {
             let (WatchBacklog::State(_, from) | WatchBacklog::Noted(from)) = lack;
             if from < self.notes[&H::MODE].first {
@@ -227,7 +230,9 @@ impl Watches {
         let notes = self.notes.get_mut(&H::MODE).expect("it lacks some");
         let watch = &open.watch;
         let mut keys = notes.lacked(lack, &watch.selection, holder);
-        let (mut piece, mut sent, mut passed) = (Piece::default(), BTreeSet::new(), 0);
+        let mut piece = Piece::default();
+        let mut sent = BTreeSet::new();
+        let mut passed = 0;
         let mut last = None;
         while passed < CATCH_UP_EVENTS && piece.bytes() < CATCH_UP_BYTES {
             last = keys.next();
@@ -240,7 +245,8 @@ impl Watches {
                 }
             }
         }
-        let (is_state, has_more) = (matches!(lack, WatchBacklog::State(..)), last.is_some());
+        let is_state = matches!(lack, WatchBacklog::State(..));
+        let has_more = last.is_some();
         let rest = match (lack, last.cloned()) {
             (WatchBacklog::State(_, from), Some(last)) => {
                 Some(WatchBacklog::State(Some(last), *from))

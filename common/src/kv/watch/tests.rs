@@ -27,8 +27,13 @@ struct WatchFixture {
 impl WatchFixture {
     fn new() -> Self {
         let state = State::new(Mode::Raft);
-        let (watches, index, lines, lost) = Default::default();
-        let mut node = Self { state, watches, index, lines, lost };
+        let mut node = Self {
+            state,
+            watches: Watches::default(),
+            index: 0,
+            lines: BTreeMap::new(),
+            lost: BTreeSet::new(),
+        };
         node.advance();
         node
     }
@@ -210,7 +215,8 @@ fn a_revision_that_is_too_long_for_a_line_comes_in_several() {
     node.catch_up(1);
     assert_eq!(node.lines[&all].len(), 1, "one line at a time");
     (0..2).for_each(|_| drop(node.catch_up(1)));
-    let (mut joined, mut whole) = (Joined::default(), Vec::new());
+    let mut joined = Joined::default();
+    let mut whole = Vec::new();
     for line in &node.lines[&all] {
         let mut json = Vec::new();
         line.append_to(&mut json);

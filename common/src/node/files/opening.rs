@@ -51,7 +51,8 @@ impl<D: Disk> Storage<D> {
         name: &NodeName,
         segment_bytes: u64,
     ) -> Result<(Self, Found, Vec<String>), StorageError> {
-        let (mut records, mut causal_records) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut causal_records = Vec::new();
         let (storage, scanned, warnings) = Self::open_with(disk, name, segment_bytes, |commit| {
             records.extend(commit.raft);
             causal_records.extend(commit.causal);
@@ -116,8 +117,9 @@ impl<D: Disk> Storage<D> {
         segment_bytes: u64,
         keep: impl FnMut(WalFrameRecords),
     ) -> Result<(Self, Scanned, Vec<String>), StorageError> {
-        let (owner, record_slot, log, vote) = (None, None, None, None);
-        let mut storage = Self { disk, segment_bytes, owner, record_slot, log, vote };
+        let owner = None;
+        let log = None;
+        let mut storage = Self { disk, segment_bytes, owner, record_slot: None, log, vote: None };
         let mut files = storage.disk.files().map_err(StorageError::of("the directory"))?;
         let Some(held) = storage.read_record(&files)? else {
             storage
@@ -131,7 +133,8 @@ impl<D: Disk> Storage<D> {
         let Identity { broadcast, mode, .. } = &held.identity;
         let owner = Owner { cluster: broadcast.cluster, node: broadcast.node };
         storage.owner = Some(owner);
-        let (mut found, mut warnings) = (Scanned::default(), Vec::new());
+        let mut found = Scanned::default();
+        let mut warnings = Vec::new();
         let mut newest = SnapshotCoverage::default();
         if mode.has_log() && !held.has_log {
             let created = storage.create_log(owner, &held.identity);
@@ -222,7 +225,8 @@ impl<D: Disk> Storage<D> {
         };
         let disk = &mut self.disk;
         let (log, torn) = Wal::open(disk, owner, self.segment_bytes, newest, &mut each)?;
-        (self.log, self.vote) = (Some(log), vote);
+        self.log = Some(log);
+        self.vote = vote;
         warnings.extend(torn.map(|wal::TornWalFrame { file, offset }| {
             format!(
                 "{file}: truncated at byte {offset}: the rest had not been synced before a crash"

@@ -12,7 +12,8 @@ use crate::{causal, raft};
 
 impl<D: Disk> Save<Record> for Storage<D> {
     fn save(&mut self, records: &[Record]) -> io::Result<()> {
-        let (mut raft, mut causal) = (Vec::new(), Vec::new());
+        let mut raft = Vec::new();
+        let mut causal = Vec::new();
         for record in records {
             match record {
                 Record::Identity(identity) => self.save_identity(identity)?,
@@ -30,7 +31,8 @@ impl<D: Disk> Save<Record> for Storage<D> {
 
 impl<D: Disk> Storage<D> {
     fn save_identity(&mut self, identity: &Identity) -> io::Result<()> {
-        let (cluster, node) = (identity.broadcast.cluster, identity.broadcast.node);
+        let cluster = identity.broadcast.cluster;
+        let node = identity.broadcast.node;
         let owner = Owner { cluster, node };
         assert!(self.owner.is_none_or(|before| before == owner), "an identity stays");
         self.owner = Some(owner);

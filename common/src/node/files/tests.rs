@@ -37,7 +37,8 @@ fn entry(index: u64) -> raft_record::Record {
         payload: Payload::Written { stamp: Default::default(), command: vec![1; 300].into() },
     }];
     let tail = Some(Tail { prev, entries });
-    let (voted_for, commit_index) = (Some(NodeId(2)), prev.index);
+    let voted_for = Some(NodeId(2));
+    let commit_index = prev.index;
     raft_record::Record { term: Term(1), voted_for, commit_index, tail }
 }
 

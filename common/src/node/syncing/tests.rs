@@ -20,16 +20,23 @@ struct ManualSyncNode {
 
 impl ManualSyncNode {
     fn start(mode: Mode) -> Self {
-        let (node, now) = (founder(mode), Time::default());
-        let mut it =
-            Self { node, group: None, now, requests: 0, answers: Vec::new(), facts: Vec::new() };
+        let node = founder(mode);
+        let mut it = Self {
+            node,
+            group: None,
+            now: Time::default(),
+            requests: 0,
+            answers: Vec::new(),
+            facts: Vec::new(),
+        };
         it.step(Input::Start);
         it.sync_all();
         it
     }
 
     fn step(&mut self, input: crate::node::Input) {
-        let (now, mut effects) = (self.now, Effects::default());
+        let now = self.now;
+        let mut effects = Effects::default();
         self.node.step(now, input, &mut effects);
         let submitted = self.node.submit(now, effects, &mut NullStorage).expect("nothing can fail");
         self.group = submitted.group.or(self.group);
@@ -200,7 +207,8 @@ fn a_completion_counts_only_for_its_own_group() {
 #[test]
 fn writes_wait_outside_the_log_while_the_backlog_is_full() {
     let mut it = ManualSyncNode::start(Mode::Raft);
-    let (value, writes) = ("v".repeat(VALUE_BYTES_MAX), UNSYNCED_BYTES_MAX / VALUE_BYTES_MAX + 2);
+    let value = "v".repeat(VALUE_BYTES_MAX);
+    let writes = UNSYNCED_BYTES_MAX / VALUE_BYTES_MAX + 2;
     (0..writes).for_each(|_| it.put(1, "k", &value));
     let backlog = it.node.raft().expect("it has a log").log().bytes();
     assert!(backlog < (UNSYNCED_BYTES_MAX + VALUE_BYTES_MAX) as u64, "{backlog}");
@@ -212,7 +220,8 @@ fn writes_wait_outside_the_log_while_the_backlog_is_full() {
 #[test]
 fn the_causal_backlog_is_limited_during_a_sync() {
     let mut it = ManualSyncNode::start(Mode::Causal);
-    let (value, writes) = ("v".repeat(VALUE_BYTES_MAX), CAUSAL_COMMIT_BYTES / VALUE_BYTES_MAX + 3);
+    let value = "v".repeat(VALUE_BYTES_MAX);
+    let writes = CAUSAL_COMMIT_BYTES / VALUE_BYTES_MAX + 3;
     (0..writes).for_each(|_| it.put(1, "k", &value));
     let backlog = it.node.causal().expect("it has a log").unsaved_bytes();
     let limit = CAUSAL_COMMIT_BYTES as u64;
@@ -288,7 +297,8 @@ fn a_backup_is_not_delegated_if_a_rule_has_come_that_denies_it() {
     let actor = Actor::new(7, "alice", &it.node.config.name);
     let user = Some(User { actor, names: Vec::new(), is_privileged: false }.into());
     let call = Call { user, ..Call::parse(br#"{"op":"backup"}"#).expect("a request") };
-    let (id, mut effects) = (RequestId { connection: 2, sequence: 0 }, Effects::default());
+    let id = RequestId { connection: 2, sequence: 0 };
+    let mut effects = Effects::default();
     it.node.step(it.now, Input::Request { id, call }, &mut effects);
     it.sync_all();
     let is_denial = |(_, answer): &(u64, Answer)| matches!(answer, Answer::Reply(_, Err(it)) if it.code == ErrorCode::Denied);

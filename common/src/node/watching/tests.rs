@@ -25,10 +25,10 @@ struct WatchTestNode {
 
 impl WatchTestNode {
     fn by(mode: Mode) -> Self {
-        let (node, now) = (founder(mode), Time::default());
+        let node = founder(mode);
         let mut served = Self {
             node,
-            now,
+            now: Time::default(),
             requests: 0,
             lines: Vec::new(),
             begun: None,

@@ -173,7 +173,8 @@ impl FollowerLagGauge {
             self.resumed.is_some_and(|at| now.since(at) < OLD_MESSAGES || sample.led_in.is_none());
         let is_cut_off = was_away || elapsed(now, self.leaderless_since) >= LAG_MAX;
         if is_cut_off || self.applying == ApplyStatus::Stuck {
-            (self.phase, self.round) = (self.phase.min(FollowerCatchUpPhase::Returning), None);
+            self.phase = self.phase.min(FollowerCatchUpPhase::Returning);
+            self.round = None;
         }
         match sample.led_in {
             Some(_) if was_away => {}
@@ -203,7 +204,8 @@ impl FollowerLagGauge {
     }
 
     fn time_round(&mut self, now: Time, term: Term, sample: &ApplyProgressSample) {
-        let (position, committed) = (sample.applied.min(sample.stored), self.committed.1);
+        let position = sample.applied.min(sample.stored);
+        let committed = self.committed.1;
         // What it lacks may have been committed as soon as it lost its leader.
         let begun = self.leaderless_since.take().filter(|_| self.has_caught_up()).unwrap_or(now);
         let (target, since) = *self.round.get_or_insert((committed, begun));

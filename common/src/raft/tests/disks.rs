@@ -117,7 +117,8 @@ fn a_snapshot_that_overtakes_a_sync_stays_durable() {
     let mut cluster = led_with_slow(&[2]);
     cluster.propose(1);
     cluster.settle_among(&[1, 2]);
-    let (last, now) = (EntryId { term: Term(2), index: Index(9) }, cluster.now);
+    let last = EntryId { term: Term(2), index: Index(9) };
+    let now = cluster.now;
     let raft = cluster.nodes.get_mut(&2).expect("it is up");
     assert!(raft.install(now, last, voters_up_to(3), &mut Effects::default()));
     cluster.sync(2);

@@ -69,7 +69,8 @@ fn the_observers_of_a_feeder_that_hangs_get_another_and_keep_their_leader() {
 #[test]
 fn a_feeder_that_disconnects_is_replaced_at_the_next_heartbeat() {
     let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
-    let (leaf, feeder) = (tree.deepest(), tree.feeder(tree.deepest()));
+    let leaf = tree.deepest();
+    let feeder = tree.feeder(tree.deepest());
     tree.cluster.step(leaf, Input::PeerDown(NodeId(feeder)));
     tree.cluster.step(feeder, Input::PeerDown(NodeId(leaf)));
     tree.cluster.propose(1);
@@ -81,7 +82,8 @@ fn a_feeder_that_disconnects_is_replaced_at_the_next_heartbeat() {
 #[test]
 fn a_feeder_that_answers_but_gets_no_entries_loses_its_observers() {
     let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
-    let (leaf, slow) = (tree.deepest(), tree.feeder(tree.deepest()));
+    let leaf = tree.deepest();
+    let slow = tree.feeder(tree.deepest());
     tree.starved = Some(slow);
     tree.cluster.propose(1);
     tree.run(ELECTION * 3, &[]);
@@ -132,7 +134,8 @@ fn an_observer_gets_an_entry_once_however_long_it_takes_to_arrive() {
 #[test]
 fn an_observer_that_stays_behind_gets_another_feeder_and_each_entry_once() {
     let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
-    let (feeder, mut sent) = (tree.feeder(4), Vec::new());
+    let feeder = tree.feeder(4);
+    let mut sent = Vec::new();
     tree.starved = Some(4);
     tree.cluster.propose(1);
     tree.run(HEARTBEAT, &[]);
@@ -189,7 +192,8 @@ fn a_distant_feeder_does_not_count_as_congested() {
 #[test]
 fn a_transfer_moves_only_once_even_if_the_next_feeder_is_congested_too() {
     let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
-    (tree.congested, tree.starved) = (vec![2, 3], Some(4));
+    tree.congested = vec![2, 3];
+    tree.starved = Some(4);
     tree.cluster.propose(1);
     let mut feeders = vec![tree.feeder(4)];
     for _ in 0..50 {
@@ -306,7 +310,8 @@ fn an_observer_that_the_leader_feeds_drops_a_stale_feeder() {
 fn an_observer_that_is_fed_its_own_promotion_drops_its_feeder() {
     let mut tree = ObserverCluster::of(4, 3, PROTOCOL);
     tree.cut_off = Some(4);
-    let (now, leader) = (tree.cluster.now, tree.cluster.nodes.get_mut(&1).expect("it runs"));
+    let now = tree.cluster.now;
+    let leader = tree.cluster.nodes.get_mut(&1).expect("it runs");
     let next = leader.configuration().after(&Change::Promote(NodeId(4))).expect("a change");
     leader.propose_configuration(now, next.with_seats(4), &mut Effects::default());
     tree.run(HEARTBEAT * 3, &[]);
@@ -317,7 +322,8 @@ fn an_observer_that_is_fed_its_own_promotion_drops_its_feeder() {
 #[test]
 fn a_free_seat_is_taken_without_the_leader_feeding_all() {
     let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
-    let (now, leader) = (tree.cluster.now, tree.cluster.nodes.get_mut(&1).expect("it runs"));
+    let now = tree.cluster.now;
+    let leader = tree.cluster.nodes.get_mut(&1).expect("it runs");
     let next = leader.configuration().after(&Change::Seats(4)).expect("a change");
     leader.propose_configuration(now, next, &mut Effects::default());
     for _ in 0..10 {
@@ -365,8 +371,13 @@ fn entries_for(node: u64, sent: &[(u64, u64, Message)]) -> usize {
 impl ObserverCluster {
     fn of(members: u64, seats: u64, version: u32) -> Self {
         let add = |all: Configuration, node| {
-            let (name, key) = (name(node), Default::default());
-            let add = Change::Add { node: NodeId(node), name, key, is_observer: false };
+            let name = name(node);
+            let add = Change::Add {
+                node: NodeId(node),
+                name,
+                key: Default::default(),
+                is_observer: false,
+            };
             all.after(&add).expect("it is new")
         };
         let all = (seats + 1..=members).fold(voters_up_to(seats), add).with_version(version);
@@ -380,8 +391,14 @@ impl ObserverCluster {
         if seats > 1 {
             cluster.elect(1);
         }
-        let (starved, withheld, cut_off, congested, delayed) = Default::default();
-        let mut tree = Self { cluster, starved, withheld, cut_off, congested, delayed };
+        let mut tree = Self {
+            cluster,
+            starved: None,
+            withheld: Vec::new(),
+            cut_off: None,
+            congested: Vec::new(),
+            delayed: Vec::new(),
+        };
         tree.run(ELECTION * 3, &[]);
         tree
     }
@@ -392,7 +409,8 @@ impl ObserverCluster {
 
     /// Lets time pass for all but the `hung`. Returns the messages that were delivered.
     fn run(&mut self, time: Duration, hung: &[u64]) -> Vec<(u64, u64, Message)> {
-        let (until, mut sent) = (self.cluster.now + time, Vec::new());
+        let until = self.cluster.now + time;
+        let mut sent = Vec::new();
         while self.cluster.now < until {
             self.cluster.now = self.cluster.now + HEARTBEAT / 5;
             for node in self.all().into_iter().filter(|node| !hung.contains(node)) {
@@ -421,7 +439,8 @@ impl ObserverCluster {
 
     /// Runs for five election timeouts, in which `node` receives a long message from `sender`.
     fn receive(&mut self, node: u64, sender: u64, hung: &[u64]) -> Vec<(u64, u64, Message)> {
-        let (until, mut sent) = (self.cluster.now + ELECTION * 5, Vec::new());
+        let until = self.cluster.now + ELECTION * 5;
+        let mut sent = Vec::new();
         while self.cluster.now < until {
             self.cluster.step(node, Input::Receiving(NodeId(sender)));
             sent.extend(self.run(HEARTBEAT / 2, hung));

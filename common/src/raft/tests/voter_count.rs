@@ -3,7 +3,8 @@
 use super::*;
 
 fn change(cluster: &mut TestCluster<Raft>, change: &Change) {
-    let (now, mut effects) = (cluster.now, Effects::default());
+    let now = cluster.now;
+    let mut effects = Effects::default();
     let leader = cluster.nodes.get_mut(&1).expect("it runs");
     let next = leader.configuration().after(change).expect("it is a change");
     leader.propose_configuration(now, next, &mut effects);
@@ -73,14 +74,16 @@ fn a_reserved_seat_goes_to_a_successor_that_has_started_over() {
     (0..2).for_each(|_| cluster.beat(1));
     let lost = cluster.raft(1).configuration().get(NodeId(3)).expect("a member").clone();
     change(&mut cluster, &Change::Remove(NodeId(3)));
-    let (now, leader) = (cluster.now, cluster.nodes.get_mut(&1).expect("it runs"));
+    let now = cluster.now;
+    let leader = cluster.nodes.get_mut(&1).expect("it runs");
     leader.reserve_seat(now, leader.log().last().index, |_| vec![NodeId(8)]);
     for (node, name) in [(7, "other".parse().expect("a name")), (9, lost.name)] {
         (0..2).for_each(|_| cluster.beat_among(1, &[1, 2]));
         let add = Change::Add { node: NodeId(node), name, key: lost.key, is_observer: false };
         change(&mut cluster, &add);
     }
-    let (now, leader) = (cluster.now, cluster.raft(1));
+    let now = cluster.now;
+    let leader = cluster.raft(1);
     assert_eq!([7, 9].map(|node| leader.has_seat_for(now, NodeId(node))), [false, true]);
 }
 

@@ -60,7 +60,8 @@ impl ForwardedRequests {
         out: &mut RaftResponder<'_>,
     ) {
         self.last += 1;
-        let (ask, term) = (self.last, Term(out.replica().raft().term()));
+        let ask = self.last;
+        let term = Term(out.replica().raft().term());
         if !requests.is_empty() {
             self.open.insert(ask, UnansweredForward { node, term, requests });
         }

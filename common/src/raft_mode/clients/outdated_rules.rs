@@ -13,7 +13,8 @@ pub(super) fn rules_to_confirm(
     replica: &Replica,
     leader: NodeId,
 ) -> Option<u64> {
-    let (raft, current) = (replica.raft(), replica.rules_digest());
+    let raft = replica.raft();
+    let current = replica.rules_digest();
     let unconfirmed = pending.rules.filter(|it| *it != current || raft.may_lag(replica.now()));
     unconfirmed.or(pending.omits_user.then_some(current)).filter(|_| raft.sends_reports(leader))
 }
@@ -52,7 +53,8 @@ pub(super) fn depends_on_rules(call: &Call) -> bool {
 }
 
 fn lags(replica: &Replica) -> bool {
-    let (raft, now) = (replica.raft(), replica.now());
+    let raft = replica.raft();
+    let now = replica.now();
     raft.was_leaderless(now) || raft.lacking() > 0 && raft.may_lag(now)
 }
 

@@ -284,7 +284,8 @@ impl PendingRequests {
         let command = Command::Withdraw { name, token }.encode(&Origin::default());
         // Withdrawing a claim twice is harmless.
         pending.action = RequestDispatch::Write { command, is_tagged: true };
-        (pending.is_withdrawn, pending.rules) = (true, None);
+        pending.is_withdrawn = true;
+        pending.rules = None;
         self.all.postpone(id, now + WITHDRAWAL);
         self.retry(id);
         Some(token)

@@ -38,7 +38,8 @@ pub(super) fn late(replica: &Replica, pending: &PendingRequest, awaits_holder: b
 
 /// The failure for a session's read that this node can't serve yet.
 fn behind(replica: &Replica, revision: u64) -> Failure {
-    let (name, reached) = (&replica.config().name, replica.state().revision);
+    let name = &replica.config().name;
+    let reached = replica.state().revision;
     let message = format!("{name} is at revision {reached}, but the session has seen {revision}");
     let hint = "try another node; distdbctl explain shows why this one is behind";
     Failure::new(ErrorCode::Behind, message).with_hint(hint)

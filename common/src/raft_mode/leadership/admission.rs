@@ -90,7 +90,9 @@ impl WriteAdmission {
     }
 
     pub(super) fn on_elected(&mut self) {
-        (self.once, self.once_bytes, self.refused_bytes) = (VecDeque::new(), 0, 0);
+        self.once = VecDeque::new();
+        self.once_bytes = 0;
+        self.refused_bytes = 0;
     }
 
     /// Whether the quota is used up. Writes fail shortly before its last byte, but one that is
@@ -111,7 +113,8 @@ impl WriteAdmission {
         if taken + needed <= quota || !grows(proposal) {
             return Ok(());
         }
-        (self.refused_bytes, self.refused_at) = (needed, replica.now());
+        self.refused_bytes = needed;
+        self.refused_at = replica.now();
         let message = format!(
             "quota exceeded: {needed} more bytes are needed, and {taken} of {quota} are in use"
         );
@@ -122,7 +125,8 @@ impl WriteAdmission {
     /// Whether there is space to remember another answer for a day.
     fn check_once(&self, replica: &Replica, quota: u64, proposal: &Bytes) -> Result<(), Failure> {
         let Some(bytes) = once_bytes(proposal) else { return Ok(()) };
-        let (known, max) = (replica.state().once.bytes(), answers_max(quota));
+        let known = replica.state().once.bytes();
+        let max = answers_max(quota);
         if known > max {
             let message = format!(
                 "the replies stored for `once` in the last 24 hours exceed the limit \

@@ -74,7 +74,9 @@ pub(super) fn next_step(
     newcomer: &Newcomer,
 ) -> Result<Option<Configuration>, Refusal> {
     let Newcomer { node, name, key, ticket, .. } = newcomer;
-    let (now, raft, members) = (replica.now(), replica.raft(), replica.raft().configuration());
+    let now = replica.now();
+    let raft = replica.raft();
+    let members = replica.raft().configuration();
     // A deposed leader must not deny an invitation that its successor has made.
     let is_behind = raft.applied_index() < ticket.index.max(raft.commit_index());
     if is_behind || members.get(*node).is_some() || raft.check_change().is_err() {
@@ -96,7 +98,10 @@ pub(super) fn next_step(
             );
             return Err(Refusal { reason, is_final: true });
         }
-        let (node, name, key, is_observer) = (*node, name.clone(), *key, invitation.is_observer);
+        let node = *node;
+        let name = name.clone();
+        let key = *key;
+        let is_observer = invitation.is_observer;
         capacity::check(members.len(), members.version(), true)?;
         let next = members.after(&Change::Add { node, name, key, is_observer });
         return next.map(Some).ok_or_else(|| Refusal::for_now("it was removed from the cluster"));

@@ -148,7 +148,8 @@ impl UnloggedLeaseTracker {
 
     /// Whether [`Self::poll`] or [`Self::due`] has more work at once.
     pub(super) fn has_work(&self, replica: &Replica) -> bool {
-        let (now, raft) = (replica.running_time(), replica.raft());
+        let now = replica.running_time();
+        let raft = replica.raft();
         self.is_current(raft) && self.recall.may_advance(raft) || self.may_expire(now, raft)
     }
 
@@ -216,7 +217,8 @@ impl UnloggedLeaseTracker {
     }
 
     fn times(&self, replica: &Replica, LeaseRange { start, count }: LeaseRange) -> Answered {
-        let (now, log_ms) = (replica.running_time(), replica.stamp().log_ms);
+        let now = replica.running_time();
+        let log_ms = replica.stamp().log_ms;
         let remaining = |(id, lease): (LeaseId, &Lease)| match self.deadlines.get(id) {
             Some(deadline) => (id, millis(deadline.since(now))),
             None => (id, lease.remaining_ms(log_ms)),

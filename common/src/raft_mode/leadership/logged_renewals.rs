@@ -43,7 +43,8 @@ impl UnappliedRenewals {
         replica: &Replica,
         mut has_space: impl FnMut(&Bytes) -> bool,
     ) -> Vec<Bytes> {
-        let (raft, now_ms) = (replica.raft(), replica.stamp().log_ms);
+        let raft = replica.raft();
+        let now_ms = replica.stamp().log_ms;
         self.0.retain(|_, it| raft.leads() && it.index.0 > raft.applied_index());
         let repeat = |(lease, it): (&LeaseId, &mut UnappliedRenewal)| {
             let half_ms = replica.state().leases.get(*lease)?.ttl_ms / 2;

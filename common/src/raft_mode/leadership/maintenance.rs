@@ -70,7 +70,8 @@ impl LeaderMaintenanceTimes {
             interval => interval,
         };
         tick.filter(|tick| now.since(self.ticked) >= *tick)?;
-        (self.ticked, self.has_ticked) = (now, true);
+        self.ticked = now;
+        self.has_ticked = true;
         Some(Command::Tick)
     }
 

@@ -256,7 +256,8 @@ fn consequences(
 ) -> MemberChanged {
     let before = replica.raft().configuration();
     let voters_before = before.voters().count();
-    let (voters_after, quorum_after) = (next.voters().count(), next.majority());
+    let voters_after = next.voters().count();
+    let quorum_after = next.majority();
     let reachable =
         || next.members().filter(|(id, it)| it.votes && replica.raft().is_heard(now, *id));
     let reachable_after = reachable().count();
@@ -286,6 +287,8 @@ fn consequences(
 }
 
 fn settings(of: &Configuration, changed: bool) -> Answered {
-    let (seats, voters, version) = (of.seats(), of.voters().count(), of.version());
+    let seats = of.seats();
+    let voters = of.voters().count();
+    let version = of.version();
     Answered::Settings(Settings { seats, voters, version, changed })
 }

@@ -97,7 +97,8 @@ fn writes_are_refused_where_no_majority_has_space() {
     cluster.step(2, FULL);
     cluster.step(3, FULL);
     cluster.beat(1);
-    let (put, get) = (cluster.put(1, "v", None), cluster.get(3));
+    let put = cluster.put(1, "v", None);
+    let get = cluster.get(3);
     cluster.settle();
     assert_eq!(refusal(&cluster, put), (ErrorCode::Overloaded, Some(Applied::No)));
     assert_eq!(cluster.revision_read(get), Some(0));

@@ -15,7 +15,8 @@ pub(super) fn invited(cluster: &mut Cluster, node: u8, invite: Invite) -> Newcom
         panic!("no token")
     };
     let ticket = Ticket { invitation: it.invitation, index: it.index, is_proven: true };
-    let (key, address) = (PublicKey([node; 32]), format!("n{node}:7101"));
+    let key = PublicKey([node; 32]);
+    let address = format!("n{node}:7101");
     Newcomer { node: NodeId(node.into()), name: name(node.into()), key, address, ticket }
 }
 

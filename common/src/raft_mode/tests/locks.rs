@@ -110,7 +110,8 @@ fn a_snapshot_grants_what_waits_for_its_turn() {
     cluster.beat_among(1, &[1, 2]);
     let leader = cluster.node(1);
     let last = EntryId { term: Term(2), index: Index(leader.raft().applied_index()) };
-    let (configuration, state) = (voters_up_to(3), leader.state().clone());
+    let configuration = voters_up_to(3);
+    let state = leader.state().clone();
     let snapshot = Snapshot { last, configuration, state };
     cluster.step(3, Input::SnapshotReceived(Box::new(snapshot)));
     assert!(matches!(cluster.kv_reply(waits), Reply::Claimed(_)));

@@ -66,7 +66,8 @@ fn a_full_store_takes_what_frees_space_and_nothing_else() {
 fn claims_count_in_the_quota_and_can_be_given_back() {
     let mut cluster = cluster(Keeping { quota_bytes: Some(10_000), ..Keeping::default() });
     let name = |n: u64| Key::try_from(format!("l{n}").as_str()).expect("a key");
-    let (lease, value) = (LeaseId(7), Value::try_from(vec![1; 900]).expect("short"));
+    let lease = LeaseId(7);
+    let value = Value::try_from(vec![1; 900]).expect("short");
     cluster.request_kv(1, grant_of(Some(lease), ELECTION * 100), None);
     let claim = |n| {
         let value = value.clone();
@@ -269,7 +270,8 @@ fn peak_of(mut cluster: Cluster, line: &str, batches: u64) -> usize {
     let call = Call::parse(line.as_bytes()).expect("it is valid");
     let all: Vec<_> =
         (0..20 * batches).map(|sequence| RequestId { connection: 2, sequence }).collect();
-    let (mut batches, mut peak) = (all.chunks(20), 0);
+    let mut batches = all.chunks(20);
+    let mut peak = 0;
     for _ in &all {
         let batch = batches.next().unwrap_or_default().iter();
         cluster

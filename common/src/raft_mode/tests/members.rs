@@ -168,7 +168,8 @@ fn the_only_voter_answers_nothing_that_it_has_not_synced() {
     let mut cluster = of_a_voter_and_a_learner();
     cluster.put(1, "a", None);
     let log = cluster.raft(1).log();
-    let (term, last) = (log.last().term, log.last().index);
+    let term = log.last().term;
+    let last = log.last().index;
     let Payload::Written { command, .. } = log.slice(last, 1)[0].payload.clone() else {
         panic!("it is what was put");
     };

@@ -166,7 +166,8 @@ fn last_saved(cluster: &Cluster, node: u64) -> Option<(u64, usize)> {
 fn d7_what_is_not_committed_is_saved_anew_behind_what_causal_mode_has_saved() {
     let mut cluster = Cluster::led(3);
     cluster.put(1, "v", None);
-    let (committed, last) = (cluster.raft(1).commit_index(), cluster.raft(1).log().last());
+    let committed = cluster.raft(1).commit_index();
+    let last = cluster.raft(1).log().last();
     let records = cluster.disks[&1].0.len();
     cluster.step(1, Input::CausalWritten(10));
     assert_eq!(cluster.disks[&1].0.len(), records, "it may go by itself yet");

@@ -51,7 +51,8 @@ fn a_leader_whose_state_differs_leads_no_more() {
 
 /// Sets a mode at the leader; the other nodes do not know it yet.
 fn set_mode(cluster: &mut Cluster, prefix: &str) {
-    let (prefix, rule) = (prefix.to_owned(), Rule::Causal(Resolver::Siblings));
+    let prefix = prefix.to_owned();
+    let rule = Rule::Causal(Resolver::Siblings);
     cluster.request(1, Request::ModeSet(ModeSet::new(prefix.clone(), rule)), None);
     while cluster.node(1).mode_of(&prefix) != Mode::Causal {
         let (from, to, message) = cluster.pool.remove(0);

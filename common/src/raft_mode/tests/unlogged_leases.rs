@@ -57,7 +57,8 @@ fn a_voter_that_installs_a_snapshot_counts_all_as_renewed() {
     cluster.pass(TTL);
     cluster.request_kv(1, grant(LEASE, TTL), None);
     cluster.settle_among(&[1, 2]);
-    let (last, state) = (cluster.raft(1).log().last(), cluster.node(1).state().clone());
+    let last = cluster.raft(1).log().last();
+    let state = cluster.node(1).state().clone();
     let snapshot = Snapshot { last, configuration: voters_up_to(3), state };
     cluster.step(3, Input::SnapshotReceived(Box::new(snapshot)));
     assert_eq!(cluster.node(3).replica.age_of(LEASE), Duration::ZERO);
@@ -243,7 +244,8 @@ fn another_user_renews_nothing() {
     let allow = br#"{"op":"access_allow","who":"bob","rights":["write"],"yes":true}"#;
     cluster.call(1, Call::parse(allow).expect("a call"));
     cluster.pass(TTL / 2);
-    let (actor, names) = (Actor::new(9, "bob", &name(2)), vec!["bob".to_owned()]);
+    let actor = Actor::new(9, "bob", &name(2));
+    let names = vec!["bob".to_owned()];
     let user = Some(Arc::new(User { actor, names, is_privileged: false }));
     let id = cluster.call(2, Call { user, ..Call::new(renewal(LEASE)) });
     cluster.settle();

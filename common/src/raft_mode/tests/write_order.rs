@@ -164,7 +164,8 @@ impl PipelinedTestWriters {
         let puts = state.store.iter().map(|(key, item)| (key.as_str(), item.mod_revision));
         let puts: Vec<_> = puts.collect();
         for pair in puts.windows(2) {
-            let ((first, at), (second, then)) = (pair[0], pair[1]);
+            let (first, at) = pair[0];
+            let (second, then) = pair[1];
             let is_one_connection = first.as_bytes()[0] == second.as_bytes()[0];
             assert!(!is_one_connection || at < then, "seed {}: {second} before {first}", self.seed);
         }

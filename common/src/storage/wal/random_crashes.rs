@@ -71,8 +71,13 @@ impl WalModel {
     fn new() -> Self {
         let mut disk = MemoryDisk::default();
         let wal = Wal::create(&mut disk, OWNER, SEGMENT_BYTES).expect("free space");
-        let (count, released) = Default::default();
-        Self { disk, wal, synced: Vec::new(), count, released }
+        Self {
+            disk,
+            wal,
+            synced: Vec::new(),
+            count: SnapshotCoverage::default(),
+            released: SnapshotCoverage::default(),
+        }
     }
 
     fn append(&mut self, of: ProtocolsInWalCommit, value: Vec<u8>) -> WalTestRecord {

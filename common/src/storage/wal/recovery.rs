@@ -100,7 +100,8 @@ impl WalRecovery {
     ) -> Result<(), StorageError> {
         let mut extent = WalIndexCoverage::default();
         loop {
-            let (offset, found) = (reader.offset(), reader.next(self.wal.sequence + 1));
+            let offset = reader.offset();
+            let found = reader.next(self.wal.sequence + 1);
             match found.map_err(|error| StorageError::of(&name(number))(error))? {
                 WalFrameReadOutcome::Frame(payload) => {
                     let Some(its) = each(payload) else {

@@ -214,7 +214,8 @@ fn a_frame_longer_than_a_segment_gets_one_of_its_own() {
 fn a_long_frame_has_the_same_bytes_whoever_encodes_it() {
     assert_eq!(long_length(&payload(1)), None);
     for bytes in SHORT_BYTES_MAX..SHORT_BYTES_MAX + ALIGNMENT {
-        let (long, [mut at_once, mut later]) = (vec![7_u8; bytes], [filled(1), filled(1)]);
+        let long = vec![7_u8; bytes];
+        let [mut at_once, mut later] = [filled(1), filled(1)];
         at_once.1.append(&mut at_once.0, &long, raft(2)).expect("free space");
         let length = long_length(&long).expect("it is long");
         later.1.append_long(&mut later.0, long, length, raft(2)).expect("free space");

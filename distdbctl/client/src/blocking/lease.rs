@@ -41,7 +41,8 @@ impl Lease {
 
     /// Waits until the lease is lost, and returns why; `None` if it outlasts `timeout`.
     pub fn wait_lost(&self, timeout: Duration) -> Option<Error> {
-        let (deadline, mut validity) = (Deadline::after(timeout), lock(&self.shared.0));
+        let deadline = Deadline::after(timeout);
+        let mut validity = lock(&self.shared.0);
         loop {
             let wait = match validity.next_look() {
                 Ok(_) if deadline.remaining().is_zero() => return None,
@@ -171,11 +172,13 @@ impl KeepAliveThread {
     }
 
     fn wait_for_grant(&mut self, mut claim: Claim) -> Result<u64, Error> {
-        let (mut link, mut reconnects) = (self.link.another(), 0);
+        let mut link = self.link.another();
+        let mut reconnects = 0;
         loop {
             self.turn()?;
             if reconnects != self.keep_alive.reconnects() {
-                (link, reconnects) = (self.link.another(), self.keep_alive.reconnects());
+                link = self.link.another();
+                reconnects = self.keep_alive.reconnects();
                 claim.on_moved(Clock::Boot.now());
             }
             if let Some(claimed) = link.turn(&mut claim, Clock::Boot)? {
@@ -203,7 +206,8 @@ impl KeepAliveThread {
         let failed = |error: io::Error| {
             Error::new(ErrorKind::Configuration, format!("can't renew the lease: {error}"))
         };
-        let ((stop, stopped), theirs) = (UnixStream::pair().map_err(failed)?, Arc::clone(&shared));
+        let (stop, stopped) = UnixStream::pair().map_err(failed)?;
+        let theirs = Arc::clone(&shared);
         stopped.set_nonblocking(true).map_err(failed)?;
         let thread = thread::Builder::new().name("distdb-lease".to_owned());
         thread.spawn(move || self.renew(&theirs, &stopped)).map_err(failed)?;

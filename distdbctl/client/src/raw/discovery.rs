@@ -49,7 +49,8 @@ pub fn socket_of(node: Option<&NodeName>, given_dir: Option<PathBuf>) -> io::Res
         (Some(node), _) => Ok(dir.join(node.as_str()).join(SOCKET)),
         (None, [(_, only)]) => Ok(only.clone()),
         (None, all) => {
-            let (dir, count) = (dir.display(), all.len());
+            let dir = dir.display();
+            let count = all.len();
             Err(io::Error::other(format!("{dir} has {count} sockets; add --node or --socket")))
         }
     }

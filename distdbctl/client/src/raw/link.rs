@@ -83,9 +83,11 @@ impl<T: Transport> Link<T> {
     /// A second link of the same client, which starts with this one's current node.
     #[must_use]
     pub fn another(&self) -> Self {
-        let (transport, sockets, ids) =
-            (self.transport.clone(), self.sockets.clone(), Arc::clone(&self.ids));
-        let (policy, at) = (self.policy(), self.at);
+        let transport = self.transport.clone();
+        let sockets = self.sockets.clone();
+        let ids = Arc::clone(&self.ids);
+        let policy = self.policy();
+        let at = self.at;
         let answers = Answers::default();
         Self { transport, policy, sockets, at, channel: None, answers, applied: Applied::No, ids }
     }
@@ -107,7 +109,8 @@ impl<T: Transport> Link<T> {
 
     /// Begins a request.
     pub fn attempts(&self, call: Call, deadline: Deadline) -> Attempts {
-        let (now, policy) = (Clock::Monotonic.now(), self.policy);
+        let now = Clock::Monotonic.now();
+        let policy = self.policy;
         Attempts::new(now, call, now + deadline.remaining(), policy, &mut self.ids())
     }
 
@@ -171,7 +174,8 @@ impl<T: Transport> Link<T> {
     /// the timeout counts for each anew. Nothing is read until all calls are sent, so there must be
     /// no more than the node reads ahead.
     pub fn ask_all(&mut self, calls: Vec<Call>) -> Result<Vec<Vec<u8>>, Error> {
-        let (ids, mut lines) = (0..calls.len() as u64, Vec::new());
+        let ids = 0..calls.len() as u64;
+        let mut lines = Vec::new();
         let may_change = calls.iter().any(|call| call.request.may_change());
         for (id, call) in ids.clone().zip(calls) {
             lines.extend(Call { id: Some(Id::Unsigned(id)), ..call }.to_line());
@@ -279,10 +283,14 @@ impl<T: Transport> Link<T> {
         awaits: Awaits,
         deadline: Deadline,
     ) -> Result<&mut T::Channel, Error> {
-        let (mut pauses, mut notify_at) = (pauses(), Some(Instant::now() + SILENCE_MAX));
+        let mut pauses = pauses();
+        let mut notify_at = Some(Instant::now() + SILENCE_MAX);
         while self.channel.is_none() {
             match self.open(deadline) {
-                Ok(channel) => (self.channel, self.answers) = (Some(channel), Answers::default()),
+                Ok(channel) => {
+                    self.channel = Some(channel);
+                    self.answers = Answers::default();
+                }
                 Err(error) => {
                     let pause = pauses.next().filter(|pause| *pause < deadline.remaining());
                     let Some(pause) = pause.filter(|_| awaits.is_worth_it(&error)) else {

@@ -81,7 +81,8 @@ impl ReplyCountingConnection {
 
     /// Reads replies.
     pub fn replies(&mut self, buffer: &mut [u8]) -> Result<CountedReplies, ReceiveError> {
-        let (mut bytes, mut replies) = (self.read(buffer)?, CountedReplies::default());
+        let mut bytes = self.read(buffer)?;
+        let mut replies = CountedReplies::default();
         while let Some(end) = self.line_end(bytes) {
             let mut line = &bytes[..end];
             if !self.head.is_empty() {

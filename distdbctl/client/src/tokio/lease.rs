@@ -148,7 +148,8 @@ impl Drop for PendingLeaseRevocation {
         if self.is_done || lock(&pool.given_up).is_some_and(|it| !it.remaining().is_zero()) {
             return;
         }
-        let (mut link, deadline) = (pool.config.link(), Deadline::after(policy.timeout));
+        let mut link = pool.config.link();
+        let deadline = Deadline::after(policy.timeout);
         if link.connect(Awaits::Nobody, deadline).is_err() {
             return;
         }
@@ -209,7 +210,8 @@ impl KeepAliveTask {
     }
 
     async fn wait_for_grant(&mut self, mut claim: Claim) -> Result<u64, Error> {
-        let (mut link, mut reconnects) = (self.link.another(), 0);
+        let mut link = self.link.another();
+        let mut reconnects = 0;
         loop {
             tokio::select! {
                 claimed = link.next(&mut claim, Clock::Boot) => return Ok(claimed?.token),
@@ -218,7 +220,8 @@ impl KeepAliveTask {
                 }
             }
             if reconnects != self.keep_alive.reconnects() {
-                (link, reconnects) = (self.link.another(), self.keep_alive.reconnects());
+                link = self.link.another();
+                reconnects = self.keep_alive.reconnects();
                 claim.on_moved(Clock::Boot.now());
             }
         }

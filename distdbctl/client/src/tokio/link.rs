@@ -177,7 +177,8 @@ impl Link {
     }
 
     fn lose(&mut self, lost: ReceiveError) -> Error {
-        (self.connection, self.unsent) = (None, None);
+        self.connection = None;
+        self.unsent = None;
         let path = self.config.sockets().get(self.at).map_or(Path::new(""), PathBuf::as_path);
         lost.error(path, self.config.timeout)
     }

@@ -178,6 +178,7 @@ impl Drop for MultiplexerTask {
     fn drop(&mut self) {
         let mut state = lock(&self.0.state);
         state.lost.get_or_insert(ReceiveError::Closed);
-        (state.waiting, state.unsent) = Default::default();
+        state.waiting = BTreeMap::new();
+        state.unsent = Vec::new();
     }
 }

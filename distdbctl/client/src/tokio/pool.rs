@@ -73,7 +73,8 @@ impl ConnectionPool {
         let clock = Clock::Monotonic;
         let idle = lock(&self.idle_ids).pop();
         let mut ids = BorrowedRequestIds(self, idle.unwrap_or_else(raw::request_ids));
-        let (now, deadline) = (clock.now(), Deadline::after(policy.timeout));
+        let now = clock.now();
+        let deadline = Deadline::after(policy.timeout);
         let mut attempts = Attempts::new(now, call, now + deadline.remaining(), policy, &mut ids.1);
         loop {
             let (at, line) = match self.connect(attempts.awaits(), deadline).await {
@@ -130,9 +131,11 @@ impl ConnectionPool {
         attempts: &mut Attempts,
         policy: Policy,
     ) -> Result<Vec<u8>, Error> {
-        let (id, now) = (connection.next_id(), Clock::Monotonic.now());
+        let id = connection.next_id();
+        let now = Clock::Monotonic.now();
         let (call, due) = attempts.next_call(now, Some(Id::Unsigned(id)));
-        let (line, may_change) = (self.config.encode(call), call.request.may_change());
+        let line = self.config.encode(call);
+        let may_change = call.request.may_change();
         if line.len() > LINE_BYTES_MAX {
             // The node would close the connection, which others use, too.
             let message =
@@ -183,7 +186,8 @@ impl ConnectionPool {
     /// Later requests go to the next node, unless another request has moved on already. Those in
     /// flight keep the old connection.
     fn leave(&self, from: usize) {
-        let (mut current, count) = (lock(&self.current), self.config.sockets().len());
+        let mut current = lock(&self.current);
+        let count = self.config.sockets().len();
         if current.at == from && count > 1 {
             *current = ActivePoolConnection { at: (from + 1) % count, connection: None };
         }

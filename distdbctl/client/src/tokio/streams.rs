@@ -27,7 +27,8 @@ pub struct Watcher {
 
 impl Watcher {
     pub(super) fn new(client: &Client, link: Link, subscription: WatchSubscription) -> Self {
-        let (client, is_current) = (client.with_timeout(CONNECT_MAX), Arc::new(true.into()));
+        let client = client.with_timeout(CONNECT_MAX);
+        let is_current = Arc::new(true.into());
         let watching =
             WatchStreamState { client, link, subscription, is_current: Arc::clone(&is_current) };
         Self { items: TryUnfoldStream::new(watching, |it| Box::pin(it.next())), is_current }

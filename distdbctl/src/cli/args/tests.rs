@@ -41,7 +41,8 @@ fn a_value_is_what_stands_behind_the_key() {
         let value = put.source.value.map(|value| value.into_string().unwrap());
         (value, put.source.is_literal)
     };
-    let (some, none) = (|text: &str, is_literal| (Some(text.to_owned()), is_literal), None);
+    let some = |text: &str, is_literal| (Some(text.to_owned()), is_literal);
+    let none = None;
     assert_eq!(value("put k"), (none, false));
     assert_eq!(value("put k -"), some("-", false));
     assert_eq!(value("put k -5"), some("-5", false));
@@ -148,7 +149,8 @@ fn a_lock_is_claimed_as_flock_does() {
 fn a_plain_put_is_read_as_any_other() {
     let mut reader = CommandParser::new();
     let words = || ["put", "k", "v w"].map(OsString::from).to_vec();
-    let (short, long) = (reader.read(words()).unwrap(), reader.read_any(words()).unwrap());
+    let short = reader.read(words()).unwrap();
+    let long = reader.read_any(words()).unwrap();
     assert_eq!(format!("{short:?}"), format!("{long:?}"));
 }
 
@@ -240,8 +242,8 @@ fn put_and_get_as_arguments_do_not_change_the_command() {
     for line in ["put get v", "get put", "delete put", "--node get put k v", "lock put -- get"] {
         let words: Vec<OsString> =
             ["distdbctl"].into_iter().chain(line.split(' ')).map(Into::into).collect();
-        let (ours, complete) =
-            (parse(&words).expect(line), CliArgs::try_parse_from(&words).expect(line));
+        let ours = parse(&words).expect(line);
+        let complete = CliArgs::try_parse_from(&words).expect(line);
         assert_eq!(format!("{:?}", ours.command), format!("{:?}", complete.command));
     }
 }

@@ -45,7 +45,8 @@ impl ShellWords {
     /// Takes a line with its end, and returns whether the command is complete.
     pub(super) fn read(&mut self, line: &[u8]) -> Result<bool, ShellSyntaxError> {
         let body = line.strip_suffix(b"\r\n").or(line.strip_suffix(b"\n")).unwrap_or(line);
-        let (end, blanks) = (&line[body.len()..], body.len() - body.trim_ascii_end().len());
+        let end = &line[body.len()..];
+        let blanks = body.len() - body.trim_ascii_end().len();
         let mut rest = body;
         while let [byte, tail @ ..] = rest {
             let before = body[..body.len() - rest.len()].last().copied();
@@ -158,7 +159,8 @@ impl ShellWords {
     fn quoted<'a>(&mut self, quote: QuoteState, byte: u8, tail: &'a [u8]) -> &'a [u8] {
         match (quote, byte, tail) {
             (QuoteState::Single | QuoteState::Dollar, b'\'', _) | (QuoteState::Double, b'"', _) => {
-                (self.quote, self.is_after_value) = (None, self.words.len() > 2);
+                self.quote = None;
+                self.is_after_value = self.words.len() > 2;
                 self.has_odd_quote |= tail.first().is_some_and(u8::is_ascii_alphanumeric);
                 tail
             }

@@ -158,7 +158,8 @@ impl UsageWarningContext {
             }
         };
         let meaning = |warning: UsageWarning, prefix: &str| {
-            let (key, prefix) = (key.to_owned(), prefix.to_owned());
+            let key = key.to_owned();
+            let prefix = prefix.to_owned();
             warning.meaning(move |line| for_prefix(line, &key, &prefix))
         };
         if key.contains('*') {
@@ -177,7 +178,8 @@ impl UsageWarningContext {
         };
         let mut warnings = vec![meaning(below, &folder)];
         if self.looks_closer() {
-            let (key, other) = (key.to_owned(), other_root(key));
+            let other = other_root(key);
+            let key = key.to_owned();
             let warning = missing("").given(UsageWarningCondition::Exists(other.clone()));
             warnings.push(warning.meaning(move |line| line.replacing(&key, &other)));
         }
@@ -189,7 +191,8 @@ impl UsageWarningContext {
         let Some(word) = word.filter(|word| !word.is_empty()) else { return Vec::new() };
         let mut warnings = pattern(word, moment);
         if let Some(prefix) = word.to_str().filter(|_| self.looks_closer()) {
-            let (prefix, other) = (prefix.to_owned(), other_root(prefix));
+            let other = other_root(prefix);
+            let prefix = prefix.to_owned();
             let warning = no_key_begins(&prefix, moment, "")
                 .given(UsageWarningCondition::SomeKeyBegins(other.clone()));
             // No warning suggests deleting everything.
@@ -292,8 +295,8 @@ fn without_value(put: &PutArgs) -> Option<UsageWarning> {
         UsageWarning::new(UsageWarningTiming::End, message)
             .given(UsageWarningCondition::Empty(word.to_owned()))
     };
-    let (pair, file) =
-        (pair.map(|(key, value)| (key.to_owned(), value.to_owned())), put.key.clone());
+    let pair = pair.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let file = put.key.clone();
     Some(warning.meaning(move |line| match &pair {
         Some((key, value)) => line.without_last_operand().with_operand(key).with_operand(value),
         None => line.with_redirection('<', &file),

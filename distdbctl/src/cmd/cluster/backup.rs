@@ -41,7 +41,8 @@ pub(crate) fn run(
     args: &BackupArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (read, no_history) = (args.freshness.read(), args.no_history);
+    let read = args.freshness.read();
+    let no_history = args.no_history;
     let spec = backup::Backup { read, no_history, ..backup::Backup::new() };
     let target = args.file.as_deref().or(args.follow.as_deref());
     if let Some(warning) = target.and_then(distdb_input::path::warning) {
@@ -124,7 +125,8 @@ fn store(
     }
     notes.iter().for_each(|note| output.note(note));
     if output.is_verbose() {
-        let (bytes, revision) = (bytes.len(), contents.state.revision);
+        let bytes = bytes.len();
+        let revision = contents.state.revision;
         output.note(&format!("{bytes} bytes, as of revision {revision}, from data format 2"));
     }
     Ok(())
@@ -162,7 +164,8 @@ fn fetch(
     mut take: impl FnMut(&[u8]) -> Result<(), CliError>,
 ) -> Result<u64, CliError> {
     let mut last: BackupPiece = client.call(&Request::Backup(spec.clone()))?;
-    let (mut pieces, limits) = (PieceRequester::default(), (client.timeout(), Duration::ZERO));
+    let mut pieces = PieceRequester::default();
+    let limits = (client.timeout(), Duration::ZERO);
     loop {
         take(last.data_b64.as_bytes())?;
         if !last.more {

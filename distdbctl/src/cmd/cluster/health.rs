@@ -21,7 +21,8 @@ pub(crate) fn health(backup_within: Option<Duration>) -> PreparedRequest {
     PreparedRequest::new(Request::Health, move |mut health: status::Health| {
         let age = health.backup_age_ms.map(Duration::from_millis);
         if backup_within.is_some_and(|within| age.is_none_or(|age| age > within)) {
-            (health.ok, health.reason) = (false, format!("no recent backup; {}", health.reason));
+            health.ok = false;
+            health.reason = format!("no recent backup; {}", health.reason);
         }
         let is_ok = health.ok;
         CommandOutput::new(TextOutput::plain(&health.reason), health).fail_unless(is_ok)

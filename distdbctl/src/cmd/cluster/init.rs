@@ -26,7 +26,8 @@ pub(crate) fn run(
     args: &InitArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (request, deadline) = (Request::Explain(admin::Explain::new()), client.timeout() / 4);
+    let request = Request::Explain(admin::Explain::new());
+    let deadline = client.timeout() / 4;
     let explained = client.call_until::<Explain>(&request, Deadline::after(deadline));
     let mut facts = explained.ok().and_then(|it| it.result).into_iter().flat_map(|it| it.facts);
     init(args, facts.find(|it| it.what == "other data").map(|it| it.is)).run(client, output)

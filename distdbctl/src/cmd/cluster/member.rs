@@ -42,7 +42,9 @@ pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError>
         }
         MemberCommand::Invite { name, uses, ttl, agent: Some(role), .. } => {
             let mut invite = AgentInvite::new(role);
-            (invite.name, invite.uses, invite.ttl_ms) = (name, uses, millis(ttl));
+            invite.name = name;
+            invite.uses = uses;
+            invite.ttl_ms = millis(ttl);
             credentials::invite(Request::AgentInvite(invite))
         }
         MemberCommand::Agents => return Err(CliError::usage("agents is not allowed in a batch")),

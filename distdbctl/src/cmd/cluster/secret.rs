@@ -74,8 +74,8 @@ pub(crate) fn manage(action: &SecretCommand) -> Result<PreparedRequest, CliError
             request.remove = Some(id.map_or_else(|| read(file).map(|it| it.id()), Ok)?);
         }
     }
-    let (added, is_list) =
-        (request.added().map(|it| it.id()), matches!(action, SecretCommand::List));
+    let added = request.added().map(|it| it.id());
+    let is_list = matches!(action, SecretCommand::List);
     let prepared = PreparedRequest::new(Request::Secrets(request), move |reply: SecretList| {
         let shown = reply.secrets.iter().filter(|id| is_list || Some(**id) == added);
         let text = TextOutput::Cells(shown.map(|id| vec![id.to_string().into()]).collect());

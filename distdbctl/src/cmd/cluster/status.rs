@@ -113,7 +113,8 @@ pub(crate) fn status_of_all(
 ) -> Result<CliExitCode, CliError> {
     let (names, sockets): (Vec<_>, Vec<_>) = sockets::all(globals)?.into_iter().unzip();
     let answers = client::call_each::<Status>(globals, &sockets, &Request::Status, globals.timeout);
-    let (mut found, mut issues) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut issues = Vec::new();
     for (name, answer) in names.iter().zip(answers) {
         match answer {
             Ok(status) => found.push(status),
@@ -207,7 +208,8 @@ fn is_whole(status: &Status) -> bool {
 /// What is left to do of an upgrade.
 fn upgrade(status: &Status) -> Option<String> {
     let raft = status.raft.as_ref()?;
-    let (version, names) = (raft.cluster_version, raft.held_back_by.iter());
+    let version = raft.cluster_version;
+    let names = raft.held_back_by.iter();
     if raft.held_back_by.is_empty() {
         let next = || format!("; at version {version} until distdbctl upgrade finalize");
         return (raft.node_version > version).then(next);

@@ -31,7 +31,8 @@ pub(crate) fn run(
     args: &WaitArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (prepared, mut client) = (wait(args)?, CliNodeClient::new(globals)?);
+    let prepared = wait(args)?;
+    let mut client = CliNodeClient::new(globals)?;
     catch_up(&mut client, &prepared.request)?;
     wait_across_members(globals, client, &prepared, output)
 }

@@ -47,7 +47,8 @@ pub(crate) fn apply(
     args: &ApplyArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (path, prefix) = (&args.path, args.prefix.read()?);
+    let path = &args.path;
+    let prefix = args.prefix.read()?;
     // With `app`, it would write `appport`, and prune `apple/`.
     if prefix.ends_with(|it: char| it.is_alphanumeric() || it == '*') {
         let hint = if Path::new(&prefix).is_file() && !path.exists() && path != Path::new("-") {

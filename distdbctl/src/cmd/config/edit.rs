@@ -41,7 +41,8 @@ pub(crate) fn edit(
     args: &EditArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (key, mut client) = (arguments::key(&args.key)?, CliNodeClient::new(globals)?);
+    let key = arguments::key(&args.key)?;
+    let mut client = CliNodeClient::new(globals)?;
     let item = client.call::<reply::Get>(&Request::get(key.clone(), None))?.item;
     let mode = prefix_update::modes(&mut client)?.mode_of(key.as_str());
     if mode != Mode::Raft {
@@ -59,10 +60,8 @@ pub(crate) fn edit(
         return Ok(exit);
     }
     folder.disable_cleanup(true);
-    let (new, kept) = (
-        new.map_err(|it| pipeline::unreadable(&it))?,
-        format!("your text is in {}", path.display()),
-    );
+    let new = new.map_err(|it| pipeline::unreadable(&it))?;
+    let kept = format!("your text is in {}", path.display());
     if exit != CliExitCode::DONE {
         output.note(&format!("the editor failed, so nothing was stored; {kept}"));
         return Ok(exit);

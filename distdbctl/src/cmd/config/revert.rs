@@ -81,10 +81,8 @@ fn all(
         let error = CliError::usage("an empty --prefix would revert every key");
         return Err(error.with_hint("name a prefix, such as app/"));
     }
-    let (mut then, mut now) = (
-        PrefixSnapshot::read(client, prefix, Some(at))?,
-        PrefixSnapshot::read(client, prefix, None)?,
-    );
+    let mut then = PrefixSnapshot::read(client, prefix, Some(at))?;
+    let mut now = PrefixSnapshot::read(client, prefix, None)?;
     // It must undo the deletion of a prefix, which includes binary keys.
     if then.omits_any(client)? || now.omits_any(client)? {
         then.add_binary(client)?;
@@ -97,7 +95,9 @@ fn all(
         let message = format!("no key has the prefix {prefix:?}, and none had it then");
         return Err(Failure::new(ErrorCode::NotFound, message).into());
     }
-    let (mut wanted, mut warnings, mut usable) = (BTreeMap::new(), Vec::new(), BTreeMap::new());
+    let mut wanted = BTreeMap::new();
+    let mut warnings = Vec::new();
+    let mut usable = BTreeMap::new();
     for (key, then) in then.settings {
         let now = now.settings.get(&key);
         let setting = restored(client, &then, now, &mut usable)?;

@@ -52,10 +52,12 @@ fn each(
     elements: &SetElementsArgs,
     prepare: impl Fn(Element) -> PreparedRequest,
 ) -> Result<Vec<PreparedRequest>, CliError> {
-    let (key, writing) = (arguments::key(&elements.key)?, &elements.writing);
+    let key = arguments::key(&elements.key)?;
+    let writing = &elements.writing;
     let requests = elements.elements.iter().map(|element| {
         let value = operands::checked_value(element.as_bytes().to_vec())?;
-        let (acks, context) = (writing.acks(), writing.context.clone());
+        let acks = writing.acks();
+        let context = writing.context.clone();
         let element = Element { acks, context, ..Element::new(key.clone(), value) };
         Ok(prepare(element).once(writing.once.clone()))
     });

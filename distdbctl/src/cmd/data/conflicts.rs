@@ -109,7 +109,8 @@ pub(crate) fn show(key: &OsStr) -> Result<PreparedRequest, CliError> {
 }
 
 pub(crate) fn resolve(resolve: ResolveConflictArgs) -> Result<PreparedRequest, CliError> {
-    let (key, context) = (arguments::key(&resolve.key)?, resolve.context);
+    let key = arguments::key(&resolve.key)?;
+    let context = resolve.context;
     let resolve = keys::Resolve::new(key, operands::value(&resolve.source)?);
     let request = Request::Resolve(keys::Resolve { context, ..resolve });
     Ok(PreparedRequest::new(request, items::written))

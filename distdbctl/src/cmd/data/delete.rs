@@ -55,7 +55,8 @@ impl DeleteArgs {
 }
 
 pub(crate) fn delete(delete: DeleteArgs) -> Result<PreparedRequest, CliError> {
-    let (binary, named) = (delete.binary, delete.prefix.as_deref());
+    let binary = delete.binary;
+    let named = delete.prefix.as_deref();
     if named.is_some_and(OsStr::is_empty) {
         return Err(CliError::usage("an empty --prefix would delete every key")
             .with_hint("use --all if that is what you want"));
@@ -81,14 +82,16 @@ pub(crate) fn delete(delete: DeleteArgs) -> Result<PreparedRequest, CliError> {
         ..keys::Delete::new(selection)
     };
     check_acks(operation.takes_consensus(), operation.acks)?;
-    let (previous, once) = (operation.previous, delete.writing.once);
+    let previous = operation.previous;
+    let once = delete.writing.once;
     Ok(PreparedRequest::trying(Request::Delete(operation), move |reply| deleted(reply, previous))
         .once(once))
 }
 
 /// How many there were, or the value before.
 fn deleted(reply: reply::Delete, previous: bool) -> Result<CommandOutput<reply::Delete>, CliError> {
-    let (count, is_any) = (reply.deleted.to_string(), reply.deleted > 0);
+    let count = reply.deleted.to_string();
+    let is_any = reply.deleted > 0;
     let text = if previous {
         TextOutput::Previous(
             count,
@@ -157,7 +160,8 @@ fn delete_of_modes(
     if binary_keys::has_any(client, prefix, None)? {
         let rest = Request::DeleteRange(DeleteRange::new(Span::prefix(prefix)));
         let RangeDeleted { deleted, revision, .. } = client.call(&rest)?;
-        (all.deleted, all.written.revision) = (all.deleted + deleted, revision);
+        all.deleted += deleted;
+        all.written.revision = revision;
     }
     Ok(all)
 }

@@ -54,7 +54,8 @@ pub(crate) fn export(
     export: &ExportArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (prefix, read) = (operands::prefix(export.prefix.as_deref())?, export.freshness.read());
+    let prefix = operands::prefix(export.prefix.as_deref())?;
+    let read = export.freshness.read();
     let range = Range { prefix: prefix.clone(), read, ..Range::new() };
     if export.format == ExportFormat::Env {
         return export_variables(client, range, &export.naming, output);
@@ -64,7 +65,9 @@ pub(crate) fn export(
     }
     let mut lookup =
         KeyMetadataLookup { client: client.another(), read, modes: None, ttls: BTreeMap::new() };
-    let (mut lines, mut without_ttl, mut is_causal) = (0, 0_u64, false);
+    let mut lines = 0;
+    let mut without_ttl = 0_u64;
+    let mut is_causal = false;
     let torn = read_all(client, range, |items| {
         lookup.find_ttls(&items)?;
         for item in items {
@@ -106,7 +109,9 @@ fn read_all(
     range: Range,
     mut take: impl FnMut(Vec<Item>) -> Result<(), CliError>,
 ) -> Result<Option<&'static str>, CliError> {
-    let (prefix, mut is_torn, mut revision) = (range.prefix.clone(), false, None);
+    let prefix = range.prefix.clone();
+    let mut is_torn = false;
+    let mut revision = None;
     client.pages(Request::List(range), |header, page: List| {
         is_torn |= page.more && header.mode != Some(Mode::Raft);
         revision = revision.or(header.term.and(header.revision));
@@ -135,7 +140,8 @@ fn export_variables(
     naming: &EnvNamingFlags,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (prefix, mut values) = (range.prefix.clone(), BTreeMap::new());
+    let prefix = range.prefix.clone();
+    let mut values = BTreeMap::new();
     client.pages(Request::List(range), |_, page: List| {
         for item in page.items {
             values.insert(item.key.clone(), answer::of(&item)?);
@@ -151,7 +157,8 @@ fn export_variables(
 
 /// The warning about keys of which only one value was exported, if there are any.
 fn lost_siblings(client: &mut CliNodeClient, prefix: String) -> Option<String> {
-    let (mut count, mut first) = (0, None);
+    let mut count = 0;
+    let mut first = None;
     let request = Request::Conflicts(keys::Conflicts { prefix, ..keys::Conflicts::new() });
     let listed = client.pages(request, |_, page: Conflicts| {
         count += page.items.len();
@@ -211,14 +218,16 @@ impl KeyMetadataLookup {
             None => modes(&mut self.client)?,
         };
         let rule = self.modes.insert(table).rule_of(item.key.as_str());
-        let (mode, element) = (rule.mode(), rule.resolver() == Some(Resolver::Set));
+        let mode = rule.mode();
+        let element = rule.resolver() == Some(Resolver::Set);
         let values = if element {
             let set: Get = self.client.call(&Request::get(item.key.clone(), self.read))?;
             set.siblings.into_iter().map(|it| (it.value, it.value_b64)).collect()
         } else {
             vec![(item.value, item.value_b64)]
         };
-        let (key, lease) = (item.key, item.lease);
+        let key = item.key;
+        let lease = item.lease;
         let ttl_ms = lease.and_then(|lease| self.ttls.get(&lease).copied());
         let line = |(value, value_b64)| ExportLine {
             key: key.clone(),

@@ -69,7 +69,8 @@ pub(crate) fn import(
     import: &ImportArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (file, on_conflict) = (import.file.as_deref(), import.on_conflict);
+    let file = import.file.as_deref();
+    let on_conflict = import.on_conflict;
     let prefix = operands::prefix(import.prefix.as_deref())?;
     let mut entries = ImportEntries::new(prefix.clone(), import.partial);
     let target = ImportTarget::new(CliNodeClient::new(globals)?, on_conflict, prefix)?;

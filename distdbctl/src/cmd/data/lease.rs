@@ -176,7 +176,8 @@ pub(crate) fn keep(client: &mut CliNodeClient, id: LeaseId) -> Result<CliExitCod
         });
         match kept_on {
             Ok(reply) => {
-                (kept, ttl) = (sent_at, Duration::from_millis(reply.ttl_ms));
+                kept = sent_at;
+                ttl = Duration::from_millis(reply.ttl_ms);
                 pause = ttl / 3;
             }
             Err(error) if error.code == CliErrorCode::Node(ErrorCode::LeaseLost) => {

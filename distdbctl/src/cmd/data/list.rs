@@ -75,12 +75,16 @@ struct KeyCountOutput {
 /// However long the list, the memory it takes is a page's. In raft mode all pages are as of the
 /// revision of the first.
 pub(crate) fn list(list: &ListArgs) -> Result<PreparedRequest, CliError> {
-    let (sort, values) = (list.sort_by.map_or(Sort::Key, Sort::from), list.values);
+    let sort = list.sort_by.map_or(Sort::Key, Sort::from);
+    let values = list.values;
     if sort != Sort::Key || list.reverse || list.binary.is_on {
         let mut scan = binary_keys::scan(list.span()?, list.when.moment());
-        (scan.sort, scan.descending, scan.limit) = (sort, list.reverse, list.limit.unwrap_or(0));
-        (scan.keys_only, scan.count_only, scan.read) =
-            (list.keys, list.count, list.freshness.read());
+        scan.sort = sort;
+        scan.descending = list.reverse;
+        scan.limit = list.limit.unwrap_or(0);
+        scan.keys_only = list.keys;
+        scan.count_only = list.count;
+        scan.read = list.freshness.read();
         return Ok(if list.count {
             PreparedRequest::new(Request::Scan(scan), |page: Page| counted(page.count.unwrap_or(0)))
         } else {
@@ -119,7 +123,8 @@ pub(crate) fn list_any(
     list: &ListArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (prepared, client) = (self::list(list)?, &mut CliNodeClient::new(globals)?);
+    let prepared = self::list(list)?;
+    let client = &mut CliNodeClient::new(globals)?;
     let exit = prepared.run(client, output)?;
     output.flush()?;
     binary_keys::note_omitted(client, &list.span()?, &[list.when.moment()], output);

@@ -41,14 +41,21 @@ impl PutArgs {
     /// One without a flag.
     pub(crate) fn plain(key: &OsStr, value: &OsStr) -> Self {
         let source = ValueSourceArgs { value: Some(value.into()), is_literal: false };
-        let (guard, put_guard, writing, binary) = Default::default();
-        Self { key: key.into(), source, guard, put_guard, writing, binary }
+        Self {
+            key: key.into(),
+            source,
+            guard: ConditionFlags::default(),
+            put_guard: PutConditionFlags::default(),
+            writing: WriteFlags::default(),
+            binary: BinaryKeysFlag::default(),
+        }
     }
 }
 
 /// The value is read last, after all arguments have been checked.
 pub(crate) fn put(put: PutArgs) -> Result<PreparedRequest, CliError> {
-    let (guard, previous) = (put.put_guard, put.guard.previous);
+    let guard = put.put_guard;
+    let previous = put.guard.previous;
     let if_value = guard.if_value.map(|value| checked_value(value.as_bytes().to_vec()));
     let conditions = Conditions {
         if_absent: guard.if_absent,

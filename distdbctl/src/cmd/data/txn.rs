@@ -63,7 +63,8 @@ pub(crate) fn txn(txn: TxnArgs) -> Result<PreparedRequest, CliError> {
         Some(token) => fenced(&request, token)?,
         None => request,
     };
-    let (sent, blamed) = (request.clone(), request.clone());
+    let sent = request.clone();
+    let blamed = request.clone();
     let prepared =
         PreparedRequest::viewing(request, Box::new(move |line| results::answer(&sent, line)));
     let prepared = prepared.explaining(move |error| blame_version(&blamed, error));

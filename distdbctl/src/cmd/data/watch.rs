@@ -170,10 +170,13 @@ impl WatchRequestSpec {
     fn request(&self, from: Option<u64>) -> Request {
         if let Some(span) = self.span.clone() {
             let mut watch = WatchRange::new(span);
-            (watch.from, watch.previous, watch.progress) = (from, self.previous, Some(PROGRESS));
+            watch.from = from;
+            watch.previous = self.previous;
+            watch.progress = Some(PROGRESS);
             return Request::WatchRange(watch);
         }
-        let (selection, progress) = (self.selection.clone(), Some(PROGRESS));
+        let selection = self.selection.clone();
+        let progress = Some(PROGRESS);
         Request::Watch(admin::Watch { selection, from, previous: self.previous, progress })
     }
 

@@ -41,10 +41,10 @@ pub(crate) fn elect(
     let Some(value) = elect.value.as_ref().filter(|_| !elect.observe) else {
         return leader::observe(globals, &name, output);
     };
-    let (sharing, value) = (Sharing::Exclusive, value_of(value)?);
+    let value = value_of(value)?;
     hold(
         globals,
-        LockSpec { name, sharing, value, is_election: true },
+        LockSpec { name, sharing: Sharing::Exclusive, value, is_election: true },
         &elect.claim,
         &elect.command,
         output,

@@ -67,7 +67,8 @@ pub(crate) fn exec(
     args: &ExecArgs,
     output: &CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (prefix, program) = (args.prefix.read()?, &args.command[0]);
+    let prefix = args.prefix.read()?;
+    let program = &args.command[0];
     if args.restart {
         child::close_inherited();
     }

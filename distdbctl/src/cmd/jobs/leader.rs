@@ -52,7 +52,8 @@ fn request(name: &Key, after: Option<u64>) -> Request {
 
 /// The value of a holder, if there is one.
 fn to_output(holder: Holder) -> Result<CommandOutput<Holder>, CliError> {
-    let (value, is_found) = (answer::value(&holder.value, &holder.value_b64)?, holder.found);
+    let value = answer::value(&holder.value, &holder.value_b64)?;
+    let is_found = holder.found;
     let lines = if is_found { vec![vec![value.unwrap_or_default()]] } else { Vec::new() };
     Ok(CommandOutput::new(TextOutput::Cells(lines), holder).or(is_found, CliExitCode::NO))
 }
@@ -68,7 +69,8 @@ pub(crate) fn observe(
     name: &Key,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (mut client, mut outage) = (CliNodeClient::lasting(globals)?, OutageReporter::default());
+    let mut client = CliNodeClient::lasting(globals)?;
+    let mut outage = OutageReporter::default();
     let first: Holder = client.call(&request(name, None))?;
     // With no token, the next request is answered at once; zero was never anybody's.
     let mut token = first.token.unwrap_or(0);

@@ -57,10 +57,11 @@ pub(crate) fn once(
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     child::close_inherited();
-    let (name, called) =
-        (arguments::key(OsStr::new(&format!("once/{}", once.name)))?, SystemTime::now());
-    let (sharing, value) = (Sharing::Exclusive, locking::host_and_pid());
-    let spec = LockSpec { name: name.clone(), sharing, value, is_election: false };
+    let name = arguments::key(OsStr::new(&format!("once/{}", once.name)))?;
+    let called = SystemTime::now();
+    let value = locking::host_and_pid();
+    let spec =
+        LockSpec { name: name.clone(), sharing: Sharing::Exclusive, value, is_election: false };
     let mut held = match locking::get(globals, &spec, &once.claim, output)? {
         Ok(held) => held,
         Err(exit) => return Ok(exit),
@@ -82,7 +83,8 @@ fn run_if_due(
 ) -> Result<ChildOutcome, CliError> {
     let tried_key = arguments::key(OsStr::new(&format!("once/{}/tried", once.name)))?;
     let mut client = held.held_lease.another_client();
-    let (done, tried) = (read(&mut client, name)?, read(&mut client, &tried_key)?);
+    let done = read(&mut client, name)?;
+    let tried = read(&mut client, &tried_key)?;
     let record = LastRunPeriods { done: start_in(&done), tried: start_in(&tried) };
     let Some(period) = record.due(per, called, SystemTime::now()) else {
         // Cron would send it as a mail from all other machines.

@@ -125,7 +125,8 @@ fn push(
     push: &QueuePushArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (queue, value) = (QueueKeys::named(&push.name), operands::value(&push.source)?);
+    let queue = QueueKeys::named(&push.name);
+    let value = operands::value(&push.source)?;
     // An id that is lost costs nothing.
     let id = queue.next_id(client).map_err(|error| error.applied(Applied::No))?;
     // Taking an item needs space, too: a queue that filled the quota could never be emptied.
@@ -165,9 +166,11 @@ fn list(
     queue: &QueueKeys,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (taken, tries) = (queue.values(client, "taken/")?, queue.values(client, "tries/")?);
+    let taken = queue.values(client, "taken/")?;
+    let tries = queue.values(client, "tries/")?;
     client.pages(Request::List(queue.range("items/")), |_, page: List| {
-        let (mut lines, mut rows) = (Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut rows = Vec::new();
         for item @ Item { value, value_b64, .. } in &page.items {
             let id = queue.id(&item.key);
             let tries = tries.get(id).and_then(|tries| tries.parse().ok()).unwrap_or(0);

@@ -93,7 +93,8 @@ pub(crate) fn register(
     let (instance, hello) = identify(&mut client, args)?;
     let key = arguments::key(OsStr::new(&format!("services/{}/{instance}", args.name)))?;
     let signals = UnixSignalReader::catch()?;
-    let (is_healthy, style) = (args.check.is_none(), output.style());
+    let is_healthy = args.check.is_none();
+    let style = output.style();
     let (has_left, leaving) = io::pipe().map_err(|_| CliError::broken(Errno::last(), "a pipe"))?;
     let cluster = hello.as_ref().and_then(|it| it.cluster);
     let mut entry = ServiceEntry::new(client, cluster, key.clone(), value, args.ttl);
@@ -101,8 +102,8 @@ pub(crate) fn register(
         entry.begin(is_healthy)?;
     }
     let never = BootClockInstant::now() + CENTURY;
-    let (variables, deadlines) =
-        ([("DISTDB_KEY", key.to_string())], KillDeadlines { term_at: never, kill_at: never });
+    let variables = [("DISTDB_KEY", key.to_string())];
+    let deadlines = KillDeadlines { term_at: never, kill_at: never };
     let supervised = SupervisedChild::begin(&args.command, &variables, None, deadlines, style);
     let (sender, events) = mpsc::channel();
     let draining = ServiceDrain::new(sender.clone(), has_left, entry.request_timeout(), args.drain);
@@ -111,9 +112,11 @@ pub(crate) fn register(
         entry.follow(is_healthy, &events, leaving, &CliOutputStreams::with_style(style));
     });
     if let Some(line) = args.check.clone() {
-        let (pause, timeout, failures) = (args.check_every, args.check_timeout, args.failures);
-        let (check, sender) =
-            (ServiceHealthCheck { line, pause, timeout, failures, style }, sender.clone());
+        let pause = args.check_every;
+        let timeout = args.check_timeout;
+        let failures = args.failures;
+        let check = ServiceHealthCheck { line, pause, timeout, failures, style };
+        let sender = sender.clone();
         thread::spawn(move || check.repeat(&sender));
     }
     let ending = supervised.map(|supervised| draining.supervise(supervised, signals, output));

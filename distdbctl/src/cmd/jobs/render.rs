@@ -47,7 +47,6 @@ pub(crate) fn render(
     let changes = KeyChangeWatcher::new(globals, watched.clone())?;
     let shell = child::shell("");
     let runner = ChildCommandRunner::new(&shell, output.style())?;
-    let (hello, retry, last_warning) = Default::default();
     let is_first = true;
     let mut render_loop = RenderLoop {
         args,
@@ -56,10 +55,10 @@ pub(crate) fn render(
         changes,
         runner,
         watched,
-        hello,
+        hello: None,
         is_first,
-        retry,
-        last_warning,
+        retry: None,
+        last_warning: None,
     };
     if args.once { render_loop.once(output) } else { render_loop.follow(output) }
 }
@@ -159,7 +158,8 @@ impl RenderLoop<'_> {
         if warning != self.last_warning {
             output.note(&warning.clone().unwrap_or(format!("{file} is up to date again")));
         }
-        (self.is_first, self.last_warning) = (false, warning);
+        self.is_first = false;
+        self.last_warning = warning;
         Ok(())
     }
 
@@ -210,7 +210,8 @@ impl RenderLoop<'_> {
     }
 
     fn rejection(&self, exit: CliExitCode) -> String {
-        let (code, file) = (exit.code(), self.target.name());
+        let code = exit.code();
+        let file = self.target.name();
         format!("the check failed with exit code {code}; {file} stays as it is")
     }
 }

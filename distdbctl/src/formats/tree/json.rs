@@ -12,7 +12,8 @@ use crate::formats::tree::{
 
 pub(crate) fn read(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
     // Each level is parsed again, so the depth is checked first.
-    let (mut nesting, mut line) = (JsonNesting::default(), 1);
+    let mut nesting = JsonNesting::default();
+    let mut line = 1;
     for byte in text.bytes() {
         nesting.take(byte);
         line += u64::from(byte == b'\n');

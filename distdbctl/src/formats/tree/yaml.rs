@@ -111,7 +111,9 @@ impl YamlReader<'_> {
     /// Own fields override merged ones, and earlier merged maps override later ones. The order is
     /// that of PyYAML.
     fn map(&mut self, depth: usize) -> Result<ConfigTreeValue, ConfigTreeParseError> {
-        let (mut own, mut merged, mut names) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut own = Vec::new();
+        let mut merged = Vec::new();
+        let mut names = BTreeSet::new();
         while let Some(name) = self.next(depth)? {
             let wrong = |why: &str| ConfigTreeParseError::new(name.line, why);
             let value = self.next(depth)?.ok_or_else(|| wrong("a value is missing"))?;
@@ -132,7 +134,8 @@ impl YamlReader<'_> {
                 return Err(wrong(&format!("the name {text:?} is repeated")));
             }
         }
-        let (mut fields, mut positions) = (Vec::new(), BTreeMap::new());
+        let mut fields = Vec::new();
+        let mut positions = BTreeMap::new();
         for field in merged.into_iter().chain(own) {
             let name = field.0.as_scalar().map(str::to_owned);
             let position = *positions.entry(name).or_insert(fields.len());

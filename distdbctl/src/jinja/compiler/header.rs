@@ -13,7 +13,8 @@ pub(crate) fn split(source: &str) -> Result<(SyntaxConfig, &str), String> {
         [["{%", "%}"], ["{{", "}}"], ["{#", "#}"]].map(|pair| pair.map(str::to_owned));
     for setting in header.split(',').map(str::trim).filter(|it| !it.is_empty()) {
         let (name, value) = setting.split_once(':').unwrap_or((setting, ""));
-        let (name, value) = (name.trim(), value.trim());
+        let name = name.trim();
+        let value = value.trim();
         let quoted = ['"', '\''].iter().find_map(|it| value.strip_prefix(*it)?.strip_suffix(*it));
         let text = quoted.filter(|it| !it.is_empty() && !it.contains('\\')).map(str::to_owned);
         let text = text.ok_or(format!("in the header, {name} must be a plain string in quotes"));

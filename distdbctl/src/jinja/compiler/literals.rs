@@ -37,10 +37,13 @@ impl ExtractedJinjaLiterals {
         parse(source, "", syntax.clone())?;
         let tokens = tokenize(source, false, syntax.clone()).collect::<Result<Vec<_>, _>>()?;
         let (tokens, spans): (Vec<Token<'_>>, Vec<Span>) = tokens.into_iter().unzip();
-        let (mut literals, mut copied, mut next) = (Self::default(), 0, 0);
+        let mut literals = Self::default();
+        let mut copied = 0;
+        let mut next = 0;
         // Adjacent strings are one.
         for run in tokens.chunk_by(|left, right| is_string(left) && is_string(right)) {
-            let (before, first) = (&tokens[..next], spans[next]);
+            let before = &tokens[..next];
+            let first = spans[next];
             next += run.len();
             let is_number = matches!(run, [Token::Int(_) | Token::Float(_)]);
             let is_ordered_none = matches!(
@@ -57,7 +60,8 @@ impl ExtractedJinjaLiterals {
             }
             let Range { start, end } =
                 first.start_offset as usize..spans[next - 1].end_offset as usize;
-            let (written, line) = (&source[start..end], usize::from(first.start_line));
+            let written = &source[start..end];
+            let line = usize::from(first.start_line);
             if matches!((run, written.as_bytes()), ([Token::Int(1..)], [b'0', b'0'..=b'9', ..])) {
                 let why = format!("a number can't begin with 0; put {written} in quotes");
                 return Err(TemplateError { line, why });
@@ -67,11 +71,12 @@ impl ExtractedJinjaLiterals {
             if let (Some(text), Some((callee, position)), [Token::Comma | Token::ParenClose, ..]) =
                 (value.as_str(), callee(before), &tokens[next..])
             {
-                let (callee, text) = (callee.to_owned(), text.to_owned());
+                let callee = callee.to_owned();
+                let text = text.to_owned();
                 literals.arguments.push(JinjaLiteralArgument { line, callee, position, text });
             }
-            let (number, newlines) =
-                (literals.values.len(), String::from_iter(written.matches('\n')));
+            let number = literals.values.len();
+            let newlines = String::from_iter(written.matches('\n'));
             literals.source += &format!("{} {VARIABLE}{number} {newlines}", &source[copied..start]);
             literals.values.push(value);
             copied = end;
@@ -100,7 +105,8 @@ fn callee<'a>(before: &[Token<'a>]) -> Option<(&'a str, usize)> {
 
 /// Rewrites Python's escapes as the library's, and lets it read the result.
 fn value_of(written: &str) -> Option<Value> {
-    let (mut text, mut rest) = (String::new(), written.chars());
+    let mut text = String::new();
+    let mut rest = written.chars();
     while let Some(next) = rest.next() {
         if next != '\\' {
             text.push(next);

@@ -122,7 +122,9 @@ impl<'a> JinjaNameChecker<'a> {
 
     /// Variables in loops that nothing sets, and for which the template has no test or default.
     fn undefined_in_loops(&self, program: &CompiledTemplate<'_>) -> Vec<TemplateError> {
-        let (mut used, mut guarded, mut loops) = (BTreeMap::new(), BTreeSet::new(), 0);
+        let mut used = BTreeMap::new();
+        let mut guarded = BTreeSet::new();
+        let mut loops = 0;
         // Those of the current tag.
         let mut recent = Vec::new();
         for (instruction, line) in program.instructions() {

@@ -59,7 +59,9 @@ impl<'a> CompiledTemplate<'a> {
 
     pub(crate) fn run(&self, environment: &'a Environment<'a>) -> Result<String, Error> {
         let mut text = String::new();
-        let (main, blocks, context) = (&self.main, &self.blocks, Value::from(()));
+        let main = &self.main;
+        let blocks = &self.blocks;
+        let context = Value::from(());
         let mut output = machinery::make_string_output(&mut text);
         machinery::eval(environment, main, context, blocks, &mut output, AutoEscape::None)?;
         Ok(text)

@@ -307,8 +307,8 @@ impl<'a> JinjaStatementCompiler<'a> {
         let unwanted = mem::take(&mut self.unwanted);
         self.locals.extend(assigned(&body));
         self.scope(&block.body, &[])?;
-        let (code, unwanted) =
-            (mem::replace(&mut self.code, outer), mem::replace(&mut self.unwanted, unwanted));
+        let code = mem::replace(&mut self.code, outer);
+        let unwanted = mem::replace(&mut self.unwanted, unwanted);
         self.blocks.insert(block.name, without(code, &unwanted));
         self.add([Instruction::LoadConst(false.into()), Instruction::PushAutoEscape]);
         self.code.add_with_span(Instruction::CallBlock(block.name), span);
@@ -361,7 +361,8 @@ impl<'a> JinjaStatementCompiler<'a> {
     fn call(&mut self, it: &CallBlock<'a>, span: Span) -> Result<(), TemplateError> {
         self.code.compile_expr(&it.call.expr);
         self.add([Instruction::BuildList(Some(1))]);
-        let (mut lists, mut named) = (1, Vec::new());
+        let mut lists = 1;
+        let mut named = Vec::new();
         for argument in &it.call.args {
             match argument {
                 CallArg::Pos(value) | CallArg::PosSplat(value) => {

@@ -72,7 +72,8 @@ fn write(arguments: &[Value], width: Option<usize>, is_sorted: bool) -> Result<S
         Some([comma, colon]) => (comma.to_string(), colon.to_string()),
         Some(_) => return Err(separators.expected("a pair")),
     };
-    let (is_sorted, is_ascii) = (sort_keys.flag_or(is_sorted), ensure_ascii.flag_or(true));
+    let is_sorted = sort_keys.flag_or(is_sorted);
+    let is_ascii = ensure_ascii.flag_or(true);
     let mut writer = JsonWriter { text: String::new(), indent, comma, colon, is_sorted, is_ascii };
     writer.value(value.value()?, 0).map(|()| writer.text)
 }

@@ -47,13 +47,15 @@ fn dictsort(arguments: &[Value]) -> Result<Value, Error> {
 
 fn dict2items(arguments: &[Value]) -> Result<Value, Error> {
     let [map, key, value] = bind(arguments, "value key_name value_name")?;
-    let (key, value) = (key.string_or("key")?, value.string_or("value")?);
+    let key = key.string_or("key")?;
+    let value = value.string_or("value")?;
     Ok(map.pairs()?.into_iter().map(|it| Value::from_pairs([(key, it.0), (value, it.1)])).collect())
 }
 
 fn items2dict(arguments: &[Value]) -> Result<Value, Error> {
     let [list, key, value] = bind(arguments, "value key_name value_name")?;
-    let (key, value) = (key.string_or("key")?, value.string_or("value")?);
+    let key = key.string_or("key")?;
+    let value = value.string_or("value")?;
     let field = |item: &Value, name| {
         let found = item.get_attr(name).ok().filter(|it| !it.is_undefined());
         found.ok_or_else(|| invalid(format!("an item has no {name}")))

@@ -22,7 +22,8 @@ pub(crate) fn boolean(arguments: &[Value]) -> Result<Value, Error> {
     let Some(text) = value.value()?.as_str().map(str::to_lowercase) else {
         return Ok((python::number(value.value()?) == Some(1.into())).into());
     };
-    let (is_true, word) = (TRUE.contains(&&*text), text.trim());
+    let is_true = TRUE.contains(&&*text);
+    let word = text.trim();
     if !is_true && TRUE.contains(&word) {
         return Err(invalid(format!("{text:?} would be false; use the filter trim before bool")));
     }
@@ -67,8 +68,8 @@ fn float(arguments: &[Value]) -> Result<Value, Error> {
 fn filesizeformat(arguments: &[Value]) -> Result<Value, Error> {
     let [value, binary] = bind(arguments, "value binary")?;
     let bytes = digits(&value)?.parse::<f64>().ok().filter(|it| it.is_finite());
-    let (bytes, is_binary) =
-        (bytes.ok_or_else(|| value.expected("a number"))?, binary.flag_or(false));
+    let bytes = bytes.ok_or_else(|| value.expected("a number"))?;
+    let is_binary = binary.flag_or(false);
     if bytes.total_cmp(&1.0).is_ne() && bytes < if is_binary { 1024.0 } else { 1000.0 } {
         return Ok(format!("{} Bytes", int(&[bytes.into()])?).into());
     }
@@ -82,7 +83,8 @@ fn digits(value: &JinjaCallArgument) -> Result<String, Error> {
     if text.chars().any(|it| it.is_numeric() && !it.is_ascii()) {
         return Err(value.expected("a number in ASCII digits"));
     }
-    let (text, is_digit) = (text.trim().to_lowercase(), |it: char| it.is_ascii_hexdigit());
+    let text = text.trim().to_lowercase();
+    let is_digit = |it: char| it.is_ascii_hexdigit();
     let is_between =
         |(at, _)| text[..at].ends_with(is_digit) && text[at + 1..].starts_with(is_digit);
     Ok(if text.match_indices('_').all(is_between) { text.replace('_', "") } else { text })

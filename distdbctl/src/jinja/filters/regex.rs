@@ -24,7 +24,8 @@ impl RegexSearch {
     fn new(
         [value, pattern, ignorecase, multiline]: [&JinjaCallArgument; 4],
     ) -> Result<Self, Error> {
-        let (text, pattern) = (value.text()?, pattern.string()?);
+        let text = value.text()?;
+        let pattern = pattern.string()?;
         let wrong = |why: &str| invalid(format!("the pattern {pattern:?}: {why}"));
         let has_flag = |rest: &str, flag| {
             rest.chars().take_while(char::is_ascii_lowercase).any(|it| it == flag)
@@ -102,7 +103,8 @@ impl RegexSearch {
 fn translate(pattern: &str, text: &str, is_multiline: bool) -> Result<String, &'static str> {
     // The library's classes have only ASCII.
     let has_foreign = |class: fn(char) -> bool| text.chars().any(|it| !it.is_ascii() && class(it));
-    let (mut result, mut rest) = (String::new(), pattern.chars().peekable());
+    let mut result = String::new();
+    let mut rest = pattern.chars().peekable();
     let mut class_start = None;
     while let Some(next) = rest.next() {
         match (next, class_start) {
@@ -160,7 +162,8 @@ fn replace(arguments: &[Value]) -> Result<Value, Error> {
     let search = RegexSearch::new([&value, &pattern, &ignorecase, &multiline])?;
     let parts = search.replacement(replacement.string_or("")?)?;
     let most = Some(count.size_or(0)?).filter(|it| *it > 0).unwrap_or(usize::MAX);
-    let (mut result, mut copied) = (String::new(), 0);
+    let mut result = String::new();
+    let mut copied = 0;
     search.each(most, |found| {
         let whole = found.get(0).expect("it is the match itself");
         result += &search.text[copied..whole.start()];

@@ -89,7 +89,9 @@ impl PythonSetTable {
 
     /// The slot that has the entry, or else the one that would get it.
     fn find(&self, entry: &PythonSetEntry) -> Result<usize, usize> {
-        let (mut next, mut rest, mut vacated) = (entry.0, entry.0, None);
+        let mut next = entry.0;
+        let mut rest = entry.0;
+        let mut vacated = None;
         loop {
             let first = usize::try_from(next % self.slots.len() as u64).expect("it is an index");
             let run = if first + 10 <= self.slots.len() { 10 } else { 1 };

@@ -58,10 +58,13 @@ fn comment(arguments: &[Value]) -> Result<Value, Error> {
         "xml" => ("<!--", " - ", "-->"),
         _ => return Err(style.expected("plain, erlang, c, cblock or xml")),
     };
-    let (text, mark) = (text.string()?, decoration.string_or(mark)?);
+    let text = text.string()?;
+    let mark = decoration.string_or(mark)?;
     let bare = mark.trim_end();
-    let (above, below) = (prefix.string_or(bare)?, postfix.string_or(bare)?);
-    let (prefixes, postfixes) = (prefixes.size_or(1)?, postfixes.size_or(1)?);
+    let above = prefix.string_or(bare)?;
+    let below = postfix.string_or(bare)?;
+    let prefixes = prefixes.size_or(1)?;
+    let postfixes = postfixes.size_or(1)?;
     let count = text.lines().count() + prefixes + postfixes;
     check_length(count.saturating_mul(size_of::<&str>() + mark.len() + above.len() + below.len()))?;
     let body = Vec::from_iter(text.split('\n').map(|line| format!("{mark}{line}"))).join("\n");
@@ -155,8 +158,10 @@ fn quote(arguments: &[Value]) -> Result<Value, Error> {
 
 fn replace(arguments: &[Value]) -> Result<Value, Error> {
     let [value, old, new, count] = bind(arguments, "value old new count")?;
-    let (text, old, new, count) =
-        (value.text()?, old.text()?, new.text()?, methods::limit(&count)?);
+    let text = value.text()?;
+    let old = old.text()?;
+    let new = new.text()?;
+    let count = methods::limit(&count)?;
     check_length(text.matches(&old).take(count).count().saturating_mul(new.len()))?;
     Ok(text.replacen(&old, &new, count).into())
 }
@@ -171,7 +176,9 @@ fn trim(arguments: &[Value]) -> Result<Value, Error> {
 fn truncate(arguments: &[Value]) -> Result<Value, Error> {
     let [value, length, killwords, end, leeway] =
         bind(arguments, "value length killwords end leeway")?;
-    let (text, end, most) = (value.string()?, end.string_or("...")?, length.size_or(255)?);
+    let text = value.string()?;
+    let end = end.string_or("...")?;
+    let most = length.size_or(255)?;
     let kept = most.checked_sub(end.chars().count());
     let kept = kept.ok_or_else(|| length.expected("at least the length of `end`"))?;
     if text.chars().count() <= most + leeway.size_or(5)? {

@@ -37,7 +37,8 @@ struct WordWrapOptions {
 impl WordWrapOptions {
     fn wrap(&self, paragraph: &str) -> String {
         let paragraph = Vec::from_iter(paragraph.chars());
-        let (mut pieces, mut text) = (self.pieces(&paragraph), String::new());
+        let mut pieces = self.pieces(&paragraph);
+        let mut text = String::new();
         let is_blank = |piece: &&[char]| piece.iter().all(|it| it.is_whitespace() || *it == '\x1f');
         while let Some(first) = pieces.front() {
             if !text.is_empty() && is_blank(first) {
@@ -72,7 +73,8 @@ impl WordWrapOptions {
     }
 
     fn take_line<'a>(&self, pieces: &mut VecDeque<&'a [char]>) -> Vec<&'a [char]> {
-        let (mut line, mut free) = (Vec::new(), self.width);
+        let mut line = Vec::new();
+        let mut free = self.width;
         while let Some(piece) = pieces.front().filter(|it| it.len() <= free) {
             free -= piece.len();
             line.extend(pieces.pop_front());
@@ -98,8 +100,10 @@ fn may_break(word: &[char], at: usize) -> bool {
     if before.ends_with(&['-']) == after.starts_with(&['-']) {
         return false;
     }
-    let (start, end) = (at - dashes(before.iter().rev()), at + dashes(after.iter()));
-    let (left, right) = (&word[..start], &word[end..]);
+    let start = at - dashes(before.iter().rev());
+    let end = at + dashes(after.iter());
+    let left = &word[..start];
+    let right = &word[end..];
     if end - start == 1 {
         return at == end && has_two_letters(left.iter().rev()) && has_two_letters(right.iter());
     }

@@ -88,7 +88,8 @@ pub(crate) fn signal(signal: Signal) {
 /// The descendants of `ancestor`, which is this process or one of its descendants.
 pub(crate) fn of(ancestor: Pid) -> Vec<Pid> {
     // In a PID namespace without its own /proc, the numbers there are not those of kill(2).
-    let (parents, own) = (parents(), numbers("self"));
+    let parents = parents();
+    let own = numbers("self");
     let Some(depth) = own.len().checked_sub(1).filter(|depth| *depth > 0) else {
         return descendants(ancestor, &parents);
     };

@@ -82,7 +82,8 @@ impl GuardProcessSettings {
         deadlines: KillDeadlines,
         setup: ChildSetup,
     ) -> Self {
-        let (orders, reports) = (orders.as_raw_fd(), reports.as_raw_fd());
+        let orders = orders.as_raw_fd();
+        let reports = reports.as_raw_fd();
         Self { orders, reports, deadlines, setup }
     }
 
@@ -153,13 +154,15 @@ struct LockGuardProcess {
 
 impl LockGuardProcess {
     fn begin(settings: &GuardProcessSettings, words: &[OsString]) -> io::Result<Self> {
-        let (mut reading, mut writing) = (OpenOptions::new(), OpenOptions::new());
+        let mut reading = OpenOptions::new();
+        let mut writing = OpenOptions::new();
         let orders = take_over(settings.orders, reading.read(true).custom_flags(O_NONBLOCK))?;
         let reports = take_over(settings.reports, writing.write(true).custom_flags(O_NONBLOCK))?;
         prctl::set_child_subreaper(true)?;
-        let (signals, alarm) = (UnixSignalReader::catch(), BootClockTimer::new());
-        let (signals, alarm) =
-            (signals.map_err(io::Error::other)?, alarm.map_err(io::Error::other)?);
+        let signals = UnixSignalReader::catch();
+        let alarm = BootClockTimer::new();
+        let signals = signals.map_err(io::Error::other)?;
+        let alarm = alarm.map_err(io::Error::other)?;
         let command =
             ChildLaunchSpec::spawn(settings.setup.clone(), Signal::SIGKILL, words, |_| {})?;
         if settings.setup.shares_group {

@@ -54,7 +54,8 @@ impl<'a> PendingLockClaim<'a> {
         held_lease: &'a mut HeldLease,
         interrupt: BorrowedFd<'a>,
     ) -> Self {
-        let (client, now) = (held_lease.another_client(), Clock::Boot.now());
+        let client = held_lease.another_client();
+        let now = Clock::Boot.now();
         let name = lock.key().expect("a lock has a name").clone();
         let give_up_at = give_up_at.map(|at| now + at.remaining());
         let claim = lock::Claim::new(now, lock, give_up_at, client.policy());
@@ -68,7 +69,9 @@ impl<'a> PendingLockClaim<'a> {
         output: &CliOutputStreams,
     ) -> Result<LockClaimOutcome, CliError> {
         let alarm = BootClockTimer::new()?;
-        let (mut token, mut renew_by, mut was_overdue) = (None, None, false);
+        let mut token = None;
+        let mut renew_by = None;
+        let mut was_overdue = false;
         let is_watched = !self.no_wait && output.has_spectator();
         let mut note_at = is_watched.then(|| BootClockInstant::now() + NOTE_AFTER);
         loop {
@@ -122,8 +125,8 @@ impl<'a> PendingLockClaim<'a> {
     /// Sends the request if it is due, and polls for the reply.
     fn turn(&mut self) -> Result<Option<u64>, CliError> {
         if self.reconnects != self.held_lease.reconnects() {
-            (self.client, self.reconnects) =
-                (self.held_lease.another_client(), self.held_lease.reconnects());
+            self.client = self.held_lease.another_client();
+            self.reconnects = self.held_lease.reconnects();
             self.claim.on_moved(Clock::Boot.now());
         }
         Ok(self.client.turn(&mut self.claim, Clock::Boot)?.map(|claimed| claimed.token))

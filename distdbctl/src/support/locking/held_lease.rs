@@ -83,7 +83,8 @@ impl HeldLease {
 
     /// Until when the lease is certainly ours.
     pub(crate) fn deadlines(&self) -> KillDeadlines {
-        let (term_at, kill_at) = (self.keep_alive.warn_at(), self.keep_alive.deadline());
+        let term_at = self.keep_alive.warn_at();
+        let kill_at = self.keep_alive.deadline();
         KillDeadlines { term_at: term_at.into(), kill_at: kill_at.into() }
     }
 
@@ -138,7 +139,8 @@ impl HeldLease {
 
     /// Sends and receives keep-alives. Returns whether one was confirmed; fails if the lease ended.
     pub(crate) fn turn(&mut self) -> Result<bool, CliError> {
-        let (mut is_renewed, was_denied) = (false, self.keep_alive.denial().is_some());
+        let mut is_renewed = false;
+        let was_denied = self.keep_alive.denial().is_some();
         while self.client.turn(&mut self.keep_alive, Clock::Boot)?.is_some() {
             is_renewed = true;
         }

@@ -123,12 +123,12 @@ impl SupervisedChild {
             command.stdin(file);
         }
         let bystanders = descendants::present();
-        let (guard, line) = (command.spawn()?, Vec::new());
+        let guard = command.spawn()?;
         Ok(Self {
             guard,
             orders,
             reports,
-            line,
+            line: Vec::new(),
             command: None,
             deadlines,
             lost: None,
@@ -154,7 +154,8 @@ impl SupervisedChild {
                     Ok(true) => self.extend(held_lease.deadlines()),
                     Ok(false) => {}
                     Err(error) => {
-                        let (term_at, kill_at) = (BootClockInstant::now(), BootClockInstant::now());
+                        let term_at = BootClockInstant::now();
+                        let kill_at = BootClockInstant::now();
                         self.extend(KillDeadlines { term_at, kill_at });
                         self.lost = Some(error.message);
                     }

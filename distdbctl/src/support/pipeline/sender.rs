@@ -123,7 +123,8 @@ impl<T> PipelineRequestSender<T> {
                 if let Some(session) = &self.session {
                     session.attach_to(&mut call.request);
                 }
-                let (id, timeout) = (Some(Id::Unsigned(self.id)), Some(self.timeout));
+                let id = Some(Id::Unsigned(self.id));
+                let timeout = Some(self.timeout);
                 Call { id, timeout, ..*call }.to_line()
             }
         }

@@ -35,7 +35,8 @@ pub(crate) fn shown(reply: reply::Get) -> Result<CommandOutput<reply::Get>, CliE
 }
 
 fn cells(sibling: &Sibling) -> Result<Vec<Vec<u8>>, CliError> {
-    let (dot, time) = (sibling.dot().to_string(), spelled(sibling.time_ms));
+    let dot = sibling.dot().to_string();
+    let time = spelled(sibling.time_ms);
     Ok(vec![value(sibling)?, dot.into_bytes(), time.into_bytes()])
 }
 

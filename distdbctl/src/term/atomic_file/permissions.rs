@@ -55,7 +55,8 @@ impl FileOwner {
 ///
 /// Only a failure with an ACL is an error; the others may need privileges.
 pub(crate) fn copy_attributes(old: &Path, new: &File) -> io::Result<()> {
-    let (mut names, mut value) = (vec![0; ATTRIBUTE_BYTES_MAX], vec![0; ATTRIBUTE_BYTES_MAX]);
+    let mut names = vec![0; ATTRIBUTE_BYTES_MAX];
+    let mut value = vec![0; ATTRIBUTE_BYTES_MAX];
     let length = match listxattr(old, &mut names[..]) {
         Err(Errno::NOTSUP) => return Ok(()),
         listed => listed?,
@@ -90,7 +91,8 @@ mod tests {
     #[test]
     fn a_replaced_file_keeps_its_acl_and_gets_none_from_the_directory() {
         let directory = tempfile::tempdir().unwrap();
-        let (with, without) = (directory.path().join("with"), directory.path().join("without"));
+        let with = directory.path().join("with");
+        let without = directory.path().join("without");
         fs::write(&with, "old").unwrap();
         fs::write(&without, "old").unwrap();
         let set = |path: &Path, name, uid| setxattr(path, name, &acl(uid), XattrFlags::empty());

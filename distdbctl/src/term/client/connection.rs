@@ -90,7 +90,8 @@ impl NodeConnection {
 
     fn read_line(&mut self) -> Result<Option<Vec<u8>>, ReceiveError> {
         let before = self.inner.partial_bytes();
-        let (line, has_given_up) = (self.inner.receive_ready(), self.has_given_up());
+        let line = self.inner.receive_ready();
+        let has_given_up = self.has_given_up();
         let Some(ssh) = &mut self.ssh else { return line };
         if matches!(line, Ok(Some(_))) || self.inner.partial_bytes() > before {
             ssh.on_heard();

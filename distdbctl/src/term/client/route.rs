@@ -41,7 +41,8 @@ impl Transport for NodeConnector {
     }
 
     fn on_absent(&self, error: &Error) {
-        let (what, timeout) = (error.message(), humantime::format_duration(self.globals.timeout));
+        let what = error.message();
+        let timeout = humantime::format_duration(self.globals.timeout);
         CliOutputStreams::new(&self.globals)
             .note(&format!("{what}; waiting for it for up to {timeout}"));
     }

@@ -216,7 +216,8 @@ mod tests {
         assert_eq!(one(&globals), Ok(dir.path().join("node7/control.sock")));
         globals.socket = vec!["/x/y".into()];
         assert_eq!(one(&globals), Ok(PathBuf::from("/x/y")));
-        (globals.socket, globals.node) = (vec!["".into()], vec![String::new()]);
+        globals.socket = vec!["".into()];
+        globals.node = vec![String::new()];
         assert_eq!(one(&globals), Ok(dir.path().join("found/control.sock")));
     }
 

@@ -26,7 +26,8 @@ pub(crate) fn parse(
     text: &str,
     include: &dyn Fn(&str) -> Option<Vec<MarkdownBlock>>,
 ) -> Vec<MarkdownBlock> {
-    let (mut blocks, mut lines) = (Vec::new(), text.lines());
+    let mut blocks = Vec::new();
+    let mut lines = text.lines();
     while let Some(line) = lines.next() {
         let target = link(line).filter(|(_, _, rest)| rest.is_empty());
         if let Some(included) = target.and_then(|(_, target, _)| include(target)) {
@@ -57,7 +58,8 @@ pub(crate) fn parse(
 /// The first cell is the label. If there are several more, each is named by its column.
 fn row(header: &str, line: &str) -> (String, String) {
     let cells = |line| str::trim_matches(line, '|').split('|').map(str::trim).collect::<Vec<_>>();
-    let (header, cells) = (cells(header), cells(line));
+    let header = cells(header);
+    let cells = cells(line);
     let named = header.iter().zip(&cells).skip(1).map(|(name, cell)| format!("{name}: {cell}."));
     let text = if let [_, only] = cells[..] { vec![only.to_owned()] } else { named.collect() };
     (cells[0].to_owned(), text.join(" "))

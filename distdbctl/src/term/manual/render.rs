@@ -72,7 +72,8 @@ impl TerminalLayout {
     }
 
     fn row(self, (label, text): &(String, String), column: usize) -> String {
-        let (label, column) = (self.fill(label, "  ", 2), column + 2);
+        let label = self.fill(label, "  ", 2);
+        let column = column + 2;
         let beside = label.trim_end();
         match column.checked_sub(display_width(beside)) {
             _ if text.is_empty() => label,

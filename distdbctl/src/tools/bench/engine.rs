@@ -103,9 +103,15 @@ impl BenchEngine {
     ) -> Result<Self, CliError> {
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(broken)?;
         let clients = (0..clients).map(|at| BenchClient::new(at % sockets.len())).collect();
-        let (resting, buffer) = (VecDeque::new(), vec![0; READ_BYTES]);
-        let mut engine =
-            Self { globals: globals.clone(), epoll, sockets, clients, resting, buffer };
+        let buffer = vec![0; READ_BYTES];
+        let mut engine = Self {
+            globals: globals.clone(),
+            epoll,
+            sockets,
+            clients,
+            resting: VecDeque::new(),
+            buffer,
+        };
         for at in 0..engine.clients.len() {
             engine.open(at, globals.timeout)?;
         }
@@ -114,7 +120,8 @@ impl BenchEngine {
 
     fn open(&mut self, at: usize, timeout: Duration) -> Result<(), CliError> {
         let client = &mut self.clients[at];
-        let (path, deadline) = (&self.sockets[client.socket], Instant::now() + timeout);
+        let path = &self.sockets[client.socket];
+        let deadline = Instant::now() + timeout;
         let stream = NodeConnection::open(&self.globals, path, deadline)?.into_stream();
         let connection = client.connection.insert(ReplyCountingConnection::new(stream));
         self.epoll.add(connection, EpollEvent::new(EpollFlags::EPOLLIN, at as u64)).map_err(broken)

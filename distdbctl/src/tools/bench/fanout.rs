@@ -224,7 +224,8 @@ impl<'a> FanoutBench<'a> {
 
 /// How many of all watchers a connection has.
 fn share(watchers: u32, connections: u16, at: u16) -> u32 {
-    let (watchers, connections) = (u64::from(watchers), u64::from(connections));
+    let watchers = u64::from(watchers);
+    let connections = u64::from(connections);
     let below = |at: u64| watchers * at / connections;
     let at = u64::from(at);
     u32::try_from(below(at + 1) - below(at)).expect("it is no more than all")
@@ -306,7 +307,8 @@ mod tests {
             let shares = (0..connections).map(|at| share(watchers, connections, at));
             let shares: Vec<_> = shares.collect();
             assert_eq!(shares.iter().sum::<u32>(), watchers, "{shares:?}");
-            let (least, most) = (shares.iter().min().unwrap(), shares.iter().max().unwrap());
+            let least = shares.iter().min().unwrap();
+            let most = shares.iter().max().unwrap();
             assert!(most - least <= 1, "{shares:?}");
         }
     }

@@ -118,7 +118,8 @@ fn request(op: BenchOperation, bench: &BenchArgs, key: Key) -> Request {
         BenchOperation::Get => Request::get(key, read),
         BenchOperation::List | BenchOperation::Range => {
             let items = if op == BenchOperation::List { LIST_ITEMS } else { RANGE_ITEMS };
-            let (start, limit) = (Some(key.to_string()), Some(items));
+            let start = Some(key.to_string());
+            let limit = Some(items);
             let prefix = bench.key_prefix.clone();
             Request::List(Range { prefix, start, limit, read, ..Range::default() })
         }
@@ -140,21 +141,20 @@ mod tests {
     use crate::term::flags::FreshnessFlags;
 
     fn bench(op: BenchOperation, keys: u32) -> BenchArgs {
-        let (acks, freshness) = (Acks::default(), FreshnessFlags::default());
-        let (duration, key_prefix) = (Duration::from_secs(1), "bench/".to_owned());
-        let (clients, value_size, watchers, connections) = (1, 5, 1, 1);
+        let duration = Duration::from_secs(1);
+        let key_prefix = "bench/".to_owned();
         BenchArgs {
             op,
-            clients,
+            clients: 1,
             duration,
-            value_size,
+            value_size: 5,
             keys,
             key_prefix,
-            acks,
-            watchers,
-            connections,
+            acks: Acks::default(),
+            watchers: 1,
+            connections: 1,
             keep: false,
-            freshness,
+            freshness: FreshnessFlags::default(),
         }
     }
 

@@ -50,7 +50,8 @@ pub(super) fn check(run: &CheckRun) -> Result<CheckFindings, CliError> {
     });
     let settled = run.settle(&injected);
     let last = settled.and_then(|()| last_state(run, &run.spared(&injected)));
-    let (began, names) = (Instant::now(), run.names());
+    let began = Instant::now();
+    let names = run.names();
     let judged = CausalChecker::of(&names, events).and_then(|judge| match &last {
         Ok(ConvergenceOutcome::One(state)) => judge.judge_last(state),
         Ok(ConvergenceOutcome::Different(violation)) => Err(violation.clone()),
@@ -160,12 +161,21 @@ struct CausalSession<'a> {
 
 impl<'a> CausalSession<'a> {
     fn new(run: &'a CheckRun, number: usize, began: Instant) -> Self {
-        let (context, counts, events) = Default::default();
-        Self { run, wire: run.wire(), number, began, context, writes: 0, counts, events }
+        Self {
+            run,
+            wire: run.wire(),
+            number,
+            began,
+            context: Context::default(),
+            writes: 0,
+            counts: OutcomeCounts::default(),
+            events: Vec::new(),
+        }
     }
 
     fn operate(&mut self) {
-        let (node, key) = (below(self.run.nodes.len()), below(self.run.keys.len()));
+        let node = below(self.run.nodes.len());
+        let key = below(self.run.keys.len());
         let key = self.run.keys[key].clone();
         let dice = below(100);
         let Some((values, context)) = self.read(node, &key) else { return };
@@ -203,7 +213,8 @@ impl<'a> CausalSession<'a> {
         let values = values_of(&get);
         let context = self.see(get.context);
         let operation = CausalSessionOperation::Read(values.clone());
-        let (client, key) = (self.number, key.clone());
+        let client = self.number;
+        let key = key.clone();
         self.events.push(CausalHistoryEvent { client, node, key, invoked, returned, operation });
         Some((values, context))
     }
@@ -216,7 +227,8 @@ impl<'a> CausalSession<'a> {
         operation: CausalSessionOperation,
         context: impl FnOnce(R) -> Option<String>,
     ) {
-        let (client, invoked) = (self.number, self.began.elapsed());
+        let client = self.number;
+        let invoked = self.began.elapsed();
         let returned = match self.wire.send::<R>(node, request) {
             CheckRequestOutcome::Answered(_, result) => {
                 self.see(context(result));

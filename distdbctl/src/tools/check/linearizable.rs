@@ -75,7 +75,8 @@ fn judge(
     match revisions::check(history) {
         Ok(()) => Verdict::Pass,
         Err(found) => {
-            let (property, what) = (found.property, found.what);
+            let property = found.property;
+            let what = found.what;
             Verdict::Violation(ConsistencyViolation { property, what, operations: Vec::new() })
         }
     }
@@ -166,8 +167,8 @@ type ObservedAtRevision = (Observed, Option<u64>);
 
 impl<'a> LinearizabilityClient<'a> {
     fn new(run: &'a CheckRun, read: Option<Read>, number: usize, log: &'a HistoryRecorder) -> Self {
-        let (wire, seen) = (run.wire(), BTreeMap::new());
-        Self { run, read, number, wire, log, writes: 0, seen }
+        let wire = run.wire();
+        Self { run, read, number, wire, log, writes: 0, seen: BTreeMap::new() }
     }
 
     fn operate(&mut self) {

@@ -126,7 +126,8 @@ impl NodeClients {
         node: usize,
         request: Request,
     ) -> CheckRequestOutcome<R> {
-        let (client, is_write) = (&mut self.clients[node], request.is_write());
+        let client = &mut self.clients[node];
+        let is_write = request.is_write();
         let line = client.call_once(&Call::new(request), client.deadline());
         classify(line, is_write)
     }

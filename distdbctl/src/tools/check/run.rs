@@ -107,7 +107,8 @@ impl CheckRun {
         if self.rule.mode() == mode {
             return Ok(());
         }
-        let (is, wanted) = (self.rule.mode().as_str(), mode.as_str());
+        let is = self.rule.mode().as_str();
+        let wanted = mode.as_str();
         let message =
             format!("{} is in {is} mode, but this check needs {wanted} mode", self.prefix);
         let hint =
@@ -134,7 +135,8 @@ impl CheckRun {
         let pace = RequestPacer::new(self);
         let is_done = AtomicBool::new(false);
         let is_over = || is_done.load(Ordering::Relaxed) || self.stop.is_over();
-        let (client, pace) = (&client, &pace);
+        let client = &client;
+        let pace = &pace;
         thread::scope(|scope| {
             let injector =
                 scope.spawn(|| faults::inject(&self.kinds, &self.nodes, self.timeout, &is_over));

@@ -70,8 +70,13 @@ pub(super) fn check(run: &CheckRun) -> Result<CheckFindings, CliError> {
 }
 
 fn nothing(why: &str) -> CheckFindings {
-    let (counts, injected, ran, judged) = Default::default();
-    CheckFindings { counts, injected, ran, judged, verdict: Verdict::Inconclusive(why.to_owned()) }
+    CheckFindings {
+        counts: Default::default(),
+        injected: Default::default(),
+        ran: Duration::ZERO,
+        judged: Duration::ZERO,
+        verdict: Verdict::Inconclusive(why.to_owned()),
+    }
 }
 
 /// The first revision that is not there yet, or an earlier one.
@@ -90,7 +95,8 @@ fn revision(run: &CheckRun) -> Option<u64> {
 /// Writes the last change, at whichever node takes it. Returns its revision.
 fn mark(run: &CheckRun, writes: &mut Vec<RecordedWrite>) -> Result<u64, String> {
     let mut wire = run.wire();
-    let (key, deadline) = (&run.keys[0], Instant::now() + run.settle_timeout);
+    let key = &run.keys[0];
+    let deadline = Instant::now() + run.settle_timeout;
     let mut attempt = 0;
     loop {
         let value = format!("end.{attempt}");
@@ -145,12 +151,14 @@ fn follow(
     let mut client = CliNodeClient::among(&run.nodes[node].globals, sockets, run.timeout);
     (0..node).for_each(|_| client.leave());
     let selection = Selection::Prefix(run.prefix.clone());
-    let (policy, progress) = (client.policy(), Some(PROGRESS));
+    let policy = client.policy();
+    let progress = Some(PROGRESS);
     let begin = |from, after| {
         let watch = Watch { from: Some(from), progress, ..Watch::new(selection.clone()) };
         Watches::new(Clock::Monotonic.now() + after, vec![Request::Watch(watch)], policy)
     };
-    let (mut watches, mut from) = (begin(from, Duration::ZERO), from);
+    let mut watches = begin(from, Duration::ZERO);
+    let mut from = from;
     let mut delivered = DeliveredWatchEvents::default();
     loop {
         let end = *end.lock().unwrap_or_else(PoisonError::into_inner);

@@ -48,7 +48,8 @@ struct CheckWriterClient<'a> {
 
 impl CheckWriterClient<'_> {
     fn write(&mut self) {
-        let (node, key) = (below(self.run.nodes.len()), below(self.run.keys.len()));
+        let node = below(self.run.nodes.len());
+        let key = below(self.run.keys.len());
         let key = self.run.keys[key].clone();
         let value = format!("{}.{}", self.number, self.writes.len());
         let value = (below(100) < PUTS).then_some(value);

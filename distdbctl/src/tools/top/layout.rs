@@ -52,13 +52,16 @@ pub(super) fn rows(cluster: &ClusterSample) -> Vec<TopMemberRow> {
 }
 
 fn row(cluster: &ClusterSample, member: &MemberStatus) -> TopMemberRow {
-    let (report, before) = (cluster.reports.get(&member.name), cluster.before.get(&member.name));
+    let report = cluster.reports.get(&member.name);
+    let before = cluster.before.get(&member.name);
     let rate = |of: fn(&Activity) -> Histogram| {
-        let (now, before) = (&report?.activity, &before?.activity);
+        let now = &report?.activity;
+        let before = &before?.activity;
         // Its time begins again with a restart.
         let us = now.now_us.checked_sub(before.now_us).filter(|us| *us > 0)?;
         let new = of(now).since(&of(before));
-        let (count, is_any) = (new.count() as f64, new.count() > 0);
+        let count = new.count() as f64;
+        let is_any = new.count() > 0;
         Some(RequestRate {
             per_second: count * 1e6 / us as f64,
             mean_ms: is_any.then(|| new.sum_us as f64 / 1e3 / count),
@@ -104,7 +107,8 @@ pub(super) fn lines(cluster: &ClusterSample, (width, height): (usize, usize)) ->
         None => "broadcast mode".to_owned(),
     };
     let rows = rows(cluster);
-    let (up, all) = (rows.iter().filter(|row| row.state != "down").count(), rows.len());
+    let up = rows.iter().filter(|row| row.state != "down").count();
+    let all = rows.len();
     let add = |sum, rate: RequestRate| sum + rate.per_second;
     let writes = rows.iter().filter_map(|row| row.writes).fold(0.0, add);
     let reads = rows.iter().filter_map(|row| row.reads).fold(0.0, add);
@@ -191,7 +195,8 @@ fn prefixes_and_locks(cluster: &ClusterSample, width: usize, rows_max: usize) ->
         format!("{}{rate:>8.1}", cut(&format!("{it}{:left$}", ""), left))
     };
     let lock = |HeldLock { name, holder, waiting }: &HeldLock| {
-        let (name, holder) = (cut_inside(name.as_str(), width / 4), cut(holder, width / 5));
+        let name = cut_inside(name.as_str(), width / 4);
+        let holder = cut(holder, width / 5);
         format!("{name} by {holder}, {waiting} wait")
     };
     let line = |at| {

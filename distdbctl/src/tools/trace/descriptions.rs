@@ -43,7 +43,8 @@ pub(super) fn sentence(name: &str, line: &Value) -> Option<&'static str> {
 }
 
 fn of_raft(name: &str, line: &Value) -> Option<&'static str> {
-    let (is_granted, is_poll) = (line["granted"] == true, line["ballot"] == "Pre");
+    let is_granted = line["granted"] == true;
+    let is_poll = line["ballot"] == "Pre";
     Some(match name {
         "BecomePreCandidate" => "has no leader, and asks who would vote for it",
         "BecomeCandidate" => "started an election for term {term}",

@@ -29,8 +29,11 @@ impl TraceEvent {
     /// None where the line is no event. `now_us` is the node's time when it reported it.
     pub(crate) fn read(line: Value, now_us: Option<u64>) -> Option<Self> {
         let text = |name: &str| Some(line.get(name)?.as_str()?.to_owned());
-        let (node, id, name) = (text("node")?, text("node_id")?, text("ev")?);
-        let (lc, at_us) = (line.get("lc")?.as_u64()?, line.get("at_us")?.as_u64()?);
+        let node = text("node")?;
+        let id = text("node_id")?;
+        let name = text("ev")?;
+        let lc = line.get("lc")?.as_u64()?;
+        let at_us = line.get("at_us")?.as_u64()?;
         let age_us = now_us.map(|now| now.saturating_sub(at_us));
         Some(Self { lc, node, name, line, id, age_us })
     }

@@ -5,7 +5,8 @@ use crate::catalog::ServiceCatalog;
 
 #[test]
 fn a_query_with_any_wrong_byte_gets_a_readable_response_or_none() {
-    let (server, sound) = (server(1), query(Rtype::SRV, 512));
+    let server = server(1);
+    let sound = query(Rtype::SRV, 512);
     for (at, byte) in (0..sound.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
         let mut query = sound.clone();
         query[at] = byte;
@@ -17,7 +18,8 @@ fn a_query_with_any_wrong_byte_gets_a_readable_response_or_none() {
 
 #[test]
 fn a_malformed_query_gets_formerr_if_it_has_a_header() {
-    let (server, sound) = (server(1), query(Rtype::A, 512));
+    let server = server(1);
+    let sound = query(Rtype::A, 512);
     let mut two_opts = [&sound, &sound[sound.len() - OPT_BYTES..]].concat();
     two_opts[11] = 2;
     let looping_name = [&sound[..12], b"\x01a\xc0\x0c\0\x01\0\x01"].concat();

@@ -84,16 +84,18 @@ impl ComparedServers {
         }
         self.servers = logins[0].clone();
         self.change("AuthDisable", &AuthRequest {}).await?;
-        (self.servers, self.root) = (logins[3].clone(), None);
+        self.servers = logins[3].clone();
+        self.root = None;
         Ok(())
     }
 
     /// One call of the Auth service. Those that hash a password are rare, since they are slow.
     pub(crate) async fn manage(&mut self) -> Result<()> {
-        let (name, role) =
-            (self.generator.pick(&USERS).to_owned(), self.generator.pick(&ROLES).to_owned());
+        let name = self.generator.pick(&USERS).to_owned();
+        let role = self.generator.pick(&ROLES).to_owned();
         let (key, range_end) = self.generator.pick(&RANGES);
-        let (key, range_end) = (Bytes::from(key), Bytes::from(range_end));
+        let key = Bytes::from(key);
+        let range_end = Bytes::from(range_end);
         match self.generator.below(200) {
             0..2 => self.add_user(&name).await,
             2 => self.change("UserDelete", &AuthNameRequest { name }).await,
@@ -148,7 +150,8 @@ impl ComparedServers {
 
     /// For a range without an end, etcd 3.5.30 checks only the first key. An empty one has two faults.
     async fn create_watch(&mut self) -> Result<()> {
-        let (watch, [etcd, gateway]) = ([self.generator.watch(false)], &self.servers);
+        let watch = [self.generator.watch(false)];
+        let [etcd, gateway] = &self.servers;
         if !watch[0].range_end.is_empty()
             && watch[0].range_end[..] <= *Ord::max(&watch[0].key[..], b"\0")
         {

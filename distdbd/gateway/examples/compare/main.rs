@@ -35,7 +35,8 @@ async fn main() -> Result<()> {
     let [etcd, gateway, seed, count] = words.as_slice() else {
         bail!("usage: compare ETCD_URL GATEWAY_URL SEED COUNT");
     };
-    let (files, count) = (TlsFiles::default(), count.parse::<usize>()?);
+    let files = TlsFiles::default();
+    let count = count.parse::<usize>()?;
     let servers = [Client::connect(etcd, &files).await?, Client::connect(gateway, &files).await?];
     let mut pair =
         ComparedServers { servers, root: None, generator: RequestGenerator::new(seed.parse()?) };
@@ -63,7 +64,8 @@ impl ComparedServers {
                 _ => self.step().await?,
             }
         }
-        let (revision, [etcd, gateway]) = (self.generator.revision, &self.servers);
+        let revision = self.generator.revision;
+        let [etcd, gateway] = &self.servers;
         let (theirs, ours) =
             tokio::try_join!(streams.0.finish(revision), streams.1.finish(revision))?;
         assert_alike(&live, &theirs, &ours)?;
@@ -216,7 +218,8 @@ fn assert_alike(
             [theirs, ours].map(|delivered| delivered.get(id).map_or(&[][..], Vec::as_slice));
         let differs = |at: &usize| theirs.get(*at) != ours.get(*at);
         if let Some(at) = (0..theirs.len().max(ours.len())).find(differs) {
-            let (theirs, ours) = (json!(theirs.get(at)), json!(ours.get(at)));
+            let theirs = json!(theirs.get(at));
+            let ours = json!(ours.get(at));
             bail!("watch {id} of {watches}, item {at}\netcd:   {theirs}\ndistdb: {ours}");
         }
     }

@@ -78,7 +78,8 @@ impl RequestGenerator {
     }
 
     pub(crate) fn put(&mut self) -> PutRequest {
-        let (ignore_value, ignore_lease) = (self.one_in(12), self.one_in(12));
+        let ignore_value = self.one_in(12);
+        let ignore_lease = self.one_in(12);
         let value = if ignore_value && !self.one_in(8) { Bytes::new() } else { self.value() };
         let lease = self.sometimes(if ignore_lease { 8 } else { 4 }, Self::lease);
         PutRequest {
@@ -134,10 +135,12 @@ impl RequestGenerator {
     fn compare(&mut self) -> Compare {
         let (key, range_end) =
             if self.one_in(4) { self.bounds() } else { (self.key(), Bytes::new()) };
-        let (result, target) = (self.pick(&[0, 1, 2, 3]), self.pick(&[0, 1, 2, 3, 4]));
+        let result = self.pick(&[0, 1, 2, 3]);
+        let target = self.pick(&[0, 1, 2, 3, 4]);
         let result =
             if target == 4 && self.has_negative_lease { self.pick(&[0, 3]) } else { result };
-        let (result, target) = (CompareResult(result), CompareTarget(target));
+        let result = CompareResult(result);
+        let target = CompareTarget(target);
         let mut compare = Compare { result, target, key, range_end, ..Compare::default() };
         match target {
             _ if self.one_in(10) => {}
@@ -206,7 +209,8 @@ impl RequestGenerator {
 
     fn bounds(&mut self) -> (Bytes, Bytes) {
         let mut bound = || if self.one_in(3) { self.pick(&BOUNDS).into() } else { self.key() };
-        let (key, end) = (bound(), bound());
+        let key = bound();
+        let end = bound();
         if self.one_in(4) || end.is_empty() { (self.key(), Bytes::new()) } else { (key, end) }
     }
 
@@ -236,7 +240,8 @@ impl RequestGenerator {
 }
 
 fn is_overlooked(branch: &[RequestOp]) -> bool {
-    let (mut all, mut at) = (Vec::from_iter(branch), 0);
+    let mut all = Vec::from_iter(branch);
+    let mut at = 0;
     while let Some(op) = all.get(at) {
         all.extend(op.request_txn.iter().flat_map(|it| it.success.iter().chain(&it.failure)));
         at += 1;

@@ -63,7 +63,8 @@ pub(crate) async fn login_of(
     context: &CallContext,
     token: String,
 ) -> Result<Option<EtcdLogin>, Status> {
-    let (context, question) = (context.as_gateway(), AuthQuestion::Token(token));
+    let context = context.as_gateway();
+    let question = AuthQuestion::Token(token);
     match query(&context.with_timeout(LAG_MAX), question.clone()).await {
         Ok(facts) => Ok(facts.login),
         Err(_) => match query_locally(&context, question.clone()).await? {
@@ -203,7 +204,8 @@ pub(crate) async fn revoke_permission(
     context: CallContext,
     request: AuthRoleRevokePermissionRequest,
 ) -> AuthChangeResult {
-    let (key, range_end) = (Binary(request.key), Binary(request.range_end));
+    let key = Binary(request.key);
+    let range_end = Binary(request.range_end);
     change(context, AuthChange::RevokePermission { role: request.role, key, range_end }).await
 }
 

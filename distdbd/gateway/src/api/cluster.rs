@@ -55,7 +55,8 @@ pub(crate) async fn status(
     let mut errors = Vec::from_iter(leader.is_none().then(|| Status::NO_LEADER.to_string()));
     let alarm = || format!("memberID:{} alarm:NOSPACE ", context.node.id);
     errors.extend(context.node.lacks_space(&status).then(alarm));
-    let (db_size, raft) = (db_bytes(&status).cast_signed(), status.raft.as_ref());
+    let db_size = db_bytes(&status).cast_signed();
+    let raft = status.raft.as_ref();
     let version = EtcdVersion::of(context.node.cluster_version());
     let quota = raft.and_then(|raft| raft.quota_bytes?.try_into().ok()).unwrap_or(i64::MAX);
     Ok(StatusResponse {

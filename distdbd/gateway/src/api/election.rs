@@ -58,7 +58,8 @@ pub(crate) async fn observe(
 ) -> Result<(), Status> {
     let LeaderRequest { name } = requests.only().await?;
     let prefix = keys::key(&[&name[..], b"/"].concat())?;
-    let (mut revision, mut last_sent) = (0, None);
+    let mut revision = 0;
+    let mut last_sent = None;
     loop {
         let found = match leader_at(&context, &name, std::mem::take(&mut revision)).await {
             Err(status) if status == Status::COMPACTED => continue,

@@ -30,7 +30,8 @@ pub(crate) async fn hash_kv(
 ) -> Result<HashKvResponse, Status> {
     let mut scan = Scan::new(keys::span(ZERO, ZERO)?);
     scan.revision = u64::try_from(revision).ok().filter(|revision| *revision > 0);
-    (scan.read, scan.checksum) = (Some(Read::Stale), Some(INITIAL_HASH));
+    scan.read = Some(Read::Stale);
+    scan.checksum = Some(INITIAL_HASH);
     let (mut page, latest) = checksum_page(&context, scan.clone()).await?;
     let hashed = page.revision.unwrap_or(latest);
     while let Some(rest) = scan.rest(&page) {

@@ -92,14 +92,16 @@ pub(super) async fn read_locally(
     if !is_behind {
         return stale;
     }
-    (scan.read, scan.min_revision) = (Some(Read::Session), Some(known));
+    scan.read = Some(Read::Session);
+    scan.min_revision = Some(known);
     context.with_timeout(LAG_MAX).request_at(Request::Scan(scan)).await.or(stale)
 }
 
 /// Whether this node has lost the state at a revision.
 pub(super) async fn is_compacted(context: &CallContext, revision: u64) -> Result<bool, Status> {
     let mut probe = Scan::new(keys::nothing());
-    (probe.revision, probe.read) = (Some(revision), Some(Read::Stale));
+    probe.revision = Some(revision);
+    probe.read = Some(Read::Stale);
     match context.request::<Page>(Request::Scan(probe)).await {
         Ok(_) => Ok(false),
         Err(error) if error.code() == Some(ErrorCode::Compacted) => Ok(true),
@@ -169,8 +171,10 @@ async fn refusal_of_put(context: &CallContext, request: &PutRequest, status: Sta
 pub(super) fn put_step(request: &PutRequest) -> Result<Step, Status> {
     let mut put = Assign::new(keys::key(&request.key)?);
     let value = Value::try_from(request.value.clone()).map_err(|_| Status::TOO_LARGE)?;
-    (put.value, put.keep_value) = ((!request.ignore_value).then_some(value), request.ignore_value);
-    (put.lease, put.keep_lease) = (keys::lease(request.lease), request.ignore_lease);
+    put.value = (!request.ignore_value).then_some(value);
+    put.keep_value = request.ignore_value;
+    put.lease = keys::lease(request.lease);
+    put.keep_lease = request.ignore_lease;
     put.previous = request.prev_kv;
     Ok(Step::Put(put))
 }

@@ -45,7 +45,8 @@ pub(crate) async fn grant(
     let grant = LeaseGrant { lease, ..LeaseGrant::new(ttl.cast_unsigned() * 1_000) };
     let grant = unlogged(&context, Request::LeaseGrant(grant));
     let (_, revision) = context.request_at::<Lease>(grant).await?;
-    let (header, id) = (context.node.header(revision), keys::lease_id(lease));
+    let header = context.node.header(revision);
+    let id = keys::lease_id(lease);
     Ok(LeaseGrantResponse { header, id, ttl, error: String::new() })
 }
 
@@ -69,7 +70,8 @@ pub(crate) async fn keep_alive(
     mut requests: RequestReader,
     mut sink: ResponseSink,
 ) -> Result<(), Status> {
-    let (mut renewals, mut is_open) = (VecDeque::new(), true);
+    let mut renewals = VecDeque::new();
+    let mut is_open = true;
     while is_open || !renewals.is_empty() {
         let may_read = is_open && renewals.len() < RENEWALS_MAX;
         tokio::select! {
@@ -142,7 +144,8 @@ pub(crate) async fn leases(
     context: CallContext,
     _: LeaseLeasesRequest,
 ) -> Result<LeaseLeasesResponse, Status> {
-    let (mut all, mut next) = (Vec::new(), Some(LeaseList::new()));
+    let mut all = Vec::new();
+    let mut next = Some(LeaseList::new());
     while let Some(list) = next {
         let page: Leases = context.request(Request::LeaseList(list)).await?;
         all.extend(page.leases.iter().map(|it| (it.remaining_ms, it.lease)));

@@ -81,12 +81,16 @@ impl<'a, S: RangePageSource> PagedRangeReader<'a, S> {
     ) -> Result<(Vec<KeyValue>, bool), Status> {
         // Earlier steps of a transaction may have filled its answer.
         if let Some(rest) = scan.rest(&page).filter(|_| page.items.is_empty()) {
-            (page, scan) = (self.source.page(rest.clone()).await?, rest);
+            page = self.source.page(rest.clone()).await?;
+            scan = rest;
         }
-        let (wanted, mut held) = (wanted(&scan, &page), self.held);
-        let (mut kvs, mut is_measured) = (Vec::new(), false);
+        let wanted = wanted(&scan, &page);
+        let mut held = self.held;
+        let mut kvs = Vec::new();
+        let mut is_measured = false;
         loop {
-            let (rest, before) = (scan.rest(&page), kvs.len());
+            let rest = scan.rest(&page);
+            let before = kvs.len();
             kvs.extend(page.items.into_iter().map(keys::pair));
             let size = RangeResponseSize::of(&kvs[before..]);
             held = held.plus(size);
@@ -100,7 +104,8 @@ impl<'a, S: RangePageSource> PagedRangeReader<'a, S> {
                 self.measure(rest.clone(), held.bytes).await?;
                 is_measured = true;
             }
-            (page, scan) = (self.source.page(rest.clone()).await?, rest);
+            page = self.source.page(rest.clone()).await?;
+            scan = rest;
         }
     }
 
@@ -109,7 +114,8 @@ impl<'a, S: RangePageSource> PagedRangeReader<'a, S> {
         while bytes <= ANSWER_BYTES_MAX {
             let page = self.source.page(scan.clone()).await?;
             let Some(rest) = scan.rest(&page) else { return Ok(()) };
-            (bytes, scan) = (bytes + RangeResponseSize::of(&pairs(page.items)).bytes, rest);
+            bytes += RangeResponseSize::of(&pairs(page.items)).bytes;
+            scan = rest;
         }
         Err(too_long())
     }

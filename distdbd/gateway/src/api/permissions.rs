@@ -26,7 +26,8 @@ pub(crate) async fn check_any(context: &CallContext) -> Result<(), String> {
 
 /// Logs when [`check_any`] begins to fail, and when that ends.
 pub(crate) async fn monitor(node: &Arc<NodeHandle>) -> Infallible {
-    let (context, mut was_denied) = (CallContext::new(node, TIMEOUT), false);
+    let context = CallContext::new(node, TIMEOUT);
+    let mut was_denied = false;
     loop {
         let outcome = check_any(&context).await;
         match (&outcome, was_denied) {

@@ -57,7 +57,8 @@ pub(crate) async fn snapshot(
         blob: Bytes::copy_from_slice(blob),
         version: version.to_owned(),
     };
-    let (hasher, mut length) = (BackgroundHasher::new(), 0);
+    let hasher = BackgroundHasher::new();
+    let mut length = 0;
     loop {
         let bytes = piece.data_b64.as_bytes();
         length += bytes.len() as u64;

@@ -162,7 +162,8 @@ impl TxnResponseConverter<'_> {
         }
         let revision = self.revision.cast_signed();
         let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
-        let (reader, mut answer) = (&mut self.reader, ResponseOp::default());
+        let reader = &mut self.reader;
+        let mut answer = ResponseOp::default();
         match (op, result) {
             (TxnOperation::Range(request), StepDone::Scan(page)) => {
                 let found = reader.complete(page, || range::scan_of(request)).await?;

@@ -106,7 +106,8 @@ impl<'a> TxnBranchWriteSet<'a> {
         // Each deletion looks up the puts, so that long transactions take no quadratic time.
         for op in ops.iter().rev() {
             let TxnOperation::Txn(inner) = op else { continue };
-            let (success, failure) = (Self::of(&inner.success)?, Self::of(&inner.failure)?);
+            let success = Self::of(&inner.success)?;
+            let failure = Self::of(&inner.failure)?;
             success.deletes.iter().chain(&failure.deletes).try_for_each(|it| writes.delete(it))?;
             success.puts.union(&failure.puts).try_for_each(|key| writes.put(key))?;
         }
@@ -123,7 +124,8 @@ impl<'a> TxnBranchWriteSet<'a> {
     }
 
     fn delete(&mut self, delete: &'a DeleteRangeRequest) -> Result<(), Status> {
-        let (start, end) = (&delete.key[..], &delete.range_end[..]);
+        let start = &delete.key[..];
+        let end = &delete.range_end[..];
         // etcd takes the end literally here, also the zero byte that means no end.
         let covers = |key: &&[u8]| if end.is_empty() { *key == start } else { *key < end };
         let is_put = self.puts.range(start..).next().is_some_and(covers);

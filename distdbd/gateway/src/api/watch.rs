@@ -68,7 +68,8 @@ pub(crate) async fn watch(
     sink: ResponseSink,
 ) -> Result<(), Status> {
     let mut stream = WatchStream::new(context, sink);
-    let (account, inbox) = (Arc::clone(&stream.sink.account), Arc::clone(&stream.feeds.inbox));
+    let account = Arc::clone(&stream.sink.account);
+    let inbox = Arc::clone(&stream.feeds.inbox);
     // A stream goes on after the client's last request.
     let mut is_open = true;
     loop {
@@ -176,7 +177,8 @@ impl WatchStream {
         while self.creating.is_empty() {
             let Some(request) = self.held.pop_front() else {
                 // An idle stream keeps no memory for them.
-                (self.creating, self.held) = Default::default();
+                self.creating = VecDeque::new();
+                self.held = VecDeque::new();
                 break;
             };
             self.serve(request)?;
@@ -345,7 +347,8 @@ impl WatchStream {
 
     /// The daemon has refused a subscription, or ended it.
     fn on_ended(&mut self, id: i64, failure: Failure) -> Result<(), Status> {
-        let (code, floor) = (failure.code, failure.floor);
+        let code = failure.code;
+        let floor = failure.floor;
         let status = Status::from(Error::new(ErrorKind::Node(code), failure.message));
         let is_new = self.creates_before(id).is_some();
         if code == ErrorCode::SlowConsumer || code == ErrorCode::Overloaded && !is_new {
@@ -359,15 +362,16 @@ impl WatchStream {
         self.remove(id);
         if let Some(floor) = floor {
             self.confirm(id, self.node.revision());
-            let (compact_revision, response) = (floor.get().cast_signed(), self.response(id, 0));
+            let compact_revision = floor.get().cast_signed();
+            let response = self.response(id, 0);
             self.sink.push(&WatchResponse { canceled: true, compact_revision, ..response });
         } else if is_new {
             self.take_back_creates();
             self.creating.clear();
             self.refuse(watcher::reason(&status));
         } else {
-            let (cancel_reason, response) =
-                (watcher::reason(&status), self.response(id, self.node.revision()));
+            let cancel_reason = watcher::reason(&status);
+            let response = self.response(id, self.node.revision());
             self.sink.push(&WatchResponse { canceled: true, cancel_reason, ..response });
         }
         Ok(())
@@ -391,7 +395,8 @@ impl WatchStream {
         progress: &Progressed,
         has_capacity: bool,
     ) {
-        let (revision, latest) = (progress.revision, progress.latest);
+        let revision = progress.revision;
+        let latest = progress.latest;
         self.node.note_revision(latest);
         self.feeds.on_answered(ticket);
         // While one watcher catches up, the others are ahead of `revision`.

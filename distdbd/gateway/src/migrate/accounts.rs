@@ -25,7 +25,8 @@ pub(super) async fn copy(
     client: &Client,
     login: Option<(&str, &str)>,
 ) -> Result<MigratedEtcdAccounts> {
-    let (mut copied, is_enabled) = (MigratedEtcdAccounts::default(), is_enabled(client).await?);
+    let mut copied = MigratedEtcdAccounts::default();
+    let is_enabled = is_enabled(client).await?;
     // Otherwise etcd has not checked it.
     let login = login.filter(|_| is_enabled);
     let (mut users, roles) = copied.names(client, login.map(|(name, _)| name)).await?;
@@ -46,7 +47,8 @@ pub(super) async fn copy(
         copied.accounts.change(&password::enabling())?;
     }
     if users.len() + roles.len() > 0 {
-        let (users, roles) = (users.len(), roles.len());
+        let users = users.len();
+        let roles = roles.len();
         let state = if is_enabled { "enabled" } else { "disabled" };
         copied
             .notices

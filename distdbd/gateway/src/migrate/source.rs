@@ -93,8 +93,8 @@ pub(super) async fn copy(client: &Client, lease_owner: &str) -> Result<EtcdConte
     let uid = User::from_name(lease_owner).ok().flatten().map_or(u32::MAX, |it| it.uid.as_raw());
     source.lease_owner = Some(Actor::new(uid, lease_owner, &source.node));
     source.revision = header.revision.try_into()?;
-    let (builder, revision, refused) =
-        (Builder::new(source), header.revision, UnmigratableKeys::default());
+    let builder = Builder::new(source);
+    let revision = header.revision;
     let mut copy = EtcdContents {
         builder,
         revision,
@@ -102,7 +102,7 @@ pub(super) async fn copy(client: &Client, lease_owner: &str) -> Result<EtcdConte
         keys: 0,
         leases: 0,
         shortened: Vec::new(),
-        refused,
+        refused: UnmigratableKeys::default(),
     };
     let listed: LeaseLeasesResponse =
         client.unary("Lease/LeaseLeases", &LeaseLeasesRequest {}).await?;
@@ -126,7 +126,8 @@ impl EtcdContents {
         leases: &mut BTreeSet<i64>,
     ) -> Result<()> {
         let style = ProgressStyle::with_template("{wide_bar} {pos}/{len} keys, {eta} left")?;
-        let (progress, mut limit) = (ProgressBar::new(count as u64).with_style(style), PAGE_KEYS.0);
+        let progress = ProgressBar::new(count as u64).with_style(style);
+        let mut limit = PAGE_KEYS.0;
         loop {
             range.limit = limit.try_into()?;
             let RangeResponse { kvs, more, .. } = client.unary("KV/Range", &range).await?;
@@ -168,8 +169,8 @@ impl EtcdContents {
 fn entry(kv: &KeyValue) -> Result<Entry> {
     let value = Value::try_from(kv.value.clone())?;
     let mut entry = Entry::new(Key::from_bytes(&kv.key)?, value, kv.mod_revision.try_into()?);
-    (entry.create_revision, entry.version) =
-        (kv.create_revision.try_into()?, kv.version.try_into()?);
+    entry.create_revision = kv.create_revision.try_into()?;
+    entry.version = kv.version.try_into()?;
     entry.lease = LeaseId(kv.lease.cast_unsigned()).or_none();
     Ok(entry)
 }
@@ -195,7 +196,8 @@ pub(super) fn report_shortened(leases: &[(i64, i64)]) {
 /// since the revision ends a second after the restore.
 fn lease(found: &LeaseTimeToLiveResponse) -> Item {
     let ms = |seconds: i64| seconds.clamp(1, TTL_MAX).cast_unsigned() * 1_000;
-    let (ttl_ms, remaining_ms) = (ms(found.granted_ttl), ms(found.ttl.saturating_add(1)));
+    let ttl_ms = ms(found.granted_ttl);
+    let remaining_ms = ms(found.ttl.saturating_add(1));
     let id = LeaseId(found.id.cast_unsigned());
     Item::Lease { id, ttl_ms, remaining_ms: remaining_ms.min(ttl_ms) }
 }

@@ -71,7 +71,8 @@ impl LeaderMonitor {
 
     /// Waits for a recent status, and for an election that has just begun.
     async fn settled(&self) {
-        let (mut polls, mut changes) = (self.polled_at.subscribe(), self.presence.subscribe());
+        let mut polls = self.polled_at.subscribe();
+        let mut changes = self.presence.subscribe();
         if polls.borrow().elapsed() > STATUS_AGE_MAX {
             self.poll_wanted.notify_one();
             let _ = timeout(POLL_TIME_MAX, polls.changed()).await;

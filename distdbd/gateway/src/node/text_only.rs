@@ -72,7 +72,8 @@ fn text_from(bound: &[u8]) -> Option<String> {
 fn first_letter_above(bytes: &[u8]) -> Option<char> {
     // The numbers of surrogates stand for the first character after them.
     let letter = |number| char::from_u32(number).unwrap_or('\u{e000}');
-    let (mut low, mut high) = (0, u32::from(char::MAX) + 1);
+    let mut low = 0;
+    let mut high = u32::from(char::MAX) + 1;
     while low < high {
         let middle = low.midpoint(high);
         match letter(middle).encode_utf8(&mut [0; 4]).as_bytes() > bytes {
@@ -96,9 +97,10 @@ mod tests {
         let pairs = bytes.iter().flat_map(|a| bytes.map(|b| [*a, b]));
         for whole in pairs.flat_map(|[a, b]| bytes.map(|c| [a, b, c])) {
             for bound in [&whole[..1], &whole[..2], &whole] {
-                let (below, from) =
-                    (Span::bytes(b"", None, Some(bound)), Span::bytes(b"", Some(bound), None));
-                let (below, from) = (span(&below), span(&from));
+                let below = Span::bytes(b"", None, Some(bound));
+                let from = Span::bytes(b"", Some(bound), None);
+                let below = span(&below);
+                let from = span(&from);
                 for key in &keys[1..] {
                     let is_below = key.as_bytes() < bound;
                     let found = (below.contains(key), from.contains(key));

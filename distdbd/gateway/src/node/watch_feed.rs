@@ -170,7 +170,8 @@ impl WatchFeedRouter {
     /// Returns why it has ended, as the streams are to take it.
     async fn read(&self, mut lines: NodeLineReader) -> Failure {
         // If the daemon turns the connection away, another would fare no better.
-        let (mut code, mut bytes) = (ErrorCode::ShuttingDown, 0);
+        let mut code = ErrorCode::ShuttingDown;
+        let mut bytes = 0;
         let mut decoder = WatchFeedDecoder::default();
         while let Ok(line) = lines.next().await {
             let length = line.len();

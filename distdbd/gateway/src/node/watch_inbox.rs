@@ -115,7 +115,8 @@ impl WatchInbox {
         update: WatchUpdate,
         bytes: usize,
     ) -> bool {
-        let (mut state, mut entry) = (self.state(), WatchInboxEntry::short(ticket, update));
+        let mut state = self.state();
+        let mut entry = WatchInboxEntry::short(ticket, update);
         let mut fits = true;
         if let WatchUpdate::Events { revision, .. } = entry.update {
             let all_max = if state.bytes < NEAR_BYTES { ALL_BYTES_MAX } else { ALL_BYTES_MAX / 2 };
@@ -180,7 +181,8 @@ mod tests {
 
     #[test]
     fn ticks_neither_wake_an_idle_stream_nor_pile_up() {
-        let (inbox, mut context) = (WatchInbox::default(), Context::from_waker(Waker::noop()));
+        let inbox = WatchInbox::default();
+        let mut context = Context::from_waker(Waker::noop());
         let mut ready = pin!(inbox.ready());
         for _ in 0..100 {
             assert!(ready.as_mut().poll(&mut context).is_pending());

@@ -134,7 +134,8 @@ mod tests {
             "meta": { "create_revision": 2, "mod_revision": 2, "version": 1 },
         });
         let events: Events = serde_json::from_str(&format!("[{event}]")).expect("JSON");
-        let (id, mut bytes) = (Some(Id::Unsigned(id)), Vec::new());
+        let id = Some(Id::Unsigned(id));
+        let mut bytes = Vec::new();
         let line = WatchLine::Events { id, events, revision: 2, more: false, mode: None };
         frame::append(&mut bytes, |bytes| line.append_to(bytes));
         bytes

@@ -119,7 +119,8 @@ mod tests {
         let range = RangeResponse { kvs, count: 9, header: Some(Default::default()), more: false };
         let op = ResponseOp { response_range: Some(range.into()), ..ResponseOp::default() };
         let responses = vec![op.clone(), ResponseOp::default(), op];
-        let (message, mut json) = (TxnResponse { responses, ..Default::default() }, Vec::new());
+        let message = TxnResponse { responses, ..Default::default() };
+        let mut json = Vec::new();
         message.write_json(&mut json);
         for (is_json, whole) in [(true, json), (false, message.encode_to_vec())] {
             let mut writing =

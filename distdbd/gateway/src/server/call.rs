@@ -199,8 +199,8 @@ fn identify(
     format: WireFormat,
     headers: &HeaderMap,
 ) -> (CallPrincipal, Option<Box<[u8]>>) {
-    let (settings, anonymous) =
-        (&connection.node.settings, CallPrincipal::Anonymous(connection.client.ip()));
+    let settings = &connection.node.settings;
+    let anonymous = CallPrincipal::Anonymous(connection.client.ip());
     let (identity, token) = match token_of(headers, format) {
         _ if !settings.has_auth => return (CallPrincipal::Gateway, None),
         _ if rule == MethodAuthRequirement::Open => (None, None),

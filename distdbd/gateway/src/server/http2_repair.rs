@@ -49,8 +49,14 @@ enum Http2RepairPhase {
 
 impl<R> Http2RepairStream<R> {
     pub(super) fn new(client: R) -> Self {
-        let (input, output) = Default::default();
-        Self { client, phase: Http2RepairPhase::Preface, input, output, passing: 0, block: 0 }
+        Self {
+            client,
+            phase: Http2RepairPhase::Preface,
+            input: BytesMut::default(),
+            output: Bytes::new(),
+            passing: 0,
+            block: 0,
+        }
     }
 
     /// Takes the next piece of output from the input. It is empty if that needs more input.
@@ -163,7 +169,8 @@ impl Http2HeaderCodec {
     }
 
     fn encode_without_authority(&mut self, headers: Headers) -> io::Result<Bytes> {
-        let (stream, is_last) = (headers.stream_id(), headers.is_end_stream());
+        let stream = headers.stream_id();
+        let is_last = headers.is_end_stream();
         let (mut pseudo, fields) = headers.into_parts();
         pseudo.authority = None;
         // A new frame, because the codec writes neither padding nor priorities.

@@ -104,8 +104,10 @@ mod tests {
     #[tokio::test]
     async fn all_that_was_written_arrives_while_the_connection_waits() {
         let (ours, mut theirs) = duplex(1_000);
-        let (transport, mut received) = (ClientTransport::new(ours), vec![0; 3 * BUFFER_BYTES + 1]);
-        let (mut writer, sent) = (transport.clone(), vec![7; received.len()]);
+        let transport = ClientTransport::new(ours);
+        let mut received = vec![0; 3 * BUFFER_BYTES + 1];
+        let mut writer = transport.clone();
+        let sent = vec![7; received.len()];
         let mut connection = pin!(async {
             for piece in sent.chunks(300) {
                 writer.write_all(piece).await?;

@@ -131,7 +131,8 @@ impl PemFile {
 /// Our own certificate with its key. The other end judges it, so unlike rustls' constructors, this
 /// takes one of X.509 version 1, too.
 pub(crate) fn identity(cert: &PemFile, key: &PemFile) -> Result<Arc<SingleCertAndKey>> {
-    let (chain, name) = (cert.certificates()?, &key.name);
+    let chain = cert.certificates()?;
+    let name = &key.name;
     let secret = PrivateKeyDer::from_pem_slice(&key.bytes).map_err(|_| {
         anyhow!(
             "{name} has no unencrypted private key in PEM; convert it with 'openssl pkey -in {name}'"

@@ -37,7 +37,8 @@ where
     if stream.ready(Interest::READABLE).await?.is_read_closed() {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    let (mut handshake, mut left) = (Box::pin(begin(stream)), CLIENT_TIME_MAX);
+    let mut handshake = Box::pin(begin(stream));
+    let mut left = CLIENT_TIME_MAX;
     let wakeup = Arc::new(HandshakeWakeup(Notify::new()));
     loop {
         let waker = Waker::from(Arc::clone(&wakeup));

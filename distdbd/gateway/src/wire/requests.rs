@@ -45,8 +45,14 @@ pub(crate) struct RequestReader {
 
 impl RequestReader {
     pub(crate) fn new(body: Incoming, format: WireFormat) -> Self {
-        let (buffer, outline, held) = Default::default();
-        Self { body, format, buffer, outline, held, expanded: None }
+        Self {
+            body,
+            format,
+            buffer: BytesMut::default(),
+            outline: JsonObjectEndFinder::default(),
+            held: Vec::new(),
+            expanded: None,
+        }
     }
 
     /// The message of a call that has only one. In JSON, an empty body is an empty message.
@@ -71,7 +77,8 @@ impl RequestReader {
         let bytes = self.next_bytes().await?;
         self.expanded = None;
         if !self.held.is_empty() && self.buffer.len() <= SHORT_BYTES_MAX {
-            (self.buffer, self.held) = (self.buffer[..].into(), Vec::new());
+            self.buffer = self.buffer[..].into();
+            self.held = Vec::new();
         }
         bytes.map(|bytes| decode(bytes, self.format)).transpose()
     }
@@ -102,7 +109,8 @@ impl RequestReader {
 
     /// Like etcd, it knows only gzip. All limits apply to the result.
     fn decompress(&mut self, compressed: &[u8]) -> Result<Bytes, Status> {
-        let (decoder, mut message) = (MultiGzDecoder::new(compressed), Vec::new());
+        let decoder = MultiGzDecoder::new(compressed);
+        let mut message = Vec::new();
         if decoder.header().is_none() {
             return Err(Status::own(Code::Unimplemented, "only gzip compression is supported"));
         }
@@ -210,8 +218,9 @@ mod tests {
 
     #[test]
     fn objects_are_found_however_they_arrive() {
-        let (mut outline, mut buffer, mut found) =
-            (JsonObjectEndFinder::default(), BytesMut::new(), Vec::new());
+        let mut outline = JsonObjectEndFinder::default();
+        let mut buffer = BytesMut::new();
+        let mut found = Vec::new();
         for byte in br#" {"a":{"b":"}\"\\"}} {} "# {
             buffer.extend([byte]);
             found.extend(outline.split(&mut buffer).expect("it is JSON"));

@@ -125,7 +125,8 @@ pub(crate) fn plain(code: StatusCode, kind: &'static str, text: String) -> HttpR
 
 /// The last line of a JSON stream that has failed.
 pub(crate) fn stream_error(Status { code, message }: &Status) -> String {
-    let (grpc, http) = (*code as u8, code.http());
+    let grpc = *code as u8;
+    let http = code.http();
     let error = json!({ "error": {
         "code": grpc,
         "grpc_code": grpc,

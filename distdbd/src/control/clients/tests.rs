@@ -50,7 +50,8 @@ fn key() -> Key {
 async fn a_request_frees_its_time_slice_after_its_round_without_an_answer() {
     let mut clients =
         ConnectedClients::new(Arc::new(ClientMemoryBudget::new(1_000)), RequestMetrics::default());
-    let (_ends, share) = (connect(&mut clients, 1), clients.budget.share(70_001));
+    let _ends = connect(&mut clients, 1);
+    let share = clients.budget.share(70_001);
     let take =
         || tokio::time::timeout(Duration::ZERO, share.throttle.time_slice(RequestCost::HIGH));
     for sequence in 1..=3 {
@@ -93,8 +94,9 @@ async fn only_some_of_many_long_answers_are_written_at_a_time() {
     let (_theirs, flow) = connect(&mut clients, 1);
     let value = Value::try_from(vec![b'x'; VALUE_BYTES_MAX]).expect("it may be so long");
     let (value, value_b64) = split(value);
-    let (found, token, lease, holders, waiting) = (true, Some(7), None, 1, 0);
-    let holder = Holder { found, token, value, value_b64, lease, holders, waiting };
+    let token = Some(7);
+    let holder =
+        Holder { found: true, token, value, value_b64, lease: None, holders: 1, waiting: 0 };
     let leader = Request::Leader(Leader { after: Some(1), ..Leader::new(key()) });
     for sequence in 0..10 {
         let reply = Reply::Holder(holder.clone());

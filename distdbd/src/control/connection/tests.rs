@@ -10,11 +10,10 @@ const QUIET: Duration = Duration::from_millis(50);
 fn connect() -> (UnixStream, mpsc::Receiver<ClientInput>, Arc<ClientMemoryBudget>) {
     let (ours, theirs) = UnixStream::pair().expect("sockets");
     let (inputs, driver) = mpsc::channel(1_000);
-    let (node, budget) = ("node1".parse().expect("a name"), Arc::new(ClientMemoryBudget::new(1)));
-    let (peer, flow) = (
-        UnixPeerCredentials::of(&ours).expect("ids"),
-        ClientFlowControl::new(&budget, 0).expect("a permit"),
-    );
+    let node = "node1".parse().expect("a name");
+    let budget = Arc::new(ClientMemoryBudget::new(1));
+    let peer = UnixPeerCredentials::of(&ours).expect("ids");
+    let flow = ClientFlowControl::new(&budget, 0).expect("a permit");
     tokio::spawn(serve(ours, peer, flow, 1, node, inputs, &TaskTracker::new()));
     (theirs, driver, budget)
 }
@@ -101,7 +100,8 @@ async fn a_malformed_frame_is_refused_by_name_and_ends_the_connection() {
         (b"\xfb\0\0\0\x06\0\0\0\x02{}{", "does not end with a newline"),
         (b"\xfb\0\0\0\x06\0\0\0\x03{}\n", "do not add up"),
     ] {
-        let ((mut theirs, _driver, _), mut output) = (connect(), String::new());
+        let (mut theirs, _driver, _) = connect();
+        let mut output = String::new();
         theirs.write_all(input).await.expect("it is read");
         theirs.shutdown().await.expect("it is open");
         theirs.read_to_string(&mut output).await.expect("it ends");
@@ -115,7 +115,8 @@ async fn giving_way_does_not_overtake_the_answer_to_a_request_without_id() {
     let (mut theirs, mut driver, budget) = connect();
     let put = format!("{{\"op\":\"put\",\"key\":\"k\",\"value\":\"{}\"}}", "v".repeat(6_000));
     theirs.write_all(format!("{put}\n{{\"op\":\"live\"}}\n").as_bytes()).await.expect("it is read");
-    let (_opened, _request) = (driver.recv().await, driver.recv().await);
+    let _opened = driver.recv().await;
+    let _request = driver.recv().await;
     let permits = &budget.share(0).long_lines;
     let _others: Vec<_> = std::iter::from_fn(|| permits.try_take()).collect();
     assert!(permits.take_within(ADMISSION_TIME_MAX).await.is_some(), "it gives way");

@@ -145,7 +145,8 @@ impl UserThrottle {
             sleep(WINDOW_WAIT_MAX.min(*pause)).await;
             *pause = Duration::ZERO;
         }
-        let (begun, parsed) = (Instant::now(), parse());
+        let begun = Instant::now();
+        let parsed = parse();
         *pause += begun.elapsed() * PAUSE_FACTOR;
         parsed
     }

@@ -72,7 +72,8 @@ impl ClientFlowControl {
         agent: &Arc<ConnectedAgent>,
     ) -> Option<Arc<Self>> {
         let slot = budget.agent_connection(agent.account(), &agent.role)?;
-        let (flow, broken) = (Self::of(budget, slot), agent.gone.child_token());
+        let flow = Self::of(budget, slot);
+        let broken = agent.gone.child_token();
         Some(Arc::new(Self { agent: Some(Arc::clone(agent)), broken, ..flow }))
     }
 

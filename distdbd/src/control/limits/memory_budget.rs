@@ -121,7 +121,8 @@ impl RequestPermits {
     /// The request has to wait for long: gives back what other requests need to be read at all.
     /// A write keeps its permit among the lists, since its answer can't be refused afterwards.
     pub(crate) fn let_others_pass(&mut self, is_write: bool) {
-        (self.time_slice, self.in_flight) = (None, None);
+        self.time_slice = None;
+        self.in_flight = None;
         self.list.take_if(|_| !is_write);
     }
 }
@@ -372,7 +373,8 @@ mod tests {
             let share = budget.share(uid);
             std::iter::from_fn(|| RequestPermits::for_watch(&share, line_bytes)).collect::<Vec<_>>()
         };
-        let (short, long) = (fill(70_001, 200), fill(70_002, 3_000));
+        let short = fill(70_001, 200);
+        let long = fill(70_002, 3_000);
         assert!((100_000..130_000).contains(&short.len()), "{}", short.len());
         assert!((20_000..25_000).contains(&long.len()), "{}", long.len());
         assert!(budget.share(70_001).requests.try_take().is_some());

@@ -206,7 +206,8 @@ mod tests {
             ("fsid=d9964e727942e7b2", "subvol=100", true),
             ("", "subvol=100", true),
         ] {
-            let (one, other) = (mark(one), mark(other));
+            let one = mark(one);
+            let other = mark(other);
             assert_eq!([one.is_of_same(other), other.is_of_same(one)], [is_same; 2], "{one:?}");
             assert_eq!(FileIdentity::read(&one.line()), Some(one));
         }

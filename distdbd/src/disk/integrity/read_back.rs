@@ -101,7 +101,8 @@ impl FileReadBackSamples {
                 return Ok(false);
             }
         }
-        (self.earlier, self.version) = ([self.settled.clone(), self.latest.clone()], version);
+        self.earlier = [self.settled.clone(), self.latest.clone()];
+        self.version = version;
         Ok(true)
     }
 }
@@ -113,9 +114,10 @@ mod tests {
     #[test]
     fn an_older_copy_is_noticed_although_writes_go_on() {
         let directory = tempfile::tempdir().expect("a directory");
-        let (path, start) = (directory.path().join("file"), Instant::now());
-        let (file, mut read_back) =
-            (File::create(&path).expect("space"), DiskReadBackCheck::default());
+        let path = directory.path().join("file");
+        let start = Instant::now();
+        let file = File::create(&path).expect("space");
+        let mut read_back = DiskReadBackCheck::default();
         let mut write = |offset, bytes: &[u8], intervals| {
             file.write_all_at(bytes, offset).expect("space");
             read_back.on_write("file", offset, bytes);

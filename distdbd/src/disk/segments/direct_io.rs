@@ -80,14 +80,17 @@ impl DirectIoSegment {
                 }
                 outcome => outcome?,
             }
-            (offset, bytes) = (offset + piece.len() as u64, rest);
+            offset += piece.len() as u64;
+            bytes = rest;
         }
         Ok(true)
     }
 
     fn write_blocks(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let (head, has_head) = (head_of(offset), self.end.take() == Some(offset));
-        let (start, used) = (offset - head as u64, head + bytes.len());
+        let head = head_of(offset);
+        let has_head = self.end.take() == Some(offset);
+        let start = offset - head as u64;
+        let used = head + bytes.len();
         let padded = self.padded_length(start, used);
         let aligned = self.buffer.as_ptr().addr().wrapping_neg() % BLOCK_BYTES;
         let blocks = &mut self.buffer[aligned..aligned + padded];

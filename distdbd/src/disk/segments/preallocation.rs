@@ -70,7 +70,8 @@ impl SegmentPreallocation {
         zeros: u64,
         sync: bool,
     ) -> io::Result<Self> {
-        let ((result_sender, reserved), own) = (mpsc::channel(), name.to_owned());
+        let (result_sender, reserved) = mpsc::channel();
+        let own = name.to_owned();
         let (pace, pauses) = zero_fill_pacing::start();
         let thread = spawn(move || {
             let mut temporary = reserve(&directory, &own, bytes, sync)?;
@@ -96,7 +97,8 @@ impl SegmentPreallocation {
         let Self { name, bytes, begun, reserved, pace, thread } = self;
         drop(pace);
         let file = reserved.recv_timeout(timeout.saturating_sub(begun.elapsed()));
-        let (own, has_failed) = (name.clone(), matches!(file, Err(RecvTimeoutError::Disconnected)));
+        let own = name.clone();
+        let has_failed = matches!(file, Err(RecvTimeoutError::Disconnected));
         let change: QueuedDiskOperation = if has_failed || thread.is_finished() {
             let temporary = join(thread)?;
             Box::new(move |_| temporary.rename(&own))
@@ -117,7 +119,8 @@ impl PreallocatedSegment {
             self.promised = self.promised.max(bytes);
             return Ok(SegmentGrowOutcome::Unchanged);
         };
-        let ((running, ended), before) = (mpsc::channel::<()>(), self.bytes);
+        let (running, ended) = mpsc::channel::<()>();
+        let before = self.bytes;
         let thread = spawn(move || {
             let _running = running;
             allocate(&file, before, bytes).or_else(|error| file.set_len(before).and(Err(error)))
@@ -128,7 +131,8 @@ impl PreallocatedSegment {
         } else {
             join(thread).map(|()| SegmentGrowOutcome::Done)?
         };
-        (self.bytes, self.promised) = (bytes, bytes);
+        self.bytes = bytes;
+        self.promised = bytes;
         Ok(growth)
     }
 
@@ -241,12 +245,16 @@ mod tests {
     fn hanging(
         work: impl FnOnce() -> io::Result<TempFile> + Send + 'static,
     ) -> (SegmentPreallocation, mpsc::Sender<()>) {
-        let ((resume, resumed), (result_sender, reserved)) = (mpsc::channel(), mpsc::channel());
+        let (resume, resumed) = mpsc::channel();
+        let (result_sender, reserved) = mpsc::channel();
         let thread = spawn(move || {
-            let (_result_sender, _) = (result_sender, resumed.recv());
+            let _result_sender = result_sender;
+            let _ = resumed.recv();
             work()
         });
-        let (name, begun, (pace, _)) = (NAME.to_owned(), Instant::now(), zero_fill_pacing::start());
+        let name = NAME.to_owned();
+        let begun = Instant::now();
+        let (pace, _) = zero_fill_pacing::start();
         let thread = thread.expect("a thread");
         (SegmentPreallocation { name, bytes: 4_096, begun, reserved, pace, thread }, resume)
     }

@@ -85,7 +85,8 @@ fn log(node: &Node, call: &mut Call) -> Option<LoggedRequest> {
     let is_named = call.request.etcd_user().is_some_and(|it| !it.name.is_empty());
     let allowed = node.permit(call).is_ok() && (is_named || node.would_authorize(&call.request));
     let (uid, user, node) = call.user.as_ref()?.actor.parts()?;
-    let (op, what) = (call.request.name(), || details(call.request.unwrapped()));
+    let op = call.request.name();
+    let what = || details(call.request.unwrapped());
     let etcd_user = call.request.etcd_user().map(|it| &*it.name).filter(|it| !it.is_empty());
     // Anybody can send refused requests without end.
     if !(administers && allowed) {
@@ -94,7 +95,8 @@ fn log(node: &Node, call: &mut Call) -> Option<LoggedRequest> {
     }
     let what = what();
     tracing::info!(node, user, uid, etcd_user, op, %what, "change requested");
-    let (user, etcd_user) = (user.to_owned(), etcd_user.map(str::to_owned));
+    let user = user.to_owned();
+    let etcd_user = etcd_user.map(str::to_owned);
     Some(LoggedRequest { user, uid, etcd_user, op, what })
 }
 

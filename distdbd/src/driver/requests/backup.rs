@@ -122,7 +122,8 @@ impl BackupEncoder {
                 self.answer(Err(none_open()));
                 continue;
             };
-            (self.revision, self.bytes) = (source.contents.state.revision, Vec::new());
+            self.revision = source.contents.state.revision;
+            self.bytes = Vec::new();
             let written = source.write(&params, last.as_ref().map(|(then, _)| &**then), &mut self);
             last = written.and_then(|()| self.send_piece(false)).ok().map(|()| (source, params));
         }

@@ -53,7 +53,8 @@ impl io::Write for RecentLogLines {
 
 /// The flags, without the token. A flag for a file may hold a token or the secret by mistake.
 pub(crate) fn settings(args: &DaemonArgs) -> Vec<String> {
-    let (join, join_file) = (Vec::new(), args.join_file.clone().filter(|it| it.exists()));
+    let join = Vec::new();
+    let join_file = args.join_file.clone().filter(|it| it.exists());
     let shown = format!("{:?}", DaemonArgs { join, join_file, secret_file: None, ..args.clone() });
     let fields = shown.trim_start_matches("DaemonArgs { ").trim_end_matches(" }");
     fields.split(", ").filter(|it| !it.starts_with("secret_file:")).map(str::to_owned).collect()
@@ -66,7 +67,8 @@ impl Driver {
         id: RequestId,
         params: &Inspect,
     ) -> Option<Result<Reply, Failure>> {
-        let (own, has_keys) = (self.node.hello().name, params.keys || params.activity);
+        let own = self.node.hello().name;
+        let has_keys = params.keys || params.activity;
         let purpose = if params.activity { Purpose::Activity } else { Purpose::Report };
         let to_reply =
             move |report| Reply::Report(if has_keys { report } else { without_keys(report) });
@@ -78,7 +80,8 @@ impl Driver {
         };
         let shared = self.peers.shared().clone();
         let fetched = remote_report::fetch(member.id, member.address.clone(), purpose, shared);
-        let (answers, name) = (self.answers.clone(), member.name.clone());
+        let answers = self.answers.clone();
+        let name = member.name.clone();
         tokio::spawn(async move {
             let silent =
                 |error| Failure::new(ErrorCode::Timeout, format!("can't reach {name}: {error}"));

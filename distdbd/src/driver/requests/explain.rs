@@ -48,7 +48,8 @@ impl Driver {
         timeout: Option<Duration>,
     ) {
         self.pending_explains.waiting += 1;
-        let (mut progress, inputs) = (self.join_survey(), self.peers.shared().inputs.clone());
+        let mut progress = self.join_survey();
+        let inputs = self.peers.shared().inputs.clone();
         let time_max = timeout.map_or(Duration::MAX, |timeout| timeout / 2);
         tokio::spawn(async move {
             let complete = async { while progress.changed().await.is_ok() {} };

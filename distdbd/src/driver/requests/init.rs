@@ -34,7 +34,8 @@ impl Driver {
                 .with_hint("to create one, start distdbd with --secret-file instead")
         })?;
         let intent = if params.force { BootstrapIntent::ForcedInit } else { BootstrapIntent::Init };
-        let ((answer, answered), answers) = (oneshot::channel(), self.answers.clone());
+        let (answer, answered) = oneshot::channel();
+        let answers = self.answers.clone();
         discovery.try_send(PendingClusterInit { intent, since: Instant::now(), answer }).map_err(
             |_| {
                 Failure::new(ErrorCode::Overloaded, "too many init requests wait")

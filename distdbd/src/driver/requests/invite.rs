@@ -25,7 +25,8 @@ pub(crate) fn draw_secret(call: &mut Call) -> Option<[u8; 32]> {
     SystemRandom::new().fill(&mut secret).expect("the system has random numbers");
     *verifier = proof::verifier(&secret);
     // A repetition can't get the first answer: that secret is gone.
-    (call.tag, call.once) = (None, None);
+    call.tag = None;
+    call.once = None;
     Some(secret)
 }
 

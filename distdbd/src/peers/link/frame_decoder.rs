@@ -64,7 +64,8 @@ impl PeerFrameDecoder {
             Kind::Clock if frame.pulse().is_some() => stamped.pulse = frame.pulse(),
             Kind::Clock => {
                 let (clock, backup) = frame.stamp()?;
-                (stamped.clock, stamped.backup) = (stamped.clock.max(clock), backup);
+                stamped.clock = stamped.clock.max(clock);
+                stamped.backup = backup;
             }
             Kind::Hello
             | Kind::Refused
@@ -90,11 +91,13 @@ mod tests {
 
     #[test]
     fn a_message_keeps_its_clock_and_size_however_it_is_split() {
-        let (message, mut sent) = (message_frame(), Vec::new());
+        let message = message_frame();
+        let mut sent = Vec::new();
         frame::encode_clock(7, &mut sent);
         fragment::encode(&message[..5], false, &mut sent);
         fragment::encode(&message[5..], true, &mut sent);
-        let (mut incoming, mut buffer) = (PeerFrameDecoder::default(), BytesMut::new());
+        let mut incoming = PeerFrameDecoder::default();
+        let mut buffer = BytesMut::new();
         let taken = sent.iter().filter_map(|byte| {
             buffer.extend_from_slice(&[*byte]);
             incoming.take(&mut buffer).expect("valid")
@@ -105,7 +108,8 @@ mod tests {
 
     #[test]
     fn fragments_must_add_up_to_complete_frames_of_other_kinds() {
-        let (message, mut nested) = (message_frame(), Vec::new());
+        let message = message_frame();
+        let mut nested = Vec::new();
         fragment::encode(&message, true, &mut nested);
         let cut = &message[..message.len() - 1];
         for (inner, error) in [(cut, FrameError::Payload), (&nested, FrameError::Kind(8))] {

@@ -53,7 +53,8 @@ impl FrameReceiveProgress {
         self.bytes += bytes;
         self.waited += now - since;
         if self.bytes > QUEUE_BYTES {
-            (self.bytes, self.waited) = (self.bytes / 2, self.waited / 2);
+            self.bytes /= 2;
+            self.waited /= 2;
         }
     }
 
@@ -76,7 +77,8 @@ mod tests {
     /// Kilobytes arrive at these rates in bytes a second, and then nothing. Returns for how many
     /// milliseconds that counts as contact.
     fn pause_after(parts: &[(usize, u32)], is_incomplete: bool) -> u128 {
-        let (mut arrival, mut now) = (FrameReceiveProgress::default(), Instant::now());
+        let mut arrival = FrameReceiveProgress::default();
+        let mut now = Instant::now();
         for rate in parts.iter().flat_map(|(count, rate)| std::iter::repeat_n(*rate, *count)) {
             arrival.on_wait(now, true, false);
             now += Duration::from_secs(1_000) / rate;
@@ -112,7 +114,8 @@ mod tests {
 
     #[test]
     fn idle_time_does_not_make_a_link_thin() {
-        let (mut arrival, begun) = (FrameReceiveProgress::default(), Instant::now());
+        let mut arrival = FrameReceiveProgress::default();
+        let begun = Instant::now();
         let later = begun + Duration::from_secs(60);
         arrival.on_wait(begun, false, true);
         arrival.on_read(later, 100);

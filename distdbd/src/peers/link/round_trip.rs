@@ -111,7 +111,8 @@ mod tests {
     fn the_round_trip_is_without_the_time_that_the_peer_holds_a_pulse() {
         let begun = Instant::now();
         let at = |ms| begun + Duration::from_millis(ms);
-        let (mut near, mut far) = (RoundTripMeter::new(at(0)), RoundTripMeter::new(at(7)));
+        let mut near = RoundTripMeter::new(at(0));
+        let mut far = RoundTripMeter::new(at(7));
         let sync = Duration::from_millis(300);
         for second in [1_000, 2_000] {
             far.hear(at(second + 40), near.next(at(second), Duration::ZERO).expect("it is due"));

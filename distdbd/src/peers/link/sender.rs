@@ -73,8 +73,15 @@ impl LinkSender {
     ) -> Self {
         let backlog = LinkBacklog::new(peer.protocol_max >= fragment::SINCE_PROTOCOL);
         let state = Mutex::new(LinkSenderState { backlog, ..LinkSenderState::default() });
-        let (work, busy) = Default::default();
-        Self { stream, tls, peer: peer.name.clone(), faults, state, work, busy }
+        Self {
+            stream,
+            tls,
+            peer: peer.name.clone(),
+            faults,
+            state,
+            work: Notify::default(),
+            busy: LinkBusyTime::default(),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, LinkSenderState> {
@@ -148,7 +155,8 @@ impl LinkSender {
     }
 
     fn advance(&self, drained: &Notify) -> io::Result<LinkWriterWaitReason> {
-        let (mut state, now) = (self.lock(), Instant::now());
+        let mut state = self.lock();
+        let now = Instant::now();
         let before = state.backlog.bytes();
         if before > BACKLOG_BYTES_MAX {
             tracing::warn!(peer = %self.peer, "the link is too slow for its messages; disconnecting");

@@ -84,7 +84,8 @@ impl Grpc {
 
     /// Begins a call, and returns its id.
     pub(crate) fn begin(&mut self, method: &str) -> u32 {
-        let (id, path) = (self.next_id, format!("/etcdserverpb.{method}"));
+        let id = self.next_id;
+        let path = format!("/etcdserverpb.{method}");
         self.next_id += 2;
         // POST, http, and then path and content-type by their indexes (RFC 7541, appendix A).
         let head = [0x83, 0x86, 0x04, length(path.as_bytes())[3]];
@@ -201,7 +202,8 @@ impl Grpc {
         let mut head = [0; 9];
         self.stream.read_exact(&mut head)?;
         let [high, middle, low, kind, flags, id @ ..] = head;
-        let (id, bytes) = (u32::from_be_bytes(id), u32::from_be_bytes([0, high, middle, low]));
+        let id = u32::from_be_bytes(id);
+        let bytes = u32::from_be_bytes([0, high, middle, low]);
         let mut payload = vec![0; bytes as usize];
         self.stream.read_exact(&mut payload)?;
         match (kind, flags & END_OR_ACK) {

@@ -41,7 +41,8 @@ fn main() -> io::Result<()> {
     let [op, count, seconds, members @ ..] = words.as_slice() else { return Err(usage()) };
     let (count, seconds): (usize, u32) =
         count.parse().ok().zip(seconds.parse().ok()).ok_or_else(usage)?;
-    let (first, time) = (members.first().ok_or_else(usage)?, Duration::from_secs(seconds.into()));
+    let first = members.first().ok_or_else(usage)?;
+    let time = Duration::from_secs(seconds.into());
     if op == "fill" {
         return ask(Grpc::open(first)?, "put", count, time, 0..KEYS)?.rate().map(drop);
     }
@@ -53,7 +54,8 @@ fn main() -> io::Result<()> {
             scope.spawn(|| ask(Grpc::open(first)?, op, 64, time + time / 8, 0..));
         }
         let start = |(at, member): (usize, &String)| {
-            let (grpc, share) = (Grpc::open(member), (count - at).div_ceil(members.len()));
+            let grpc = Grpc::open(member);
+            let share = (count - at).div_ceil(members.len());
             scope.spawn(move || match op.as_str() {
                 "watch" => watch(grpc?, share, time),
                 _ => ask(grpc?, op, share, time, (at * 1_000..).step_by(7_919)),
@@ -95,7 +97,8 @@ impl LoadResult {
         self.latencies.sort_unstable();
         let [p50, max] = [self.latencies.get(self.latencies.len() / 2), self.latencies.last()]
             .map(|latency| latency.map_or(0, Duration::as_micros));
-        let (failures, requests) = (self.failures, self.failures + self.latencies.len());
+        let failures = self.failures;
+        let requests = self.failures + self.latencies.len();
         format!(r#"{{"requests":{requests},"failures":{failures},"p50_us":{p50},"max_us":{max}}}"#)
     }
 }
@@ -132,7 +135,9 @@ fn ask(
     mut keys: impl Iterator<Item = usize>,
 ) -> io::Result<LoadResult> {
     // For each call: when it began, and whether data has come.
-    let (begun, mut calls, mut tally) = (Instant::now(), BTreeMap::new(), LoadResult::default());
+    let begun = Instant::now();
+    let mut calls = BTreeMap::new();
+    let mut tally = LoadResult::default();
     loop {
         while calls.len() < clients
             && begun.elapsed() < time
@@ -158,7 +163,8 @@ fn ask(
 fn watch(mut grpc: Grpc, watchers: usize, time: Duration) -> io::Result<LoadResult> {
     let stream = grpc.begin("Watch/Watch");
     (0..watchers).try_for_each(|_| grpc.send(stream, &field(1, &field(1, WATCHED)), false))?;
-    let (begun, mut events) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut events = 0;
     while begun.elapsed() < time {
         events += fields(&grpc.next_message()?, workloads::EVENTS).count();
     }

@@ -32,7 +32,8 @@ fn take_varint(from: &mut &[u8]) -> Option<usize> {
 /// Each field with this tag: its number, or its length and its bytes.
 pub(crate) fn fields(mut message: &[u8], tag: usize) -> impl Iterator<Item = (usize, &[u8])> {
     let all = std::iter::from_fn(move || {
-        let (head, value) = (take_varint(&mut message)?, take_varint(&mut message)?);
+        let head = take_varint(&mut message)?;
+        let value = take_varint(&mut message)?;
         Some((head >> 3, value, message.split_off(..if head & 7 == 2 { value } else { 0 })?))
     });
     all.filter(move |field| field.0 == tag).map(|(_, value, bytes)| (value, bytes))

@@ -27,7 +27,9 @@ impl ServerProcesses<'_> {
                 break;
             }
         }
-        let (ticks, written, begun) = (self.ticks()?, self.written()?, Instant::now());
+        let ticks = self.ticks()?;
+        let written = self.written()?;
+        let begun = Instant::now();
         work()?;
         Ok(ServerUsage {
             seconds: begun.elapsed().as_secs_f64(),

@@ -94,7 +94,8 @@ impl EtcdWorkload<'_> {
         let watchers = self.members.iter().map(|member| watch_with_previous(member, "pods"));
         let watchers = watchers.collect::<Result<Vec<_>>>()?;
         let write = |member: &str| {
-            let (grpc, folder) = (&mut Grpc::open(member)?, format!("pods/{member}"));
+            let grpc = &mut Grpc::open(member)?;
+            let folder = format!("pods/{member}");
             self.compare_and_put(grpc, &folder, 11, |sent| sent < each).map(drop)
         };
         let usage = self.servers.measure(|| {
@@ -122,8 +123,8 @@ impl EtcdWorkload<'_> {
     fn past(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
         let then = self.fill(grpc, "busy", BATCH, BATCH)?;
         self.fill(grpc, "busy", BATCH, self.count)?;
-        let ([_, term], request) =
-            (position(grpc)?, [below("busy"), number(REVISION, then)].concat());
+        let [_, term] = position(grpc)?;
+        let request = [below("busy"), number(REVISION, then)].concat();
         let seconds = median(|| Ok(self.servers.measure(|| list(grpc, &request, BATCH))?.seconds))?;
         Ok(vec![seconds * 1e3, (position(grpc)?[1] - term) as f64])
     }
@@ -209,7 +210,8 @@ impl EtcdWorkload<'_> {
     fn read(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
         const READS: usize = 200;
         self.fill(grpc, "pods", self.count, self.count)?;
-        let (mut requests, mut keys) = (std::iter::repeat_n(below("pods"), READS), 0);
+        let mut requests = std::iter::repeat_n(below("pods"), READS);
+        let mut keys = 0;
         let usage = self.servers.measure(|| {
             grpc.ask_all("KV/Range", 8, |_, response| {
                 keys += fields(response, KVS).count();
@@ -222,7 +224,8 @@ impl EtcdWorkload<'_> {
 
     /// The percentage of a core for `count` idle watches, on up to 10,000 streams.
     fn idle(&self) -> Result<Vec<f64>> {
-        let (per_stream, mut connections) = (self.count.div_ceil(10_000), Vec::new());
+        let per_stream = self.count.div_ceil(10_000);
+        let mut connections = Vec::new();
         for first in (0..self.count).step_by(100 * per_stream) {
             let keys = first..self.count.min(first + 100 * per_stream);
             let mut grpc = Grpc::open(&self.members[0])?;
@@ -257,7 +260,8 @@ impl EtcdWorkload<'_> {
         self.fill(grpc, "pods", self.count, self.count)?;
         self.servers.measure(|| Ok(()))?;
         let (seconds, puts) = self.beside("KV/Put", || {
-            let (begun, mut bytes) = (Instant::now(), 0);
+            let begun = Instant::now();
+            let mut bytes = 0;
             grpc.call("Maintenance/Snapshot", &[])?;
             while let Some(response) = grpc.receive()?.1 {
                 bytes += number_in(&response, BLOB);
@@ -271,7 +275,8 @@ impl EtcdWorkload<'_> {
 
     /// Overwrites one batch of keys with `count` puts a second, until it is killed.
     fn steady(&self, grpc: &mut Grpc) -> Result<Vec<f64>> {
-        let (begun, mut puts) = (Instant::now(), 0);
+        let begun = Instant::now();
+        let mut puts = 0;
         grpc.ask_all("KV/Txn", 4, |_, _| {
             pause_until(begun + Duration::from_secs_f64(puts as f64 / self.count as f64));
             puts += BATCH;
@@ -293,10 +298,12 @@ impl EtcdWorkload<'_> {
         goes_on: impl Fn(usize) -> bool,
     ) -> Result<usize> {
         const SUCCEEDED: usize = 2;
-        let (mut sent, mut succeeded) = (0, 0);
+        let mut sent = 0;
+        let mut succeeded = 0;
         grpc.ask_all("KV/Txn", clients, |client, response| {
             succeeded += number_in(response, SUCCEEDED);
-            let (key, [revision, _]) = (key(folder, client), revision_and_term(response));
+            let key = key(folder, client);
+            let [revision, _] = revision_and_term(response);
             let if_unchanged =
                 field(1, &[number(2, 2), field(3, &key), number(6, revision)].concat());
             let else_get = field(3, &field(1, &field(1, &key)));
@@ -323,7 +330,8 @@ impl EtcdWorkload<'_> {
         method: &str,
         work: impl FnOnce() -> Result<T> + Send,
     ) -> Result<(T, Vec<Duration>)> {
-        let (mut grpc, mut times) = (Grpc::open(&self.members[0])?, Vec::new());
+        let mut grpc = Grpc::open(&self.members[0])?;
+        let mut times = Vec::new();
         position(&mut grpc)?;
         thread::scope(|scope| {
             let working = scope.spawn(work);
@@ -400,7 +408,8 @@ fn watch_with_previous(member: &str, folder: &str) -> Result<Grpc> {
 
 /// Waits for the responses to so many new watches, and counts those that were canceled.
 fn refusals(grpc: &mut Grpc, watches: usize) -> Result<usize> {
-    let (mut created, mut canceled) = (0, 0);
+    let mut created = 0;
+    let mut canceled = 0;
     while created < watches {
         let response = grpc.next_message()?;
         created += number_in(&response, CREATED);

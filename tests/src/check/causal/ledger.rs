@@ -53,8 +53,9 @@ impl WriteLedger {
         if let Some(request) = &write.request {
             self.by_tag.entry(request.tag).or_default().push(dot);
         }
-        let (write, past, successors) = (Arc::clone(write), past.clone(), Vec::new());
-        self.writes.insert(dot, LedgerWrite { write, past, successors });
+        let write = Arc::clone(write);
+        let past = past.clone();
+        self.writes.insert(dot, LedgerWrite { write, past, successors: Vec::new() });
         Ok(())
     }
 

@@ -135,8 +135,10 @@ impl ReplicasCheck {
             replica.pending.clear();
         }
         replica.follow(node, ledger)?;
-        (replica.transfer, replica.shown) = (None, None);
-        let (had, has) = (&replica.clock, state.clock());
+        replica.transfer = None;
+        replica.shown = None;
+        let had = &replica.clock;
+        let has = state.clock();
         if had != has {
             return Err(format!("the disk of {node} had {had}, and now has {has}"));
         }
@@ -238,7 +240,8 @@ impl ReplicaOnDisk {
             store.get(key) != expected
         };
         let Some(key) = keys.find(|key| is_other(key)) else { return Ok(()) };
-        let (has, expected) = (store.get(key), self.keys.get(key));
+        let has = store.get(key);
+        let expected = self.keys.get(key);
         Err(format!("{node} has of {key} {has:?}; its clock {} makes {expected:?}", self.clock))
     }
 }

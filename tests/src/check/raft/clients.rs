@@ -137,7 +137,8 @@ pub(super) fn judge(ledger: &CommittedLedger, recorded: &[RecordedCall]) -> Resu
             CallOutcome::Reply { returned, server, revision, reply } => {
                 let told = position_of(ledger, &one.operation, *revision, reply);
                 let (revision, is_write) = told.map_err(|what| format!("{what}: {one:?}"))?;
-                let (invoked, returned) = (one.invoked, *returned);
+                let invoked = one.invoked;
+                let returned = *returned;
                 if matches!(one.operation, ClientOperation::Claim | ClientOperation::Once { .. }) {
                     continue; // It may tell what was done long before.
                 }

@@ -11,7 +11,8 @@ use super::ledger::CommittedLedger;
 /// Judges a new leader.
 pub(super) fn judge(ledger: &CommittedLedger, raft: &Raft) -> Result<(), String> {
     for index in raft.log().base().index.0 + 1..=ledger.last_before(raft.term()) {
-        let (here, committed) = (raft.log().term_at(Index(index)), ledger.term_at(index));
+        let here = raft.log().term_at(Index(index));
+        let committed = ledger.term_at(index);
         if here != Some(committed) {
             return Err(format!("entry {index} of {committed:?} is of {here:?} in its log"));
         }

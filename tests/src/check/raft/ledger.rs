@@ -185,7 +185,8 @@ impl CommittedLedger {
 
     /// What this node knows to be committed is what the ledger has, or is entered.
     pub(super) fn follow(&mut self, node: NodeId, raft: &Raft) -> Result<(), String> {
-        let (base, commit) = (raft.log().base().index.0, raft.commit_index());
+        let base = raft.log().base().index.0;
+        let commit = raft.commit_index();
         let from = self.followed.insert(node, commit).unwrap_or(0);
         if base > self.last() {
             return Err(format!("{node} has a snapshot up to {base}, behind all committed"));

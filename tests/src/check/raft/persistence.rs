@@ -75,7 +75,9 @@ impl PersistedRaftState {
 
 impl PersistenceCheck {
     pub(super) fn on_start(&mut self, node: NodeId, raft: &Raft) -> Result<(), String> {
-        let (term, voted_for, log) = (raft.term(), raft.voted_for(), raft.log());
+        let term = raft.term();
+        let voted_for = raft.voted_for();
+        let log = raft.log();
         let found = PersistedRaftState {
             term,
             voted_for,
@@ -121,7 +123,8 @@ impl PersistenceCheck {
     pub(super) fn on_synced(&mut self, node: NodeId) {
         let disk = self.disks.entry(node).or_default();
         for record in std::mem::take(&mut disk.pending) {
-            (disk.term, disk.voted_for) = (record.term.0, record.voted_for);
+            disk.term = record.term.0;
+            disk.voted_for = record.voted_for;
             record.tail.into_iter().for_each(|tail| tail.replay(&mut disk.log));
         }
         disk.follow_snapshot();
@@ -164,7 +167,9 @@ impl PersistenceCheck {
     }
 
     pub(super) fn compare(&mut self, node: NodeId, raft: &Raft) -> Result<(), String> {
-        let (term, commit, applied) = (raft.term(), raft.commit_index(), raft.applied_index());
+        let term = raft.term();
+        let commit = raft.commit_index();
+        let applied = raft.applied_index();
         let position = LogPosition { term, commit, applied };
         let Some(before) = self.running.insert(node, position) else { return Ok(()) };
         let fell = term < before.term || commit < before.commit || applied < before.applied;

@@ -33,9 +33,18 @@ pub struct WatchSegment {
 impl WatchSegment {
     /// One that begins.
     pub fn new(prefix: &str, from: u64) -> Self {
-        let (lines, joined, late, denied) = Default::default();
-        let (prefix, next, is_live) = (prefix.to_owned(), from, false);
-        Self { prefix, from, next, is_live, lines, joined, late, denied }
+        let prefix = prefix.to_owned();
+        let next = from;
+        Self {
+            prefix,
+            from,
+            next,
+            is_live: false,
+            lines: Vec::new(),
+            joined: Joined::default(),
+            late: None,
+            denied: None,
+        }
     }
 
     /// Changes of one revision were told; whether there are more of it.
@@ -56,7 +65,8 @@ impl WatchSegment {
 
     /// The watch continues at another node, with whole revisions.
     pub fn leave(&mut self) {
-        (self.is_live, self.joined) = (false, Joined::default());
+        self.is_live = false;
+        self.joined = Joined::default();
     }
 
     /// All before a revision was told.

@@ -91,7 +91,8 @@ impl DurableHarness {
 
     pub(super) fn start(&mut self, name: &str) -> Outcome {
         self.starts += 1;
-        let (id, seed) = (id_of(name)?, self.starts);
+        let id = id_of(name)?;
+        let seed = self.starts;
         self.machine(name)?.host.start(id, seed).map_err(|error| format!("{error:?}"))?;
         let node = self.machines[name].host.node().expect("it has just started");
         self.transcript.on_start(id, node);
@@ -111,8 +112,10 @@ impl DurableHarness {
     }
 
     fn forget_process(&mut self, name: &str) -> Outcome {
-        let (id, machine) = (id_of(name)?, self.machine(name)?);
-        (machine.is_stalled, machine.syncing) = (false, None);
+        let id = id_of(name)?;
+        let machine = self.machine(name)?;
+        machine.is_stalled = false;
+        machine.syncing = None;
         self.raft_checks.on_crash(id);
         self.causal_checks.iter_mut().for_each(|checks| checks.on_crash(id));
         Ok(())
@@ -161,7 +164,8 @@ impl DurableHarness {
                     host.is_member(guest.hello().node) && host.check(&guest.hello()).is_ok()
                 };
                 let is_accepted = accepts(ours, theirs) && accepts(theirs, ours);
-                let (ours, theirs) = (Box::new(ours.hello()), Box::new(theirs.hello()));
+                let ours = Box::new(ours.hello());
+                let theirs = Box::new(theirs.hello());
                 if is_accepted && self.network.open(&one, &other) {
                     self.step(&one, Input::PeerUp(theirs))?;
                     self.step(&other, Input::PeerUp(ours))?;
@@ -315,11 +319,13 @@ impl DurableHarness {
 
     fn submit(&mut self, name: &str, input: NodeInput) -> Outcome<Outbox<Node>> {
         let machine = self.machines.get_mut(name).ok_or("there is no such node")?;
-        let (now, inputs) = (self.now + machine.ahead, [input]);
+        let now = self.now + machine.ahead;
+        let inputs = [input];
         let (Submitted { outbox, group, .. }, records) =
             machine.host.submit(now, inputs.clone())?;
         machine.syncing = machine.syncing.or(group);
-        let (id, node) = (machine.host.id(), machine.host.node().expect("it has just run"));
+        let id = machine.host.id();
+        let node = machine.host.node().expect("it has just run");
         let mut verdict = self.raft_checks.on_round(id, &inputs, &records, &outbox, node);
         if let Some(checks) = &mut self.causal_checks {
             verdict = verdict.and_then(|()| checks.on_round(id, &inputs, &records, &outbox, node));
@@ -331,7 +337,8 @@ impl DurableHarness {
 
     /// Ends the running sync, if there is one. The node has yet to get the input that says so.
     fn end_sync(&mut self, name: &str) -> Outcome<Option<NodeInput>> {
-        let (id, machine) = (id_of(name)?, self.machine(name)?);
+        let id = id_of(name)?;
+        let machine = self.machine(name)?;
         let Some(group) = machine.syncing.take() else { return Ok(None) };
         machine.host.disk_mut().work(usize::MAX)?;
         self.raft_checks.on_synced(id);

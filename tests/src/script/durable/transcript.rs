@@ -43,7 +43,8 @@ struct TranscriptLine {
 impl Transcript {
     /// The cluster is formed, and its log ends at `origin`.
     pub(super) fn begin(&mut self, origin: EntryId, mode: Mode) {
-        (self.origin, self.shows_raft) = (origin, mode == Mode::Raft);
+        self.origin = origin;
+        self.shows_raft = mode == Mode::Raft;
         self.lines.clear();
     }
 
@@ -198,7 +199,8 @@ impl Transcript {
                 format!("no match at {}", self.index(prev.0))
             }
             Of::Appended(Appended { term, outcome: Match::Up(index), .. }) => {
-                let (new, old) = ((term.0, index.0), self.acknowledged.entry(from).or_default());
+                let new = (term.0, index.0);
+                let old = self.acknowledged.entry(from).or_default();
                 let is_news = new > *old && index.0 > self.origin.index.0;
                 *old = new.max(*old);
                 is_news.then(|| format!("stored up to {}", self.index(index.0)))?
@@ -211,7 +213,8 @@ impl Transcript {
     /// One line about a node's part in Raft.
     pub(super) fn log_of(&self, id: NodeId, node: &Node) -> Option<String> {
         let raft: &Raft = node.raft()?;
-        let (log, role) = (raft.log(), if raft.leads() { "leads" } else { "is in" });
+        let log = raft.log();
+        let role = if raft.leads() { "leads" } else { "is in" };
         let vote =
             raft.voted_for().filter(|_| raft.leader().is_none() && self.term(raft.term()) > 1);
         let vote = vote.map(|it| format!(", voted for {}", self.names.of(it))).unwrap_or_default();
@@ -237,7 +240,8 @@ impl Transcript {
             versions.map(move |(dot, value)| format!("{key}={value}@{}", self.names.dot(dot)))
         });
         let versions = Some(join(versions, " ")).filter(|it| !it.is_empty());
-        let (name, clock) = (self.names.of(id), self.names.clock(causal.clock()));
+        let name = self.names.of(id);
+        let clock = self.names.clock(causal.clock());
         Some(format!("{name} has seen {clock}: {}", versions.as_deref().unwrap_or("no keys")))
     }
 

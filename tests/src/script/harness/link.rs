@@ -14,13 +14,14 @@ impl BroadcastHarness {
     pub(in crate::script) fn connect(&mut self, one: &str, other: &str) -> ScriptOutput {
         let mut output = String::new();
         for (host, guest) in [(one, other), (other, one)] {
-            let (is_host, hello) =
-                (self.node(host)?.cluster().is_some(), self.node(guest)?.hello());
+            let is_host = self.node(host)?.cluster().is_some();
+            let hello = self.node(guest)?.hello();
             if is_host && !self.node(host)?.is_member(hello.node) {
                 output += &self.let_in(host, guest, hello)?;
             }
         }
-        let (ours, theirs) = (self.node(one)?.hello(), self.node(other)?.hello());
+        let ours = self.node(one)?.hello();
+        let theirs = self.node(other)?.hello();
         for (host, guest, hello) in [(one, other, &theirs), (other, one, &ours)] {
             if let Err(error) = self.node(host)?.check(hello) {
                 output += &format!("{host} refuses {guest}: {error}\n");
@@ -40,7 +41,8 @@ impl BroadcastHarness {
     /// A node asks to join, and hears the answer.
     fn let_in(&mut self, host: &str, guest: &str, hello: Hello) -> ScriptOutput {
         let hello = Hello { purpose: Purpose::Join, ..hello };
-        let (name, verifier) = (Some(hello.name.clone()), Verifier(hello.keys.current.0));
+        let name = Some(hello.name.clone());
+        let verifier = Verifier(hello.keys.current.0);
         // Scripts are not about invitations, so this one is neither told nor sent.
         let streams = std::mem::take(&mut self.streams);
         self.ask(host, Request::MemberInvite(Invite { name, verifier, ..Invite::new() }))?;

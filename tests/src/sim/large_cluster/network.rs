@@ -96,7 +96,8 @@ impl Save<Record> for NoDisk {
 impl LargeCluster {
     /// Starts the nodes, without any links.
     pub(super) fn new(nodes: Vec<Node>, seed: u64) -> Self {
-        let (mut dice, members) = (Dice::new(seed), nodes.len());
+        let mut dice = Dice::new(seed);
+        let members = nodes.len();
         let machine = |node| LargeClusterNode {
             node,
             offset: dice.between(Duration::from_secs(60), Duration::from_secs(120)),
@@ -106,10 +107,19 @@ impl LargeCluster {
             wake_at: None,
         };
         let machines = nodes.into_iter().map(machine).collect();
-        let (now, connections, broken, blocked, loss, counts) = Default::default();
+        let now = Time::default();
         let event_queue = EventQueue::new();
-        let mut sim =
-            Self { now, dice, event_queue, machines, connections, broken, blocked, loss, counts };
+        let mut sim = Self {
+            now,
+            dice,
+            event_queue,
+            machines,
+            connections: 0,
+            broken: BTreeSet::new(),
+            blocked: BTreeSet::new(),
+            loss: 0.0,
+            counts: TrafficCounts::default(),
+        };
         sim.take_counts();
         sim.event_queue.put(now, LargeClusterEvent::Dial);
         (0..members).for_each(|at| sim.step(at));
@@ -175,7 +185,8 @@ impl LargeCluster {
     /// Resumes a paused node. Its timers fire before it has read what has come meanwhile.
     pub(super) fn resume(&mut self, at: usize) {
         let machine = &mut self.machines[at];
-        (machine.is_paused, machine.wake_at) = (false, None);
+        machine.is_paused = false;
+        machine.wake_at = None;
         machine.inbox.insert(0, Input::Tick);
         self.step(at);
     }
@@ -279,7 +290,8 @@ impl LargeCluster {
         else {
             return;
         };
-        let (now, mut effects) = (self.now + *offset, Effects::default());
+        let now = self.now + *offset;
+        let mut effects = Effects::default();
         inbox.drain(..).for_each(|input| node.step(now, input, &mut effects));
         if node.deadline().is_some_and(|deadline| deadline <= now) {
             node.step(now, Input::Tick, &mut effects);

@@ -49,7 +49,8 @@ pub(super) fn nodes(lab: Lab, members: usize, seed: u64) -> Vec<Node> {
 }
 
 fn member(index: usize) -> Member {
-    let (id, name) = (id_of(index), format!("n{index}").parse().expect("a name"));
+    let id = id_of(index);
+    let name = format!("n{index}").parse().expect("a name");
     Member { id, name, address: format!("n{index}:7101"), epoch: 2, keys: Keys::of(key_of(id.0)) }
 }
 

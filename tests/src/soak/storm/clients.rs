@@ -107,7 +107,8 @@ pub(super) fn follow(socket: &Path, prefix: &str, from: u64, last: &str) {
     let selection = Selection::Prefix(prefix.to_owned());
     let watch = Watch { from: Some(from), previous: true, ..Watch::new(selection) };
     (&stream).write_all(&Call::new(Request::Watch(watch)).to_line()).expect("it reads");
-    let (mut lines, mut line) = (BufReader::new(&stream), String::new());
+    let mut lines = BufReader::new(&stream);
+    let mut line = String::new();
     while !line.contains(last) {
         line.clear();
         lines.read_line(&mut line).expect("it goes on");
@@ -144,7 +145,8 @@ pub(super) fn ask_at_random(socket: &Path, seed: u64, nodes: &[NodeId], is_over:
                 break;
             }
         }
-        let (mut lines, mut line) = (BufReader::new(&stream), Vec::new());
+        let mut lines = BufReader::new(&stream);
+        let mut line = Vec::new();
         while dice.chance(0.95) && lines.read_until(b'\n', &mut line).is_ok_and(|count| count > 0) {
             if !line.ends_with(b"\n") {
                 break; // Its node was killed amid it.

@@ -31,7 +31,8 @@ fn write(harness: &StormHarness, node: usize, folder: &str, megabytes: usize) {
 /// A follower has no space: the others go on, rest when they may, and say what is wrong.
 pub(super) fn fill_a_follower(harness: &mut StormHarness) {
     let cluster = &harness.cluster;
-    let (leader, victim) = (cluster.leader(), cluster.followers()[0]);
+    let leader = cluster.leader();
+    let victim = cluster.followers()[0];
     harness.disks[victim].fill();
     write(harness, leader, "full", MEGABYTES);
     harness.look();

@@ -199,7 +199,8 @@ struct LatencyProbe {
 impl LatencyProbe {
     fn visit(&self, sockets: Vec<PathBuf>) {
         for socket in sockets {
-            let (longest_ms, is_over) = (self.longest_ms.clone(), self.is_over.clone());
+            let longest_ms = self.longest_ms.clone();
+            let is_over = self.is_over.clone();
             thread::spawn(move || {
                 while !is_over.load(Ordering::Relaxed) {
                     thread::sleep(Duration::from_millis(50));

@@ -31,7 +31,9 @@ pub(super) fn ask_for_everything(harness: &mut StormHarness, dice: &mut Dice) {
         let _end = SetOnDrop(&is_over);
         for socket in &sockets {
             for _ in 0..CLIENTS {
-                let (seed, ids, is_over) = (dice.draw(), &ids, &is_over);
+                let seed = dice.draw();
+                let ids = &ids;
+                let is_over = &is_over;
                 scope.spawn(move || ask_at_random(socket, seed, ids, is_over));
             }
         }

@@ -62,7 +62,8 @@ pub(super) fn meet(dir: &Path, dice: &mut Dice) {
     let _silent = TcpListener::bind(host(SILENT)).expect("all of 127.0.0.0/8 is this machine");
     let mut cluster = LocalCluster::strangers_in(dir.to_owned());
     let first = dice.below(ADDRESSES);
-    let (mut frozen, mut tokens) = (None, Vec::new());
+    let mut frozen = None;
+    let mut tokens = Vec::new();
     for node in 0..NODES {
         cluster.add_stranger();
         let founding = match node {

@@ -104,7 +104,8 @@ fn assert_cheap(before: u32, after: u32, who: &str) {
 /// How many writes and reads a client gets done.
 fn gets(socket: &Path) -> u32 {
     let mut client = Client::connect(socket).expect("it takes clients");
-    let (began, mut count) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut count = 0;
     while began.elapsed() < MEASURED {
         let put = Request::put(key("c/measured"), value(1));
         client.ask::<serde_json::Value>(put).expect("it serves");

@@ -138,14 +138,16 @@ fn flip(line: &mut Line, name: &str) -> bool {
 
 /// The first start of a node is but a Start; a later one tells of a crash as well.
 fn drop_later_start(lines: &mut Vec<Line>, at: usize) -> bool {
-    let (id, is_start) = (lines[at].id.clone(), |line: &Line| line.ev == "Start");
+    let id = lines[at].id.clone();
+    let is_start = |line: &Line| line.ev == "Start";
     let served = lines[..at].iter().any(|line| line.id == id && line.ev == "BecomeReady");
     let is_later = lines[..at].iter().any(|line| line.id == id && is_start(line));
     is_later && served && drop_line(lines, at)
 }
 
 fn swap_with_next_of_writer(lines: &mut [Line], at: usize) -> bool {
-    let (id, from) = (lines[at].id.clone(), lines[at].fields["from"].clone());
+    let id = lines[at].id.clone();
+    let from = lines[at].fields["from"].clone();
     let is_next =
         |line: &Line| line.ev == "Deliver" && line.id == id && line.fields["from"] == from;
     let Some(next) = lines[at + 1..].iter().position(is_next) else { return false };
@@ -161,7 +163,8 @@ fn serves_before(lines: &[Line], at: usize) -> bool {
 
 /// The chunk that showed that the donor is behind is merged.
 fn take_nevertheless(lines: &mut [Line], at: usize) -> bool {
-    let (id, donor) = (lines[at].id.clone(), lines[at].fields["donor"].clone());
+    let id = lines[at].id.clone();
+    let donor = lines[at].fields["donor"].clone();
     let is_it =
         |line: &&Line| line.ev == "ServeSync" && line.id == donor && line.fields["to"] == id;
     let Some(served) = lines[..at].iter().rfind(is_it).cloned() else { return false };

@@ -187,7 +187,8 @@ fn is_own(line: &Line) -> bool {
 
 /// Two writes of one writer that came to a node one after another change places.
 fn swap_with_next_of_writer(lines: &mut [Line], at: usize) -> bool {
-    let (id, writer) = (&lines[at].id, &lines[at].fields["dot"]["node"]);
+    let id = &lines[at].id;
+    let writer = &lines[at].fields["dot"]["node"];
     let is_next = |line: &Line| {
         line.ev == "ApplyWrite" && line.id == *id && line.fields["dot"]["node"] == *writer
     };

@@ -52,7 +52,8 @@ impl Names {
 
     /// What a client has seen, out of the text that it carries; none is as good as nothing.
     pub(super) fn context(&mut self, text: Option<&str>) -> Result<Value, String> {
-        let (mut clock, mut dots) = (Vec::new(), Vec::new());
+        let mut clock = Vec::new();
+        let mut dots = Vec::new();
         for part in text.unwrap_or_default().split(',').filter(|part| !part.is_empty()) {
             let position =
                 part.find([':', '=', '>']).ok_or_else(|| format!("{part} is in a context"))?;

@@ -124,11 +124,13 @@ impl CausalTraceReplay {
                 self.apply(id, dot, (key, *deleted), way);
             }
             CausalTraceEvent::Hold { dot, from } => {
-                let (from, i) = (self.names.node(from), self.index(dot));
+                let from = self.names.node(from);
+                let i = self.index(dot);
                 self.step(id, "Hold", json!({"from": from, "i": i}));
             }
             CausalTraceEvent::HandleAck { peer, clock } => {
-                let (peer, clock) = (self.names.node(peer), self.names.clock(clock));
+                let peer = self.names.node(peer);
+                let clock = self.names.clock(clock);
                 self.step(id, "HandleAck", json!({"peer": peer, "clock": clock}));
             }
             CausalTraceEvent::Collect { behind } => self.forget(id, "Collect", behind),
@@ -160,7 +162,8 @@ impl CausalTraceReplay {
     fn take_of_clients(&mut self, id: &str, event: &CausalTraceEvent) -> Result<(), String> {
         match event {
             CausalTraceEvent::SessionRead { key, context, dots } => {
-                let (k, versions) = (self.names.key(key), self.indexes_of(dots));
+                let k = self.names.key(key);
+                let versions = self.indexes_of(dots);
                 let context = self.names.context(context.as_deref())?;
                 let read = json!({"k": k, "context": context, "versions": versions});
                 self.of(id).shown = read.clone();
@@ -198,7 +201,8 @@ impl CausalTraceReplay {
         match event {
             CausalTraceEvent::GiveState { to, session } => {
                 let clock = self.of(id).clock.clone();
-                let (donor, to) = (id.to_owned(), to.clone());
+                let donor = id.to_owned();
+                let to = to.clone();
                 let name = self.names.node(&to);
                 self.pins.push(DonorPin { donor, to, session: *session, clock });
                 self.step(id, "Pin", json!({"to": name}));
@@ -244,7 +248,8 @@ impl CausalTraceReplay {
     fn write(&mut self, id: &str, dot: &Dot, key: &str, replaces: &[Dot], made: &WriteDetails) {
         let WriteDetails { past, lamport, deleted, basis, context, tag } = made;
         let replaces = self.indexes_of(replaces);
-        let (key, tag) = (self.names.key(key), self.names.tag(tag.as_deref()));
+        let key = self.names.key(key);
+        let tag = self.names.tag(tag.as_deref());
         self.tags.push(tag);
         self.indexes.insert(dot.clone(), self.tags.len());
         let copies = self.copies.get(dot).copied().unwrap_or(1);
@@ -265,7 +270,8 @@ impl CausalTraceReplay {
             WriteSource::From(from) => ("Deliver", Some(self.names.node(from))),
             WriteSource::Waited => ("DeliverWaiting", None),
         };
-        let (k, i) = (self.names.key(key), self.index(dot));
+        let k = self.names.key(key);
+        let i = self.index(dot);
         let tag = i.checked_sub(1).map_or(0, |index| self.tags[index]);
         advance(&mut self.of(id).clock, dot);
         let mut step = json!({"i": i, "k": k, "deletes": deleted, "tag": tag});
@@ -288,7 +294,8 @@ impl CausalTraceReplay {
 
     /// What a log with these bases has of a clock.
     pub(super) fn log(&self, clock: &[Dot], behind: &[Dot]) -> Vec<usize> {
-        let (clock, behind) = (clock_of(clock), clock_of(behind));
+        let clock = clock_of(clock);
+        let behind = clock_of(behind);
         let is_kept = |dot: &&Dot| has(&clock, dot) && !has(&behind, dot);
         self.indexes.iter().filter(|(dot, _)| is_kept(dot)).map(index).collect()
     }
@@ -311,14 +318,16 @@ impl CausalTraceReplay {
 
     fn begin_sync(&mut self, id: &str, donor: &str, pin: usize, (clock, lamport): (&[Dot], u64)) {
         self.of(id).pull = Some(clock.to_vec());
-        let (donor, clock) = (self.names.node(donor), self.names.clock(clock));
+        let donor = self.names.node(donor);
+        let clock = self.names.clock(clock);
         let step = json!({"donor": donor, "pin": pin, "clock": clock, "lamport": lamport});
         self.step(id, "BeginSync", step);
     }
 
     fn merge(&mut self, id: &str, changed: &VersionsByKey) {
         for (key, dots) in changed {
-            let (k, versions) = (self.names.key(key), self.indexes_of(dots));
+            let k = self.names.key(key);
+            let versions = self.indexes_of(dots);
             self.step(id, "MergeChunk", json!({"k": k, "versions": versions}));
         }
     }

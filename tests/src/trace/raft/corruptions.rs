@@ -226,7 +226,8 @@ fn cover_all(lines: &mut [Line], at: usize) {
 
 /// So does the word that it is on the disk.
 fn take_more(lines: &mut [Line], at: usize) {
-    let (id, index) = (lines[at].id.clone(), lines[at].fields["index"].clone());
+    let id = lines[at].id.clone();
+    let index = lines[at].fields["index"].clone();
     for line in &mut lines[at..] {
         let is_same = matches!(line.ev.as_str(), "TakeSnapshot" | "SaveSnapshot");
         if is_same && line.id == id && line.fields["index"] == index {

@@ -76,7 +76,8 @@ fn read(line: &Line) -> Result<Option<(bool, &str, Key)>, String> {
         })
     };
     let appended = |term| -> Result<Key, String> {
-        let (round, ok) = (line.number("round")?, line.truth("ok")?);
+        let round = line.number("round")?;
+        let ok = line.truth("ok")?;
         Ok(Key::Appended { term, round, ok, index: line.number("index")? })
     };
     Ok(Some(match line.ev.as_str() {

@@ -23,7 +23,8 @@ pub(super) struct WatchDeliveredKeys {
 impl WatchDeliveredKeys {
     /// The watch begins, and hears of all keys in these modes first.
     pub(super) fn begin(&mut self, awaited: Vec<Mode>) {
-        (self.awaited, self.received) = (awaited, BTreeSet::new());
+        self.awaited = awaited;
+        self.received = BTreeSet::new();
     }
 
     /// Filters the changes of a line down to the new ones. Once all current keys have arrived, adds
@@ -67,9 +68,17 @@ fn hash_of(event: &WatchEvent) -> u64 {
 }
 
 fn deleted(key: Key, revision: u64) -> WatchEvent {
-    let (value, value_b64, previous, previous_b64) = Default::default();
     let kind = EventKind::Delete;
-    WatchEvent { kind, key, value, value_b64, previous, previous_b64, revision, by: None }
+    WatchEvent {
+        kind,
+        key,
+        value: None,
+        value_b64: None,
+        previous: None,
+        previous_b64: None,
+        revision,
+        by: None,
+    }
 }
 
 #[cfg(test)]

@@ -57,7 +57,8 @@ impl WatchPosition {
             let message = "the watched cluster was replaced by another cluster";
             return Err(Failure::bad_request(message).into());
         }
-        (self.cluster, self.counted_by) = (self.cluster.or(begun.cluster), begun.mode);
+        self.cluster = self.cluster.or(begun.cluster);
+        self.counted_by = begun.mode;
         self.resume =
             Some(if begun.mode.is_some() { 1 } else { self.resume.unwrap_or(begun.from) });
         self.open.begin_again();

@@ -100,7 +100,17 @@ fn value() -> impl Strategy<Value = Value> {
 }
 
 fn event((after, before): (Value, Value)) -> WatchEvent {
-    let ((value, value_b64), (previous, previous_b64)) = (split(after), split(before));
-    let (kind, key) = (EventKind::Put, key());
-    WatchEvent { kind, key, value, value_b64, previous, previous_b64, revision: 7, by: None }
+    let (value, value_b64) = split(after);
+    let (previous, previous_b64) = split(before);
+    let key = key();
+    WatchEvent {
+        kind: EventKind::Put,
+        key,
+        value,
+        value_b64,
+        previous,
+        previous_b64,
+        revision: 7,
+        by: None,
+    }
 }

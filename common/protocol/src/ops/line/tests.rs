@@ -108,11 +108,12 @@ fn what_causal_mode_takes_may_be_left_out() {
     let context = Context::of(vec![Dot { node: NodeId(26), counter: 5 }].into());
     let key = Key::try_from("k").expect("a key");
     let incr = parse(r#"{"op":"incr","key":"k","context":"000000000000001a:5","acks":"all"}"#);
-    let (delta, acks, context) = (1, Acks::All, Some(context));
-    let incr_of_all = Incr { delta, acks, context, ..Incr::new(key.clone()) };
+    let context = Some(context);
+    let incr_of_all = Incr { delta: 1, acks: Acks::All, context, ..Incr::new(key.clone()) };
     assert_eq!(incr.request, Request::Incr(incr_of_all));
     let get = parse(r#"{"op":"get","key":"k","read":"session","context":""}"#);
-    let (read, context) = (Some(Read::Session), Some(Context::default()));
+    let read = Some(Read::Session);
+    let context = Some(Context::default());
     assert_eq!(get.request, Request::Get(Get { read, context, ..Get::new(key) }));
     let set = parse(r#"{"op":"mode_set","prefix":"a/","mode":"causal"}"#);
     let rule = Rule::Causal(Resolver::Siblings);

@@ -88,7 +88,8 @@ impl TxnStepsVisitor {
                 return (self.open.len() < DEPTH_MAX).then_some(());
             }
             TxnEncodingToken::End => {
-                let (open, branch) = (self.open.pop()?, std::mem::take(&mut self.steps));
+                let open = self.open.pop()?;
+                let branch = std::mem::take(&mut self.steps);
                 let Some(then) = open.then else {
                     self.open.push(UnclosedNestedTxn { then: Some(branch), ..open });
                     return Some(());

@@ -112,7 +112,8 @@ fn a_transaction_needs_version_2_only_for_what_version_1_lacks() {
 }
 
 fn assert_needs(request: &Request, version: u32, called: &str) {
-    let (name, older) = (request.name(), version - 1);
+    let name = request.name();
+    let older = version - 1;
     assert_eq!(request.version(), version, "{name}");
     assert_eq!(request.check_version(version), Ok(()), "{name}");
     let refusal = request.check_version(older).expect_err(name).message;

@@ -16,16 +16,19 @@ const TXNS_OF_A_SEED: u64 = 1_000;
 
 #[test]
 fn simple_transactions_do_what_they_did_in_the_release() {
-    let (start, mut kinds) = (filled(), BTreeSet::new());
+    let start = filled();
+    let mut kinds = BTreeSet::new();
     for seed in crate::test_sampling::seeds(100) {
-        let (mut dice, mut state) = (SeededRng(ChaCha8Rng::seed_from_u64(seed)), start.clone());
+        let mut dice = SeededRng(ChaCha8Rng::seed_from_u64(seed));
+        let mut state = start.clone();
         for round in 0..TXNS_OF_A_SEED {
             if round % 25 == 0 {
                 state = start.clone();
             }
             let outcome_max = dice.pick(&[OUTCOME_BYTES_MAX, once::OUTCOME_BYTES_MAX, 0]);
             let outcome_max = if outcome_max == 0 { dice.below(2_000) } else { outcome_max };
-            let (txn, context) = (dice.txn(), format!("seed {seed}, round {round}"));
+            let txn = dice.txn();
+            let context = format!("seed {seed}, round {round}");
             kinds.insert(match compare(&mut state, &txn, outcome_max, &context) {
                 Ok(outcome) => format!("changed: {}", outcome.has_changed()),
                 Err(why) => format!("{why:?}"),
@@ -59,9 +62,11 @@ fn compare(
     outcome_max: u64,
     context: &str,
 ) -> Result<Outcome, Refused> {
-    let (author, turns) = (Author::default(), &mut Vec::new());
-    let step = EntryApplyContext { index: 9, author, owner: None, turns, outcome_max };
-    let (mut released, next) = (state.clone(), state.revision + 1);
+    let turns = &mut Vec::new();
+    let step =
+        EntryApplyContext { index: 9, author: Author::default(), owner: None, turns, outcome_max };
+    let mut released = state.clone();
+    let next = state.revision + 1;
     let outcome = state.txn(txn, &step);
     assert_eq!(outcome, released.released_txn(txn, &step), "{context}: {txn:?}");
     let facts = |it: &State| (it.hash(), it.bytes(), it.leases.clone());
@@ -72,7 +77,8 @@ fn compare(
 
 /// One key more than a txn may delete, two other modes, a lease, and a key with its own lease.
 fn filled() -> State {
-    let (mut state, author) = (State::new(Mode::Raft), Author::default());
+    let mut state = State::new(Mode::Raft);
+    let author = Author::default();
     state.modes.set("other/".to_owned(), Rule::Broadcast);
     state.modes.set("causal/".to_owned(), Mode::Causal.into());
     state.leases.grant(LeaseId(1), 1_000, 0, false, None);
@@ -148,10 +154,13 @@ impl SeededRng {
     }
 
     fn op(&mut self) -> Request {
-        let (key, previous, is_wrong) = (self.key(), self.below(2) == 0, self.below(100) == 0);
+        let key = self.key();
+        let previous = self.below(2) == 0;
+        let is_wrong = self.below(100) == 0;
         match self.below(7) {
             0 | 1 => {
-                let (lease, ttl_ms) = (self.lease(), is_wrong.then_some(1_000));
+                let lease = self.lease();
+                let ttl_ms = is_wrong.then_some(1_000);
                 Request::Put(Put { lease, previous, ttl_ms, ..Put::new(key, self.value()) })
             }
             2 => Request::Delete(Delete { previous, ..Delete::new(Selection::Key(key)) }),
@@ -162,7 +171,8 @@ impl SeededRng {
             4 => Request::get(key, None),
             5 => {
                 let limit = self.pick(&[None, Some(0), Some(1), Some(2), Some(u64::MAX)]);
-                let (prefix, keys_only) = (self.prefix(), is_wrong);
+                let prefix = self.prefix();
+                let keys_only = is_wrong;
                 Request::List(Range { prefix, limit, keys_only, ..Range::new() })
             }
             _ => Request::Incr(Incr { delta: self.pick(&[1, -1, i64::MAX]), ..Incr::new(key) }),

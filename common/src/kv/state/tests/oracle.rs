@@ -58,7 +58,9 @@ impl State {
         revision: u64,
         step: &EntryApplyContext<'_>,
     ) -> Result<(Vec<OpOutcome>, bool), Refused> {
-        let (mut results, mut has_written, mut bytes) = (Vec::new(), false, 0);
+        let mut results = Vec::new();
+        let mut has_written = false;
+        let mut bytes = 0;
         let mut deletable = DELETED_MAX;
         for op in ops {
             let result = self.do_one(op, revision, &step.author, &mut deletable)?;

@@ -20,7 +20,8 @@ fn key(number: usize) -> Key {
 }
 
 fn write(state: &mut State, runs: &[PutOrDeleteStep]) {
-    let (revision, author) = (state.revision + 1, Author::default());
+    let revision = state.revision + 1;
+    let author = Author::default();
     for &(first, count, stores) in runs {
         for key in (first..first + count).map(key) {
             match stores {
@@ -33,7 +34,8 @@ fn write(state: &mut State, runs: &[PutOrDeleteStep]) {
 }
 
 fn assert_finds(state: &State, revision: u64, then: &Store) {
-    let (span, at) = (Span::bounded("", Some("005"), Some("170")), Some(revision));
+    let span = Span::bounded("", Some("005"), Some("170"));
+    let at = Some(revision);
     let span = if revision.is_multiple_of(2) { span.with_binary() } else { span };
     let expected: Vec<_> = then.iter().filter(|(key, _)| span.has(key)).collect();
     assert!(state.walk(&span, at, None, true).eq(expected.iter().rev().copied()));

@@ -20,7 +20,9 @@ fn pages_in_any_order_have_each_key_once() {
         (Sort::Value, true, 3, "k0 k1 k2"),
     ] {
         let mut scan = Scan::new(Span::prefix("k"));
-        (scan.sort, scan.descending, scan.limit) = (sort, descending, limit);
+        scan.sort = sort;
+        scan.descending = descending;
+        scan.limit = limit;
         let first = state.scan(&scan).expect("the present");
         assert!(first.cut && first.count == Some(5), "{sort:?}");
         let all = completed(&state, scan, first);
@@ -53,7 +55,8 @@ fn what_is_cut_from_a_transaction_is_found_at_the_revision_that_it_names() {
 fn a_put_whose_lease_an_earlier_step_has_ended_undoes_that_step() {
     let mut state = filled(1, 1);
     execute(&mut state, r#"{"op":"put","key":"a","value":"","ttl_ms":60000}"#);
-    let (before, (lease, _)) = (state.clone(), state.leases.since(None).next().expect("its own"));
+    let before = state.clone();
+    let (lease, _) = state.leases.since(None).next().expect("its own");
     let line = format!(
         r#"{{"op":"transact","then":[{{"op":"put","key":"a","value":""}},
             {{"op":"put","key":"b","value":"","lease":"{lease}"}}]}}"#
@@ -82,7 +85,8 @@ fn a_transaction_deletes_any_number_of_keys_and_their_past_is_found() {
     execute(&mut state, line);
     assert_eq!(state.store.keys(), 1);
     let mut past = Scan::new(Span::prefix(""));
-    (past.revision, past.count_only) = (revision, true);
+    past.revision = revision;
+    past.count_only = true;
     for state in [restore(&state), state] {
         assert_eq!(state.scan(&past).map(|page| page.count), Ok(Some(20_000)));
     }
@@ -115,7 +119,8 @@ fn a_transaction_is_read_from_lines_and_logs_up_to_its_depth() {
 #[test]
 fn revisions_that_a_restore_has_skipped_are_lost_and_earlier_ones_are_kept() {
     let mut state = filled(2, 0);
-    let (saved, next) = (state.revision, state.revision + REVISION_GAP);
+    let saved = state.revision;
+    let next = state.revision + REVISION_GAP;
     state.revision = next;
     assert_eq!(state.check_revision(saved + 1), Err(Refused::LostInRestore { next }));
     state.apply(9, NOW, &put(None, "new"));
@@ -154,7 +159,8 @@ fn execute(state: &mut State, line: &str) -> Outcome {
 }
 
 fn completed(state: &State, mut scan: Scan, first: Page) -> Page {
-    let (mut all, mut last) = (first.clone(), first);
+    let mut all = first.clone();
+    let mut last = first;
     while let Some(rest) = scan.rest(&last) {
         last = state.scan(&rest).expect("it is kept");
         all.append(last.clone());

@@ -53,7 +53,8 @@ fn any_action() -> impl Strategy<Value = RandomWatchTestStep> {
 
 /// Checks what a watch got: whole revisions in order without gaps, and no progress ahead of them.
 fn check(node: &WatchFixture, all: &[Event], request: RequestId, watch: &Watch, from: u64) {
-    let (mut sent, mut end) = (Vec::new(), node.watches.position());
+    let mut sent = Vec::new();
+    let mut end = node.watches.position();
     for line in &node.lines[&request] {
         match line {
             WatchLine::Events { events, revision, .. } => sent.push((*revision, events.to_vec())),

@@ -122,15 +122,18 @@ impl IsolatedDaemon {
     fn keys(self, mode: Mode) -> (u64, u64) {
         let (_, found) = reopened(self.storage);
         let raft_mode = RaftMode::recover(config(mode), false, found.snapshot, found.records);
-        let (snapshot, records) = (found.causal_snapshot, found.causal_records);
+        let snapshot = found.causal_snapshot;
+        let records = found.causal_records;
         let causal = Causal::recover(config(mode), false, snapshot, records);
-        let (raft_mode, causal) = (raft_mode.expect("no gap"), causal.expect("no gap"));
+        let raft_mode = raft_mode.expect("no gap");
+        let causal = causal.expect("no gap");
         (raft_mode.state().store.keys(), causal.store().keys())
     }
 
     /// How many keys there are in all.
     fn stored(&self) -> u64 {
-        let (raft_mode, causal) = (self.node.raft_mode(), self.node.causal());
+        let raft_mode = self.node.raft_mode();
+        let causal = self.node.causal();
         raft_mode.map_or(0, |raft_mode| raft_mode.state().store.keys())
             + causal.map_or(0, |it| it.store().keys())
     }
@@ -149,8 +152,8 @@ fn d7_a_protocol_that_rests_does_not_hold_up_the_log() {
         [(Mode::Causal, Rule::Raft), (Mode::Raft, Rule::Causal(Resolver::Siblings))]
     {
         let mut daemon = IsolatedDaemon::start(config(mode), MemoryDisk::default());
-        let (prefix, dry_run) = ("rests/".to_owned(), false);
-        daemon.submit(Request::ModeSet(ModeSet { dry_run, ..ModeSet::new(prefix, other) }));
+        let prefix = "rests/".to_owned();
+        daemon.submit(Request::ModeSet(ModeSet { dry_run: false, ..ModeSet::new(prefix, other) }));
         daemon.live(3);
         daemon.put("rests/a", 100);
         for round in 0..20 {
@@ -230,11 +233,11 @@ fn d5_a_log_that_fills_the_disk_frees_space() {
         [(Mode::Causal, Rule::Raft), (Mode::Raft, Rule::Causal(Resolver::Siblings))]
     {
         let keeping = Keeping { events: 5, ..Keeping::default() }.on(DISK_BYTES);
-        let (snapshot_every, causal_log_bytes) = (100_000, 0);
-        let config = Config { snapshot_every, causal_log_bytes, keeping, ..config(mode) };
+        let config =
+            Config { snapshot_every: 100_000, causal_log_bytes: 0, keeping, ..config(mode) };
         let mut daemon = IsolatedDaemon::start(config, MemoryDisk::default());
-        let (prefix, dry_run) = ("rests/".to_owned(), false);
-        daemon.submit(Request::ModeSet(ModeSet { dry_run, ..ModeSet::new(prefix, other) }));
+        let prefix = "rests/".to_owned();
+        daemon.submit(Request::ModeSet(ModeSet { dry_run: false, ..ModeSet::new(prefix, other) }));
         daemon.live(3);
         daemon.put("rests/a", 100);
         daemon.storage.disk_mut().set_free_bytes(DISK_BYTES);

@@ -19,7 +19,8 @@ pub(super) fn written(position: u64) -> causal_record::Record {
 }
 
 pub(super) fn vote(term: u64) -> raft_record::Record {
-    let (voted_for, commit_index) = (Some(NodeId(9)), Index(0));
+    let voted_for = Some(NodeId(9));
+    let commit_index = Index(0);
     raft_record::Record { term: Term(term), voted_for, commit_index, tail: None }
 }
 

@@ -141,8 +141,11 @@ fn at(ms: u64) -> Time {
 }
 
 fn holding(position: u64, committed: u64) -> ApplyProgressSample {
-    let (applied, stored, committed) = (Index(position), Index(position), Index(committed));
-    let (led_in, applied_term) = (Some(Term(1)), Term(1));
+    let applied = Index(position);
+    let stored = Index(position);
+    let committed = Index(committed);
+    let led_in = Some(Term(1));
+    let applied_term = Term(1);
     ApplyProgressSample {
         led_in,
         committed,

@@ -63,7 +63,8 @@ impl PendingLeaseRenewals {
             return None;
         }
         let Proposal { origin, command, .. } = Proposal::read(command)?;
-        let (request, etcd_user) = (command.request()?, command.etcd_user().cloned());
+        let request = command.request()?;
+        let etcd_user = command.etcd_user().cloned();
         let lease = renewed_lease(request)?;
         state.authorize(etcd_user.as_ref(), request).ok()?;
         // A request id needs no entry, since a repeated renewal is harmless. A `once` id does.
@@ -82,7 +83,8 @@ impl PendingLeaseRenewals {
 
     /// Finds the outcomes of the renewals that follow the last applied entry.
     pub(super) fn judge(&mut self, replica: &Replica) {
-        let (state, applied) = (replica.state(), Index(replica.raft().applied_index()));
+        let state = replica.state();
+        let applied = Index(replica.raft().applied_index());
         let count = self.unjudged.partition_point(|it| it.after <= applied);
         for PendingLeaseRenewal { requester, origin, etcd_user, lease, .. } in
             self.unjudged.drain(..count)

@@ -28,7 +28,8 @@ impl OpenLeasePoll {
         out: &mut RaftResponder<'_>,
     ) -> Self {
         *last += 1;
-        let (raft, now) = (out.replica().raft(), out.replica().now());
+        let raft = out.replica().raft();
+        let now = out.replica().now();
         let message = LeasePoll { term: Term(raft.term()), number: *last, question, leases };
         let answered = BTreeSet::from([out.replica().config().node]);
         let poll = Self { message, answered, begun: now, sent: now };

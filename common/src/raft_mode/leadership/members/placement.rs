@@ -18,7 +18,8 @@ pub(super) fn prune(
     now: Time,
     prune: &Prune,
 ) -> Result<MembershipChangePlan, Failure> {
-    let (raft, members) = (replica.raft(), replica.raft().configuration());
+    let raft = replica.raft();
+    let members = replica.raft().configuration();
     raft.check_change()?;
     let is_due = |node: &NodeId| millis(raft.down_for(*node)) >= prune.down_for_ms;
     let due: Vec<_> = raft.absent_non_voters().filter(is_due).collect();
@@ -71,9 +72,10 @@ pub(super) fn swap(
     swap: &Swap,
     trial: Option<Index>,
 ) -> Result<MembershipChangePlan, Failure> {
-    let (raft, members) = (replica.raft(), replica.raft().configuration());
-    let (old, new) =
-        (member_called(replica, &swap.voter)?, member_called(replica, &swap.observer)?);
+    let raft = replica.raft();
+    let members = replica.raft().configuration();
+    let old = member_called(replica, &swap.voter)?;
+    let new = member_called(replica, &swap.observer)?;
     raft.check_change()?;
     if members.voters().count() > members.seats() {
         return Err(not_ready("a voter is about to be demoted"));

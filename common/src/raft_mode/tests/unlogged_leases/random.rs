@@ -41,15 +41,14 @@ struct LeaseSimulation {
 impl LeaseSimulation {
     fn new(seed: u64) -> Self {
         let cluster = Cluster::led(if seed.is_multiple_of(3) { 5 } else { 3 });
-        let (sides, leases, sent, promised, applied) = Default::default();
         Self {
             cluster,
             rng: ChaCha8Rng::seed_from_u64(seed),
-            sides,
-            leases,
-            sent,
-            promised,
-            applied,
+            sides: 0,
+            leases: 0,
+            sent: BTreeMap::new(),
+            promised: BTreeMap::new(),
+            applied: 0,
         }
     }
 
@@ -61,7 +60,8 @@ impl LeaseSimulation {
         let count = self.cluster.nodes.len() as u64;
         self.cluster.now = self.cluster.now + HEARTBEAT / 4;
         (1..=count).for_each(|node| self.cluster.live(node));
-        let (node, recent) = (1 + self.below(count), self.below(6));
+        let node = 1 + self.below(count);
+        let recent = self.below(6);
         let request = match self.below(200) {
             0 => return self.cluster.restart(node),
             1..3 => return self.sides = self.rng.next_u64(),

@@ -213,7 +213,8 @@ pub(super) fn restore(line: &mut RewritableCommandLine) -> CliTranslationResult 
         quoted(first.rsplit("://").next().unwrap_or_default().as_ref())
     });
     let directory = line.value(&["--data-dir"]).map(|it| format!(" --data-dir {}", quoted(&it)));
-    let (directory, file) = (directory.unwrap_or_default(), quoted(&file));
+    let directory = directory.unwrap_or_default();
+    let file = quoted(&file);
     lacking(
         "distdbd restores a backup into a new cluster; distdbctl help restore has all steps",
         format!("use: distdbd --node {node} --listen {address}{directory} --restore {file}"),
@@ -243,7 +244,8 @@ pub(super) fn user(line: &mut RewritableCommandLine) -> CliTranslationResult {
         }
         ["grant-role" | "revoke-role", name, role] => {
             let flag = if words[0] == "grant-role" { "--add" } else { "--delete" };
-            let (name, role) = (quoted(name.as_ref()), quoted(role.as_ref()));
+            let name = quoted(name.as_ref());
+            let role = quoted(role.as_ref());
             return lacking(users, format!("on each machine, use: gpasswd {flag} {name} {role}"));
         }
         _ => {}

@@ -99,7 +99,8 @@ impl RewritableCommandLine {
 
     /// Drops the operands and the command's own flags.
     pub(super) fn become_another(&mut self, command: &str) {
-        let (reasons, is_renamed) = (std::mem::take(&mut self.reasons), self.is_renamed);
+        let reasons = std::mem::take(&mut self.reasons);
+        let is_renamed = self.is_renamed;
         *self = Self { reasons, is_renamed, is_changed: true, ..self.another(command) };
     }
 
@@ -209,7 +210,8 @@ impl RewritableCommandLine {
             self.flags.iter().partition(|flag| scan::is_global(&flag.name));
         let mut words: Vec<_> = global.into_iter().flat_map(ParsedFlag::words).collect();
         words.extend(self.command.split(' ').map(OsString::from));
-        let (own, operands) = (own.into_iter().flat_map(ParsedFlag::words), self.operands.iter());
+        let own = own.into_iter().flat_map(ParsedFlag::words);
+        let operands = self.operands.iter();
         let needs_dashes = |it: &OsString| scan::is_flag(it) || (self.is_literal && is_dashed(it));
         if self.operands.iter().any(needs_dashes) {
             words.extend(own.chain(["--".into()]).chain(operands.cloned()));

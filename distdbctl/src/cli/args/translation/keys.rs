@@ -127,7 +127,8 @@ fn list_flags(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.rename(&["--count-only"], "--count");
     line.rename(&["--print-value-only"], "--values");
     let mut upper = |name| line.value(&[name]).map(|it| it.to_string_lossy().to_uppercase());
-    let (target, order) = (upper("--sort-by"), upper("--order"));
+    let target = upper("--sort-by");
+    let order = upper("--order");
     let field = match target.as_deref() {
         None | Some("" | "KEY") => None,
         Some("CREATE") => Some("create"),
@@ -256,13 +257,15 @@ pub(super) fn delete(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.rename(&["--prev-kv"], "--previous");
     line.switch(&["--dir"]);
     conditions(line);
-    let (is_directory, is_forced) = (directory(line), line.switch(&["-f"]));
+    let is_directory = directory(line);
+    let is_forced = line.switch(&["-f"]);
     if is_directory {
         line.suggest("distdb has no directories; it deletes the keys with a prefix");
     } else if is_forced {
         line.suggest("delete has no -f, and exits with 1 if the key is missing");
     }
-    let (is_prefix, is_open) = (line.prefix() | is_directory, line.switch(&["--from-key"]));
+    let is_prefix = line.prefix() | is_directory;
+    let is_open = line.switch(&["--from-key"]);
     let value = line.value(&["--with-value"]);
     // Some suggestions have the remaining flags in a second command, which is not checked later.
     let mut one = line.clone();

@@ -233,7 +233,8 @@ fn rows(table: &str) -> impl Iterator<Item = (&str, &str)> {
 
 /// Splits at spaces outside of quotes.
 fn words(line: &str) -> Vec<OsString> {
-    let (mut words, mut quote) = (vec!["distdbctl".to_owned(), String::new()], None);
+    let mut words = vec!["distdbctl".to_owned(), String::new()];
+    let mut quote = None;
     for sign in line.replace(r"'\''", r#"'"'"'"#).chars() {
         match (sign, quote) {
             (' ', None) => words.push(String::new()),

@@ -86,7 +86,8 @@ fn a_command_without_a_known_end_is_refused() {
 }
 
 fn commands(text: &[u8]) -> Result<Vec<Vec<Vec<u8>>>, ShellSyntaxError> {
-    let (mut commands, mut words) = (Vec::new(), ShellWords::default());
+    let mut commands = Vec::new();
+    let mut words = ShellWords::default();
     for line in text.split_inclusive(|byte| *byte == b'\n') {
         if words.read(line)? {
             commands.push(std::mem::take(&mut words).finish(line.ends_with(b"\r\n")));

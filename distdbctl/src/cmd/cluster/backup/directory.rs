@@ -84,7 +84,8 @@ impl Folder for BackupDirectory {
     }
 
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()> {
-        let (from, to) = (self.path.join(from), self.path.join(to));
+        let from = self.path.join(from);
+        let to = self.path.join(to);
         let other = to.parent().filter(|parent| Some(*parent) != from.parent());
         other.map_or(Ok(()), create)?;
         fs::rename(&from, &to)?;

@@ -23,7 +23,8 @@ pub(super) fn export(
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     let Contents { state, causal, broadcast, .. } = read(path, at, output)?;
-    let (mut rows, mut conflicts) = (Vec::new(), 0_u64);
+    let mut rows = Vec::new();
+    let mut conflicts = 0_u64;
     for (key, item) in state.store.range(prefix, None) {
         let remaining_ms = |id| state.leases.get(id).map_or(0, |it| it.remaining_ms(state.log_ms));
         rows.push((key, Mode::Raft, item.lease.map(remaining_ms), item.value()));

@@ -61,7 +61,9 @@ pub(super) fn follow(
     let unix_ms = millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
     let mut follower =
         Follower::open(folder, spec.clone(), keep.clone(), unix_ms).map_err(failed)?;
-    let (origin, mut reported, mut last_error_code) = (Instant::now(), None::<Instant>, None);
+    let origin = Instant::now();
+    let mut reported = None::<Instant>;
+    let mut last_error_code = None;
     let mut failing_since = None;
     loop {
         let begun = Instant::now();
@@ -69,7 +71,8 @@ pub(super) fn follow(
         follower.notices().for_each(|notice| output.note(&notice.to_string()));
         match stepped.map_err(|error| explain(error, directory)) {
             Ok(()) => {
-                (failing_since, node.timeout_factor) = (None, 1);
+                failing_since = None;
+                node.timeout_factor = 1;
                 last_error_code.take().inspect(|_| output.note("the backup is up to date again"));
                 if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
                     let until_ms = report(&mut node.client, spec);

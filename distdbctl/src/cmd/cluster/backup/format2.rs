@@ -136,8 +136,16 @@ impl LegacyBackupAttempt {
         let rows = modes.rows().iter();
         let items = rows.map(|(prefix, rule)| Item::Mode { prefix: prefix.clone(), rule: *rule });
         let items = items.collect();
-        let (keys, notes) = Default::default();
-        Ok(Self { daemon, read, has_leases: true, status, modes, keys, items, notes })
+        Ok(Self {
+            daemon,
+            read,
+            has_leases: true,
+            status,
+            modes,
+            keys: BTreeMap::new(),
+            items,
+            notes: Vec::new(),
+        })
     }
 
     fn run(mut self, has_history: bool, locks: &[Key]) -> Result<MigratedBackup, CliError> {
@@ -225,7 +233,10 @@ impl LegacyBackupAttempt {
     }
 
     fn copy_keys(&mut self, changes: &mut BackupChangeRecorder) -> Result<(), CliError> {
-        let (read, mut start, mut cut, mut resolved) = (self.read, None, Vec::new(), Vec::new());
+        let read = self.read;
+        let mut start = None;
+        let mut cut = Vec::new();
+        let mut resolved = Vec::new();
         loop {
             let page: List =
                 self.daemon.call(Request::List(Range { start, read, ..Range::new() }))?;
@@ -264,7 +275,8 @@ impl LegacyBackupAttempt {
         }
         let list = || Request::LeaseList(LeaseList::new());
         let ids = |all: &Leases| all.leases.iter().map(|it| it.lease).collect::<BTreeSet<_>>();
-        let (directory, mut names) = (data_directory(&self.daemon.client), LockClaimsByName::new());
+        let directory = data_directory(&self.daemon.client);
+        let mut names = LockClaimsByName::new();
         if let Some(directory) = &directory
             && self.claims()? > 0
         {
@@ -352,7 +364,9 @@ impl LegacyBackupAttempt {
     ) -> Result<BTreeMap<Key, u64>, CliError> {
         let requests = names.keys().map(|name| Request::Leader(Leader::new(name.clone())));
         let holders = self.daemon.call_all::<Holder>(requests.collect())?;
-        let (mut held, mut contended, mut unsure) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut held = BTreeMap::new();
+        let mut contended = Vec::new();
+        let mut unsure = Vec::new();
         for ((name, sharings), holder) in names.into_iter().zip(holders) {
             let Holder { token, lease, value, value_b64, holders, waiting, .. } = holder?.0;
             let Some((token, lease)) = token.zip(lease) else { continue };
@@ -426,7 +440,8 @@ impl LegacyBackupAttempt {
     ) -> Result<u64, CliError> {
         let is_raft = |key: &&Key| self.modes.mode_of(key.as_str()) == Mode::Raft;
         let (keys, moved): (Vec<_>, Vec<_>) = changes.of_keys.keys().partition(is_raft);
-        let (mut floor, mut all) = (changes.floor, Vec::new());
+        let mut floor = changes.floor;
+        let mut all = Vec::new();
         for batch in keys.chunks(BATCH_MAX) {
             while floor <= revision {
                 match self.versions(batch, floor, revision) {
@@ -440,7 +455,9 @@ impl LegacyBackupAttempt {
                 }
             }
         }
-        let (mut positioned, mut long, mut replaced) = (Vec::new(), Vec::new(), Vec::new());
+        let mut positioned = Vec::new();
+        let mut long = Vec::new();
+        let mut replaced = Vec::new();
         for (key, versions) in all.into_iter().filter(|(_, versions)| !versions.is_empty()) {
             long.extend((versions.len() > VERSIONS_READ_MAX).then(|| key.clone()));
             let (at, first) = &versions[0];
@@ -492,7 +509,8 @@ impl LegacyBackupAttempt {
             .call_all::<HistoryPage>(keys.iter().map(|key| history(key, floor)).collect())?;
         let mut all = Vec::new();
         for ((key, first), page) in keys.iter().zip(firsts).zip(pages) {
-            let (first, HistoryPage { mut versions, mut next }) = (first?.0.item, page?.0);
+            let first = first?.0.item;
+            let HistoryPage { mut versions, mut next } = page?.0;
             while let Some(from) = next.filter(|from| *from <= revision) {
                 let page: HistoryPage = self.daemon.call(history(key, from))?;
                 versions.extend(page.versions);
@@ -568,29 +586,34 @@ impl LegacyBackupAttempt {
 
 /// A read of a revision that this node has already shown, so it needs no majority.
 fn read_at(key: &Key, revision: u64) -> Request {
-    let (at, read) = (Some(Moment::Revision(revision)), Some(Read::Stale));
+    let at = Some(Moment::Revision(revision));
+    let read = Some(Read::Stale);
     Request::Get(keys::Get { at, read, ..keys::Get::new(key.clone()) })
 }
 
 fn history(key: &Key, from: u64) -> Request {
-    let (from, read) = (Some(from), Some(Read::Stale));
+    let from = Some(from);
+    let read = Some(Read::Stale);
     Request::History(keys::History { from, read, ..keys::History::new(key.clone()) })
 }
 
 fn entry(item: reply::Item) -> Result<Entry, CliError> {
     let value = bytes::join(item.value, item.value_b64)?.ok_or_else(decode::contradictory)?;
     let mut entry = Entry::new(item.key, value, item.mod_revision);
-    (entry.create_revision, entry.version, entry.lease) =
-        (item.create_revision, item.version, item.lease);
+    entry.create_revision = item.create_revision;
+    entry.version = item.version;
+    entry.lease = item.lease;
     Ok(entry)
 }
 
 /// `None` if the key was deleted meanwhile. It is added to `cut` if the answer omits values.
 fn causal_item(got: Get, cut: &mut Vec<Key>) -> Result<Option<Item>, CliError> {
     let Some(item) = got.item else { return Ok(None) };
-    let (count, mut siblings) = (got.siblings.len(), Vec::new());
+    let count = got.siblings.len();
+    let mut siblings = Vec::new();
     for sibling in got.siblings {
-        let (dot, unix_ms) = (sibling.dot(), sibling.time_ms);
+        let dot = sibling.dot();
+        let unix_ms = sibling.time_ms;
         let value = bytes::join(sibling.value, sibling.value_b64)?;
         siblings.extend(value.map(|value| Sibling { value, dot, unix_ms }));
     }

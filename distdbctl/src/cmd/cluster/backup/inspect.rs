@@ -61,7 +61,8 @@ pub(super) fn verify(path: &Path, output: &mut CliOutputStreams) -> Result<CliEx
     }
     let BackupDirectorySummary { names, scans, .. } = BackupDirectorySummary::of(path)?;
     note_short(path, &scans, output);
-    let (mut damages, mut newest) = (orphans(&names), None);
+    let mut damages = orphans(&names);
+    let mut newest = None;
     for Scan { chain, damage, .. } in scans {
         match damage.map_or_else(|| verify_chain(chain, |file| open(&path.join(file))), Err) {
             Ok(contents) => newest = Some(contents.head(None, true)),
@@ -128,7 +129,8 @@ fn orphans(names: &[String]) -> Vec<Damage> {
 
 fn summarize(head: Head, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
     let Head { cluster, node, mode, unix_ms, revision, hash, counts, .. } = head;
-    let (time, hash) = (show_unix_ms(unix_ms), format!("{hash:016x}"));
+    let time = show_unix_ms(unix_ms);
+    let hash = format!("{hash:016x}");
     let Counts { raft_keys, causal_keys, broadcast_keys, changes, leases, claims, modes, rules } =
         counts;
     let keys = format!("{raft_keys} raft, {causal_keys} causal, {broadcast_keys} broadcast");

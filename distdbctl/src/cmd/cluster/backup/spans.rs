@@ -74,7 +74,9 @@ pub(super) fn show_chains(
     output.flush()?;
     for Span { cover, from, to } in spans {
         if !matches!(cover, Cover::Exact | Cover::Point) {
-            let ((name, meaning), first, last) = (describe(*cover), from.revision, to.revision);
+            let (name, meaning) = describe(*cover);
+            let first = from.revision;
+            let last = to.revision;
             let [from, to] = [from, to].map(|it| show_unix_ms(it.unix_ms));
             output.note(&format!("{name}: {from} to {to}, revisions {first} to {last}: {meaning}"));
         }

@@ -20,7 +20,8 @@ pub(crate) fn list(
     client: &mut CliNodeClient,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (mut agents, mut list) = (Vec::new(), AgentList::new());
+    let mut agents = Vec::new();
+    let mut list = AgentList::new();
     loop {
         let page: AgentPage = client.call(&Request::Agents(list.clone()))?;
         agents.extend(page.agents);

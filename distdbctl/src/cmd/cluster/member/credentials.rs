@@ -119,7 +119,8 @@ fn begin_all_rotations(
     client: &mut CliNodeClient,
 ) -> Result<(Vec<Rotating>, Vec<NodeName>), CliError> {
     let Members { members } = client.call(&Request::Members)?;
-    let (mut begun, mut absent) = (Vec::new(), Vec::new());
+    let mut begun = Vec::new();
+    let mut absent = Vec::new();
     for MemberStatus { name, state, .. } in members {
         let request = Request::MemberRotateKey(RotateKey { member: Some(name.to_string()) });
         match (state != PeerState::Down).then(|| client.call(&request)) {

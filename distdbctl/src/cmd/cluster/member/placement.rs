@@ -22,7 +22,8 @@ const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) fn prune(down_for: Option<Duration>, dry_run: bool) -> PreparedRequest {
     let mut prune = Prune::new();
-    (prune.down_for_ms, prune.dry_run) = (down_for.map_or(0, millis), dry_run);
+    prune.down_for_ms = down_for.map_or(0, millis);
+    prune.dry_run = dry_run;
     PreparedRequest::new(Request::MemberPrune(prune), |reply: Pruned| {
         let lines = reply.members.iter().map(|name| vec![name.as_str().into()]);
         CommandOutput::new(TextOutput::Cells(lines.collect()), reply)

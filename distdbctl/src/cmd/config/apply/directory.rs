@@ -25,7 +25,9 @@ pub(super) fn read(
     output: &CliOutputStreams,
 ) -> Result<BTreeMap<Key, Value>, CliError> {
     let root = root.canonicalize().map_err(|error| in_file(root, unreadable(&error)))?;
-    let (mut values, mut bytes, mut folders) = (BTreeMap::new(), 0, vec![root.clone()]);
+    let mut values = BTreeMap::new();
+    let mut bytes = 0;
+    let mut folders = vec![root.clone()];
     while let Some(folder) = folders.pop() {
         let failed = |error| in_file(&folder, unreadable(&error));
         for entry in fs::read_dir(&folder).map_err(failed)? {
@@ -68,7 +70,8 @@ fn file(root: &Path, path: &Path, prefix: &str, trims: bool) -> Result<(Key, Val
         let why = "it is neither a regular file nor a link to one within the directory";
         return Err(Failure::bad_request(why).into());
     }
-    let (mut key, mut bytes) = (OsString::from(prefix), Vec::new());
+    let mut key = OsString::from(prefix);
+    let mut bytes = Vec::new();
     key.push(path.strip_prefix(root).expect("it was found below it"));
     let read = File::open(real).and_then(|it| {
         it.take((RAFT_VALUE_BYTES_MAX + "\r\n".len() + 1) as u64).read_to_end(&mut bytes)

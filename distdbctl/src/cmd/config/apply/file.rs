@@ -46,7 +46,8 @@ pub(super) fn read(
         CliError::usage(format!("the name {} does not tell the format", path.display()))
             .with_hint("add --from yaml, toml, json or env")
     })?;
-    let (mut entries, mut values) = (ImportEntries::new(prefix.to_owned(), false), BTreeMap::new());
+    let mut entries = ImportEntries::new(prefix.to_owned(), false);
+    let mut values = BTreeMap::new();
     parse(input, format, &mut entries).map_err(|error| in_file(path, error))?;
     while let Some(ImportEntry { line, key, value, .. }) = entries.pop() {
         if values.insert(key.clone(), value).is_some() {

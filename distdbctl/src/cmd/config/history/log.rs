@@ -142,7 +142,8 @@ fn times(
     events: &[WatchEvent],
 ) -> Result<BTreeMap<u64, u64>, CliError> {
     let request = |changes: &[WatchEvent]| {
-        let (key, from) = (changes[0].key.clone(), Some(changes[0].revision));
+        let key = changes[0].key.clone();
+        let from = Some(changes[0].revision);
         Request::History(keys::History { from, limit: Some(1), ..keys::History::new(key) })
     };
     let revisions = Vec::from_iter(events.chunk_by(|one, next| one.revision == next.revision));
@@ -168,10 +169,12 @@ fn events(
     limit: usize,
 ) -> Result<(u64, Vec<WatchEvent>), CliError> {
     let mut watch = WatchRange::new(Span::prefix(prefix));
-    (watch.from, watch.progress) = (Some(first), Some(PROGRESS));
+    watch.from = Some(first);
+    watch.progress = Some(PROGRESS);
     let requests = vec![Request::WatchRange(watch)];
     let mut watches = Watches::replay(Clock::Monotonic.now(), requests, client.policy());
-    let (mut changes, mut reached) = (VecDeque::new(), 0);
+    let mut changes = VecDeque::new();
+    let mut reached = 0;
     while reached < last {
         match client.next_event(&mut watches, Instant::now() + client.timeout())? {
             Some(Event::Changes(_, more)) => {
@@ -197,7 +200,8 @@ fn versions(
     key: &Key,
     limit: usize,
 ) -> Result<(u64, VecDeque<Version>), CliError> {
-    let (mut floor, mut latest) = (None, VecDeque::new());
+    let mut floor = None;
+    let mut latest = VecDeque::new();
     client.pages(
         Request::History(keys::History::new(key.clone())),
         |_, page: reply::History| {
@@ -235,6 +239,14 @@ pub(crate) fn item_at(
 
 /// What a key itself knows of a compacted change.
 fn last_put(Item { value, value_b64, mod_revision, version, .. }: Item) -> Version {
-    let (kind, version) = (EventKind::Put, Some(version));
-    Version { kind, revision: mod_revision, value, value_b64, version, by: None, unix_ms: None }
+    let version = Some(version);
+    Version {
+        kind: EventKind::Put,
+        revision: mod_revision,
+        value,
+        value_b64,
+        version,
+        by: None,
+        unix_ms: None,
+    }
 }

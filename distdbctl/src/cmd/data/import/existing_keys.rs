@@ -72,7 +72,8 @@ impl ExistingKeyLookup {
             let next = items.pop_if(|_| more).map(|item| item.key);
             return Ok((items, next));
         }
-        let (prefix, start) = (self.prefix.clone(), first.map(Key::to_string));
+        let prefix = self.prefix.clone();
+        let start = first.map(Key::to_string);
         let list = Request::List(Range { prefix, start, keys_only: true, ..Range::new() });
         client.call(&list).map(|page: List| (page.items, page.next))
     }

@@ -36,9 +36,16 @@ pub(super) struct ImportDocumentReader {
 
 impl ImportDocumentReader {
     pub(super) fn new(from: Option<ImportFormat>, entries: ImportEntries) -> Self {
-        let (flat_line, is_encoded, has_had_text, has_more) = Default::default();
-        let (documents, unfinished) = (0, 0);
-        Self { from, entries, documents, flat_line, is_encoded, has_had_text, unfinished, has_more }
+        Self {
+            from,
+            entries,
+            documents: 0,
+            flat_line: None,
+            is_encoded: None,
+            has_had_text: false,
+            unfinished: 0,
+            has_more: false,
+        }
     }
 
     /// After an error, no entry may be taken.
@@ -116,9 +123,10 @@ impl ImportDocumentReader {
         object: OrderedJsonObject,
         lines: &mut LineLocator,
     ) -> Result<(), CliError> {
-        let (has_key, has_value) =
-            (object.has_any(&["key", "key_b64"]), object.has_any(&["value", "value_b64"]));
-        let (line, from) = (lines.line, self.from);
+        let has_key = object.has_any(&["key", "key_b64"]);
+        let has_value = object.has_any(&["value", "value_b64"]);
+        let line = lines.line;
+        let from = self.from;
         match from {
             Some(ImportFormat::Flat) => self.flat(&object, lines),
             _ if has_key && has_value => self.record(&ImportRecord::new(object, line), false),

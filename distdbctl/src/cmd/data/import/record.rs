@@ -78,7 +78,8 @@ impl<'a> ImportRecord<'a> {
 
     /// Whether a record of this shape is in base64; `None` if it makes no difference.
     pub(super) fn is_encoded(&self, shape: ImportRecordDialect) -> Result<Option<bool>, CliError> {
-        let (key, value) = (self.object.get("key").and_then(decoded), self.object.get("value"));
+        let key = self.object.get("key").and_then(decoded);
+        let value = self.object.get("value");
         let Some(bytes) = value.map_or(Some(Vec::new()), decoded) else { return Ok(Some(false)) };
         let is_in_order = self.begins_with(["key", "create_revision"]);
         let (store, flag) = match (shape, key) {
@@ -174,13 +175,16 @@ impl<'a> ImportRecord<'a> {
                 ));
             }
         };
-        let (mode, ttl_ms) = (self.field("mode")?, self.ttl_ms()?);
+        let mode = self.field("mode")?;
+        let ttl_ms = self.ttl_ms()?;
         let element = self.field("element")?.unwrap_or(false);
         let entry = match binary {
             Some(bytes) => entries.add_bytes(self.line, &bytes, value)?,
             None => entries.add(self.line, &key, value)?,
         };
-        (entry.mode, entry.element, entry.ttl_ms) = (mode, element, ttl_ms);
+        entry.mode = mode;
+        entry.element = element;
+        entry.ttl_ms = ttl_ms;
         Ok(key)
     }
 

@@ -48,8 +48,8 @@ impl ImportTarget {
     ) -> Result<Self, CliError> {
         client.connect(Awaits::Known, client.deadline())?;
         let status: Status = client.call(&Request::Status)?;
-        let (modes, mut there) =
-            (modes_of(&status).ok_or_else(decode::contradictory)?, BTreeSet::new());
+        let modes = modes_of(&status).ok_or_else(decode::contradictory)?;
+        let mut there = BTreeSet::new();
         let takes_binary = status.raft.is_some_and(|raft| raft.cluster_version >= 3);
         let rows = modes.rows().iter().filter(|(_, rule)| rule.mode() != Mode::Raft);
         for (prefix, _) in rows.filter(|_| on_conflict != ImportConflictPolicy::Overwrite) {

@@ -36,7 +36,8 @@ pub(super) fn parse(text: &str) -> Result<(Request, Vec<TxnDiagnostic>), TxnDiag
 
 /// Reads etcdctl's form from the line that has the offset `first`.
 fn etcd(text: &str, first: usize) -> Result<(Request, Vec<TxnDiagnostic>), TxnDiagnostic> {
-    let (mut parser, mut section) = (TxnParser::new(text), 0);
+    let mut parser = TxnParser::new(text);
+    let mut section = 0;
     for (start, line) in lines(text).filter(|(start, line)| start + line.len() >= first) {
         let dialect =
             if section == 0 { TxnDialect::EtcdCondition } else { TxnDialect::EtcdOperation };
@@ -92,7 +93,8 @@ fn check_unambiguous(text: &str, parser: &mut TxnParser<'_>) -> Result<(), TxnDi
 fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut next = 0;
     std::iter::from_fn(move || {
-        let (start, rest) = (next, text.get(next..).filter(|rest| !rest.is_empty())?);
+        let start = next;
+        let rest = text.get(next..).filter(|rest| !rest.is_empty())?;
         let (line, after) = rest.split_at(rest.find(LINE_ENDS).unwrap_or(rest.len()));
         next += line.len() + if after.starts_with("\r\n") { 2 } else { 1 };
         Some((start, line))

@@ -3,8 +3,11 @@
 /// The text between double quotes. `\n`, `\t`, `\\`, `\"` and `\'` are escapes; any other backslash
 /// stays, as regular expressions need it. Also returns a warning if more or less was probably meant.
 pub(super) fn double_quoted(body: &str) -> (String, Option<String>) {
-    let (mut text, mut rest) = (String::new(), body);
-    let (mut replaced, mut kept, mut foreign) = (None, None, None);
+    let mut text = String::new();
+    let mut rest = body;
+    let mut replaced = None;
+    let mut kept = None;
+    let mut foreign = None;
     while let Some((before, after)) = rest.split_once('\\') {
         text.push_str(before);
         let next = after.chars().next().expect("the closing quote is not escaped");

@@ -81,8 +81,14 @@ pub(super) enum TxnBranch {
 
 impl<'a> TxnParser<'a> {
     pub(super) fn new(text: &'a str) -> Self {
-        let (transaction, has_bounds, depth, separators, is_shouted) = Default::default();
-        Self { words: TxnLexer::new(text), transaction, has_bounds, depth, separators, is_shouted }
+        Self {
+            words: TxnLexer::new(text),
+            transaction: Transaction::default(),
+            has_bounds: false,
+            depth: 0,
+            separators: TxnOpSeparators::default(),
+            is_shouted: false,
+        }
     }
 
     /// The transaction, and the warnings.
@@ -154,7 +160,8 @@ impl<'a> TxnParser<'a> {
     }
 
     fn condition(&mut self) -> Result<Comparison, TxnDiagnostic> {
-        let (start, (name, after)) = (self.words.next(), self.words.look_ahead());
+        let start = self.words.next();
+        let (name, after) = self.words.look_ahead();
         for (keyword, relation) in [("exists", Relation::NotEqual), ("absent", Relation::Equal)] {
             if !matches!(after, Some('=' | '!' | '<' | '>')) && self.words.take(keyword) {
                 let (span, _) = self.operand()?;

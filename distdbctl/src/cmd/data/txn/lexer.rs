@@ -77,7 +77,9 @@ impl<'a> TxnLexer<'a> {
 
     /// Goes on at the offset `start` of a longer text.
     pub(super) fn resume(&mut self, text: &'a str, start: usize, dialect: TxnDialect) {
-        (self.text, self.at, self.dialect) = (text, start, dialect);
+        self.text = text;
+        self.at = start;
+        self.dialect = dialect;
     }
 
     pub(super) fn dialect(&self) -> TxnDialect {
@@ -185,7 +187,8 @@ impl<'a> TxnLexer<'a> {
     }
 
     pub(super) fn expected_at(&self, offset: usize, what: &str) -> TxnDiagnostic {
-        let (rest, bare) = (&self.text[offset..], self.bare(offset));
+        let rest = &self.text[offset..];
+        let bare = self.bare(offset);
         let found = match rest.chars().next() {
             None => return self.missing(what),
             Some('"' | '\'') => {

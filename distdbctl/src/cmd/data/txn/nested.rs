@@ -49,7 +49,8 @@ impl TxnParser<'_> {
     }
 
     pub(super) fn bounds(&mut self) -> Result<Option<Span>, TxnDiagnostic> {
-        let (start, end) = (self.flag("--start")?, self.flag("--end")?);
+        let start = self.flag("--start")?;
+        let end = self.flag("--end")?;
         let is_range = start.is_some() || end.is_some();
         self.has_bounds |= is_range;
         Ok(is_range.then(|| Span::Range { start: start.unwrap_or_default(), end }))

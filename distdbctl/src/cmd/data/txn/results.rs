@@ -27,7 +27,8 @@ pub(super) fn answer(request: &Request, line: &[u8]) -> Result<Box<dyn Printable
         true => TxnJsonOutput::Simple(decode::result(line)?),
         false => TxnJsonOutput::General(decode::result(line)?),
     };
-    let (done, mut lines) = (txn::result(request, line)?, Vec::new());
+    let done = txn::result(request, line)?;
+    let mut lines = Vec::new();
     let operation = txn::general(request).expect("only valid transactions are sent");
     add(operation.branch(done.succeeded), &done.results, &mut lines)?;
     let warning = truncation::in_results(&done.results);

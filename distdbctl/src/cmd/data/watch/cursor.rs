@@ -102,10 +102,12 @@ impl WatchCursorFile {
         if !has_advanced && !self.is_new {
             return Ok(());
         }
-        (self.stored.revision, self.stored.last) = (revision, last);
+        self.stored.revision = revision;
+        self.stored.last = last;
         let replaced = self.state_file.replace(&self.file, &self.stored, true);
         self.file = replaced.map_err(|error| self.state_file.unwritable(&error))?;
-        (self.is_new, self.written_at) = (false, Instant::now());
+        self.is_new = false;
+        self.written_at = Instant::now();
         Ok(())
     }
 

@@ -317,9 +317,17 @@ mod tests {
     fn put(key: &str, revision: u64) -> WatchEvent {
         let (value, value_b64) = bytes::split(Value::default());
         let key = Key::try_from(key).unwrap();
-        let (previous, previous_b64) = (None, None);
         let kind = EventKind::Put;
-        WatchEvent { kind, key, value, value_b64, previous, previous_b64, revision, by: None }
+        WatchEvent {
+            kind,
+            key,
+            value,
+            value_b64,
+            previous: None,
+            previous_b64: None,
+            revision,
+            by: None,
+        }
     }
 
     fn summary(events: &[WatchEvent]) -> Vec<(&str, u64)> {

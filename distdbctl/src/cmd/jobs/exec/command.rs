@@ -47,9 +47,17 @@ impl<'a> RestartableCommand<'a> {
             command.envs(&variables);
         });
         let launched = launched.map_err(|error| not_run(&args.command[0], &error))?;
-        let (started_at, exit, is_ending) = (Instant::now(), None, false);
-        let mut command =
-            Self { args, signals, output, variables, launched, started_at, exit, is_ending };
+        let started_at = Instant::now();
+        let mut command = Self {
+            args,
+            signals,
+            output,
+            variables,
+            launched,
+            started_at,
+            exit: None,
+            is_ending: false,
+        };
         command.poll();
         Ok(command)
     }
@@ -89,7 +97,8 @@ impl<'a> RestartableCommand<'a> {
 
     /// Ends it and its descendants.
     pub(super) fn stop(&mut self) {
-        let (pid, began) = (self.launched.pid, Instant::now());
+        let pid = self.launched.pid;
+        let began = Instant::now();
         if self.exit.is_none() {
             let mut shutdown = ProcessTreeShutdown::begin(pid, self.args.kill_after);
             while !shutdown.is_complete() || self.exit.is_none() {

@@ -97,7 +97,8 @@ pub(super) fn run(
     store.check_permissions()?;
     let changes = KeyChangeWatcher::new(globals, store.selections())?;
     let (link, far_end) = ThreadLink::pair()?;
-    let (variables, signals) = (store.variables(&own, output)?, UnixSignalReader::catch()?);
+    let variables = store.variables(&own, output)?;
+    let signals = UnixSignalReader::catch()?;
     let mut command = RestartableCommand::start(args, variables, signals, output)?;
     let mut health = CommandHealth::new(args, output.style());
     let mut verdict = health.verify(&mut command);
@@ -109,13 +110,15 @@ pub(super) fn run(
         output.note(&format!("revision {} fails here; using the current keys", own.revision));
         command.stop();
         command.restart(store.variables(&untried, output)?)?;
-        (own, verdict) = (untried, health.verify(&mut command));
+        own = untried;
+        verdict = health.verify(&mut command);
     }
     if let Some(verdict) = verdict.filter(|_| command.is_running()) {
         if let Err(why) = &verdict {
             output.note(&format!("warning: {why}"));
         }
-        let (store, style) = (store.into_linearizable(), output.style());
+        let store = store.into_linearizable();
+        let style = output.style();
         thread::spawn(move || {
             let output = CliOutputStreams::with_style(style);
             RolloutCoordinator::new(store, far_end, own, verdict.is_ok(), output).follow(changes);
@@ -138,7 +141,8 @@ fn first_state(
     output: &CliOutputStreams,
 ) -> Result<PrefixState, CliError> {
     let (records, current) = store.read()?;
-    let (name, good) = (store.name.clone(), store.state_of(records.good.as_ref(), &current)?);
+    let name = store.name.clone();
+    let good = store.state_of(records.good.as_ref(), &current)?;
     let is_halted = store.names(records.failed.as_ref(), &current)?;
     let cause = match records.failed.filter(|_| is_halted) {
         Some(failed) => store.describe_halt(&failed),

@@ -31,7 +31,8 @@ pub(super) struct QueueItemsAndWaiters {
 impl QueueItemsAndWaiters {
     pub(super) fn read(client: &mut CliNodeClient, queue: &QueueKeys) -> Result<Self, CliError> {
         // From `ready/` to `taken/`.
-        let (start, end) = (queue.range("ready/").prefix, queue.range("tries/").prefix);
+        let start = queue.range("ready/").prefix;
+        let end = queue.range("tries/").prefix;
         let range = Range { start: Some(start), end: Some(end), ..queue.range("") };
         let (mut marks, at) = keys(client, range)?;
         marks.sort_by_key(|it| it.create_revision);
@@ -64,7 +65,8 @@ impl QueueItemsAndWaiters {
 
 /// The keys in a range, and the revision at which they were read.
 fn keys(client: &mut CliNodeClient, range: Range) -> Result<(Vec<Item>, Option<Moment>), CliError> {
-    let (mut items, mut revision) = (Vec::new(), None);
+    let mut items = Vec::new();
+    let mut revision = None;
     client.pages(Request::List(Range { keys_only: true, ..range }), |header, page: List| {
         revision = revision.or(header.revision.filter(|_| header.mode == Some(Mode::Raft)));
         items.extend(page.items);

@@ -88,7 +88,8 @@ impl IdleQueueWorker {
 
     /// The removal was done. Nobody would read the watches from here on.
     pub(super) fn on_removed(&mut self) {
-        (self.position, self.ahead) = (None, None);
+        self.position = None;
+        self.ahead = None;
         self.stop_watching_queue();
     }
 

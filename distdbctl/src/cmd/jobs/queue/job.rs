@@ -51,7 +51,8 @@ impl<'a> ClaimedJob<'a> {
         let Some(item) = &read.item else { return Ok(None) };
         let queue = QueueKeys::named(&take.name);
         let id = queue.id(&item.key).to_owned();
-        let (taken, lease) = (queue.key("taken/", &id), Some(held_lease.id));
+        let taken = queue.key("taken/", &id);
+        let lease = Some(held_lease.id);
         let compares = vec![
             is(item.key.clone(), Target::Mod(item.mod_revision)),
             is(taken.clone(), Target::Create(0)),
@@ -63,7 +64,9 @@ impl<'a> ClaimedJob<'a> {
         ];
         let done: TxnDone = client.call(&Request::Txn(Txn { compares, then, ..Txn::new() }))?;
         let Some(OpDone::Incr(count)) = done.results.first() else { return Ok(None) };
-        let (value, count, revision) = (answer::of(item)?, count.value, done.revision);
+        let value = answer::of(item)?;
+        let count = count.value;
+        let revision = done.revision;
         Ok(Some(Self { take, queue, id, value, count, revision }))
     }
 
@@ -117,7 +120,8 @@ impl<'a> ClaimedJob<'a> {
         output: &CliOutputStreams,
     ) -> Result<CliExitCode, CliError> {
         let variables = [("DISTDB_ITEM", self.id.clone()), ("DISTDB_TRY", self.count.to_string())];
-        let (deadlines, style) = (held_lease.deadlines(), output.style());
+        let deadlines = held_lease.deadlines();
+        let style = output.style();
         let supervised = SupervisedChild::begin(
             &self.take.command,
             &variables,
@@ -134,7 +138,10 @@ impl<'a> ClaimedJob<'a> {
         held_lease: &HeldLease,
         output: &CliOutputStreams,
     ) -> Result<(), CliError> {
-        let (id, count, tries, code) = (&self.id, self.count, self.take.tries, exit.code());
+        let id = &self.id;
+        let count = self.count;
+        let tries = self.take.tries;
+        let code = exit.code();
         let failed =
             format!("item {id} failed with exit code {code}, in attempt {count} of {tries}");
         if count >= tries.into() {

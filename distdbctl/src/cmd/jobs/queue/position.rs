@@ -86,8 +86,9 @@ mod tests {
 
     #[test]
     fn workers_that_leave_an_item_untouched_are_overtaken() {
-        let (view, now, mut position) =
-            (view(&["1"], &[], &["a", "b", "c"]), Instant::now(), position("c"));
+        let view = view(&["1"], &[], &["a", "b", "c"]);
+        let now = Instant::now();
+        let mut position = position("c");
         assert!(
             matches!(position.plan(&view, now), IdleWorkerAction::WatchAhead(it, _) if it == key("b"))
         );
@@ -97,8 +98,9 @@ mod tests {
 
     #[test]
     fn after_a_quiet_time_the_first_in_line_still_gets_its_chance() {
-        let (empty, now, mut position) =
-            (view(&[], &[], &["a", "b"]), Instant::now(), position("b"));
+        let empty = view(&[], &[], &["a", "b"]);
+        let now = Instant::now();
+        let mut position = position("b");
         position.plan(&empty, now);
         assert_eq!(position.plan(&empty, now + LATER), IdleWorkerAction::WatchQueue);
         let pushed = view(&["1"], &[], &["a", "b"]);

@@ -45,7 +45,8 @@ pub(super) fn take(
     child::check(&take.command[0])?;
     let queue = QueueKeys::named(&take.name);
     let idle = IdleQueueWorker::new(globals, &queue)?;
-    let (client, signals) = (idle.another_client(), UnixSignalReader::catch()?);
+    let client = idle.another_client();
+    let signals = UnixSignalReader::catch()?;
     let mut worker = QueueWorker { client, queue, take, signals, output, idle, held_lease: None };
     let end = worker.serve();
     worker.release();
@@ -73,7 +74,9 @@ enum QueuePollOutcome<'a> {
 
 impl<'a> QueueWorker<'a> {
     fn serve(&mut self) -> Result<ProcessTermination, CliError> {
-        let (take, output, mut when_empty) = (self.take, self.output, None);
+        let take = self.take;
+        let output = self.output;
+        let mut when_empty = None;
         // The failures in a row, and the item of the first.
         let mut streak: Option<(u32, String)> = None;
         loop {

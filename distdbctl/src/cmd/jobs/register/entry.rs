@@ -83,7 +83,6 @@ impl ServiceEntry {
         value: Value,
         ttl: Duration,
     ) -> Self {
-        let (lease, presence, was_put, displaced) = Default::default();
         let trial_ends_at = Instant::now() + TRIAL;
         Self {
             client,
@@ -91,12 +90,12 @@ impl ServiceEntry {
             key,
             value,
             ttl,
-            lease,
-            presence,
-            was_put,
+            lease: None,
+            presence: None,
+            was_put: false,
             trial_ends_at,
             unlogged_from: Instant::now(),
-            displaced,
+            displaced: None,
         }
     }
 
@@ -127,8 +126,10 @@ impl ServiceEntry {
         leaving: PipeWriter,
         output: &CliOutputStreams,
     ) {
-        let (mut is_failing, mut pause) = (false, Duration::ZERO);
-        let (mut is_leaving, mut leaving) = (false, Some(leaving));
+        let mut is_failing = false;
+        let mut pause = Duration::ZERO;
+        let mut is_leaving = false;
+        let mut leaving = Some(leaving);
         'service: loop {
             // A request may have taken long; only the last outcome of the check counts.
             for event in events.recv_timeout(pause).into_iter().chain(events.try_iter()) {
@@ -195,7 +196,8 @@ impl ServiceEntry {
             }
             self.displaced = Some((lease, operands::checked_value(answer::of(old)?)?));
         }
-        let (if_absent, if_revision) = (old.is_none(), old.map(|it| it.mod_revision));
+        let if_absent = old.is_none();
+        let if_revision = old.map(|it| it.mod_revision);
         let conditions = Conditions { if_absent, if_revision, ..Conditions::default() };
         let put =
             Put { conditions, lease: self.lease, ..Put::new(self.key.clone(), self.value.clone()) };
@@ -218,7 +220,8 @@ impl ServiceEntry {
     fn remove(&mut self) -> Result<(), CliError> {
         self.put_back();
         self.on_lease::<IgnoredAny>(Request::LeaseRevoke)?;
-        (self.lease, self.presence) = (None, None);
+        self.lease = None;
+        self.presence = None;
         Ok(())
     }
 
@@ -227,7 +230,8 @@ impl ServiceEntry {
         let is_running =
             |(lease, _): &(LeaseId, Value)| LocalLeaseMarker::is_shown(self.cluster, *lease);
         let Some((lease, value)) = self.displaced.take().filter(is_running) else { return };
-        let (key, target) = (self.key.clone(), Target::Lease(self.lease));
+        let key = self.key.clone();
+        let target = Target::Lease(self.lease);
         let then = vec![Request::Put(Put { lease: Some(lease), ..Put::new(key.clone(), value) })];
         let compares = vec![Compare { key, relation: Relation::Equal, target }];
         // If this fails, its process finds the key free, and fills it.

@@ -21,7 +21,8 @@ pub(super) struct ServiceHealthCheck {
 impl ServiceHealthCheck {
     /// Reports each change of the service's health.
     pub(super) fn repeat(&self, sender: &Sender<ServiceEvent>) {
-        let (mut before, mut failures) = (None, 0_u32);
+        let mut before = None;
+        let mut failures = 0_u32;
         loop {
             let outcome =
                 RunningCheck::start(&self.line, &BTreeMap::new(), self.timeout, self.style)

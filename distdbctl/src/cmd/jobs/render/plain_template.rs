@@ -149,7 +149,8 @@ impl PlainTemplate {
 
     /// The text, or `not_found` with the keys that are missing.
     pub(super) fn fill(&self, values: &BTreeMap<Key, Vec<u8>>) -> Result<Vec<u8>, CliError> {
-        let (mut text, mut missing) = (Vec::new(), BTreeSet::new());
+        let mut text = Vec::new();
+        let mut missing = BTreeSet::new();
         for (prefix, parts) in &self.runs {
             let turns: Vec<(&str, &[u8])> = match prefix {
                 None => vec![Default::default()],

@@ -9,7 +9,8 @@ const ADDED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// `None` if there is nothing to indent, too much, or the end of a document. All lines keep their numbers.
 pub(super) fn indented(text: &str) -> Option<String> {
-    let (mut all, mut open) = (String::new(), OpenYamlSyntax::default());
+    let mut all = String::new();
+    let mut open = OpenYamlSyntax::default();
     for line in text.split_inclusive(['\n', '\r']) {
         let indent = line.bytes().take_while(|byte| *byte == b' ').count();
         if open.brackets > 0 || open.quote.is_some() {
@@ -46,9 +47,11 @@ struct OpenYamlSyntax {
 impl OpenYamlSyntax {
     fn read(&mut self, line: &[u8]) {
         let is_blank = |at: usize| line.get(at).is_none_or(u8::is_ascii_whitespace);
-        let (mut bytes, mut name_at) = (line.iter().copied().enumerate().peekable(), None);
+        let mut bytes = line.iter().copied().enumerate().peekable();
+        let mut name_at = None;
         while let Some((at, byte)) = bytes.next() {
-            let (is_flow, is_between) = (self.brackets > 0, !self.is_in_scalar);
+            let is_flow = self.brackets > 0;
+            let is_between = !self.is_in_scalar;
             match (self.quote, byte) {
                 (Some(b'"'), b'\\') => _ = bytes.next(),
                 (Some(quote), _) => self.quote = Some(quote).filter(|_| byte != quote),

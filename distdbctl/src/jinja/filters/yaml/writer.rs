@@ -139,7 +139,8 @@ impl YamlWriter {
     /// Breaks a line at the first blank beyond the width.
     fn fold(&mut self, body: &str, indent: usize, has_escapes: bool) -> Result<(), Error> {
         for (at, next) in body.char_indices() {
-            let (before, after) = (&body[..at], &body[at + next.len_utf8()..]);
+            let before = &body[..at];
+            let after = &body[at + next.len_utf8()..];
             let is_gap = next == ' ' && at > 0 && !after.is_empty() && !before.ends_with(' ');
             if next == '\n' {
                 self.text.push('\n');

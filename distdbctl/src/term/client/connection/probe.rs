@@ -46,8 +46,10 @@ pub(super) struct SshProbeState {
 
 impl SshLivenessProbe {
     pub(super) fn start(stream: &UnixStream) -> io::Result<Self> {
-        let (stream, state) = (stream.try_clone()?, Arc::<Mutex<SshProbeState>>::default());
-        let ((end, ended), shared) = (mpsc::channel(), Arc::clone(&state));
+        let stream = stream.try_clone()?;
+        let state = Arc::<Mutex<SshProbeState>>::default();
+        let (end, ended) = mpsc::channel();
+        let shared = Arc::clone(&state);
         // Commands read their signals from a descriptor, so no thread may accept them.
         let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
         let spawned = std::thread::Builder::new().spawn(move || {

@@ -55,7 +55,8 @@ impl SshProcess {
     }
 
     pub(super) fn on_heard(&mut self) {
-        (self.unanswered, self.hangs) = (None, self.logins.lock().hangs);
+        self.unanswered = None;
+        self.hangs = self.logins.lock().hangs;
     }
 
     /// Nothing will arrive any more.

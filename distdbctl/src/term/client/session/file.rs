@@ -64,7 +64,9 @@ impl SessionFile {
         let file = self.0.lock(LOCK_WAIT_MAX).map_err(|error| self.0.unwritable(&error))?;
         let mut all = self.read(&file)?;
         if all.merge(seen) {
-            let (cluster, context, revision) = (all.cluster, all.context.to_string(), all.revision);
+            let cluster = all.cluster;
+            let context = all.context.to_string();
+            let revision = all.revision;
             let replaced =
                 self.0.replace(&file, &StoredSession { cluster, context, revision }, false);
             replaced.map_err(|error| self.0.unwritable(&error))?;

@@ -184,7 +184,8 @@ fn a_request_says_what_was_seen_unless_it_says_something_else() {
     let get = |read, context, min_revision| {
         Request::Get(Get { read, context, min_revision, ..Get::new(key()) })
     };
-    let (by_session, stale) = (Some(Read::Seen), Some(Read::Stale));
+    let by_session = Some(Read::Seen);
+    let stale = Some(Read::Stale);
     assert_eq!(with_session(get(None, None, None)), get(by_session, context(), Some(7)));
     let request = get(Some(Read::Session), None, None);
     assert_eq!(with_session(request), get(by_session, context(), Some(7)));
@@ -212,7 +213,8 @@ const HELLO: &str = r#"{"ok":true,"header":{"node":"n"},"result":{"protocol":1,"
 fn daemon(dir: &tempfile::TempDir, answers: Vec<&'static str>) -> JoinHandle<Vec<Request>> {
     let listener = UnixListener::bind(dir.path().join("socket")).unwrap();
     std::thread::spawn(move || {
-        let (mut answers, mut got) = (answers.into_iter(), Vec::new());
+        let mut answers = answers.into_iter();
+        let mut got = Vec::new();
         while answers.len() > 0 {
             let (stream, _) = listener.accept().unwrap();
             for line in BufReader::new(stream.try_clone().unwrap()).lines() {
@@ -261,7 +263,8 @@ fn the_revision_of_a_write_counts_and_that_of_other_modes_does_not() {
     let _: reply::Get = client.call(&Request::get(key(), None)).unwrap();
     let got = daemon.join().unwrap();
     let context = Some(seen(&[(26, 5)], 0).context);
-    let (read, min_revision) = (Some(Read::Seen), Some(9));
+    let read = Some(Read::Seen);
+    let min_revision = Some(9);
     assert_eq!(got[0], Request::put(key(), Value::default()));
     assert_eq!(got[3], Request::Get(Get { read, context, min_revision, ..Get::new(key()) }));
 }

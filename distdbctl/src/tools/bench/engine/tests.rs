@@ -12,7 +12,8 @@ fn mortal(path: &Path, answers: usize, answer: &'static str) {
     let listener = UnixListener::bind(path).unwrap();
     let path = path.to_owned();
     thread::spawn(move || {
-        let (mut left, mut open) = (answers, Vec::new());
+        let mut left = answers;
+        let mut open = Vec::new();
         while left > 0 {
             let (stream, _) = listener.accept().unwrap();
             for line in BufReader::new(stream.try_clone().unwrap()).lines() {

@@ -101,7 +101,8 @@ impl<'a> CausalChecker<'a> {
         let mut past = self.pasts[at].clone();
         past[event.client] = self.numbers[at];
         for writer in self.shown(at) {
-            let (client, number) = (self.events[writer].client, self.numbers[writer]);
+            let client = self.events[writer].client;
+            let number = self.numbers[writer];
             past[client] = past[client].max(number);
             for (known, of_writer) in past.iter_mut().zip(&self.pasts[writer]) {
                 *known = (*known).max(*of_writer);
@@ -201,7 +202,8 @@ impl<'a> CausalChecker<'a> {
 
     /// Whether a write is shown, is a deletion, or was replaced by one that is accounted for.
     fn is_accounted(&self, write: usize, shown: &BTreeSet<usize>) -> bool {
-        let (mut open, mut met) = (vec![write], BTreeSet::new());
+        let mut open = vec![write];
+        let mut met = BTreeSet::new();
         while let Some(write) = open.pop() {
             let is_removal = matches!(
                 self.events[write].operation,
@@ -229,7 +231,8 @@ impl<'a> CausalChecker<'a> {
 
     /// How a write came into the past of a read.
     fn path(&self, write: usize, read: usize) -> Vec<usize> {
-        let (writer, client) = (self.events[write].client, self.events[read].client);
+        let writer = self.events[write].client;
+        let client = self.events[read].client;
         let number = self.numbers[write];
         let mut path = vec![write];
         let of_session = (0..read).filter(|at| self.events[*at].client == client);
@@ -289,7 +292,8 @@ mod tests {
     impl TestHistoryBuilder {
         fn push(mut self, client: usize, name: &str, operation: CausalSessionOperation) -> Self {
             let now = Duration::from_millis(10 * (self.0.len() as u64 + 1));
-            let (key, returned) = (key(name), Some(now + Duration::from_millis(5)));
+            let key = key(name);
+            let returned = Some(now + Duration::from_millis(5));
             self.0.push(CausalHistoryEvent {
                 client,
                 node: client,
@@ -306,7 +310,8 @@ mod tests {
         }
 
         fn put(self, client: usize, name: &str, value: &str, seen: &[&str]) -> Self {
-            let (value, seen) = (Some(value.to_owned()), owned(seen));
+            let value = Some(value.to_owned());
+            let seen = owned(seen);
             self.push(client, name, CausalSessionOperation::Write { value, seen })
         }
 

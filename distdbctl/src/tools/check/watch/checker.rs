@@ -76,7 +76,8 @@ pub(super) fn judge(
     let sets: Vec<_> = delivered.iter().map(changes).collect();
     for (watch, set) in sets.iter().enumerate().skip(1) {
         if let Some(revision) = set.symmetric_difference(&sets[0]).next() {
-            let (one, other) = (&names[0], &names[watch]);
+            let one = &names[0];
+            let other = &names[watch];
             let what = format!(
                 "only one of the watches started on {one} and {other} delivered \
                  revision {revision}"
@@ -99,7 +100,8 @@ fn judge_one(
 ) -> Result<(), String> {
     let name = |node: &usize| &names[*node];
     let mut due = known.made.keys().copied().peekable();
-    let (mut before, mut promised) = (0, 0);
+    let mut before = 0;
+    let mut promised = 0;
     for line in lines {
         match line {
             DeliveredWatchLine::Change { revision, node, key, value } => {

@@ -49,8 +49,8 @@ impl LoginAttempt {
         is_repeated: impl FnOnce() -> bool,
     ) -> Result<Option<Self>, Status> {
         let queue = slot(&LIMITS.queues, client);
-        let (forgiven_at, mut permit) =
-            (slot(&LIMITS.forgiven_at, (client, user)), queue.enter().await);
+        let forgiven_at = slot(&LIMITS.forgiven_at, (client, user));
+        let mut permit = queue.enter().await;
         let now = Instant::now();
         let debt = lock(forgiven_at).saturating_duration_since(now) + INTERVAL;
         let delay = debt.saturating_sub(BURST * INTERVAL);

@@ -19,7 +19,8 @@ const PAGE_ITEMS: usize = 4;
 #[tokio::test]
 async fn a_list_reads_each_key_once_however_long_it_is() {
     for (count, limit, wanted) in [(100, 0, 100), (1_000, 0, 1_000), (1_000, 9, 9)] {
-        let (store, mut scan) = (FakeRangePageSource::new(vec![1; count]), all());
+        let store = FakeRangePageSource::new(vec![1; count]);
+        let mut scan = all();
         scan.limit = limit;
         let found = store.read(scan).await.expect("it fits");
         assert!(found.kvs.into_iter().map(|pair| pair.key).eq((0..wanted).map(name)));
@@ -78,8 +79,13 @@ impl FakeRangePageSource {
         static UNSENT: AtomicMetric = AtomicMetric::new();
         let budget =
             ReadMemoryBudget::new(UnsentResponseBacklog::spawn(&UNSENT, 1, Duration::ZERO));
-        let (looks, held, peak) = Default::default();
-        Arc::new(Self { sizes, budget, looks, held, peak })
+        Arc::new(Self {
+            sizes,
+            budget,
+            looks: AtomicMetric::default(),
+            held: Arc::default(),
+            peak: AtomicUsize::default(),
+        })
     }
 
     async fn read(&self, scan: Scan) -> Result<RangeResponse, Status> {
@@ -107,7 +113,8 @@ impl RangePageSource for FakeRangePageSource {
     async fn page(&self, scan: Scan) -> Result<Page, Status> {
         yield_now().await;
         let after = scan.after.as_ref().and_then(|key| key.as_str().parse::<usize>().ok());
-        let (rest, mut page) = (after.map_or(0, |it| it + 1)..self.sizes.len(), Page::default());
+        let rest = after.map_or(0, |it| it + 1)..self.sizes.len();
+        let mut page = Page::default();
         let taken = rest.len().min(PAGE_ITEMS).min(limit_of(&scan));
         self.looks.add(taken);
         page.items = rest.clone().take(taken).map(|index| self.item(index)).collect();

@@ -51,8 +51,8 @@ impl EtcdWatchState {
         id: i64,
         create: &WatchCreateRequest,
     ) -> Result<Self, String> {
-        let (key, end) =
-            (if create.key.is_empty() { ZERO } else { &create.key }, &create.range_end[..]);
+        let key = if create.key.is_empty() { ZERO } else { &create.key };
+        let end = &create.range_end[..];
         let start =
             u64::try_from(create.start_revision).map_err(|_| Status::COMPACTED.to_string())?;
         if !end.is_empty() && end != ZERO && key >= end {
@@ -60,7 +60,8 @@ impl EtcdWatchState {
         }
         let span = keys::span(key, end).map_err(|it| reason(&it))?;
         let mut request = WatchRange::new(node.to_watch(span));
-        (request.from, request.previous) = (Some(start).filter(|start| *start > 0), create.prev_kv);
+        request.from = Some(start).filter(|start| *start > 0);
+        request.previous = create.prev_kv;
         let is_wanted = |kind: &EventKind| {
             let filter =
                 if *kind == EventKind::Put { FilterType::NOPUT } else { FilterType::NODELETE };
@@ -120,7 +121,8 @@ impl EtcdWatchState {
         self.is_running = true;
         self.replay_start.take_if(|start| *start > revision);
         if self.request.from.is_none() {
-            (self.request.from, self.sent_revision) = (Some(revision + 1), revision);
+            self.request.from = Some(revision + 1);
+            self.sent_revision = revision;
         }
     }
 
@@ -136,7 +138,8 @@ impl EtcdWatchState {
 
     /// Gives up its subscription, and what it has of an incomplete revision.
     pub(super) fn pause(&mut self) -> Option<WatchFeedRequestId> {
-        (self.is_running, self.pending) = Default::default();
+        self.is_running = Default::default();
+        self.pending = Default::default();
         self.subscription.take()
     }
 
@@ -209,7 +212,8 @@ impl EtcdWatchState {
     /// The next message, with the revision before the position.
     fn response(&mut self, node: &NodeHandle) -> WatchResponse {
         let revision = self.request.from.map_or(0, |next| next - 1);
-        (self.sent_revision, self.is_due) = (revision, false);
+        self.sent_revision = revision;
+        self.is_due = false;
         WatchResponse { header: node.header(revision), watch_id: self.id, ..Default::default() }
     }
 }

@@ -47,9 +47,11 @@ fn an_observer_does_not_get_the_entries_again_that_are_still_waiting() {
 
 #[test]
 fn a_vote_and_a_round_pass_a_long_entry_that_is_partly_sent() {
-    let (long, round) = (long_append(1_000_000), append(1, 6, 0, 2));
+    let long = long_append(1_000_000);
+    let round = append(1, 6, 0, 2);
     let vote = raft(Raft::Vote { term: Term(2), ballot: Ballot::Transfer, granted: true });
-    let (mut backlog, mut out) = (LinkBacklog::new(true), Vec::new());
+    let mut backlog = LinkBacklog::new(true);
+    let mut out = Vec::new();
     backlog.push(parcel(&long, true));
     backlog.take_turn(&mut out);
     assert!(out.len() < 2 * TURN_BYTES);
@@ -63,7 +65,8 @@ fn long_frames_of_several_lanes_arrive_intact_and_in_the_order_of_their_lanes() 
     let around = |bytes| bytes - 40..bytes + 4;
     for bytes in around(SHORT_FRAME_BYTES_MAX).chain(around(3 * SHORT_FRAME_BYTES_MAX)) {
         let requests = [ask(1, Ask::Propose(vec![7; bytes].into())), ask(2, Ask::Read)];
-        let (long, mut backlog) = (long_append(4 * SHORT_FRAME_BYTES_MAX), LinkBacklog::new(true));
+        let long = long_append(4 * SHORT_FRAME_BYTES_MAX);
+        let mut backlog = LinkBacklog::new(true);
         requests.iter().chain([&long]).for_each(|it| backlog.push(parcel(it, false)));
         let (log, others): (Vec<_>, Vec<_>) = arrived(backlog, Vec::new())
             .into_iter()
@@ -94,7 +97,8 @@ fn lanes_take_turns_with_their_long_frames() {
 
 #[test]
 fn a_peer_without_fragments_gets_a_long_frame_in_one_piece() {
-    let (long, mut out) = (parcel(&long_append(1_000_000), true), Vec::new());
+    let long = parcel(&long_append(1_000_000), true);
+    let mut out = Vec::new();
     let mut backlog = LinkBacklog::new(false);
     backlog.push(long.clone());
     backlog.take_turn(&mut out);
@@ -135,9 +139,11 @@ fn append(term: u64, prev: u64, entries: usize, round: u64) -> Message {
 }
 
 fn append_of(bytes: usize, term: u64, prev: u64, entries: usize, round: u64) -> Message {
-    let (term, command) = (Term(term), vec![0; bytes].into());
+    let term = Term(term);
+    let command = vec![0; bytes].into();
     let entry = Entry { term, payload: Payload::Written { stamp: Stamp::default(), command } };
-    let (prev, entries) = (EntryId { term, index: Index(prev) }, vec![entry; entries]);
+    let prev = EntryId { term, index: Index(prev) };
+    let entries = vec![entry; entries];
     raft(Raft::Append(Append { term, prev, entries, commit: Index(0), round, has_room: true }))
 }
 

@@ -36,7 +36,8 @@ pub(super) struct JoinProgress {
 impl JoinProgress {
     pub(super) fn on_reply(&mut self, reply: &Reply) {
         if let Reply::Invited(it) = reply {
-            let (invitation, index) = (it.invitation, it.index);
+            let invitation = it.invitation;
+            let index = it.index;
             self.ticket = Some(Ticket { invitation, index, is_proven: true });
         }
     }
@@ -53,7 +54,8 @@ impl DurableHarness {
         snapshot_every: Option<u64>,
         log_bytes: Option<usize>,
     ) -> Outcome {
-        let (setup, first) = (&mut self.setup, &names[0]);
+        let setup = &mut self.setup;
+        let first = &names[0];
         setup.snapshot_every = snapshot_every.unwrap_or(setup.snapshot_every);
         setup.causal_log_bytes = log_bytes.unwrap_or(setup.causal_log_bytes);
         let is_causal = setup.mode == Mode::Causal;

@@ -82,7 +82,8 @@ impl RewritableCommandLine {
         let rest = FlagScanner { command, is_prefix_switch: true }.scan(words, &begins_program);
         self.flags.extend(rest.flags);
         self.operands.extend(rest.operands);
-        (self.program, self.lacks_dashes) = (rest.program, rest.lacks_dashes);
+        self.program = rest.program;
+        self.lacks_dashes = rest.lacks_dashes;
     }
 
     /// Whether a word would be a flag of this command.
@@ -99,7 +100,8 @@ impl RewritableCommandLine {
 
 /// The command that the first words name, and its names.
 fn find<'a>(words: impl Iterator<Item = &'a str>) -> (&'static Command, Vec<&'static str>) {
-    let (mut command, mut names) = (&*ROOT, Vec::new());
+    let mut command = &*ROOT;
+    let mut names = Vec::new();
     for word in words {
         let Some(inner) = command.find_subcommand(word) else { break };
         command = inner;
@@ -147,7 +149,8 @@ impl FlagScanner {
         words: &[OsString],
         begins_program: &dyn Fn(usize, &OsStr) -> bool,
     ) -> RewritableCommandLine {
-        let (mut line, mut words) = (RewritableCommandLine::default(), words.iter().cloned());
+        let mut line = RewritableCommandLine::default();
+        let mut words = words.iter().cloned();
         while let Some(word) = words.next() {
             if word == "--" && self.command.get_arguments().any(Arg::is_last_set) {
                 line.program.extend(words.by_ref());
@@ -196,7 +199,8 @@ impl FlagScanner {
     fn short_flags(&self, word: &[u8]) -> Option<Vec<ParsedFlag>> {
         let mut flags = Vec::new();
         for (at, letter) in word.iter().map(|byte| char::from(*byte)).enumerate().skip(1) {
-            let (name, rest) = (format!("-{letter}"), &word[at + 1..]);
+            let name = format!("-{letter}");
+            let rest = &word[at + 1..];
             if self.takes_value(&name) {
                 let rest = rest.strip_prefix(b"=").unwrap_or(rest);
                 let value = (!rest.is_empty()).then(|| OsStr::from_bytes(rest).to_owned());

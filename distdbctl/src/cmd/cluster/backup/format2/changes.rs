@@ -51,12 +51,13 @@ impl BackupChangeRecorder {
                 prefixes.push(prefix.clone());
             }
         }
-        let (daemon, of_keys) = (LegacyBackupConnection::open(&other.client)?, BTreeMap::new());
+        let daemon = LegacyBackupConnection::open(&other.client)?;
         let watch = |prefix| Watch { from: Some(floor), ..Watch::new(Selection::Prefix(prefix)) };
         let requests = prefixes.into_iter().map(watch).map(Request::Watch).collect();
         let policy = daemon.client.policy();
         let watches = Watches::replay(Clock::Monotonic.now(), requests, policy);
-        let mut changes = Self { daemon, watches, last: u64::MAX, floor, of_keys, count: 0 };
+        let mut changes =
+            Self { daemon, watches, last: u64::MAX, floor, of_keys: BTreeMap::new(), count: 0 };
         changes.take_ready().map(|()| changes)
     }
 

@@ -34,7 +34,8 @@ const LISTINGS_MAX: usize = 8;
 /// Searches the files of a running daemon for what looks like a claim of one of these leases. Files
 /// that can't be read are skipped: a note counts the claims that are not found.
 pub(super) fn lock_names(directory: &Path, leases: &BTreeSet<LeaseId>) -> LockClaimsByName {
-    let (mut names, mut searched) = (LockClaimsByName::new(), BTreeSet::new());
+    let mut names = LockClaimsByName::new();
+    let mut searched = BTreeSet::new();
     // A new snapshot may replace files during the search, so the directory is listed again.
     let files = (0..LISTINGS_MAX).flat_map(|_| {
         let files = fs::read_dir(directory).into_iter().flatten().flatten();
@@ -72,7 +73,9 @@ const LOCK_COMMAND: [u8; 2] = [5, 9];
 /// The first frame of a snapshot, which has the locks. It follows the file's header of 64 bytes,
 /// its own length and its checksum.
 fn snapshot_head(path: &Path) -> Option<Vec<u8>> {
-    let (mut file, mut before, mut head) = (File::open(path).ok()?, [0; 72], Vec::new());
+    let mut file = File::open(path).ok()?;
+    let mut before = [0; 72];
+    let mut head = Vec::new();
     file.read_exact(&mut before).ok()?;
     let length = u32::from_le_bytes(*before[64..].first_chunk()?);
     file.take(length.into()).read_to_end(&mut head).ok().map(|_| head)

@@ -161,7 +161,8 @@ fn migrated(floor: u64, has_history: bool, locks: &[Key]) -> MigratedBackup {
 fn serve(mut stream: &UnixStream, floor: u64) {
     for line in BufReader::new(stream).lines().map_while(Result::ok) {
         let request: Value = serde_json::from_str(&line).unwrap();
-        let (op, id) = (request["op"].as_str().unwrap(), &request["id"]);
+        let op = request["op"].as_str().unwrap();
+        let id = &request["id"];
         let from = request["revision"].as_u64().or(request["from"].as_u64());
         let mut reply = json!({ "id": id, "ok": true, "header": { "node": "n", "revision": 5 } });
         if op != "watch" && from.is_some_and(|from| from < floor) {

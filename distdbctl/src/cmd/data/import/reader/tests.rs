@@ -172,8 +172,8 @@ fn what_is_lost_gets_a_warning() {
 fn read(input: &str, from: Option<ImportFormat>) -> String {
     let input = Decoder::new(Box::new(Cursor::new(input.to_owned())) as _);
     let mut documents = ImportDocumentSplitter::new(input, from == Some(ImportFormat::Env));
-    let (mut reader, mut parts) =
-        (ImportDocumentReader::new(from, ImportEntries::new(String::new(), false)), vec![]);
+    let mut reader = ImportDocumentReader::new(from, ImportEntries::new(String::new(), false));
+    let mut parts = vec![];
     loop {
         let is_over = documents.next().and_then(|piece| match piece {
             DocumentSplitOutcome::Document(document) => reader.read(&document).map(|()| false),

@@ -143,7 +143,8 @@ fn a_watch_whose_node_stays_away_ends_after_the_timeout_that_was_given() {
         BufReader::new(&stream).read_line(&mut String::new()).unwrap();
         writeln!(stream, "{}\n{}", begun(1), change(1)).unwrap();
     });
-    let (socket, timeout) = (vec![path.into_os_string()], Duration::from_secs(3));
+    let socket = vec![path.into_os_string()];
+    let timeout = Duration::from_secs(3);
     let is_timeout_given = true;
     let globals = GlobalFlags { socket, timeout, is_timeout_given, ..GlobalFlags::default() };
     let mut stream = begin_by(&globals, Some(1)).unwrap();

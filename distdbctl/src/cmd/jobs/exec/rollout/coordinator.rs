@@ -66,18 +66,17 @@ impl RolloutCoordinator {
         output: CliOutputStreams,
     ) -> Self {
         let warned_of = own.to_record();
-        let (has_own_failed, skipped, last_note, lease) = Default::default();
         Self {
             store,
             link,
             output,
             own,
-            has_own_failed,
+            has_own_failed: false,
             is_healthy,
-            skipped,
+            skipped: None,
             warned_of,
-            last_note,
-            lease,
+            last_note: None,
+            lease: None,
         }
     }
 
@@ -143,7 +142,8 @@ impl RolloutCoordinator {
         records.failed.iter_mut().for_each(|it| current.renew(it));
         self.skipped.take_if(|it| self.is_healthy || it.variables != current.variables);
         if current.variables == self.own.variables {
-            (self.own, self.has_own_failed) = (current.clone(), records.failed.is_some());
+            self.own = current.clone();
+            self.has_own_failed = records.failed.is_some();
             if self.store.names(records.good.as_ref(), current)? {
                 records.good.iter_mut().for_each(|it| current.renew(it));
             } else if self.is_healthy && records.trying.is_none() && records.failed.is_none() {
@@ -176,7 +176,8 @@ impl RolloutCoordinator {
 
     /// Waits for the lock, and returns its token; `None` if the lease has ended, or we are ending.
     fn lock(&mut self) -> Result<Option<u64>, CliError> {
-        let (name, value) = (self.store.key("lock")?, locking::host_and_pid());
+        let name = self.store.key("lock")?;
+        let value = locking::host_and_pid();
         let spec = LockSpec { name, sharing: Sharing::Exclusive, value, is_election: false };
         let lease = self.lease.as_mut().expect("a turn begins with a lease");
         let request = spec.claim(lease.id, false);
@@ -202,7 +203,8 @@ impl RolloutCoordinator {
         let Some(new) = self.review(&mut records, &current)? else {
             return self.store.store(records);
         };
-        let (turn, machine) = (Some(token), Some(self.store.machine.clone()));
+        let turn = Some(token);
+        let machine = Some(self.store.machine.clone());
         let marker = RolloutRecord { turn, machine, ..current.to_record() };
         if self.is_healthy {
             let good = self.store.state_of(records.good.as_ref(), &current)?;
@@ -217,7 +219,9 @@ impl RolloutCoordinator {
         self.conclude(&marker, verdict.as_ref());
         match verdict {
             Some(Ok(())) => {
-                (self.own, self.has_own_failed, self.is_healthy) = (current, false, true);
+                self.own = current;
+                self.has_own_failed = false;
+                self.is_healthy = true;
             }
             Some(Err(_)) => {
                 self.skipped = (!self.is_healthy).then_some(current);

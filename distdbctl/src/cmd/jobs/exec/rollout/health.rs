@@ -31,7 +31,8 @@ impl<'a> CommandHealth<'a> {
     ) -> Option<Result<(), String>> {
         self.passing_since.take_if(|it| *it < command.started_at());
         while command.is_running() {
-            let (outcome, now) = (self.check(command), Instant::now());
+            let outcome = self.check(command);
+            let now = Instant::now();
             self.passing_since = outcome.is_ok().then(|| self.passing_since.unwrap_or(now));
             let is_steady = self.passing_since.is_some_and(|it| now >= it + STEADY);
             let is_late = outcome.is_err() && now >= command.started_at() + self.args.check_timeout;

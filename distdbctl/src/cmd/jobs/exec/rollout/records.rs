@@ -58,7 +58,8 @@ impl PrefixState {
     /// Moves a record of the same variables past the last write (rule 9).
     pub(super) fn renew(&self, record: &mut RolloutRecord) {
         if self.written_at > record.revision {
-            (record.revision, record.keys) = (self.revision, self.values.len());
+            record.revision = self.revision;
+            record.keys = self.values.len();
         }
     }
 }
@@ -117,7 +118,8 @@ impl RolloutStore {
         let Hello { node, .. } = client.another().call(&Request::Hello)?;
         let host = nix::unistd::gethostname().unwrap_or_default();
         let machine = format!("{}:{} at {node}", host.display(), std::process::id());
-        let (name, prefix) = (name.to_owned(), prefix.to_owned());
+        let name = name.to_owned();
+        let prefix = prefix.to_owned();
         Ok(Self { name, machine, client, directory, prefix, naming, reader })
     }
 
@@ -125,7 +127,8 @@ impl RolloutStore {
     pub(super) fn check_permissions(&self) -> Result<(), CliError> {
         let unlock = Request::Unlock(Unlock { name: self.key("lock")?, by: Claimant::Token(0) });
         let otherwise = vec![Request::delete(Selection::Key(self.key("trying")?))];
-        let (mut client, deadline) = (self.client.another(), Deadline::after(REFUSAL_MAX));
+        let mut client = self.client.another();
+        let deadline = Deadline::after(REFUSAL_MAX);
         [unlock, Request::Txn(Txn { otherwise, ..Txn::new() })]
             .iter()
             .filter_map(|request| client.call_until::<IgnoredAny>(request, deadline).err())
@@ -148,7 +151,8 @@ impl RolloutStore {
 
     pub(super) fn describe_halt(&self, failed: &RolloutRecord) -> String {
         let [machine, why] = [&failed.machine, &failed.why].map(|it| it.as_deref().unwrap_or("?"));
-        let (name, revision) = (&self.name, failed.revision);
+        let name = &self.name;
+        let revision = failed.revision;
         let key = quoted(format!("{}failed", self.directory).as_ref());
         format!(
             "rollout {name} is halted: revision {revision} failed on {machine} ({why}); change the \
@@ -187,7 +191,8 @@ impl RolloutStore {
         let mut txn = Txn::new();
         let changes = [good, trying, failed].into_iter().zip(stored);
         for (name, (new, (old, revision))) in RECORD_NAMES.into_iter().zip(changes) {
-            let (key, target) = (self.key(name)?, Target::Mod(revision));
+            let key = self.key(name)?;
+            let target = Target::Mod(revision);
             txn.compares.push(Compare { key: key.clone(), relation: Relation::Equal, target });
             if new != old {
                 let value = new.map(|it| serde_json::to_vec(&it).expect("a record serializes"));

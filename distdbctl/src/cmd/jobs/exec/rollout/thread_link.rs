@@ -23,8 +23,8 @@ impl<Out, In> ThreadLink<Out, In> {
             near.set_nonblocking(true).and(far.set_nonblocking(true)).map(|()| (near, far))
         });
         let (near, far) = bells.map_err(|_| CliError::broken(Errno::last(), "a socket"))?;
-        let ((sender, far_receiver), (far_sender, receiver)) =
-            (mpsc::sync_channel(1), mpsc::sync_channel(1));
+        let (sender, far_receiver) = mpsc::sync_channel(1);
+        let (far_sender, receiver) = mpsc::sync_channel(1);
         let far_end = ThreadLink { sender: far_sender, receiver: far_receiver, bell: far };
         Ok((Self { sender, receiver, bell: near }, far_end))
     }
