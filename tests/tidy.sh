@@ -117,6 +117,12 @@ printing_past_output() {
         cut -d: -f 1,2 | report ': print through CliOutputStreams, which escapes for a terminal'
 }
 
+# Clippy's needless_for_each knows only a few iterators.
+effects_in_closures() {
+    sources -name '*.rs' -not -path 'tests/compat/releases/*' | xargs grep -nF '.for_each(' |
+        cut -d: -f 1,2 | report ': write a for loop for an effect'
+}
+
 retired_names() {
     local advice=': use the usual term for it, which a newcomer would search for'
     local private='(pub\([^)]*\) )?'
@@ -134,7 +140,8 @@ strangers_at_the_top() {
 }
 
 for check in long_files long_functions leftovers undocumented trailing_space sleeping_tests \
-    tests_that_never_run printing_past_output retired_names strangers_at_the_top; do
+    tests_that_never_run printing_past_output effects_in_closures retired_names \
+    strangers_at_the_top; do
     # A grep that finds nothing is what is hoped for.
     "$check" || true
 done

@@ -331,7 +331,9 @@ impl Causal {
         let to: Vec<NodeId> = self.peers.keys().copied().collect();
         self.beats += 1;
         effects.send_each(&to.into(), self.beat(now, self.heard()));
-        self.peers.values_mut().for_each(|peer| peer.mark(self.beats));
+        for peer in self.peers.values_mut() {
+            peer.mark(self.beats);
+        }
         self.maintain(now, effects);
     }
 

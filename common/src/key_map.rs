@@ -124,7 +124,9 @@ impl<V: PartialEq> KeyMap<V> {
                 .each_ref()
                 .map(|side| side.iter().map(|it| std::ptr::from_ref(*it)).collect());
             let is_shared = |node| ours.contains(&node) && theirs.contains(&node);
-            sides.iter_mut().for_each(|side| side.retain(|it| !is_shared(std::ptr::from_ref(*it))));
+            for side in &mut sides {
+                side.retain(|it| !is_shared(std::ptr::from_ref(*it)));
+            }
         }
         let rows = |node: &'a KeyMapNode<V>| match &node.rows {
             KeyMapNodeRows::Leaf(rows) => rows.as_slice(),

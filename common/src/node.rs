@@ -387,7 +387,9 @@ impl Node {
     /// Reports how many bytes of a snapshot were sent to a member so far, for `explain`.
     #[doc(hidden)]
     pub fn on_snapshot_progress(&mut self, now: Time, to: NodeId, bytes: u64) {
-        self.raft_mode.iter_mut().for_each(|it| it.on_snapshot_progress(now, to, bytes));
+        if let Some(it) = &mut self.raft_mode {
+            it.on_snapshot_progress(now, to, bytes);
+        }
     }
 
     /// Replaces the address that this node advertises. Its links stay.

@@ -249,7 +249,9 @@ impl<P: Protocol> Effects<P> {
     /// Calls `amend` with all answers so far, which it may change.
     pub fn amend_answers(&mut self, mut amend: impl FnMut(RequestId, &mut Answer)) {
         let answers = self.early.answers.iter_mut().chain(&mut self.answers);
-        answers.for_each(|(request, answer)| amend(*request, answer));
+        for (request, answer) in answers {
+            amend(*request, answer);
+        }
     }
 
     /// Like [`Self::amend_answers`], but drops the answers for which `keep` returns false.

@@ -398,9 +398,10 @@ impl Raft {
     /// A member that does not lead sleeps, unless it has a commit index to save.
     fn plan_heartbeat(&mut self, now: Time) {
         if self.leads() || self.unsaved.commit_index < self.commit_index {
-            let interval = match self.must_replace_stopping(now) {
-                true => self.config.heartbeat_interval.min(HURRIED_HEARTBEAT),
-                false => self.config.heartbeat_interval,
+            let interval = if self.must_replace_stopping(now) {
+                self.config.heartbeat_interval.min(HURRIED_HEARTBEAT)
+            } else {
+                self.config.heartbeat_interval
             };
             self.timers.set_first(RaftTimer::Heartbeat, now.next_beat(interval));
         }

@@ -410,7 +410,9 @@ impl RaftMode {
     fn report_agents(&mut self, now: Time, effects: &mut Effects) {
         let (peers, agents) = self.replica.presence_mut().take_report(now).unwrap_or_default();
         let out = &mut RaftResponder::early(&self.replica, effects);
-        peers.into_iter().for_each(|it| out.send(it, Message::ConnectedAgents(agents.clone())));
+        for it in peers {
+            out.send(it, Message::ConnectedAgents(agents.clone()));
+        }
         if let Some(due) = self.replica.presence_mut().deadline() {
             self.timers.set_by(RaftModeTimer::Continue, due);
         }
@@ -598,7 +600,9 @@ impl RaftMode {
         while let Some((id, applied)) = self.replica.apply_next(&mut spent) {
             let result = applied.map(|Applied { outcome, duplicate, turns }| {
                 self.clients.on_decided(turns);
-                outcome.cut_at().for_each(|rest| self.clients.reading.expect_rest(now, rest));
+                for rest in outcome.cut_at() {
+                    self.clients.reading.expect_rest(now, rest);
+                }
                 (outcome, duplicate)
             });
             self.leading(effects).on_applied(id, result, when);

@@ -57,7 +57,9 @@ fn main() -> ExitCode {
     let mut output = CliOutputStreams::new(&args.globals);
     let usage_warnings = UsageWarnings::new(&args, &words, &output);
     usage_warnings.warn_before(&output);
-    args.warnings.iter().for_each(|warning| output.note(&format!("warning: {warning}")));
+    for warning in &args.warnings {
+        output.note(&format!("warning: {warning}"));
+    }
     let variables = std::mem::take(&mut args.variables);
     let outcome = dispatch::run(args, &mut output).map_err(|error| error.naming(&variables));
     logins.give_up();

@@ -127,11 +127,10 @@ impl<'a> OperationsSourceReader<'a> {
         let Some((required, optional)) = definition else { return self.by_hand(name) };
         // With comments, each field has a line of its own.
         let inline = required.split(", ").filter(|line| !line.is_empty());
-        let required = match required.contains('\n') {
-            true => items(required),
-            false => inline
-                .map(|line| ParsedSourceItem { line, ..ParsedSourceItem::default() })
-                .collect(),
+        let required = if required.contains('\n') {
+            items(required)
+        } else {
+            inline.map(|line| ParsedSourceItem { line, ..ParsedSourceItem::default() }).collect()
         };
         let required = required.into_iter();
         let required = required

@@ -166,7 +166,9 @@ impl Driver {
                 EventLoopWakeReason::Peer(input) => self.on_peer(input, &mut effects)?,
                 EventLoopWakeReason::Synced(synced) => self.on_synced(synced, &mut effects)?,
                 EventLoopWakeReason::Client(input) => {
-                    self.admit(input).into_iter().for_each(|it| self.on_client(it, &mut effects));
+                    if let Some(it) = self.admit(input) {
+                        self.on_client(it, &mut effects);
+                    }
                 }
                 EventLoopWakeReason::Written(outcome) => {
                     self.on_snapshot_written(outcome, &mut effects)?;
@@ -296,8 +298,12 @@ impl Driver {
             PeerInput::Messages { from, serial, messages, bytes: _ } => {
                 if self.peers.is_current(from, serial) {
                     self.node.hear(messages.clock);
-                    messages.backup.into_iter().for_each(|it| self.node.hear_of_backup(now, it));
-                    messages.pulse.into_iter().for_each(|it| self.peers.hear_pulse(from, it));
+                    if let Some(it) = messages.backup {
+                        self.node.hear_of_backup(now, it);
+                    }
+                    if let Some(it) = messages.pulse {
+                        self.peers.hear_pulse(from, it);
+                    }
                     for message in messages.messages {
                         self.node.step(now, Input::Message { from, message }, effects);
                     }
@@ -321,7 +327,9 @@ impl Driver {
                 self.node.step(now, Input::Newcomer(hello, ticket), effects);
             }
             PeerInput::Receptions(all) => {
-                all.into_iter().for_each(|it| self.node.step(now, Input::Reception(it), effects));
+                for it in all {
+                    self.node.step(now, Input::Reception(it), effects);
+                }
             }
             PeerInput::Inspected(purpose, answer) => drop(answer.send(self.own_report(purpose))),
             PeerInput::Queried(answer) => drop(answer.send(self.node.knowledge().into_report())),

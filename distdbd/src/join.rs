@@ -208,9 +208,10 @@ async fn check_introduction(
         fetched => fetched?,
     };
     let theirs = knowledge.and_then(|it| Generation::of(it.last.index));
-    match generation.has_left_behind(theirs.ok_or(HandshakeError::Undecided)?) {
-        true => Err(HelloError::Split.into()),
-        false => Ok(()),
+    if generation.has_left_behind(theirs.ok_or(HandshakeError::Undecided)?) {
+        Err(HelloError::Split.into())
+    } else {
+        Ok(())
     }
 }
 

@@ -138,9 +138,9 @@ fn conclude<A>(
     let parsed = match read {
         Ok(parsed) => parsed,
         Err(error) if error.use_stderr() => {
-            warnings
-                .iter()
-                .for_each(|warning| logging::last_words(&format!("warning: {warning}\n")));
+            for warning in &warnings {
+                logging::last_words(&format!("warning: {warning}\n"));
+            }
             logging::last_words(&error.to_string());
             return ExitCode::from(78);
         }
@@ -154,9 +154,14 @@ fn conclude<A>(
     warnings.extend(directories::overridden_variables(args));
     logging::start_with_copy(args.log, args.log_level, || bug_report::RecentLogLines);
     // They concern what was just typed, so no log level hides them.
-    match tracing::enabled!(tracing::Level::WARN) {
-        true => warnings.iter().for_each(|warning| tracing::warn!("{warning}")),
-        false => warnings.iter().for_each(|warning| tracing::error!("warning: {warning}")),
+    if tracing::enabled!(tracing::Level::WARN) {
+        for warning in &warnings {
+            tracing::warn!("{warning}");
+        }
+    } else {
+        for warning in &warnings {
+            tracing::error!("warning: {warning}");
+        }
     }
     let outcome = panic::catch_unwind(AssertUnwindSafe(|| run(&parsed)));
     let failure = match outcome {

@@ -197,9 +197,10 @@ impl Bounds<'_> {
     }
 
     fn selection(&mut self) -> Selection {
-        match self.dice.chance(0.5) {
-            true => Selection::Key(self.key()),
-            false => Selection::Prefix(self.dice.pick(self.folders).to_owned()),
+        if self.dice.chance(0.5) {
+            Selection::Key(self.key())
+        } else {
+            Selection::Prefix(self.dice.pick(self.folders).to_owned())
         }
     }
 

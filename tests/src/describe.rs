@@ -160,7 +160,11 @@ impl Names {
         let keys = entries.len();
         match entries.as_slice() {
             [] => text.push_str(" empty"),
-            few if keys <= 4 => few.iter().for_each(|w| text = format!("{text} {}", self.write(w))),
+            few if keys <= 4 => {
+                for w in few {
+                    text = format!("{text} {}", self.write(w));
+                }
+            }
             _ => write!(text, " of {keys} keys").expect("a string takes all"),
         }
         for (node, heard) in heard {

@@ -354,7 +354,9 @@ impl Model {
         if floor > self.floor {
             self.floor = floor;
             let its = self.events.iter_mut().filter(|event| event.revision == floor);
-            its.for_each(|event| event.before = None);
+            for event in its {
+                event.before = None;
+            }
         }
         Ok(Outcome::Compacted { floor: self.floor })
     }

@@ -48,7 +48,9 @@ fn values_are_bytes_and_a_failure_says_whether_it_was_applied() -> Result<(), Er
 fn ranges_work_in_nested_transactions_deletions_and_watches() -> Result<(), Error> {
     let cluster = LocalCluster::start(1, Mode::Raft);
     let client = Client::connect(config(&cluster, 0))?;
-    ["a", "b", "c", "d"].into_iter().try_for_each(|key| client.put(key, "v").map(drop))?;
+    for key in ["a", "b", "c", "d"] {
+        client.put(key, "v").map(drop)?;
+    }
     let inner = Txn::new().when(Compare::exists("a").up_to("c")).then(Op::list_range("a", "d"));
     let outer = Txn::new().then(Op::delete_range("a", "c")).then(Op::put_keeping_lease("c", "w"));
     let done = client.txn(outer.then(inner))?;

@@ -75,13 +75,17 @@ fn a_leader_whose_disk_is_full_hands_over() {
 /// D4: where nobody has space, writes are refused and reads are served, until there is space again.
 #[test]
 fn a_single_node_waits_for_space() {
-    Mount::small(2 * 1024).iter().for_each(waits_for_space);
+    if let Some(disk) = Mount::small(2 * 1024) {
+        waits_for_space(&disk);
+    }
 }
 
 /// There, the log is written with direct I/O.
 #[test]
 fn a_full_ext4_refuses_writes_until_there_is_space() {
-    Mount::disk(16).iter().for_each(waits_for_space);
+    if let Some(disk) = Mount::disk(16) {
+        waits_for_space(&disk);
+    }
 }
 
 fn waits_for_space(disk: &Mount) {
@@ -122,7 +126,9 @@ fn a_cluster_without_a_free_byte_restarts_and_serves_reads() {
     }
     cluster.wait_voters(3);
     cluster.client(cluster.leader()).put("before", "v").expect("there is space");
-    disks.iter().for_each(Mount::fill);
+    for disk in &disks {
+        disk.fill();
+    }
     let value = "v".repeat(4 * 1024);
     let is_refused = |cluster: &LocalCluster| {
         let refused = cluster.client(cluster.leader()).put("filler", &value).err();
@@ -137,7 +143,9 @@ fn a_cluster_without_a_free_byte_restarts_and_serves_reads() {
         });
         eventually("writes are refused", || is_refused(&cluster));
     }
-    disks.iter().for_each(Mount::free_up);
+    for disk in &disks {
+        disk.free_up();
+    }
     eventually("it goes on by itself", || {
         cluster.client(cluster.leader()).put("after", "v").is_ok()
     });

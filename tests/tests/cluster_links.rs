@@ -125,7 +125,9 @@ fn a_read_is_confirmed_before_the_entries_that_wait_for_a_thin_link() {
     let leader = cluster.leader();
     cluster.fault(leader, FaultKind::Rate(32_000), &[]);
     let mut writer = cluster.client(leader);
-    (0..300).for_each(|number| writer.send(&put_line(number, 12_000)));
+    for number in 0..300 {
+        writer.send(&put_line(number, 12_000));
+    }
     // The status is answered after the puts were taken.
     writer.send(&Call::new(Request::Status).to_line());
     while !writer.line().expect("an answer").contains("peers") {}
@@ -164,8 +166,12 @@ fn only_writers_in_broadcast_mode_wait_for_a_thin_link() {
     let far = cluster.followers()[0];
     cluster.fault(leader, FaultKind::Rate(32_000), &[far]);
     let mut writer = cluster.client(leader);
-    (0..12).for_each(|number| writer.send(&put_line(number, 1_000_000)));
-    (0..9).for_each(|_| assert!(writer.line().is_some_and(|it| it.contains(r#""ok":true"#))));
+    for number in 0..12 {
+        writer.send(&put_line(number, 1_000_000));
+    }
+    for _ in 0..9 {
+        assert!(writer.line().is_some_and(|it| it.contains(r#""ok":true"#)));
+    }
     assert!(cluster.client(leader).put("other", "v").is_ok());
     assert_eq!(cluster.client(leader).get("k11"), Ok(None));
     cluster.fault(leader, FaultKind::Heal, &[]);

@@ -39,7 +39,9 @@ const SETUP: Setup = Setup {
 fn machines_with_one_configuration_create_exactly_one_cluster() {
     for seed in tests::seeds(200) {
         let mut site = Site::new(seed);
-        (0..300).for_each(|_| site.disturb());
+        for _ in 0..300 {
+            site.disturb();
+        }
         site.loss = 0.0;
         for _ in 0..2_000 {
             let machine = site.dice.below(site.machines.len());
@@ -89,7 +91,9 @@ impl Site {
             created: Vec::new(),
             dice,
         };
-        (0..count).for_each(|machine| site.start(machine));
+        for machine in 0..count {
+            site.start(machine);
+        }
         site
     }
 
@@ -105,7 +109,9 @@ impl Site {
             }
             1 if machine != keeper && is_kept => {
                 // A reinstall takes longer than a round.
-                self.machines.iter_mut().for_each(|it| it.round = None);
+                for it in &mut self.machines {
+                    it.round = None;
+                }
                 self.machines[machine].host.end();
                 self.machines[machine].host.wipe();
                 self.start(machine);
@@ -135,7 +141,9 @@ impl Site {
                 BootstrapIntent::Unattended
             };
             let mut round = self.machines[machine].forming.begin(&own, intent);
-            (self.first_seed..self.machines.len()).for_each(|seed| round.add_seed(address(seed)));
+            for seed in self.first_seed..self.machines.len() {
+                round.add_seed(address(seed));
+            }
             self.machines[machine].round = Some(round);
             return;
         };

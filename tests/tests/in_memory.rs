@@ -278,7 +278,9 @@ impl Fleet {
     /// Lets the leader begin its next heartbeat, and delivers nothing.
     pub(super) fn begin_beat(&mut self) {
         self.now = self.now + BEAT;
-        self.leader().into_iter().for_each(|leader| self.step(leader, Input::Tick));
+        if let Some(leader) = self.leader() {
+            self.step(leader, Input::Tick);
+        }
     }
 
     pub(super) fn settle(&mut self) {
@@ -380,7 +382,9 @@ impl Fleet {
     }
 
     fn unlink_all(&mut self, machine: usize) {
-        (0..self.hosts.len()).for_each(|other| self.unlink(machine, other));
+        for other in 0..self.hosts.len() {
+            self.unlink(machine, other);
+        }
     }
 
     pub(super) fn unlink(&mut self, one: usize, other: usize) {
@@ -430,7 +434,9 @@ impl Fleet {
             }
         }
         for peer in outbox.disconnects {
-            self.reach(machine, peer).into_iter().for_each(|other| self.unlink(machine, other));
+            if let Some(other) = self.reach(machine, peer) {
+                self.unlink(machine, other);
+            }
         }
         for (id, answer) in outbox.answers {
             if let Answer::Reply(_, Ok(reply)) = answer

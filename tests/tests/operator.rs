@@ -247,7 +247,11 @@ impl OperatedFleet {
         println!("healthy on n{asked}; {kind:?} of {taken:?}; must survive: {is_promised}");
         match kind {
             StopKind::Clean => self.stop_cleanly(&taken),
-            StopKind::PowerOff => taken.iter().for_each(|machine| self.fleet.stop(*machine)),
+            StopKind::PowerOff => {
+                for machine in &taken {
+                    self.fleet.stop(*machine);
+                }
+            }
         }
         self.set_all_up(false);
         assert!(!is_promised || self.takes_write(), "writes have stopped");
@@ -255,9 +259,10 @@ impl OperatedFleet {
         self.fleet.run(downtime);
         let is_reinstall = is_promised && self.fleet.dice.chance(0.2);
         for machine in taken.into_iter().filter(|it| !self.unreliable.contains_key(it)) {
-            match is_reinstall {
-                true => self.fleet.install(machine, SECRET),
-                false => self.fleet.start(machine),
+            if is_reinstall {
+                self.fleet.install(machine, SECRET);
+            } else {
+                self.fleet.start(machine);
             }
         }
         self.set_all_up(true);
@@ -303,7 +308,9 @@ impl OperatedFleet {
             self.deliver_while_stopping(&mut stopping, usize::MAX);
             self.fleet.run(1);
         }
-        stopping.into_iter().for_each(|machine| self.fleet.exit(machine));
+        for machine in stopping {
+            self.fleet.exit(machine);
+        }
     }
 
     fn deliver_while_stopping(&mut self, stopping: &mut BTreeSet<usize>, messages: usize) {

@@ -107,21 +107,29 @@ fn play(seed: u64) {
     let seating = Seating { seats: dice.pick(&[2, 3, 3, 3, 5]), seat_after };
     let mut fleet = Fleet::new(seed, seating, dice.pick(&[8, 1_000]));
     let mut writes = Vec::new();
-    (0..dice.pick(&[2, 2, 3, 4])).for_each(|_| join(&mut fleet));
+    for _ in 0..dice.pick(&[2, 2, 3, 4]) {
+        join(&mut fleet);
+    }
     // In most histories, one of the first members misses everything.
     let early = fleet.hosts.len();
     let absent = dice.chance(0.7).then(|| dice.below(early));
-    absent.into_iter().for_each(|machine| fleet.stop(machine));
+    if let Some(machine) = absent {
+        fleet.stop(machine);
+    }
     for _ in 0..4 + dice.below(12) {
         disturb(&mut fleet, absent);
         writes.extend(put(&mut fleet, format!("key{}", writes.len())));
     }
     let loss = dice.pick(&[0.3, 0.6]);
     let spares_late = dice.chance(0.5);
-    let is_lost = |machine: &usize| match spares_late {
-        _ if absent == Some(*machine) => false,
-        true => *machine < early || dice.chance(loss / 3.0),
-        false => dice.chance(loss),
+    let is_lost = |machine: &usize| {
+        if absent == Some(*machine) {
+            false
+        } else if spares_late {
+            *machine < early || dice.chance(loss / 3.0)
+        } else {
+            dice.chance(loss)
+        }
     };
     let lost: Vec<_> = (0..fleet.hosts.len()).filter(is_lost).collect();
     let left = strike(&mut fleet, &lost, &mut writes);
@@ -170,7 +178,9 @@ fn disturb(fleet: &mut Fleet, absent: Option<usize>) {
         }
         (_, _, _, down) => {
             fleet.isolated.clear();
-            down.into_iter().for_each(|machine| fleet.start(machine));
+            if let Some(machine) = down {
+                fleet.start(machine);
+            }
         }
     }
     let beats = fleet.dice.pick(&[0, 1, 8, 12]);
@@ -206,8 +216,12 @@ fn put(fleet: &mut Fleet, key: String) -> Option<Write> {
 fn strike(fleet: &mut Fleet, lost: &[usize], writes: &mut Vec<Write>) -> BTreeSet<usize> {
     fleet.isolated.clear();
     let all = 0..fleet.hosts.len();
-    all.clone().for_each(|machine| fleet.stop(machine));
-    all.clone().for_each(|machine| fleet.open(machine));
+    for machine in all.clone() {
+        fleet.stop(machine);
+    }
+    for machine in all.clone() {
+        fleet.open(machine);
+    }
     let is_member = |fleet: &Fleet, machine: usize| {
         let logs = all.clone().filter_map(|it| fleet.raft(it));
         let newest = logs.max_by_key(|raft| raft.log().last()).expect("the founder has a log");
@@ -222,7 +236,9 @@ fn strike(fleet: &mut Fleet, lost: &[usize], writes: &mut Vec<Write>) -> BTreeSe
     }
     let logs = || members.iter().filter(|it| left.contains(it)).filter_map(|it| fleet.raft(*it));
     writes.retain(|write| logs().any(|raft| has(raft, write)));
-    all.for_each(|machine| fleet.hosts[machine].end());
+    for machine in all {
+        fleet.hosts[machine].end();
+    }
     for machine in &left {
         if fleet.dice.chance(0.6) {
             fleet.start(*machine);

@@ -77,7 +77,9 @@ fn an_observer_that_a_follower_feeds_too_slowly_for_a_while_needs_no_snapshot() 
         run.write_for(4);
         let kept = run.kept_entries(feeder);
         assert!(kept > 10, "the feeder keeps only {kept} entries for its observer");
-        run.fleet.thin_link.iter_mut().for_each(|it| it.bytes_per_beat = LINK_BYTES_PER_BEAT);
+        if let Some(it) = &mut run.fleet.thin_link {
+            it.bytes_per_beat = LINK_BYTES_PER_BEAT;
+        }
         run.catch_up(machine, 0);
     }
 }
@@ -144,7 +146,9 @@ fn a_full_backlog_holds_back_no_renewal() {
     run.fleet.sync_time = SECOND * 15;
     run.value_bytes = 1_000_000;
     let before = run.last_index();
-    (0..20).for_each(|_| run.put());
+    for _ in 0..20 {
+        run.put();
+    }
     let full = run.last_index();
     assert!(full < before + 20, "the last puts are held back");
     run.renew(LEASES[0]);
@@ -162,7 +166,9 @@ fn with_slow_disks_only_the_leases_of_dead_holders_end() {
         run.grant(SECOND);
         run.fleet.sync_time = Duration::from_millis(run.fleet.dice.pick(&[700, 1_200, 1_800]));
         for _ in 0..5 {
-            LEASES.into_iter().for_each(|lease| run.renew(lease));
+            for lease in LEASES {
+                run.renew(lease);
+            }
             let renewed = run.last_index();
             while run.raft(0).applied_index() < renewed {
                 run.beat();
@@ -220,18 +226,24 @@ impl LoadedFleet {
     }
 
     fn beat(&mut self) {
-        (0..PUTS_PER_BEAT).for_each(|_| self.put());
+        for _ in 0..PUTS_PER_BEAT {
+            self.put();
+        }
         self.fleet.run(1);
     }
 
     fn write_for(&mut self, seconds: usize) {
-        (0..seconds * BEATS_PER_SECOND).for_each(|_| self.beat());
+        for _ in 0..seconds * BEATS_PER_SECOND {
+            self.beat();
+        }
     }
 
     /// Fills the history, and ends anywhere between two snapshots.
     fn fill(&mut self) {
         self.write_for(6);
-        (0..self.fleet.dice.below(25)).for_each(|_| self.beat());
+        for _ in 0..self.fleet.dice.below(25) {
+            self.beat();
+        }
         self.fleet.snapshots_sent = 0;
     }
 

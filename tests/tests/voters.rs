@@ -141,9 +141,13 @@ fn leader_changes_do_not_restart_the_clocks() {
 #[test]
 fn time_without_a_majority_counts_against_nobody() {
     let mut trial = FleetRun::new(1, 4, 3, Some(4_000));
-    (1..4).for_each(|machine| trial.fleet.stop(machine));
+    for machine in 1..4 {
+        trial.fleet.stop(machine);
+    }
     trial.fleet.run(100);
-    (1..3).for_each(|machine| trial.fleet.start(machine));
+    for machine in 1..3 {
+        trial.fleet.start(machine);
+    }
     trial.fleet.run(25);
     assert_eq!(trial.members().len(), 4);
 }
@@ -154,10 +158,14 @@ fn one_zone_after_another_can_fail() {
         let mut trial = FleetRun::new(1, 9, seats, None);
         for zone in 0..3 {
             let machines = [zone, zone + 3, zone + 6];
-            machines.iter().for_each(|it| trial.fleet.stop(*it));
+            for it in &machines {
+                trial.fleet.stop(*it);
+            }
             trial.until("its votes move", |it| !machines.iter().any(|lost| it.votes(*lost)));
             assert!(trial.write());
-            machines.iter().for_each(|it| trial.fleet.start(*it));
+            for it in &machines {
+                trial.fleet.start(*it);
+            }
             trial.until("they move back", |it| it.is_whole() && it.is_balanced());
         }
         let settled = trial.members().clone();

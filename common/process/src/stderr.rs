@@ -31,7 +31,9 @@ pub fn write(line: String) {
 
 /// Waits briefly for the lines that a slow standard error has not taken yet.
 pub fn finish() {
-    QUEUE.get().into_iter().flatten().for_each(|queue| queue.finish());
+    for queue in QUEUE.get().into_iter().flatten() {
+        queue.finish();
+    }
 }
 
 /// The thread blocks all signals. Otherwise it would get those that the program blocks later.

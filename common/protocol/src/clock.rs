@@ -69,7 +69,9 @@ impl VectorClock {
 
     /// Adds all that `other` has seen: the least upper bound of both.
     pub fn merge(&mut self, other: &Self) {
-        other.iter().for_each(|dot| self.advance(dot));
+        for dot in other.iter() {
+            self.advance(dot);
+        }
     }
 
     /// The last write that was seen of each node, in the order of their ids.
@@ -96,7 +98,9 @@ impl VectorClock {
 impl FromIterator<Dot> for VectorClock {
     fn from_iter<I: IntoIterator<Item = Dot>>(dots: I) -> Self {
         let mut clock = Self::default();
-        dots.into_iter().for_each(|dot| clock.advance(dot));
+        for dot in dots {
+            clock.advance(dot);
+        }
         clock
     }
 }

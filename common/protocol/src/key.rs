@@ -181,8 +181,10 @@ impl PartialOrd for Key {
 impl Hash for Key {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.as_str().hash(state);
-        if let KeyRepr::Binary(binary) = &self.0 {
-            binary.bytes.iter().for_each(|bytes| bytes.hash(state));
+        if let KeyRepr::Binary(binary) = &self.0
+            && let Some(bytes) = &binary.bytes
+        {
+            bytes.hash(state);
         }
     }
 }

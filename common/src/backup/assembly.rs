@@ -62,8 +62,8 @@ impl RestoreAssembler {
             tables_hash: 0,
             is_partial: false,
             later_leases: Vec::new(),
-            causal: Store::default(),
-            broadcast: Store::default(),
+            causal: crate::causal::store::Store::default(),
+            broadcast: crate::broadcast::store::Store::default(),
             is_sound: true,
         };
         full.items(|item| parts.add(item))?;
@@ -89,7 +89,9 @@ impl RestoreAssembler {
         self.is_partial = count <= steps.len();
         if let Some(first) = first {
             self.clear_tables_for(&summary.head);
-            first.into_iter().for_each(|item| self.add(item));
+            for item in first {
+                self.add(item);
+            }
         }
         let changed = self.add_steps(steps.into_iter().take(count));
         if self.is_partial && self.are_in_raft_mode(&changed) {
@@ -104,10 +106,12 @@ impl RestoreAssembler {
             self.clear_tables_for(&summary.head);
         }
         if summary.head.is_whole {
-            self.causal = Store::default();
-            self.broadcast = Store::default();
+            self.causal = crate::causal::store::Store::default();
+            self.broadcast = crate::broadcast::store::Store::default();
         }
-        rest.into_iter().for_each(|item| self.add(item));
+        for item in rest {
+            self.add(item);
+        }
         self.summary.head.causal = summary.head.causal.clone();
         if !self.is_partial {
             self.summary = summary;
@@ -191,7 +195,9 @@ impl RestoreAssembler {
         BackedUpKeyChange { key, kind, revision, author, log_ms, after }: BackedUpKeyChange,
     ) {
         let before = self.store.remove(&key);
-        after.iter().for_each(|item| self.store.load(key.clone(), item.clone()));
+        if let Some(item) = &after {
+            self.store.load(key.clone(), item.clone());
+        }
         self.history.push(key, kind, revision, (author, log_ms), (before, after));
     }
 
@@ -211,7 +217,9 @@ impl RestoreAssembler {
             _ => None,
         });
         let mut assembly = Assembly::default();
-        leases.into_values().map(Part::Lease).chain(rows).for_each(|row| assembly.add(row));
+        for row in leases.into_values().map(Part::Lease).chain(rows) {
+            assembly.add(row);
+        }
         let Self { summary: Summary { head, .. }, store, history, causal, broadcast, .. } = self;
         let mut state = assembly.around(store, history).filter(|_| self.is_sound).ok_or(MISFIT)?;
         state.revision = head.revision;
@@ -243,9 +251,11 @@ impl RestoreAssembler {
     fn complete(&mut self, leases: &mut BTreeMap<LeaseId, lease::Row>) -> Option<Doubt> {
         let later = std::mem::take(&mut self.later_leases).into_iter();
         let mut later: BTreeMap<_, _> = later.map(|lease| (lease.id, lease)).collect();
-        leases
-            .iter_mut()
-            .for_each(|(id, row)| later.remove(id).into_iter().for_each(|it| *row = it));
+        for (id, row) in leases.iter_mut() {
+            if let Some(it) = later.remove(id) {
+                *row = it;
+            }
+        }
         let leased = || self.store.iter().filter_map(|(key, item)| Some((key, item.lease?)));
         leases.extend(leased().filter_map(|(_, id)| later.remove_entry(&id)));
         let unknown: Vec<_> = leased().filter(|(_, id)| !leases.contains_key(id)).collect();

@@ -297,7 +297,9 @@ fn replay(
             return Err(BuildError::Duplicate(key));
         }
         let before = state.store.remove(&key);
-        after.iter().for_each(|item| state.store.load(key.clone(), item.clone()));
+        if let Some(item) = &after {
+            state.store.load(key.clone(), item.clone());
+        }
         if revision >= floor {
             let log_ms = author.unix_ms.min(source.unix_ms).saturating_sub(start_ms);
             state.log_ms = state.log_ms.max(log_ms);

@@ -149,7 +149,9 @@ fn fingerprint_at(now: &Contents, revision: u64) -> Option<KeysFingerprint> {
     let mut undone = BTreeSet::new();
     for event in history.since(revision + 1).filter(|event| undone.insert(&event.key)) {
         store.remove(&event.key);
-        event.before.iter().for_each(|item| store.load(event.key.clone(), item.clone()));
+        if let Some(item) = &event.before {
+            store.load(event.key.clone(), item.clone());
+        }
     }
     Some(KeysFingerprint { keys: store.hash(), changed_ms: history.time_at(revision) })
 }

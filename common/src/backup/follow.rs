@@ -280,7 +280,9 @@ impl<F: Folder> Follower<F> {
         let aside = new.replaced();
         let later = self.chains()?.into_iter().filter(|chain| *chain > new).rev();
         let files: Vec<_> = later.flat_map(Chain::files).filter(|it| names.contains(it)).collect();
-        files.iter().try_for_each(|file| self.folder.rename(file, &format!("{aside}/{file}")))?;
+        for file in &files {
+            self.folder.rename(file, &format!("{aside}/{file}"))?;
+        }
         self.notices.extend(files.first().map(|_| Notice::Moved(aside)));
         let newest = if files.is_empty() { Some(newest) } else { self.scan_newest()? };
         Ok(newest.map_or(Ok(()), |newest| self.close(&newest, full))?)
@@ -307,9 +309,11 @@ impl<F: Folder> Follower<F> {
         let names = self.folder.names()?;
         let chains = Chain::traces_among(&names);
         // Version 0.2.0 deletes chains without their notes.
-        let mut noted =
+        let noted =
             Chain::with_any(&["followed"], &names).into_iter().filter(|it| !chains.contains(it));
-        noted.try_for_each(|chain| self.folder.remove(&chain.note()))?;
+        for chain in noted {
+            self.folder.remove(&chain.note())?;
+        }
         let surplus = self.keep.surplus(&chains, unix_ms).into_iter().take(THINNED_MAX);
         let mut files =
             surplus.flat_map(|(chain, _)| chain.files()).filter(|it| names.contains(it));

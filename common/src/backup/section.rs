@@ -94,9 +94,10 @@ impl IncrementalBackupSection {
                 let more = items.by_ref().take(usize::try_from(mark.items - 1).unwrap_or(0));
                 let items: Vec<_> = std::iter::once(item).chain(more).collect();
                 let JournalEntryPosition { revision, unix_ms, log_ms, .. } = mark;
-                match is_past(&mark) {
-                    true => first.extend(items),
-                    false => steps.push(RestoreStep { revision, unix_ms, log_ms, items }),
+                if is_past(&mark) {
+                    first.extend(items);
+                } else {
+                    steps.push(RestoreStep { revision, unix_ms, log_ms, items });
                 }
             } else {
                 rest.push(item);

@@ -145,7 +145,9 @@ mod tests {
         let name = |n: usize| Key::try_from(format!("k/{n:06}").as_str()).expect("a key");
         let put = |n: usize| Request::put(name(n), Value::default());
         let keys = 2 * KEYS_MAX + 1;
-        (0..keys).for_each(|n| send(&mut node, put(n)));
+        for n in 0..keys {
+            send(&mut node, put(n));
+        }
         let selection = Selection::Prefix("k/".to_owned());
         send(&mut node, Request::delete(selection));
         assert_eq!(node.store().range("", None).count(), keys - KEYS_MAX);

@@ -106,7 +106,9 @@ impl Causal {
         effects: &mut Effects,
     ) {
         if let Some(seen) = &mut seen {
-            dot.into_iter().for_each(|dot| seen.add(dot));
+            if let Some(dot) = dot {
+                seen.add(dot);
+            }
             // The reply depends on this node's state, and no new write has that state as its past.
             if dot.is_none() || receipt.duplicate {
                 seen.wait_for(&self.clock);
@@ -142,18 +144,24 @@ impl Causal {
 
     /// The members that have a write. Nodes that are not members do not count (L16).
     fn holders(&self, dot: Dot) -> impl Iterator<Item = (&NodeId, &NodeName)> + '_ {
-        let has = move |id: &NodeId| match *id == self.config.node {
-            true => self.clock.contains(dot),
-            false => self.known.get(id).is_some_and(|known| known.contains(dot)),
+        let has = move |id: &NodeId| {
+            if *id == self.config.node {
+                self.clock.contains(dot)
+            } else {
+                self.known.get(id).is_some_and(|known| known.contains(dot))
+            }
         };
         self.members.iter().filter(move |(id, _)| has(id))
     }
 
     /// The last write of a node that this many members have.
     fn last_of(&self, writer: NodeId, members: usize) -> Dot {
-        let counter = |id: &NodeId| match *id == self.config.node {
-            true => self.clock.get(writer),
-            false => self.known.get(id).map_or(0, |known| known.get(writer)),
+        let counter = |id: &NodeId| {
+            if *id == self.config.node {
+                self.clock.get(writer)
+            } else {
+                self.known.get(id).map_or(0, |known| known.get(writer))
+            }
         };
         let mut counters: Vec<u64> = self.members.keys().map(counter).collect();
         counters.sort_unstable_by_key(|counter| std::cmp::Reverse(*counter));

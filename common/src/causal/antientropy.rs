@@ -227,7 +227,9 @@ impl Causal {
         };
         let tree = staged.store.tree();
         let differing = leaves.iter().flat_map(|(branch, of)| tree.differing_leaves(*branch, of));
-        differing.collect::<Vec<_>>().into_iter().for_each(|bucket| staged.buckets.insert(bucket));
+        for bucket in differing.collect::<Vec<_>>() {
+            staged.buckets.insert(bucket);
+        }
         let buckets = Some(staged.buckets.clone());
         let last_request = Message::SyncFetch { session, buckets, after: None };
         self.send_to_donor(now, last_request, effects);

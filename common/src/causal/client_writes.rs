@@ -317,7 +317,9 @@ impl Causal {
             .iter()
             .filter(|dot| dot.node != own && !self.last_write_clock.contains(*dot));
         let past: Vec<Dot> = added.collect();
-        past.iter().for_each(|dot| self.last_write_clock.advance(*dot));
+        for dot in &past {
+            self.last_write_clock.advance(*dot);
+        }
         let walls = self.peers.keys().filter_map(|peer| self.wall_ms_of(*peer, now));
         let limit = hybrid::limit_ms(self.hybrid.wall_ms(now), walls);
         let held = self.store.get(&key).iter().map(|version| version.time).max();

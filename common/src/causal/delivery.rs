@@ -87,9 +87,9 @@ impl DeliveryBuffer {
     /// Drops the writes that were already applied in another way.
     pub(super) fn forget(&mut self, clock: &VectorClock) {
         let known: Vec<Dot> = self.dots().filter(|dot| clock.contains(*dot)).collect();
-        known.into_iter().for_each(|dot| {
+        for dot in known {
             self.remove(dot);
-        });
+        }
     }
 }
 

@@ -301,8 +301,9 @@ mod tests {
     #[test]
     fn a_count_that_overflows_runs_into_the_next_millisecond() {
         let mut clock = clock(TODAY_MS);
-        (0..1 << LOGICAL_BITS)
-            .for_each(|_| assert_eq!(clock.tick(at(0), None, NONE).unix_ms(), TODAY_MS));
+        for _ in 0..1 << LOGICAL_BITS {
+            assert_eq!(clock.tick(at(0), None, NONE).unix_ms(), TODAY_MS);
+        }
         assert_eq!(clock.tick(at(0), None, NONE), Timestamp::of_ms(TODAY_MS + 1));
         assert_eq!(clock.tick(at(1), None, NONE), Timestamp::of_ms(TODAY_MS + 1).next());
     }

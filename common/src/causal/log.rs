@@ -45,7 +45,9 @@ impl Log {
             let kept = writes.iter().filter(|write| write.dot.node == dot.node).count();
             log.restart(Dot { counter: dot.counter - kept as u64, ..dot });
         }
-        writes.into_iter().for_each(|write| log.push(write));
+        for write in writes {
+            log.push(write);
+        }
         log
     }
 

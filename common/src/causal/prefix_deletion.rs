@@ -158,7 +158,9 @@ impl Causal {
             let is_left = last.is_some() || self.keys(&prefix, "").next().is_some();
             let mut context = context.filter(|_| is_left);
             // Writes that came after its last one may have replaced the versions of later keys.
-            context.iter_mut().for_each(|context| context.wait_for(&self.clock));
+            if let Some(context) = &mut context {
+                context.wait_for(&self.clock);
+            }
             // Others may have written the key since then.
             let revision = last.map_or(self.lamport, |(_, revision)| revision);
             let done = (

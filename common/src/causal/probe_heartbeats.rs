@@ -63,7 +63,9 @@ impl Causal {
         let state = Some(self.state());
         if let Some(probed) = self.probed.as_mut().filter(|probed| probed.state != state) {
             *probed = AnnouncedHeartbeatState { state, since_beat: self.beats + 1 };
-            self.peers.values_mut().for_each(|peer| peer.is_level = false);
+            for peer in self.peers.values_mut() {
+                peer.is_level = false;
+            }
         }
     }
 

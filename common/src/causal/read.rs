@@ -116,9 +116,10 @@ impl Causal {
         let resolver = self.resolver_of(key);
         let view = resolver.view(versions);
         let conflict = view.conflict;
-        let siblings = match conflict || resolver == Resolver::Set {
-            true => siblings(resolver, versions),
-            false => Vec::new(),
+        let siblings = if conflict || resolver == Resolver::Set {
+            siblings(resolver, versions)
+        } else {
+            Vec::new()
         };
         let item = Some(Item::from(row(key, &view)));
         Get { found: true, item, siblings, conflict, context }

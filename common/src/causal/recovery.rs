@@ -110,7 +110,9 @@ impl Causal {
         records: Vec<Record>,
     ) -> Result<Self, RecoverError> {
         let mut replay = CausalLogReplay::new(config, snapshot);
-        records.into_iter().try_for_each(|record| replay.add(record))?;
+        for record in records {
+            replay.add(record)?;
+        }
         Ok(replay.finish(founds))
     }
 

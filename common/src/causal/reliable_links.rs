@@ -281,7 +281,9 @@ impl Causal {
         let bytes_max =
             members.iter().map(|id| self.window_bytes(*id, writer, sent)).min().unwrap_or(0);
         let Some(writes) = self.log.behind(writer, sent) else {
-            members.iter().for_each(|id| self.notify_behind(now, *id, effects));
+            for id in members {
+                self.notify_behind(now, *id, effects);
+            }
             return;
         };
         let messages = in_messages(writes, bytes_max, |dot| {

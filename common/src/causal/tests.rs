@@ -45,7 +45,9 @@ struct SavedCausalRecords(Vec<Record>);
 
 impl Save<Record> for SavedCausalRecords {
     fn save(&mut self, records: &[Record]) -> io::Result<()> {
-        records.iter().for_each(bounds::check_record);
+        for record in records {
+            bounds::check_record(record);
+        }
         self.0.extend_from_slice(records);
         Ok(())
     }
@@ -91,7 +93,9 @@ impl CausalTestCluster {
             log_bytes,
             skews: BTreeMap::new(),
         };
-        (1..=members).for_each(|node| cluster.start(node, true));
+        for node in 1..=members {
+            cluster.start(node, true);
+        }
         cluster.connect_all();
         cluster.settle();
         cluster
@@ -140,7 +144,9 @@ impl CausalTestCluster {
     fn connect_all(&mut self) {
         let all: Vec<u64> = self.nodes.keys().copied().collect();
         for one in &all {
-            all.iter().filter(|other| *other > one).for_each(|other| self.connect(*one, *other));
+            for other in all.iter().filter(|other| *other > one) {
+                self.connect(*one, *other);
+            }
         }
     }
 
@@ -166,7 +172,9 @@ impl CausalTestCluster {
     /// Cuts a node off from all others.
     fn isolate(&mut self, node: u64) {
         let others: Vec<u64> = self.nodes.keys().copied().filter(|other| *other != node).collect();
-        others.into_iter().for_each(|other| self.cut(node, other));
+        for other in others {
+            self.cut(node, other);
+        }
     }
 
     /// Restarts a node from its disk. Afterwards it has no connections.
@@ -224,7 +232,9 @@ impl CausalTestCluster {
 
     /// Delivers the messages from one node to another, but not the answers.
     fn deliver(&mut self, from: u64, to: u64) {
-        self.take(from, to).into_iter().for_each(|message| self.receive(from, to, message));
+        for message in self.take(from, to) {
+            self.receive(from, to, message);
+        }
     }
 
     /// Delivers all messages, and the answers to them.

@@ -159,10 +159,8 @@ impl Causal {
             let dots = dots(self.store.get(&key));
             (key, dots)
         };
-        let held = match is_all_changed {
-            true => held(&self.store),
-            false => changed.into_iter().map(one).collect(),
-        };
+        let held =
+            if is_all_changed { held(&self.store) } else { changed.into_iter().map(one).collect() };
         if self.wait() != AwaitedSyncGroup::Over {
             effects.observe(CausalDetail::Unsynced);
         }

@@ -99,7 +99,9 @@ impl HashTree {
     /// The hashes of the 256 branches; zero for an empty branch.
     pub fn tops(&self) -> Vec<u64> {
         let mut tops = vec![0; FANOUT];
-        self.filled().for_each(|(position, top)| tops[usize::from(position)] = top.hash);
+        for (position, top) in self.filled() {
+            tops[usize::from(position)] = top.hash;
+        }
         tops
     }
 
@@ -174,7 +176,9 @@ impl BucketSet {
     /// Puts a bucket into the set.
     pub fn insert(&mut self, bucket: Bucket) {
         let (byte, bit) = bit_of(bucket);
-        Arc::make_mut(&mut self.bits).get_mut(byte).into_iter().for_each(|byte| *byte |= bit);
+        if let Some(byte) = Arc::make_mut(&mut self.bits).get_mut(byte) {
+            *byte |= bit;
+        }
     }
 
     /// Whether a bucket is in the set.
@@ -215,7 +219,9 @@ mod tests {
 
     fn tree(entries: &[(Bucket, u64)]) -> HashTree {
         let mut tree = HashTree::default();
-        entries.iter().for_each(|(bucket, hash)| tree.add(*bucket, *hash));
+        for (bucket, hash) in entries {
+            tree.add(*bucket, *hash);
+        }
         tree
     }
 
@@ -243,11 +249,17 @@ mod tests {
         fn adding_and_removing_is_doing_nothing(kept in entries(), gone in entries()) {
             let mut some = tree(&kept);
             let before = some.clone();
-            gone.iter().for_each(|(bucket, hash)| some.add(*bucket, *hash));
+            for (bucket, hash) in &gone {
+                some.add(*bucket, *hash);
+            }
             prop_assert_eq!(&before, &tree(&kept), "a clone is a snapshot");
-            gone.iter().for_each(|(bucket, hash)| some.add(*bucket, hash.wrapping_neg()));
+            for (bucket, hash) in &gone {
+                some.add(*bucket, hash.wrapping_neg());
+            }
             prop_assert_eq!(&some, &before);
-            kept.iter().for_each(|(bucket, hash)| some.add(*bucket, hash.wrapping_neg()));
+            for (bucket, hash) in &kept {
+                some.add(*bucket, hash.wrapping_neg());
+            }
             prop_assert_eq!(&some, &HashTree::default());
         }
 
@@ -269,7 +281,9 @@ mod tests {
         #[test]
         fn a_set_has_what_was_put_into_it(all in prop::collection::btree_set(any::<u16>(), 0..50)) {
             let mut set = BucketSet::default();
-            all.iter().for_each(|bucket| set.insert(Bucket(*bucket)));
+            for bucket in &all {
+                set.insert(Bucket(*bucket));
+            }
             let bytes = postcard::to_stdvec(&set).expect("bytes");
             let set: BucketSet = postcard::from_bytes(&bytes).expect("the same");
             prop_assert!(set.is_plausible() && bytes.len() < SET_BYTES + 8);
@@ -305,7 +319,9 @@ mod tests {
         let key = |n: u32| Key::try_from(format!("sensors/{n}").as_str()).expect("a key");
         assert_eq!(Bucket::of(&key(1)), Bucket(0xa64d));
         let mut branches = [0_u32; FANOUT];
-        (0..25_600).map(key).for_each(|key| branches[usize::from(Bucket::of(&key).branch())] += 1);
+        for key in (0..25_600).map(key) {
+            branches[usize::from(Bucket::of(&key).branch())] += 1;
+        }
         assert!(branches.iter().all(|keys| (50..200).contains(keys)), "{branches:?}");
     }
 }

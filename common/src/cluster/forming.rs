@@ -164,9 +164,8 @@ impl ClusterFormation {
         caller: &DiscoveryNodeInfo,
     ) -> Option<(DiscoveryNodeInfo, Vec<BootstrapContact>)> {
         if let Some(cluster) = own.cluster {
-            let acceptance = secret.map_or(SecretAcceptance::Unknown, |it| match it.is_withdrawn {
-                true => SecretAcceptance::Removed,
-                false => SecretAcceptance::Accepted,
+            let acceptance = secret.map_or(SecretAcceptance::Unknown, |it| {
+                if it.is_withdrawn { SecretAcceptance::Removed } else { SecretAcceptance::Accepted }
             });
             let standing = ClusterFormationPhase::Member(cluster, acceptance);
             return Some((DiscoveryNodeInfo { standing, ..self.node_info(own) }, Vec::new()));

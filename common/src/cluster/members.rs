@@ -251,7 +251,9 @@ mod tests {
     #[test]
     fn of_many_who_were_removed_the_first_are_forgotten() {
         let mut members = Members::default();
-        (0..=REMOVED_MAX as u64).rev().for_each(|id| assert!(members.remove(NodeId(id))));
+        for id in (0..=REMOVED_MAX as u64).rev() {
+            assert!(members.remove(NodeId(id)));
+        }
         assert!(!members.is_removed(NodeId(REMOVED_MAX as u64)) && members.is_removed(NodeId(0)));
         assert!(!members.clone().remove_all_of(&members), "that is no news");
     }

@@ -325,7 +325,9 @@ impl Prober {
         self.excuse_pause(now);
         let lost = self.links.extract_if(.., |_, link| link.is_lost(now));
         let lost: Vec<NodeId> = lost.map(|(peer, _)| peer).collect();
-        lost.iter().for_each(|peer| self.carry(now, *peer));
+        for peer in &lost {
+            self.carry(now, *peer);
+        }
         self.carried.retain(|(until, _)| now < *until);
         let suspects = self.spread(now);
         for (peer, link) in &mut self.links {
@@ -352,7 +354,9 @@ impl Prober {
         if now.since(self.looked_at) > self.interval * 2 {
             let from = self.looked_at;
             let grace = self.interval * 2;
-            self.links.values_mut().for_each(|link| link.excuse(now, from, grace));
+            for link in self.links.values_mut() {
+                link.excuse(now, from, grace);
+            }
         }
     }
 
@@ -375,14 +379,18 @@ impl Prober {
         if to_helpers.is_empty() && to_all.is_empty() {
             return found;
         }
-        to_all.iter().for_each(|node| self.carry(now, *node));
+        for node in &to_all {
+            self.carry(now, *node);
+        }
         let mut recipients: Vec<_> =
             self.links.values_mut().filter(|it| !it.is_overdue()).collect();
         recipients.sort_by_key(|link| Reverse(link.heard()));
         for (position, link) in recipients.into_iter().enumerate() {
             let requests = to_helpers.iter().copied().filter(|_| position < HELPERS_MAX);
             let alarms = to_all.iter().map(|node| Rumor::Silent(*node));
-            requests.chain(alarms).for_each(|rumor| link.queue_rumor(rumor));
+            for rumor in requests.chain(alarms) {
+                link.queue_rumor(rumor);
+            }
         }
         found
     }

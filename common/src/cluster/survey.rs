@@ -168,7 +168,9 @@ impl Survey {
             left_behind: Vec::new(),
             listen_error: None,
         };
-        own.members.iter().for_each(|member| survey.add(member));
+        for member in &own.members {
+            survey.add(member);
+        }
         survey
     }
 
@@ -197,7 +199,9 @@ impl Survey {
     /// Records the answer of a member. One that can't be reached needs no record.
     pub fn record(&mut self, member: Member, response: Response) {
         if let Response::Knows(knowledge) = &response {
-            knowledge.members.iter().for_each(|member| self.add(member));
+            for member in &knowledge.members {
+                self.add(member);
+            }
         }
         let keeps_earlier = self.responses.get(&member.id).is_some_and(|(_, earlier)| {
             matches!(earlier, Response::Knows(_)) || response == Response::Unresponsive

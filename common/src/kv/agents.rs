@@ -355,7 +355,9 @@ mod tests {
         let mut invite = AgentInvite::new(enrol_request(0).name);
         invite.uses = u32::MAX;
         agents.invite(&invite, 1, at(0)).expect("a free slot");
-        (0..count).for_each(|number| agents.on_enrol_request(&enrol_request(number), 2, at(0)));
+        for number in 0..count {
+            agents.on_enrol_request(&enrol_request(number), 2, at(0));
+        }
         agents
     }
 

@@ -153,7 +153,9 @@ impl History {
         // Unless the time has advanced, the note of this change would replace that of the last.
         let is_later =
             |last: &&Event| last.revision < revision && last.author.unix_ms < author.unix_ms;
-        last.filter(is_later).into_iter().for_each(|last| note(&mut self.times, last));
+        if let Some(last) = last.filter(is_later) {
+            note(&mut self.times, last);
+        }
         let last = last.filter(|last| last.revision == revision);
         let location = last.map(|last| last.location.next(key < last.key)).unwrap_or_default();
         let mut event =
@@ -504,9 +506,10 @@ mod tests {
                     Head { create_revision: revision, mod_revision: revision, version: 1, lease: None };
                 let (item, by) = (Some(Item::new(head, b"")), (Author { actor: None, unix_ms }, 0));
                 history.push(key.clone(), EventKind::Put, revision, by.clone(), (None, item.clone()));
-                match is_undone {
-                    true => history.push(key, EventKind::Delete, revision, by, (item, None)),
-                    false => kept.push((unix_ms, revision)),
+                if is_undone {
+                    history.push(key, EventKind::Delete, revision, by, (item, None));
+                } else {
+                    kept.push((unix_ms, revision));
                 }
                 for limit in 0..8 {
                     let behind = kept.iter().rev().take_while(|(time, _)| *time > limit).last();

@@ -233,7 +233,9 @@ fn compare<R: PartialEq>(
             None => each(None, Some(part(row))),
         }
     }
-    old.into_iter().for_each(|row| each(Some(part(row)), None));
+    for row in old {
+        each(Some(part(row)), None);
+    }
 }
 
 impl JournalKeyChanges {

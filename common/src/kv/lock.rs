@@ -235,7 +235,9 @@ impl Locks {
         {
             self.idle.remove(&first);
             let queue = self.all.remove(&name).expect("it is in both");
-            queue.former.iter().for_each(|token| drop(self.fences.remove(token)));
+            for token in &queue.former {
+                drop(self.fences.remove(token));
+            }
         }
     }
 

@@ -105,7 +105,9 @@ impl Once {
         mut each: impl FnMut(&OnceId, Option<&Done>, Option<&Done>),
     ) {
         if !self.done.ptr_eq(&later.done) {
-            difference(&self.done, &later.done).for_each(|(id, old, new)| each(id, old, new));
+            for (id, old, new) in difference(&self.done, &later.done) {
+                each(id, old, new);
+            }
             *self = later.clone();
         }
     }

@@ -160,7 +160,9 @@ impl Watches {
         for mode in &watch.modes {
             self.live.entry(*mode).or_default().remove(request, &open);
         }
-        self.notes.values_mut().for_each(|notes| notes.settle(request));
+        for notes in self.notes.values_mut() {
+            notes.settle(request);
+        }
         if let Some(id) = &watch.id {
             self.names.remove(&(request.connection, id.clone()));
         }
@@ -293,7 +295,9 @@ impl Watches {
             let mut fan_out = WatchFanOut::new(groups, |to, events, revision| {
                 send(to, self.all[&to].watch.line(Mode::Raft, events, revision, false));
             });
-            history.since(from).for_each(|event| fan_out.take(&Change::of(event), metas_of(event)));
+            for event in history.since(from) {
+                fan_out.take(&Change::of(event), metas_of(event));
+            }
             let behind = fan_out.end().into_iter();
             behind.map(|(request, start)| (request, start.revision)).collect()
         };

@@ -213,7 +213,9 @@ impl Node {
             self.raft_mode.as_ref().map_or(&self.guard.judged_by, |it| &it.state().rules).clone();
         if !Arc::ptr_eq(&rules, &self.guard.judged_by) {
             self.guard.judged_by = Arc::clone(&rules);
-            self.guard.open.values_mut().for_each(|it| it.verdict = None);
+            for it in self.guard.open.values_mut() {
+                it.verdict = None;
+            }
             let denied = self
                 .guard
                 .open
@@ -237,7 +239,9 @@ impl Node {
             ended.extend(answer.is_last().then_some(id));
             read.censor(&rules, &mut parts, answer)
         });
-        ended.drain(..).for_each(|id| drop(open.remove(&id)));
+        for id in ended.drain(..) {
+            drop(open.remove(&id));
+        }
     }
 
     pub(super) fn inquire(&self, inquiry: &Inquiry) -> Result<Reply, Failure> {

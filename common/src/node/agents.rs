@@ -39,13 +39,17 @@ impl Node {
     /// A link to the agent that the entry at `index` has enrolled has begun or ended.
     #[doc(hidden)]
     pub fn on_agent_link(&mut self, now: Time, index: u64, is_up: bool) {
-        self.raft_mode.iter_mut().for_each(|it| it.on_agent_link(now, index, is_up));
+        if let Some(it) = &mut self.raft_mode {
+            it.on_agent_link(now, index, is_up);
+        }
     }
 
     /// Nothing listens at the address of a member, so it has no agents.
     #[doc(hidden)]
     pub fn on_port_closed(&mut self, now: Time, member: NodeId) {
-        self.raft_mode.iter_mut().for_each(|it| it.on_port_closed(now, member));
+        if let Some(it) = &mut self.raft_mode {
+            it.on_port_closed(now, member);
+        }
     }
 
     /// Proposes an enrolment, if there is a leader. Only the state shows the outcome.

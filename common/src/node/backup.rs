@@ -63,7 +63,9 @@ impl Node {
     /// Keeps the changes after a revision for backups, even if history is compacted. `None` if no
     /// backup is connected.
     pub fn keep_changes_after(&mut self, revision: Option<u64>) {
-        self.raft_mode.iter_mut().for_each(|raft_mode| raft_mode.journal().keep_after(revision));
+        if let Some(raft_mode) = &mut self.raft_mode {
+            raft_mode.journal().keep_after(revision);
+        }
     }
 
     /// The snapshot with which this node goes on as the only member. `None` without a log, or if it

@@ -54,7 +54,9 @@ impl Node {
             for (peer, pace) in self.membership.begin_probing() {
                 prober.on_peer_up(now, peer, pace);
             }
-            self.causal.iter_mut().for_each(Causal::begin_probing);
+            if let Some(causal) = &mut self.causal {
+                causal.begin_probing();
+            }
             PeerProbeDriver { prober, state: None, slow: (false, now) }
         });
         &mut probing.prober

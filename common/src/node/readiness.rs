@@ -58,9 +58,10 @@ impl Node {
         }
         let serves = self.check_modes();
         let is_stalled = self.progress_of(self.config.node) == Some(MemberProgress::Stalled);
-        let check = match serves.ok && is_stalled && self.uses_raft_mode() {
-            true => Check { ok: false, reason: format!("{} is stalled", self.config.name) },
-            false => serves.clone(),
+        let check = if serves.ok && is_stalled && self.uses_raft_mode() {
+            Check { ok: false, reason: format!("{} is stalled", self.config.name) }
+        } else {
+            serves.clone()
         };
         Readiness { serves, takes_new_clients: self.unless_hanging(now, check) }
     }

@@ -45,7 +45,9 @@ impl Node {
             raft_mode::RaftModeLogReplay::new(config.clone(), known.founder, snapshot, keeps_log);
         let mut causal = causal::CausalLogReplay::new(config.clone(), causal_snapshot);
         storage.read_records(|of_raft, of_causal| {
-            of_raft.into_iter().for_each(|record| raft_mode.add(record));
+            if let Some(record) = of_raft {
+                raft_mode.add(record);
+            }
             let added = of_causal.map_or(Ok(()), |record| causal.add(record));
             added.map_err(|error| ReplayError::Recover(error.into()))
         })?;

@@ -99,9 +99,10 @@ impl Node {
         let members = raft_mode.raft().configuration();
         status.zone = members.zone_of(own).map(Into::into);
         status.zones = zones::list(members);
-        status.progress = match self.is_ready() && self.works(own) {
-            true => Some(MemberProgress::CaughtUp),
-            false => self.progress_of(own),
+        status.progress = if self.is_ready() && self.works(own) {
+            Some(MemberProgress::CaughtUp)
+        } else {
+            self.progress_of(own)
         };
         // Without keys, the hash of broadcast mode is zero.
         let causal_hash = self.causal.as_ref().map_or(0, |causal| causal.store().hash());
@@ -132,10 +133,12 @@ impl Node {
         if let Some(raft_mode) = &self.raft_mode {
             for member in &mut members.members {
                 raft_mode.raft().role_of(member.id).clone_into(&mut member.role);
-                member.state = match member.id == self.config.node {
-                    true if self.is_ready() && self.works(member.id) => PeerState::Up,
-                    true => PeerState::Syncing,
-                    false => self.peer_state(raft_mode, member.id),
+                member.state = if member.id != self.config.node {
+                    self.peer_state(raft_mode, member.id)
+                } else if self.is_ready() && self.works(member.id) {
+                    PeerState::Up
+                } else {
+                    PeerState::Syncing
                 };
             }
         }
@@ -185,12 +188,12 @@ impl Node {
     pub(super) fn peer_state(&self, raft_mode: &RaftMode, node: NodeId) -> PeerState {
         let is_behind =
             !self.works(node) || self.has_broadcast_keys() && !self.broadcast.is_peer_ready(node);
-        match self.is_connected(node) {
-            false => PeerState::Down,
-            true if is_behind || !raft_mode.raft().configuration().is_voter_or_observer(node) => {
-                PeerState::Syncing
-            }
-            true => PeerState::Up,
+        if !self.is_connected(node) {
+            PeerState::Down
+        } else if is_behind || !raft_mode.raft().configuration().is_voter_or_observer(node) {
+            PeerState::Syncing
+        } else {
+            PeerState::Up
         }
     }
 

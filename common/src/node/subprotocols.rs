@@ -158,7 +158,9 @@ impl Node {
             self.watches.advance(state.revision, &state.history, send);
         });
         self.end_other_modes(sent_up_to, effects);
-        partial_replies.into_iter().for_each(|it| self.on_partial_reply(it, effects));
+        for it in partial_replies {
+            self.on_partial_reply(it, effects);
+        }
         if let Some(removed) = removed {
             self.membership.retire(&removed);
         }
@@ -208,7 +210,9 @@ impl Node {
     }
 
     fn publish(&mut self, mode: Mode, changes: &[Change], effects: &mut Effects<Self>) {
-        changes.iter().for_each(|change| self.waits.on_change(&change.key));
+        for change in changes {
+            self.waits.on_change(&change.key);
+        }
         self.watches.publish(mode, changes, |to, answer| effects.answer(to, answer));
     }
 }

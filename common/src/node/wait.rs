@@ -124,7 +124,9 @@ impl ClientWaitConditions {
         if is_jump(&state.history, position) {
             return self.on_jump();
         }
-        state.history.since(position + 1).for_each(|event| self.on_change(&event.key));
+        for event in state.history.since(position + 1) {
+            self.on_change(&event.key);
+        }
     }
 
     /// Any key may have changed.

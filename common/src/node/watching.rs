@@ -61,7 +61,9 @@ impl Node {
                 next
             }
         };
-        state.iter().for_each(|mode| self.watches.begin_with_state(request, *mode));
+        for mode in &state {
+            self.watches.begin_with_state(request, *mode);
+        }
         let mode = Some(modes[0]).filter(|mode| *mode != Mode::Raft);
         let cluster = self.cluster();
         Ok(Reply::Watch(WatchBegun { from, state, mode, revision: Some(next - 1), cluster }))

@@ -210,7 +210,9 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
 
     /// Nobody reads the answers to `request` any more.
     pub(crate) fn abandon(&mut self, request: RequestId) {
-        self.stages.iter_mut().for_each(|stage| stage.delegated.retain(|it| it.request != request));
+        for stage in &mut self.stages {
+            stage.delegated.retain(|it| it.request != request);
+        }
         let has_it = |stage: &&mut EffectQueue<P>| stage.connections.contains(&request.connection);
         for EffectQueue { outbox, connections, pages, .. } in self.stages.iter_mut().filter(has_it)
         {
@@ -287,8 +289,12 @@ mod tests {
     fn early_answers_leave_first_whichever_list_is_longer() {
         for early in 0..=5 {
             let mut effects = Effects::default();
-            (early..5).for_each(|number| add(&mut effects, DurabilityRequirement::Raft, 1, number));
-            (0..early).for_each(|number| effects.answer_early(request(1, number), line()));
+            for number in early..5 {
+                add(&mut effects, DurabilityRequirement::Raft, 1, number);
+            }
+            for number in 0..early {
+                effects.answer_early(request(1, number), line());
+            }
             assert_eq!(
                 pass(&mut EffectsAwaitingSync::default(), effects),
                 [0, 1, 2, 3, 4],
@@ -330,7 +336,9 @@ mod tests {
             DurabilityRequirement::Nothing,
             DurabilityRequirement::Nothing,
         ];
-        (0..).zip(needs).for_each(|(number, needs)| add(&mut effects, needs, number, number));
+        for (number, needs) in (0..).zip(needs) {
+            add(&mut effects, needs, number, number);
+        }
         effects.answer_early(request(4, 4), line());
         effects.retain_answers(|to, _| to.sequence != 0);
         let mut held = EffectsAwaitingSync::default();

@@ -120,7 +120,9 @@ mod tests {
     fn a_full_table_takes_a_few_requests_of_each_connection() {
         let mut waiting = WaitingRequests::default();
         let id = |connection, sequence| RequestId { connection, sequence };
-        (0..100).for_each(|sequence| waiting.add(id(1, sequence), (), None));
+        for sequence in 0..100 {
+            waiting.add(id(1, sequence), (), None);
+        }
         assert!(!waiting.admits(id(1, 100), 100));
         for sequence in 0..10 {
             if waiting.admits(id(2, sequence), 100) {

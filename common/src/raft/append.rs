@@ -105,7 +105,7 @@ impl Raft {
         if at < base.index {
             // Everything up to the base is committed, so the leader has the same.
             let known = usize::try_from(base.index.0 - at.0).unwrap_or(usize::MAX);
-            entries.by_ref().take(known).for_each(drop);
+            for _ in entries.by_ref().take(known) {}
             at = base.index;
         } else if self.log.term_at(at) != Some(prev.term) {
             let hint = self.log.last_up_to_term(at.previous(), prev.term);

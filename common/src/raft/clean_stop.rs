@@ -60,7 +60,9 @@ impl Raft {
     /// Notifies the peers, once, that this node is about to stop.
     pub(crate) fn announce_stop(&mut self, effects: &mut Effects) {
         if self.stops.stopping.insert(self.config.node) {
-            self.peers().for_each(|peer| self.send_at_version_3(peer, Message::Stopping, effects));
+            for peer in self.peers() {
+                self.send_at_version_3(peer, Message::Stopping, effects);
+            }
         }
     }
 

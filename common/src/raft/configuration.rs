@@ -302,7 +302,9 @@ impl Configuration {
     pub(crate) fn without_non_voters(&self, nodes: &[NodeId]) -> Self {
         assert!(!nodes.iter().any(|node| self.is_voter(*node)), "voters leave one at a time");
         let mut next = self.clone();
-        nodes.iter().for_each(|node| next.remove(*node));
+        for node in nodes {
+            next.remove(*node);
+        }
         next
     }
 

@@ -79,7 +79,9 @@ impl Raft {
         }
         if is_relayed {
             let feeders = roots.iter().filter(|root| tree.values().any(|it| it == *root));
-            feeders.for_each(|root| self.relay_to(now, *root, effects));
+            for root in feeders {
+                self.relay_to(now, *root, effects);
+            }
             self.remind_directly_fed(effects);
         }
     }

@@ -177,9 +177,10 @@ impl Raft {
     fn report_of(&self, member: NodeId) -> HealthReport {
         if member == self.config.node {
             // No leader promotes a member that has not caught up.
-            let least = match self.avoids_promotion() {
-                true => MemberProgress::CatchingUp,
-                false => MemberProgress::CaughtUp,
+            let least = if self.avoids_promotion() {
+                MemberProgress::CatchingUp
+            } else {
+                MemberProgress::CaughtUp
             };
             let progress = self.health.gauge.progress().max(least);
             let obstacle = self.health.blocker;

@@ -283,7 +283,9 @@ impl Raft {
         let traced = self.traced_fed(from, &fed);
         match self.take(fed.prev, fed.entries, fed.has_room) {
             Ok(Match::Up(index)) => {
-                traced.into_iter().for_each(|event| effects.observe(event(index)));
+                if let Some(event) = traced {
+                    effects.observe(event(index));
+                }
                 self.commit_up_to(now, index, SendTiming::Now, effects);
             }
             Ok(Match::Conflict { .. }) => self.on_gap(now, from, effects),

@@ -102,7 +102,9 @@ mod tests {
         let mut observers: Vec<_> = (3..256).map(fresh).collect();
         let before = arrange(&ROOTS, &observers);
         assert_eq!(observers.iter().map(|it| depth(&before, it.node)).max(), Some(3));
-        observers.iter_mut().for_each(|it| it.feeder = Some(before[&it.node]));
+        for it in &mut observers {
+            it.feeder = Some(before[&it.node]);
+        }
         observers[0].is_fit = false;
         let after = arrange(&ROOTS, &observers);
         assert!(after.values().all(|feeder| *feeder != NodeId(3)));

@@ -157,7 +157,9 @@ impl Raft {
         let members = self.configuration();
         if members.is_voter(failed) {
             let non_voters = self.peers().filter(|peer| !members.is_voter(*peer));
-            non_voters.for_each(|peer| self.send_failures(now, peer, effects));
+            for peer in non_voters {
+                self.send_failures(now, peer, effects);
+            }
         }
     }
 

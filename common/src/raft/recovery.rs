@@ -121,7 +121,9 @@ impl Raft {
         let bootstraps = bootstraps && snapshot.is_none();
         let mut raft = Self::blank(config, snapshot);
         let mut replay = RaftLogReplay::default();
-        records.into_iter().for_each(|record| replay.add(&mut raft, record));
+        for record in records {
+            replay.add(&mut raft, record);
+        }
         replay.finish(&mut raft, bootstraps)?;
         Ok(raft)
     }

@@ -50,7 +50,9 @@ impl Raft {
         // A probe is not sent again, since it may be long and still under way. If it was lost, the
         // answer to this heartbeat says whether the logs match.
         leader.rounds.is_due = true;
-        leader.progress.values_mut().for_each(|progress| progress.messages = 0);
+        for progress in leader.progress.values_mut() {
+            progress.messages = 0;
+        }
         self.end_late_transfer(now);
         self.leave_full_disk(now, effects);
         self.leave_slow_disk(now, effects);

@@ -94,9 +94,10 @@ impl Raft {
     /// The checkpoint that a follower reports to its leader. While entries flow, it is the latest
     /// regular one, because the leader has that, too. If none flow, it is the current state.
     pub(super) fn checkpoint(&self, is_idle: bool) -> Option<(Index, u64)> {
-        match is_idle {
-            true => Some((self.last_applied, self.machine.hash)),
-            false => self.checkpoints.all.back().copied(),
+        if is_idle {
+            Some((self.last_applied, self.machine.hash))
+        } else {
+            self.checkpoints.all.back().copied()
         }
     }
 

@@ -122,7 +122,9 @@ impl<P: TestMember<Message: Clone + From<Message>>> TestCluster<P> {
             cluster.start(node);
         }
         for node in 1..=voters {
-            (1..=voters).filter(|peer| *peer != node).for_each(|peer| cluster.connect(node, peer));
+            for peer in (1..=voters).filter(|peer| *peer != node) {
+                cluster.connect(node, peer);
+            }
         }
         cluster.settle();
         cluster
@@ -179,7 +181,9 @@ impl<P: TestMember<Message: Clone + From<Message>>> TestCluster<P> {
     pub(crate) fn restart(&mut self, node: u64) {
         let peers: Vec<u64> = self.nodes.keys().copied().filter(|peer| *peer != node).collect();
         self.pool.retain(|(from, to, _)| *from != node && *to != node);
-        peers.iter().for_each(|peer| self.step(*peer, Input::PeerDown(NodeId(node))));
+        for peer in &peers {
+            self.step(*peer, Input::PeerDown(NodeId(node)));
+        }
         self.start(node);
         for peer in peers {
             self.connect(node, peer);
@@ -233,7 +237,9 @@ impl<P: TestMember<Message: Clone + From<Message>>> TestCluster<P> {
         let raft = self.nodes.get_mut(&node).expect("it is up");
         let mut effects = crate::protocol::Effects::default();
         effects.allowance = BatchLogSpaceBudget::of(self.free_bytes);
-        inputs.into_iter().for_each(|input| raft.step(self.now, input, &mut effects));
+        for input in inputs {
+            raft.step(self.now, input, &mut effects);
+        }
         if let Some(disk) = self.slow.get_mut(&node) {
             return [disk.submit(self.now, raft, effects), Outbox::default()];
         }

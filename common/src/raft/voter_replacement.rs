@@ -91,18 +91,22 @@ impl Raft {
         }
         let is_urgent = self.has_vacancy(now);
         let standing_of = |other| {
-            let is_ready = match is_urgent {
-                true => other == node || self.is_heard(now, other) && self.is_fit(other),
-                false => self.is_heard(now, other) && self.is_steady(now, other),
+            let is_ready = if is_urgent {
+                other == node || self.is_heard(now, other) && self.is_fit(other)
+            } else {
+                self.is_heard(now, other) && self.is_steady(now, other)
             };
-            let fitness = match self.is_unreliable(now, other) {
-                true if is_for_stop && self.is_best_stand_in(now, other) => VoterFitness::Failing,
-                true => return None,
-                false => VoterFitness::Fit,
+            let fitness = if !self.is_unreliable(now, other) {
+                VoterFitness::Fit
+            } else if is_for_stop && self.is_best_stand_in(now, other) {
+                VoterFitness::Failing
+            } else {
+                return None;
             };
-            let rank = match other == node {
-                true => VoterTieBreakRank::Applicant,
-                false => VoterTieBreakRank::Observer,
+            let rank = if other == node {
+                VoterTieBreakRank::Applicant
+            } else {
+                VoterTieBreakRank::Observer
             };
             is_ready.then_some((fitness, rank))
         };
@@ -243,17 +247,22 @@ impl Raft {
         let voters = members.voters().map(|node| {
             let it = self.incumbent(now, members, node);
             let works = self.is_working(now, node) && !self.is_stopping(node);
-            let fitness = match it.rank == VoterTieBreakRank::Leader {
+            let leads = it.rank == VoterTieBreakRank::Leader;
+            let fitness = if leads && self.is_stopping(node) {
                 // Its demotion needs an election first, for which a stop may leave no time.
-                true if self.is_stopping(node) => it.fitness.min(VoterFitness::Failing),
+                it.fitness.min(VoterFitness::Failing)
+            } else if leads {
+                it.fitness
+            } else if is_for_stop && (!works || it.rank == VoterTieBreakRank::LaggingVoter) {
                 // Otherwise the zones, or its rank, could keep it instead of a stand-in that flaps.
-                false if is_for_stop && (!works || it.rank == VoterTieBreakRank::LaggingVoter) => {
-                    it.fitness.max(VoterFitness::Outgoing)
-                }
-                false if !works => it.fitness.max(VoterFitness::Failing),
+                it.fitness.max(VoterFitness::Outgoing)
+            } else if !works {
+                it.fitness.max(VoterFitness::Failing)
+            } else if is_for_stop {
                 // It may flap, and yet be the best stand-in for a voter that is stopping.
-                false if is_for_stop => it.fitness.min(VoterFitness::Failing),
-                true | false => it.fitness,
+                it.fitness.min(VoterFitness::Failing)
+            } else {
+                it.fitness
             };
             VoterCandidate { fitness, ..it }
         });

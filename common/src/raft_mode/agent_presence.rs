@@ -94,7 +94,9 @@ impl AgentPresence {
         if let Some(Some(known)) = self.of_peers.get_mut(&peer) {
             let left: Vec<_> = known.difference(&agents).copied().collect();
             *known = agents;
-            left.into_iter().for_each(|agent| self.on_left(now, agent));
+            for agent in left {
+                self.on_left(now, agent);
+            }
         }
     }
 

@@ -24,7 +24,6 @@ mod waiting_reads;
 pub(super) use lock_waiters::is_granted;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -38,7 +37,7 @@ use crate::ops::cluster::Transferred;
 use crate::ops::etcd_auth::EtcdUser;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::reply::{Claimed, Reply, Served, Unlocked};
-use crate::ops::request::{Call, Request};
+use crate::ops::request::Call;
 use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::ApplyStatus;
 use crate::raft_mode::clients::forwarding::ForwardedRequests;
@@ -49,21 +48,15 @@ use crate::raft_mode::clients::outdated_rules::{
 use crate::raft_mode::clients::pending::{PendingRequest, PendingRequests};
 use crate::raft_mode::clients::waiting_reads::WaitingReads;
 use crate::raft_mode::failures::{RETRY_AFTER_MS, lost};
-use crate::raft_mode::message::{Answered, Ask, LeaseRange, Message};
+use crate::raft_mode::message::{Answered, Ask, Message};
 use crate::raft_mode::partial_reply::{FullOrPartialReply, RaftReplyPart, RaftReplyPartContent};
 use crate::raft_mode::query::{StateQuery, check_reached};
 use crate::raft_mode::read_executor::ReadExecutor;
 use crate::raft_mode::refused_commands::{incomparable, refused};
 use crate::raft_mode::replica::Replica;
-use crate::raft_mode::request_action::{ReadFreshness, RequestDispatch};
+use crate::raft_mode::request_action::{LeaderRequestWork, ReadFreshness, RequestDispatch};
 use crate::raft_mode::responder::RaftResponder;
 use crate::time::Time;
-
-/// The timeout of a request that has none.
-const TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The timeout of a claim to a lock that has none.
-const FOREVER: Duration = Duration::from_secs(366 * 24 * 3_600);
 
 /// The requests of this node's clients. It reads the replica, and knows nothing of leading.
 ///
@@ -76,14 +69,6 @@ pub(super) struct ClientRequests {
     grants: LockWaiters,
     /// Executes the reads for which the state is fresh enough.
     pub(super) reading: ReadExecutor,
-}
-
-/// What this node has to do for a request, as the leader.
-#[expect(clippy::large_enum_variant, reason = "it is matched at once, and never stored")]
-pub(super) enum LeaderRequestWork {
-    Write(Bytes),
-    Read(Option<LeaseRange>),
-    Lead(Request),
 }
 
 impl ClientRequests {
@@ -124,8 +109,7 @@ impl ClientRequests {
         let mut etcd_user = call.request.take_etcd_user();
         let omits_user = etcd_user.take_if(|_| !replica.has_users(&call.request)).is_some();
         replica.check_version(&call.request)?;
-        let timeout = if call.request.is_long() { FOREVER } else { TIMEOUT };
-        let timeout = call.timeout.unwrap_or(timeout);
+        let timeout = call.timeout.unwrap_or(timeout::default_for(&call.request));
         let lock = lock_waiters::claim_of(&call.request);
         // Request ids are no longer remembered then, and repeating a claim is harmless.
         let is_remembered = call.tag.is_some() && lock.is_none();
@@ -273,7 +257,11 @@ impl ClientRequests {
         }
         match replica.raft().leader().filter(|leader| *leader != replica.config().node) {
             Some(leader) => self.forwarding.send(leader, reads, Ask::Read, out),
-            None => reads.into_iter().for_each(|id| self.on_passed_back(id, replica)),
+            None => {
+                for id in reads {
+                    self.on_passed_back(id, replica);
+                }
+            }
         }
     }
 

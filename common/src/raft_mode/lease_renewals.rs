@@ -38,7 +38,9 @@ impl LeaseRenewalTimes {
     /// No lease ages while there is no leader.
     pub(super) fn on_outage(&mut self, now: Time, outage: Duration) {
         let all = self.renewed.values_mut().chain(&mut self.all_renewed);
-        all.for_each(|at| *at = (*at + outage).min(now));
+        for at in all {
+            *at = (*at + outage).min(now);
+        }
     }
 
     /// A command was applied. A grant covers the renewals that have overtaken its entry.
@@ -72,7 +74,9 @@ impl LeaseRenewalTimes {
         let is_known = |lease: &LeaseId| leases.unlogged(*lease).is_some();
         match poll.question {
             LeaseQuestion::Remember => {
-                poll.leases.iter().copied().filter(is_known).for_each(|it| self.renew(now, it));
+                for it in poll.leases.iter().copied().filter(is_known) {
+                    self.renew(now, it);
+                }
                 Some(Vec::new())
             }
             LeaseQuestion::Recall { applied } => {

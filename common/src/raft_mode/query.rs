@@ -98,7 +98,9 @@ fn timed(mut reply: Reply, times: &[(LeaseId, u64)]) -> Reply {
     if let Reply::Lease(lease) = &mut reply {
         correct(lease);
     } else if let Reply::Leases(page) = &mut reply {
-        page.leases.iter_mut().for_each(correct);
+        for lease in &mut page.leases {
+            correct(lease);
+        }
     }
     reply
 }

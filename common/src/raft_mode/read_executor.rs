@@ -143,7 +143,9 @@ impl ReadExecutor {
 
     pub(super) fn forget(&mut self, request: RequestId) {
         self.waiting.retain(|(reader, ..)| reader.request != request);
-        self.running.iter_mut().for_each(|it| it.is_abandoned |= it.reader.request == request);
+        for it in &mut self.running {
+            it.is_abandoned |= it.reader.request == request;
+        }
     }
 
     pub(super) fn on_stop(&mut self, out: &mut RaftResponder<'_>) {
@@ -194,7 +196,9 @@ impl ReadExecutor {
         } else if outcome.as_ref().is_ok_and(|reply| is_cut(operation, reply)) {
             self.pages.expect(now, (revision, false));
         }
-        sorted.into_iter().for_each(|sorted| self.pages.keep(now, sorted));
+        if let Some(sorted) = sorted {
+            self.pages.keep(now, sorted);
+        }
         let content = match (form, operation, outcome) {
             (FullOrPartialReply::Partial, Request::List(range), Ok(Reply::List(page))) => {
                 RaftReplyPartContent::Page(Box::new(range.clone()), page)

@@ -10,6 +10,7 @@ use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::keys::Read;
 use crate::ops::request::{Call, Kind, Request};
 use crate::raft::log::Entry;
+use crate::raft_mode::message::LeaseRange;
 use crate::raft_mode::query::StateQuery;
 use crate::sizes::ENTRY_BYTES_MAX;
 
@@ -125,4 +126,12 @@ pub(super) fn check_size(command: &Bytes) -> Result<(), Failure> {
     );
     let failure = Failure::new(ErrorCode::TooLarge, message);
     Err(Failure { applied: Some(Applied::No), ..failure })
+}
+
+/// What this node has to do for a request, as the leader.
+#[expect(clippy::large_enum_variant, reason = "it is matched at once, and never stored")]
+pub(super) enum LeaderRequestWork {
+    Write(Bytes),
+    Read(Option<LeaseRange>),
+    Lead(Request),
 }

@@ -123,10 +123,9 @@ impl ImportEntries {
         let newest = self.waiting.split_off(self.waiting.len() - count).into_iter().rev();
         let (kept, replaced): (Vec<_>, Vec<_>) = newest.partition(|it| seen.insert(it.key.clone()));
         self.waiting.extend(kept.into_iter().rev());
-        replaced
-            .iter()
-            .rev()
-            .for_each(|it| self.remarks.add(ImportWarning::Repeated, it.key.as_str()));
+        for it in replaced.iter().rev() {
+            self.remarks.add(ImportWarning::Repeated, it.key.as_str());
+        }
     }
 
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {

@@ -35,7 +35,9 @@ impl<'a> OrderedJsonObject<'a> {
     pub(crate) fn lower_names(&mut self) {
         let has = |name| self.names().any(|its| its == name);
         if !has("key") || !(has("value") || has("value_b64")) {
-            self.0.iter_mut().for_each(|(name, _)| name.make_ascii_lowercase());
+            for (name, _) in &mut self.0 {
+                name.make_ascii_lowercase();
+            }
         }
     }
 }

@@ -86,7 +86,9 @@ pub(super) fn add(to: &mut Environment<'_>) {
     ] {
         to.add_filter(name, move |state: &mut State<'_, '_>, all: Rest<Value>| {
             let lists = if name == "zip" { all.len() } else { 1 };
-            all.iter().take(lists).try_for_each(|it| python::iterable(it).map(drop))?;
+            for it in all.iter().take(lists) {
+                python::iterable(it).map(drop)?;
+            }
             if name == "slice" && all.get(1).and_then(python::as_float).is_some() {
                 return Err(invalid("slice takes an integer; divide with //"));
             }
@@ -194,7 +196,9 @@ fn groupby(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Erro
     let groups = Value::from_function(library::groupby).call(state, &arguments)?;
     let name = |group: &Value| defined(state, &group.get_attr("grouper")?);
     let names = python::items(&groups)?.iter().map(name).collect::<Result<Vec<_>, _>>()?;
-    names.windows(2).try_for_each(|it| python::order(&it[0], &it[1]).map(drop))?;
+    for it in names.windows(2) {
+        python::order(&it[0], &it[1]).map(drop)?;
+    }
     Ok(groups)
 }
 

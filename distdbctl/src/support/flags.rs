@@ -140,7 +140,9 @@ impl RevisionOrTime {
 
     /// The moment, after the warnings about how it was written.
     pub(crate) fn warned(&self, output: &CliOutputStreams) -> Moment {
-        self.warnings.iter().for_each(|warning| output.note(&format!("warning: {warning}")));
+        for warning in &self.warnings {
+            output.note(&format!("warning: {warning}"));
+        }
         self.moment
     }
 }

@@ -98,7 +98,9 @@ impl PreparedRequest {
         client: &mut CliNodeClient,
         output: &mut CliOutputStreams,
     ) -> Result<CliExitCode, CliError> {
-        self.warnings.iter().for_each(|warning| output.note(warning));
+        for warning in &self.warnings {
+            output.note(warning);
+        }
         let mut exit = CliExitCode::DONE;
         let judge = output.is_json().then(|| changed_field::judge(client, &self.request)).flatten();
         loop {

@@ -154,7 +154,9 @@ pub(crate) fn delete_and_list(
             Ok(())
         });
         // The keys are gone, so what has come is printed.
-        fetched.err().iter().for_each(|error| output.note(&error.to_string()));
+        if let Err(error) = fetched {
+            output.note(&error.to_string());
+        }
     }
     output.answer(&deleted(done)?)
 }

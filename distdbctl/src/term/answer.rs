@@ -147,7 +147,9 @@ impl<R: Serialize> PrintableAnswer for CommandOutput<R> {
     }
 
     fn json(&self, lines: &mut Vec<u8>) {
-        self.replies.iter().for_each(|reply| reply.object(lines));
+        for reply in &self.replies {
+            reply.object(lines);
+        }
     }
 
     fn warning(&self) -> Option<&str> {

@@ -136,7 +136,9 @@ impl CliOutputStreams {
 
     /// Prints a command's result in the chosen format, and returns its exit code.
     pub(crate) fn answer(&mut self, answer: &dyn PrintableAnswer) -> Result<CliExitCode, CliError> {
-        answer.warning().into_iter().for_each(|warning| self.note(warning));
+        if let Some(warning) = answer.warning() {
+            self.note(warning);
+        }
         if self.format == OutputFormat::Json {
             let mut lines = Vec::new();
             answer.json(&mut lines);
@@ -152,8 +154,10 @@ impl CliOutputStreams {
                 let options =
                     textwrap::Options::new(terminal().width).subsequent_indent("        ");
                 let text = visible(text.as_bytes());
-                let mut lines = text.lines().flat_map(|line| textwrap::wrap(line, &options));
-                lines.try_for_each(|line| self.line(line.as_bytes()))?;
+                let lines = text.lines().flat_map(|line| textwrap::wrap(line, &options));
+                for line in lines {
+                    self.line(line.as_bytes())?;
+                }
             }
             TextOutput::Plain(text) | TextOutput::Prose(text) | TextOutput::Extra(text) => {
                 self.line(text.as_bytes())?;
@@ -167,12 +171,20 @@ impl CliOutputStreams {
                 self.bytes(&value)?;
             }
             TextOutput::Value(value) | TextOutput::Previous(_, Some(value)) => self.line(&value)?,
-            TextOutput::Set(elements, _) => elements.iter().try_for_each(|it| self.cells(&[it]))?,
+            TextOutput::Set(elements, _) => {
+                for it in &elements {
+                    self.cells(&[it])?;
+                }
+            }
             TextOutput::Cells(lines) if self.is_for_people() => {
                 let rows: Vec<_> = lines.iter().map(|it| it.iter().map(shown).collect()).collect();
                 self.bytes(table::aligned(&rows).as_bytes())?;
             }
-            TextOutput::Cells(lines) => lines.iter().try_for_each(|cells| self.cells(cells))?,
+            TextOutput::Cells(lines) => {
+                for cells in &lines {
+                    self.cells(cells)?;
+                }
+            }
             TextOutput::Table(header, rows) => self.table(header, &rows)?,
         }
         Ok(answer.exit())

@@ -12,9 +12,9 @@ pub(crate) fn aligned(rows: &[Vec<String>]) -> String {
     let mut widths = vec![0; rows.iter().map(Vec::len).max().unwrap_or(0)];
     for (_, padded) in rows.iter().filter_map(|row| row.split_last()) {
         let cells = widths.iter_mut().zip(padded.iter().map(|cell| display_width(cell)));
-        cells
-            .filter(|(_, own)| *own <= COLUMN_WIDTH_MAX)
-            .for_each(|(all, own)| *all = own.max(*all));
+        for (all, own) in cells.filter(|(_, own)| *own <= COLUMN_WIDTH_MAX) {
+            *all = own.max(*all);
+        }
     }
     let mut text = String::new();
     for (last, padded) in rows.iter().filter_map(|row| row.split_last()) {
@@ -40,6 +40,8 @@ pub(super) fn with_header(header: &[&str], rows: &[Vec<String>], width: Option<u
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::NOTHING).add_rows((0..header.len()).map(column));
     table.set_content_arrangement(comfy_table::ContentArrangement::Dynamic).set_width(width);
-    table.column_iter_mut().for_each(|column| _ = column.set_padding((0, GAP)));
+    for column in table.column_iter_mut() {
+        column.set_padding((0, GAP));
+    }
     table.trim_fmt() + "\n"
 }

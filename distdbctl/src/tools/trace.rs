@@ -57,7 +57,9 @@ pub(crate) fn trace(
         let sockets = sockets::named_or_all(globals)?;
         let lists =
             client::call_each::<Members>(globals, &sockets, &Request::Members, globals.timeout);
-        lists.into_iter().flatten().for_each(|list| names.add(&list));
+        for list in lists.into_iter().flatten() {
+            names.add(&list);
+        }
     }
     if !output.is_verbose() {
         event::leave_out_routine(&mut events);

@@ -105,7 +105,9 @@ fn apply(server: &DnsServer, events: &[Event]) {
     let reasons: Vec<_> =
         events.iter().map(|it| catalog.set(&it.key, it.value.as_deref())).collect();
     drop(guard);
-    events.iter().zip(reasons).for_each(|(event, reason)| report(&event.key, reason));
+    for (event, reason) in events.iter().zip(reasons) {
+        report(&event.key, reason);
+    }
 }
 
 /// The value may be a secret, and is not logged.

@@ -51,7 +51,9 @@ fn start() -> ExitCode {
     let (args, warnings, variables) = flags::read::<DnsArgs>(&words, |args, matches| {
         args.socket.take_if(|_| flags::is_socket_overridden(matches));
     });
-    warnings.iter().for_each(|warning| logging::last_words(&format!("warning: {warning}\n")));
+    for warning in &warnings {
+        logging::last_words(&format!("warning: {warning}\n"));
+    }
     let args = match args {
         Ok(args) => args,
         Err(error) if error.use_stderr() => {

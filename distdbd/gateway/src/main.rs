@@ -31,7 +31,9 @@ fn main() -> ExitCode {
 
 fn serve(words: &[OsString]) -> ExitCode {
     let ParsedGatewayArgs { args, warnings, variables, is_unresolved, .. } = args::read(words);
-    warnings.iter().for_each(|warning| logging::last_words(&format!("warning: {warning}\n")));
+    for warning in &warnings {
+        logging::last_words(&format!("warning: {warning}\n"));
+    }
     let args = match args {
         Ok(args) => args,
         Err(error) if error.use_stderr() => {

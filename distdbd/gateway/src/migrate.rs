@@ -89,7 +89,9 @@ impl MigrateArgs {
         eprintln!("distdb-etcd: wrote {keys} keys and {leases} leases as of revision {revision}");
         eprintln!("distdb-etcd: not copied: history, members, alarms, and keys of the v2 API");
         source::report_shortened(&shortened);
-        users.notices.iter().for_each(|notice| eprintln!("distdb-etcd: {notice}"));
+        for notice in &users.notices {
+            eprintln!("distdb-etcd: {notice}");
+        }
         if latest > revision {
             eprintln!(
                 "distdb-etcd: warning: etcd has changed meanwhile, and the backup lacks revisions \

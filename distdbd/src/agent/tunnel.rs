@@ -182,7 +182,9 @@ impl AgentTunnel {
 
     fn send(&mut self, messages: impl IntoIterator<Item = TunnelMessage>) {
         let mut plain = Vec::new();
-        messages.into_iter().for_each(|message| frame::encode(&message, &mut plain));
+        for message in messages {
+            frame::encode(&message, &mut plain);
+        }
         if self.unsent.is_empty() {
             self.unsent = BytesMut::new(); // Thousands of links must not keep long buffers.
         }
@@ -194,9 +196,9 @@ impl AgentTunnel {
 impl Drop for AgentTunnel {
     fn drop(&mut self) {
         if self.side == TunnelSide::Agent {
-            self.streams
-                .values()
-                .for_each(|stream| drop(stream.receive(TunnelStreamMessage::Close)));
+            for stream in self.streams.values() {
+                drop(stream.receive(TunnelStreamMessage::Close));
+            }
             self.pumps.detach_all();
         }
     }

@@ -90,7 +90,9 @@ impl HandshakePool {
             return None;
         }
         let mut counts = BTreeMap::new();
-        sources.clone().for_each(|it| *counts.entry(it).or_insert(0_usize) += 1);
+        for it in sources.clone() {
+            *counts.entry(it).or_insert(0_usize) += 1;
+        }
         let most = counts.values().max();
         sources.position(|it| counts.get(&it) == most)
     }

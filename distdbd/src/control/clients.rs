@@ -221,7 +221,9 @@ impl ConnectedClients {
         // A client that has disconnected needs no answer.
         let client = self.clients.get_mut(&request.connection)?;
         let waiting = client.waiting.get_mut(&request.sequence)?;
-        client.flow.agent.iter().for_each(|agent| agent.adapt(&mut answer));
+        if let Some(agent) = &client.flow.agent {
+            agent.adapt(&mut answer);
+        }
         if client.lines.is_empty() {
             self.written_to.push(request.connection);
         }
@@ -406,7 +408,9 @@ impl ConnectedClients {
 
     /// Lets no client send anything more.
     pub(crate) fn close_inputs(&self) {
-        self.clients.values().for_each(ClientConnection::close_input);
+        for client in self.clients.values() {
+            client.close_input();
+        }
     }
 
     /// Ends all connections. A last line with `failure` informs a client that its unanswered

@@ -144,7 +144,11 @@ impl RequestReader {
                 }
                 // The last line may lack its newline.
                 Some(Ok(0)) => incoming.bytes.push(b'\n'),
-                Some(Ok(read)) => incoming.permit.iter_mut().for_each(|it| it.on_read(read)),
+                Some(Ok(read)) => {
+                    if let Some(it) = &mut incoming.permit {
+                        it.on_read(read);
+                    }
+                }
                 Some(Err(_)) => return ReadLoopAction::Leave,
             }
         }
@@ -250,9 +254,10 @@ impl RequestReader {
         let read_at = Some(Instant::now());
         let request = &call.request;
         let share = &self.flow.share;
-        let mut taken = match request.is_watch() {
-            true => RequestPermits::for_watch(share, line.len())?,
-            false => self.await_space(line, call).await?,
+        let mut taken = if request.is_watch() {
+            RequestPermits::for_watch(share, line.len())?
+        } else {
+            self.await_space(line, call).await?
         };
         let is_costly = taken.list.is_some() || request.administers();
         let cost = if is_costly { RequestCost::HIGH } else { RequestCost::of(line) };
@@ -270,9 +275,10 @@ impl RequestReader {
         }
         let share = &self.flow.share;
         let timeout = call.timeout.unwrap_or(ADMISSION_TIME_MAX);
-        let request = match matches!(call.request, Request::Cancel(_)) {
-            true => UserQuotaPermit::default(), // It frees one.
-            false => share.requests.take_within(timeout.min(ADMISSION_TIME_MAX)).await?,
+        let request = if matches!(call.request, Request::Cancel(_)) {
+            UserQuotaPermit::default() // It frees one.
+        } else {
+            share.requests.take_within(timeout.min(ADMISSION_TIME_MAX)).await?
         };
         let list =
             if call.request.lists() { Some(share.lists.take_within(timeout).await?) } else { None };

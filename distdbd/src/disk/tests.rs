@@ -185,12 +185,16 @@ fn a_snapshot_or_key_that_is_truncated_before_its_first_listing_is_noticed() {
     let disk = DataDir::open(dir.path().to_owned(), true, false).expect("empty");
     let (mut disk, _synced) = write_queue::BackgroundWriteDisk::start(disk).expect("a thread");
     let files = [Kind::Raft.name(7), keyring::CURRENT.to_owned()];
-    files.iter().for_each(|file| fs::write(dir.path().join(file), "12").expect("free space"));
+    for file in &files {
+        fs::write(dir.path().join(file), "12").expect("free space");
+    }
     disk.remove_snapshots(Kind::Raft, 7).expect("queued");
     let (result_sender, intact) = std::sync::mpsc::channel();
     disk.queue(move |disk| {
         disk.on_new_key();
-        files.iter().for_each(|file| truncate(&disk.path.join(file), 1));
+        for file in &files {
+            truncate(&disk.path.join(file), 1);
+        }
         result_sender.send(disk.lengths.intact(&disk.path, &files)).map_err(io::Error::other)
     });
     disk.wait();
@@ -290,7 +294,9 @@ fn r18_a_snapshot_arrives_whole_or_not_at_all() {
     let receiver = Owner { node: NodeId(3), ..OWNER };
     let receive = |parts: &[&[u8]]| {
         let mut incoming = IncomingSnapshot::begin(&to, receiver, true).expect("free space");
-        parts.iter().for_each(|part| incoming.write(part).expect("free space"));
+        for part in parts {
+            incoming.write(part).expect("free space");
+        }
         incoming.finish()
     };
     let (most, rest) = frames.split_at(frames.len() - 3);

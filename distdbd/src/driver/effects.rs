@@ -43,9 +43,10 @@ impl Driver {
         self.check_free_space(0, &mut effects)?;
         let now = self.now();
         let was_syncing = self.node.is_syncing();
-        let Submitted { mut outbox, delegated, group, .. } = match self.fencing.is_fenced() {
-            true => self.node.submit(now, effects, &mut self.fencing)?,
-            false => self.node.submit(now, effects, &mut self.storage)?,
+        let Submitted { mut outbox, delegated, group, .. } = if self.fencing.is_fenced() {
+            self.node.submit(now, effects, &mut self.fencing)?
+        } else {
+            self.node.submit(now, effects, &mut self.storage)?
         };
         for job in self.node.take_jobs(STEP_COST_MAX) {
             self.jobs.spawn_blocking(|| job.run());
@@ -62,7 +63,9 @@ impl Driver {
         }
         outbox.answers.extend(delegated.into_iter().filter_map(|it| self.reply(it)));
         self.answer_all(outbox.answers);
-        outbox.tasks.into_iter().try_for_each(|task| self.begin(task))?;
+        for task in outbox.tasks {
+            self.begin(task)?;
+        }
         self.clients.meter.has_synced = false;
         if !was_syncing && !begins_early {
             self.begin_writing(group);

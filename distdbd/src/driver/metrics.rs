@@ -110,7 +110,9 @@ impl Driver {
         if !measured.is_empty() {
             let help = "Peers that have lost acknowledged entries. If any, run distdbctl explain.";
             page.family("distdb_peer_lost_entries", "gauge", help);
-            measured.iter().for_each(|it| page.sample(format_args!("{{peer=\"{}\"}}", it.name), 1));
+            for it in &measured {
+                page.sample(format_args!("{{peer=\"{}\"}}", it.name), 1);
+            }
         }
     }
 

@@ -97,9 +97,15 @@ impl SelfFencing {
                     peer.reason = Some(cause.state().to_owned());
                 }
             }
-            Reply::Members(list) => list.members.iter_mut().for_each(unready),
+            Reply::Members(list) => {
+                for member in &mut list.members {
+                    unready(member);
+                }
+            }
             Reply::MemberList(list) => {
-                list.members.iter_mut().for_each(|it| unready(&mut it.member));
+                for it in &mut list.members {
+                    unready(&mut it.member);
+                }
             }
             Reply::Explain(explain) => {
                 let verdict = format!("{}, and refuses writes", cause.state());

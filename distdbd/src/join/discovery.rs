@@ -218,7 +218,11 @@ async fn canvass(
     let mut round = shared.formation.lock().begin(&own, intent);
     for seed in seeds {
         match address::each_of(&own.address, seed).await {
-            Ok(addresses) => addresses.into_iter().for_each(|address| round.add_seed(address)),
+            Ok(addresses) => {
+                for address in addresses {
+                    round.add_seed(address);
+                }
+            }
             Err(error) => round.add_unresolved(seed.clone(), error.to_string()),
         }
     }

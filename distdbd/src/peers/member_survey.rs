@@ -136,9 +136,10 @@ impl MemberSurveyor {
         if theirs.keys.current != channel.peer {
             None
         } else if self.ours.is_unheard_of(theirs) {
-            Some(match greeting.is_left_behind_by(self.ours.generation) {
-                true => InboundPeerTrust::LeftBehind(member_of(theirs)),
-                false => InboundPeerTrust::Stranger(member_of(theirs)),
+            Some(if greeting.is_left_behind_by(self.ours.generation) {
+                InboundPeerTrust::LeftBehind(member_of(theirs))
+            } else {
+                InboundPeerTrust::Stranger(member_of(theirs))
             })
         } else {
             self.ours.check(&greeting).ok().map(|()| InboundPeerTrust::Trusted(member_of(theirs)))

@@ -28,9 +28,10 @@ pub(crate) async fn give(
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     let (answer, report) = oneshot::channel();
-    let input = match theirs.asks_knowledge {
-        true => PeerInput::Queried(answer),
-        false => PeerInput::Inspected(theirs.hello.purpose, answer),
+    let input = if theirs.asks_knowledge {
+        PeerInput::Queried(answer)
+    } else {
+        PeerInput::Inspected(theirs.hello.purpose, answer)
     };
     let _ = shared.inputs.send(input).await;
     let report = report.await.map_err(|_| HandshakeError::Ended)?;

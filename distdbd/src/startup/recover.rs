@@ -268,7 +268,9 @@ fn give_up_frozen(survey: &mut Survey, own_address: &str) -> Result<(), DaemonEr
             "these daemons are frozen and are treated as lost; kill them before they resume: \
              {names}"
         ));
-        silent.iter().for_each(|member| survey.give_up(member.id));
+        for member in &silent {
+            survey.give_up(member.id);
+        }
     }
     Ok(())
 }

@@ -55,7 +55,9 @@ pub(crate) fn open(
         "agents need new tokens, and member seats and leader-zone must be set again; see \
          distdbctl help restore"
     );
-    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    for warning in &warnings {
+        tracing::warn!("{warning}");
+    }
     if args.restore_only && contents.broadcast.keys() > 0 {
         tracing::warn!(
             keys = contents.broadcast.keys(),
@@ -93,7 +95,9 @@ fn open_existing(
 /// Restores the backup only in memory.
 pub(crate) fn check(args: &DaemonArgs, path: &Path) -> Result<(), DaemonError> {
     let warnings = wanted(args, path)?.map(|(_, warnings)| warnings);
-    warnings.iter().flatten().for_each(|warning| tracing::warn!("{warning}"));
+    for warning in warnings.iter().flatten() {
+        tracing::warn!("{warning}");
+    }
     Ok(())
 }
 

@@ -208,21 +208,31 @@ fn damage(files: &Files, source: &mut Source<'_>) {
         let mut bytes = all.remove(file).expect("it was listed");
         let at = source.word().min(bytes.len());
         match kind & 7 {
-            0 => bytes[at..].iter_mut().take(1).for_each(|byte| *byte ^= source.byte()),
+            0 => {
+                for byte in bytes[at..].iter_mut().take(1) {
+                    *byte ^= source.byte();
+                }
+            }
             1 => {
                 let sector = at / 512 * 512;
-                bytes[sector..].iter_mut().take(512).for_each(|byte| *byte = 0);
+                for byte in bytes[sector..].iter_mut().take(512) {
+                    *byte = 0;
+                }
             }
             2 => bytes[at..].fill(0),
             3 => bytes.truncate(at),
             4 => {
                 let length = usize::from(source.byte());
-                bytes[at..].iter_mut().zip(source.take(length)).for_each(|(to, from)| *to = *from);
+                for (to, from) in bytes[at..].iter_mut().zip(source.take(length)) {
+                    *to = *from;
+                }
             }
             5 => {
                 let from = source.word().min(bytes.len());
                 let moved = bytes[from..].iter().copied().take(512).collect::<Vec<_>>();
-                bytes[at..].iter_mut().zip(moved).for_each(|(to, from)| *to = from);
+                for (to, from) in bytes[at..].iter_mut().zip(moved) {
+                    *to = from;
+                }
             }
             6 => bytes.extend(vec![source.byte(); source.word() % 2_000]),
             _ => {

@@ -135,7 +135,9 @@ fn try_many(lab: Lab, first: u64, seeds: u64) -> bool {
         return false;
     }
     let mut statistics = Statistics::default();
-    outcomes.into_iter().flatten().for_each(|some| statistics += some);
+    for some in outcomes.into_iter().flatten() {
+        statistics += some;
+    }
     let seconds = begun.elapsed().as_secs_f64();
     println!("{seeds} seeds, {statistics}, {seconds:.1} s");
     true

@@ -76,13 +76,14 @@ impl Bounds<'_> {
         let count = self.dice.pick(&[0, 1, 2, 3, 4, most, most + 1]);
         let is_large = count < 5;
         let then: Vec<_> = (0..count).map(|position| self.txn_op(position, is_large)).collect();
-        let compares = match self.dice.chance(0.2) {
-            true => vec![Compare {
+        let compares = if self.dice.chance(0.2) {
+            vec![Compare {
                 key: self.key(),
                 relation: Relation::NotEqual,
                 target: Target::Value(self.value()),
-            }],
-            false => Vec::new(),
+            }]
+        } else {
+            Vec::new()
         };
         Txn { compares, then, otherwise: Vec::new() }
     }
@@ -102,9 +103,10 @@ impl Bounds<'_> {
             _ => {
                 let folder = self.dice.pick(self.folders);
                 let key = format!("{folder}t{position}").as_str().try_into().expect("a short one");
-                let value = match is_large {
-                    true => self.value(),
-                    false => vec![b'v'; 9].try_into().expect("a short one"),
+                let value = if is_large {
+                    self.value()
+                } else {
+                    vec![b'v'; 9].try_into().expect("a short one")
                 };
                 Request::Put(Put { previous, ..Put::new(key, value) })
             }

@@ -112,7 +112,9 @@ impl CausalChecks {
     /// All that the disks of these nodes have, together.
     pub fn clock_of_all(&self, nodes: impl Iterator<Item = NodeId>) -> VectorClock {
         let mut all = VectorClock::default();
-        nodes.for_each(|node| all.merge(&self.replicas.clock(node)));
+        for node in nodes {
+            all.merge(&self.replicas.clock(node));
+        }
         all
     }
 

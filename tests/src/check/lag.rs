@@ -44,10 +44,10 @@ impl Check for LagCheck {
         for event in batch.outbox.events() {
             if batch.may_forget_at(event) {
                 let of_it = self.seen.iter_mut().filter(|((owner, _), _)| *owner == batch.node);
-                of_it.for_each(|(_, seen)| {
+                for (_, seen) in of_it {
                     seen.delivered = 0;
                     seen.missed = 0;
-                });
+                }
             }
             self.follow(batch.node, event)?;
         }

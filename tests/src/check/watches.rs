@@ -170,7 +170,9 @@ impl<'a> AppliedWrites<'a> {
             if let Event::Write { key, version, .. }
             | Event::Deliver { key, version, won: true, .. } = event
             {
-                writes.iter_mut().for_each(|all| all.push((key, version.clock)));
+                if let Some(all) = &mut writes {
+                    all.push((key, version.clock));
+                }
             } else if let Event::MergeChunk { .. } = event {
                 writes = None;
                 break;

@@ -40,6 +40,8 @@ impl BackgroundJobs {
     }
 
     pub(super) fn end_due(&mut self, now: Time) {
-        self.running.extract_if(.., |(end, _)| *end <= now).for_each(|(_, job)| job.run());
+        for (_, job) in self.running.extract_if(.., |(end, _)| *end <= now) {
+            job.run();
+        }
     }
 }

@@ -128,9 +128,10 @@ impl Model {
         };
         let mut items = within(keys, &scan.span);
         let count = scan.after.is_none().then_some(items.len() as u64);
-        match scan.descending {
-            false => items.sort_by_key(|row| rank(scan.sort, row)),
-            true => items.sort_by_key(|row| Reverse(rank(scan.sort, row))),
+        if scan.descending {
+            items.sort_by_key(|row| Reverse(rank(scan.sort, row)));
+        } else {
+            items.sort_by_key(|row| rank(scan.sort, row));
         }
         match &scan.after {
             None => {}

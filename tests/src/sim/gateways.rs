@@ -64,9 +64,10 @@ impl Gateways {
             let name = self.dice.pick(&NAMES);
             if let Some(old) = self.watches.remove(&(machine, connection, name)) {
                 let cancel = Request::Cancel(Cancel::new(Id::Unsigned(name)));
-                inputs.push(match self.dice.chance(0.8) {
-                    true => self.ask(connection, None, cancel).1,
-                    false => Input::Abandoned(old),
+                inputs.push(if self.dice.chance(0.8) {
+                    self.ask(connection, None, cancel).1
+                } else {
+                    Input::Abandoned(old)
                 });
             }
             let watch = self.draw_watch(raft_mode.state());

@@ -123,12 +123,16 @@ pub fn forward_over_dead_links(members: usize, seed: u64) -> Result<Duration, Vi
 }
 
 fn hang(sim: &mut LargeCluster, victims: &[usize]) -> Result<Duration, Violation> {
-    victims.iter().for_each(|victim| sim.pause(*victim));
+    for victim in victims {
+        sim.pause(*victim);
+    }
     let took = wait(sim, DETECTION_MAX, "a hung member is given up by all", |sim| {
         let mut others = (0..sim.len()).filter(|at| !victims.contains(at));
         others.all(|at| victims.iter().all(|victim| !sim.is_linked(at, *victim)))
     })?;
-    victims.iter().for_each(|victim| sim.resume(*victim));
+    for victim in victims {
+        sim.resume(*victim);
+    }
     heal(sim).map(|()| took)
 }
 

@@ -178,9 +178,9 @@ impl World {
             call = Call { timeout: call.timeout, ..next };
         }
         if let (Some(tag), Some(attempts)) = (&call.tag, &mut open.attempts) {
-            open.recorded
-                .iter()
-                .for_each(|recorded| self.callers.recorded[*recorded].tag = Tag::of(tag));
+            if let Some(recorded) = &open.recorded {
+                self.callers.recorded[*recorded].tag = Tag::of(tag);
+            }
             let other = self.draw_machine();
             if self.dice.chance(0.1) && begun(&self.machines[other]) {
                 // An attempt that the client has given up arrives at the same time.

@@ -118,7 +118,9 @@ impl World {
     fn live_without_space(&mut self) -> Result<(), Violation> {
         let mut up = self.our_indices();
         up.retain(|index| self.machines[*index].is_up());
-        up.iter().for_each(|index| self.machines[*index].host.disk_mut().leave_free(0));
+        for index in &up {
+            self.machines[*index].host.disk_mut().leave_free(0);
+        }
         let key = Key::try_from("r/last").expect("a short text");
         // Each value is written once, so that it can be told who wrote what.
         let last_ns = Cell::new(0);
@@ -138,7 +140,9 @@ impl World {
         let is_served = |answer: &Answer| matches!(answer, Answer::Reply(_, Ok(_)));
         self.insist(|_| Request::get(key.clone(), None), "reads are served", is_served)?;
         self.insist(put, "writes are refused", is_refused)?;
-        up.into_iter().for_each(|index| self.free_disk(index));
+        for index in up {
+            self.free_disk(index);
+        }
         self.insist(put, "writes go on", is_served)
     }
 

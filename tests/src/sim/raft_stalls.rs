@@ -59,7 +59,9 @@ impl World {
             waiters.push(LockWaiter { machine, lease, claim, has_held: false });
             self.run(self.now + PAUSE, |_| false)?;
         }
-        stalled.iter().for_each(|index| self.stall(*index));
+        for index in &stalled {
+            self.stall(*index);
+        }
         self.write_through(sound, &mut waiters)?;
         if self.dice.chance(0.5) {
             // A hung disk can't store the new term, so its node gets no more entries.
@@ -161,7 +163,9 @@ impl World {
             }
             self.run(self.now + PAUSE, |_| false)?;
             let answers = std::mem::take(&mut self.findings);
-            waiters.iter_mut().for_each(|waiter| self.go_on_waiting(waiter, &answers));
+            for waiter in waiters.iter_mut() {
+                self.go_on_waiting(waiter, &answers);
+            }
         }
         Ok(())
     }

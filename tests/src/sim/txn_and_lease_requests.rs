@@ -123,9 +123,10 @@ impl World {
     }
 
     fn draw_unlock(&mut self) -> Request {
-        let by = match self.dice.chance(0.7) {
-            true => Claimant::Lease(self.draw_lease_name()),
-            false => Claimant::Token(self.dice.below(200) as u64),
+        let by = if self.dice.chance(0.7) {
+            Claimant::Lease(self.draw_lease_name())
+        } else {
+            Claimant::Token(self.dice.below(200) as u64)
         };
         Request::Unlock(Unlock { name: self.draw_lock_name(), by })
     }
@@ -171,9 +172,10 @@ impl World {
     }
 
     fn draw_compaction(&mut self) -> Request {
-        Request::Compact(match self.dice.chance(0.5) {
-            true => Compact::To(self.dice.below(300) as u64),
-            false => Compact::Older(self.draw_ms(Duration::from_secs(1))),
+        Request::Compact(if self.dice.chance(0.5) {
+            Compact::To(self.dice.below(300) as u64)
+        } else {
+            Compact::Older(self.draw_ms(Duration::from_secs(1)))
         })
     }
 

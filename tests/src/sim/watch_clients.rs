@@ -97,10 +97,9 @@ impl WatchClient {
             Ok(()) => self.watches = Some(watches),
             Err(error) => {
                 let segment = self.segments.last_mut().filter(|_| self.has_begun);
-                segment
-                    .zip(error.compact_revision())
-                    .into_iter()
-                    .for_each(|(it, at)| it.refuse(at));
+                if let Some((it, at)) = segment.zip(error.compact_revision()) {
+                    it.refuse(at);
+                }
                 self.has_begun = false;
                 self.leave();
             }

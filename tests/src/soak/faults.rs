@@ -272,9 +272,10 @@ impl<'a> FaultInjector<'a> {
 
     fn pause(&mut self, targets: &mut FaultTargets<'_>, kind: Kind, victim: usize) {
         targets.machines.cluster.pause(victim);
-        match kind == Kind::PauseShort {
-            true => self.last(50, 700),
-            false => self.last(2_000, 5_000),
+        if kind == Kind::PauseShort {
+            self.last(50, 700);
+        } else {
+            self.last(2_000, 5_000);
         }
         targets.machines.cluster.resume(victim);
     }
@@ -403,12 +404,15 @@ impl<'a> FaultInjector<'a> {
             machines.cluster.kill(victim);
         }
         let data_dir = machines.cluster.data_dir(victim).to_owned();
-        let start = match kind == Kind::Rot || kind == Kind::TornTail {
-            true if kind == Kind::Rot => log_corruption::damage(&data_dir, self.dice),
-            true => log_corruption::tear(&data_dir, self.dice),
-            false => None,
-        }
-        .map(|damage| log_corruption::start(&mut machines.cluster, victim, &damage));
+        let damage = if kind == Kind::Rot {
+            log_corruption::damage(&data_dir, self.dice)
+        } else if kind == Kind::TornTail {
+            log_corruption::tear(&data_dir, self.dice)
+        } else {
+            None
+        };
+        let start =
+            damage.map(|damage| log_corruption::start(&mut machines.cluster, victim, &damage));
         if kind == Kind::Rot || kind == Kind::TornTail {
             self.report.print_start(start);
         }

@@ -297,9 +297,10 @@ impl<'a> Steps<'a> {
     /// was told before is known by something that nobody has proposed.
     fn entry(&mut self, index: u64, held: LogEntryDigest) -> Value {
         let first = *self.entries.entry((index, held.term)).or_insert(held);
-        let mut request = match first.command || self.proposed.contains(&(index, held.term)) {
-            true => format!("{}.{index}", held.term),
-            false => "noop".to_owned(),
+        let mut request = if first.command || self.proposed.contains(&(index, held.term)) {
+            format!("{}.{index}", held.term)
+        } else {
+            "noop".to_owned()
         };
         if first != held {
             request = format!("{request}, but {:08x}", held.digest);

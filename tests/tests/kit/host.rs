@@ -122,7 +122,9 @@ fn d4_what_has_waited_is_no_longer_than_there_is_space() {
     let long = "x".repeat(60_000);
     for pads in 0..14 {
         let mut alone = Alone::start(1024 * 1024);
-        (0..pads).for_each(|_| drop(alone.ok(put("pad", &long))));
+        for _ in 0..pads {
+            drop(alone.ok(put("pad", &long)));
+        }
         let Reply::Put(last) = alone.ok(put("z", "1")) else { panic!("it is a put") };
         let context = last.context.expect("an answer has a context");
         let (writer, counter) = context.rsplit_once(':').expect("a dot");

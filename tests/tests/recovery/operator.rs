@@ -80,7 +80,9 @@ impl Operator<'_> {
     fn start(&mut self, machines: &[usize]) -> bool {
         let stopped = self.stopped();
         let startable: Vec<_> = machines.iter().filter(|it| stopped.contains(it)).collect();
-        startable.iter().for_each(|machine| self.fleet.start(**machine));
+        for machine in &startable {
+            self.fleet.start(**machine);
+        }
         !startable.is_empty()
     }
 
@@ -111,7 +113,9 @@ impl Operator<'_> {
                     return;
                 }
                 Some(Objection::Running(names) | Objection::Strangers(names)) => {
-                    names.iter().for_each(|name| self.fleet.stop(number(name.as_str())));
+                    for name in names {
+                        self.fleet.stop(number(name.as_str()));
+                    }
                 }
                 Some(Objection::Removed(_)) => {
                     self.fleet.retired.insert(machine);
@@ -134,7 +138,9 @@ impl Operator<'_> {
 
     /// Stops all nodes, and begins with `recover` instead of `explain`.
     pub(super) fn recover_at_once(&mut self) {
-        self.fleet.running().into_iter().for_each(|machine| self.fleet.stop(machine));
+        for machine in self.fleet.running() {
+            self.fleet.stop(machine);
+        }
         let first = self.summaries().pop().expect("a node with a log is left");
         self.recover(number(first.name.as_str()));
     }
@@ -181,9 +187,13 @@ impl Operator<'_> {
         let given = summaries.iter().map(|summary| number(summary.name.as_str()));
         let given: Vec<_> = given.filter(|other| *other != machine).collect();
         if plan.objection().is_none() {
-            given.iter().for_each(|other| self.fleet.open(*other));
+            for other in &given {
+                self.fleet.open(*other);
+            }
             self.judge(machine, &running, &given);
-            given.iter().for_each(|other| self.fleet.hosts[*other].end());
+            for other in &given {
+                self.fleet.hosts[*other].end();
+            }
         }
         self.fleet.hosts[machine].end();
         (plan, survey)

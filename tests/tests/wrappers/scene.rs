@@ -79,7 +79,9 @@ impl Scene {
     }
 
     pub(super) fn play(mut self) {
-        self.row.steps.iter().for_each(|step| self.take(step));
+        for step in self.row.steps {
+            self.take(step);
+        }
         let mut status = None;
         eventually("the shell ends", || {
             status = self.shell.try_wait().expect("it is our child");

@@ -136,10 +136,14 @@ mod tests {
         );
         let queue = queue.expect("a thread");
         let line = |n: u64| format!("{n:1024}");
-        (0..3_000).for_each(|n| queue.push(line(n)));
+        for n in 0..3_000 {
+            queue.push(line(n));
+        }
         let kept = queue.lock().queued;
         assert!((1_024..=1_025).contains(&kept), "one may be in the thread: {kept}");
-        (0..1_024).for_each(|n| assert_eq!(lines.recv(), Ok(line(n))));
+        for n in 0..1_024 {
+            assert_eq!(lines.recv(), Ok(line(n)));
+        }
         assert_eq!(reports.recv(), Ok(3_000 - kept));
     }
 }

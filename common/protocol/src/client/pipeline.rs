@@ -185,7 +185,9 @@ mod tests {
         let failure = r#""error":{"code":"overloaded","message":"m"}"#;
         let lines = [format!(r#"{{{failure},"id":0}}"#), r#"{"id":1,"ok":true}"#.to_owned()];
         let mut answers = Answers::default();
-        lines.iter().rev().for_each(|line| answers.on_line(line.clone().into()).unwrap());
+        for line in lines.iter().rev() {
+            answers.on_line(line.clone().into()).unwrap();
+        }
         for (id, line) in (0..).zip(lines) {
             assert_eq!(id_of(line.as_bytes()), Some(id));
             assert_eq!([answers.take(id), answers.take(id)], [Some(line.into()), None]);

@@ -351,7 +351,9 @@ fn feed<M: Machine>(
     ms: u64,
     lines: impl IntoIterator<Item = Json>,
 ) -> Result<Vec<M::Event>, Error> {
-    lines.into_iter().try_for_each(|line| machine.on_line(at(ms), line.to_string().as_bytes()))?;
+    for line in lines {
+        machine.on_line(at(ms), line.to_string().as_bytes())?;
+    }
     let event = |output| if let Output::Event(event) = output { Some(event) } else { None };
     Ok(std::iter::from_fn(|| machine.output()).filter_map(event).collect())
 }

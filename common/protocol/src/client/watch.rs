@@ -143,7 +143,9 @@ impl Watches {
 
     /// Forgets how far the watches have come, and begins them anew `at` that time.
     pub fn start_over(&mut self, at: Time) {
-        self.all.iter_mut().for_each(|(_, position)| *position = WatchPosition::default());
+        for (_, position) in &mut self.all {
+            *position = WatchPosition::default();
+        }
         let is_connected = !matches!(self.phase, WatchPhase::Resting(_));
         self.outputs.retain(|output| matches!(output, Output::Disconnect));
         self.outputs.extend(is_connected.then_some(Output::Disconnect));
@@ -179,7 +181,9 @@ impl Watches {
     fn begin(&mut self, now: Time) {
         self.request_watch(now, 0);
         if self.is_replay {
-            (1..self.all.len()).for_each(|watch| self.request_watch(now, watch));
+            for watch in 1..self.all.len() {
+                self.request_watch(now, watch);
+            }
         }
     }
 
@@ -256,7 +260,9 @@ impl Watches {
             self.is_silent = false;
         }
         self.all[watch].1.on_begun(&begun)?;
-        begun.revision.into_iter().for_each(|revision| self.on_shown(watch, revision));
+        if let Some(revision) = begun.revision {
+            self.on_shown(watch, revision);
+        }
         self.emit(Event::Begun(watch, begun));
         Ok(())
     }
@@ -283,7 +289,9 @@ impl Watches {
                     }
                     None => position.on_ordered(&events, (more, revision), bytes),
                 };
-                changes.into_iter().for_each(|changes| self.emit(Event::Changes(watch, changes)));
+                if let Some(changes) = changes {
+                    self.emit(Event::Changes(watch, changes));
+                }
             }
             WatchLine::Progress { progress, .. } => {
                 position.advance(progress + 1);

@@ -197,7 +197,9 @@ mod tests {
         let dots = prop::collection::vec(dot, 0..6);
         (dots.clone(), dots).prop_map(|(all, single)| {
             let mut context = Context::of(all.into_iter().collect());
-            single.into_iter().for_each(|dot| context.add(dot));
+            for dot in single {
+                context.add(dot);
+            }
             context
         })
     }
@@ -243,7 +245,9 @@ mod tests {
         let dot = |counter| Dot { node: NodeId(1), counter };
         let mut context = Context::default();
         let own: Vec<Dot> = (1..=100).map(|n| dot(2 * n)).collect();
-        own.iter().for_each(|dot| context.add(*dot));
+        for dot in &own {
+            context.add(*dot);
+        }
         assert!((1..=100).all(|n| !context.contains(dot(2 * n - 1))));
         let clock = |counter| [dot(counter)].into_iter().collect();
         assert!(context.is_covered_by(&clock(200)) && !context.is_covered_by(&clock(199)));
@@ -257,7 +261,9 @@ mod tests {
         for (before, after) in [(1, 2), (2, 1)] {
             let dot = |node, counter| Dot { node: NodeId(node), counter };
             let mut context = Context::default();
-            (2..100).for_each(|counter| context.add(dot(before, counter)));
+            for counter in 2..100 {
+                context.add(dot(before, counter));
+            }
             context.add(dot(after, 2));
             assert!(context.contains(dot(after, 2)) && context.contains(dot(before, 99)));
         }

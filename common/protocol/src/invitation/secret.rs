@@ -114,7 +114,9 @@ impl Invitations {
         let is_used = |it: &Invitation| it.is_secret() && !it.used_by.is_empty();
         if self.iter().any(is_used) {
             let all = Arc::make_mut(&mut self.0).values_mut();
-            all.filter(|it| is_used(it)).for_each(|it| it.used_by.clear());
+            for it in all.filter(|it| is_used(it)) {
+                it.used_by.clear();
+            }
         }
     }
 

@@ -154,7 +154,9 @@ mod tests {
         let mut held = changing();
         let mut late = changing();
         held.hear(7, NodeId(2), true);
-        (0..TICKS).for_each(|_| late.tick());
+        for _ in 0..TICKS {
+            late.tick();
+        }
         for (mut table, stage) in [(held, Stage::HasKeys(NodeId(2))), (late, Stage::Late)] {
             table.finish(7);
             assert_eq!(table.change().map(|change| change.stage), Some(stage));

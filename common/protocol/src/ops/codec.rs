@@ -299,7 +299,9 @@ impl JsonObjectWriter {
 
     /// Writes a member with serde, if there is a value.
     pub(crate) fn some(&mut self, name: &str, value: Option<&impl Serialize>) {
-        value.into_iter().for_each(|value| self.json(name, "", value));
+        if let Some(value) = value {
+            self.json(name, "", value);
+        }
     }
 
     /// Writes a member that is JSON already.

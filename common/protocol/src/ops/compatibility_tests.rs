@@ -134,18 +134,26 @@ fn contains(whole: &Value, part: &Value) -> bool {
 
 /// Gives each object a field that no version knows.
 fn add_fields(json: &mut Value) {
-    json.as_array_mut().into_iter().flatten().for_each(add_fields);
+    for item in json.as_array_mut().into_iter().flatten() {
+        add_fields(item);
+    }
     if let Some(object) = json.as_object_mut() {
-        object.values_mut().for_each(add_fields);
+        for value in object.values_mut() {
+            add_fields(value);
+        }
         object.insert("later".to_owned(), json!({ "list": [1.5, null] }));
     }
 }
 
 /// Removes it again, where plain JSON has passed it through.
 fn remove_fields(json: &mut Value) {
-    json.as_array_mut().into_iter().flatten().for_each(remove_fields);
+    for item in json.as_array_mut().into_iter().flatten() {
+        remove_fields(item);
+    }
     if let Some(object) = json.as_object_mut() {
         object.remove("later");
-        object.values_mut().for_each(remove_fields);
+        for value in object.values_mut() {
+            remove_fields(value);
+        }
     }
 }

@@ -92,7 +92,9 @@ mod tests {
     #[test]
     fn one_slow_request_in_a_hundred_is_not_the_p99_but_two_are() {
         let mut histogram = Histogram::default();
-        (0..99).for_each(|_| histogram.add(Duration::from_millis(1)));
+        for _ in 0..99 {
+            histogram.add(Duration::from_millis(1));
+        }
         histogram.add(Duration::from_millis(30));
         assert_eq!(histogram.p99_us(), Some(1_000));
         let before = histogram;

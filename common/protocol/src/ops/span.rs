@@ -100,9 +100,12 @@ impl Span {
 
     fn shared_prefix(&self) -> &str {
         let Ok((start, Some(end))) = self.bounds() else { return "" };
-        let after = |prefix: &str| match self.is_text_only() {
-            true => end_of(prefix).map(String::into_bytes),
-            false => end_of_bytes(prefix.as_bytes()),
+        let after = |prefix: &str| {
+            if self.is_text_only() {
+                end_of(prefix).map(String::into_bytes)
+            } else {
+                end_of_bytes(prefix.as_bytes())
+            }
         };
         let covers = |prefix: &&str| {
             end.starts_with(prefix.as_bytes()) || after(prefix).is_none_or(|it| *end <= *it)

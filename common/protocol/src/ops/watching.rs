@@ -161,7 +161,9 @@ impl Events {
     fn encoded(&self) -> &EncodedWatchEvents {
         self.0.encoded.get_or_init(|| {
             let mut encoded = EncodedWatchEvents::default();
-            self.complete().for_each(|event| encoded.push(&event));
+            for event in self.complete() {
+                encoded.push(&event);
+            }
             encoded.close()
         })
     }

@@ -139,7 +139,9 @@ impl FakeBackupSourceNode {
     fn restart(&mut self) {
         self.state = self.snapshot.1.clone();
         self.journal = Journal::new(self.snapshot.0 as u64, &self.state);
-        (self.snapshot.0 + 1..=self.log.len()).for_each(|index| self.apply(index));
+        for index in self.snapshot.0 + 1..=self.log.len() {
+            self.apply(index);
+        }
     }
 }
 

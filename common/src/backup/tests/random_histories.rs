@@ -23,7 +23,9 @@ fn every_moment_is_restored_exactly_or_not_silently() {
     let seeds = crate::test_sampling::seeds(20);
     for seed in &seeds {
         let mut run = RandomBackupRun::new(*seed);
-        (0..250).for_each(|number| run.act(number));
+        for number in 0..250 {
+            run.act(number);
+        }
         exact += run.check();
     }
     assert!(exact > 20 * seeds.len(), "{exact} exact moments say too little");
@@ -230,9 +232,10 @@ impl RandomBackupRun {
             let model = &self.state_at(true_ms).state;
             let has_others = || self.had_others(&restored, true_ms);
             restored.state.store == model.store
-                && match has(|it| matches!(it, Doubt::Tables(_))) {
-                    true => has(|it| matches!(it, Doubt::Leases(..))) || has_ttls(&restored, model),
-                    false => has_tables(&restored.state, model) && (!is_silent || has_others()),
+                && if has(|it| matches!(it, Doubt::Tables(_))) {
+                    has(|it| matches!(it, Doubt::Leases(..))) || has_ttls(&restored, model)
+                } else {
+                    has_tables(&restored.state, model) && (!is_silent || has_others())
                 }
         };
         let times = self.true_times(moment, spans);

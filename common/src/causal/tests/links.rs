@@ -93,7 +93,9 @@ fn a_member_without_space_is_sent_no_writes() {
         cluster.pass(HEARTBEAT);
         let sent = cluster.take(1, 2);
         assert!(!sent.iter().any(|message| matches!(message, Message::Writes { .. })));
-        sent.into_iter().for_each(|message| cluster.receive(1, 2, message));
+        for message in sent {
+            cluster.receive(1, 2, message);
+        }
         cluster.settle();
     }
     cluster.step(2, Input::Disk(FreeSpace::Free));

@@ -17,7 +17,9 @@ fn no_effect_is_seen_before_its_cause() {
     cluster.put(3, "c", "of its own");
     assert_eq!((cluster.values(3, "a"), cluster.values(3, "b")), (vec![], vec![]));
     assert_eq!(cluster.node(3).status().waiting, 1, "the effect waits");
-    slow.into_iter().for_each(|message| cluster.receive(1, 3, message));
+    for message in slow {
+        cluster.receive(1, 3, message);
+    }
     assert_eq!(
         (cluster.values(3, "a"), cluster.values(3, "b")),
         (vec!["cause".into()], vec!["effect".into()])
@@ -31,12 +33,16 @@ fn a_retry_that_comes_late_does_not_bring_back_what_was_deleted() {
     let mut cluster = CausalTestCluster::of(2);
     cluster.put(1, "k", "old");
     let retry = cluster.take(1, 2);
-    retry.iter().for_each(|message| cluster.receive(1, 2, message.clone()));
+    for message in &retry {
+        cluster.receive(1, 2, message.clone());
+    }
     cluster.settle();
     cluster.delete(1, "k");
     cluster.settle();
     cluster.live(2);
-    retry.into_iter().for_each(|message| cluster.receive(1, 2, message));
+    for message in retry {
+        cluster.receive(1, 2, message);
+    }
     assert_eq!(cluster.values(2, "k"), Vec::<String>::new());
     cluster.assert_equal();
 }

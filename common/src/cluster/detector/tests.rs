@@ -24,7 +24,9 @@ impl DetectorFixture {
     /// A detector after these gaps, in milliseconds.
     fn after(gaps: &[u64]) -> Self {
         let mut run = Self::new();
-        gaps.iter().for_each(|gap| run.beat(*gap));
+        for gap in gaps {
+            run.beat(*gap);
+        }
         run
     }
 
@@ -84,7 +86,9 @@ proptest! {
     ) {
         let mut run = DetectorFixture::after(&gaps[..100]);
         run.changes.clear();
-        gaps[100..].iter().for_each(|gap| run.beat(*gap));
+        for gap in &gaps[100..] {
+            run.beat(*gap);
+        }
         prop_assert!(!run.changes.contains(&Transition::Suspect), "{:?}", run.changes);
         prop_assert!(!run.detector.is_suspected());
     }
@@ -98,7 +102,9 @@ proptest! {
         run.beat(pause);
         let is_long = run.detector.is_suspected();
         prop_assert!(is_long || pause < 1_500);
-        after.iter().for_each(|gap| run.beat(*gap));
+        for gap in &after {
+            run.beat(*gap);
+        }
         let both = [Transition::Suspect, Transition::Trust];
         prop_assert_eq!(&run.changes[..], if is_long { both.as_slice() } else { &[] });
     }
@@ -156,8 +162,12 @@ fn trust_comes_back_after_some_heartbeats_in_time() {
     for (burst, gap) in [(50, 100), (1, 300)] {
         let mut run = DetectorFixture::after(&[100; 50]);
         run.wait(5_000);
-        (0..burst).for_each(|_| run.beat(0));
-        (0..4).for_each(|_| run.beat(gap));
+        for _ in 0..burst {
+            run.beat(0);
+        }
+        for _ in 0..4 {
+            run.beat(gap);
+        }
         assert_eq!(run.changes, [Transition::Suspect]);
         run.beat(gap);
         assert_eq!(run.changes, [Transition::Suspect, Transition::Trust]);
@@ -169,9 +179,13 @@ fn trust_comes_back_after_some_heartbeats_in_time() {
 fn heartbeats_that_come_late_bring_no_trust() {
     let mut run = DetectorFixture::after(&[100; 100]);
     run.beat(5_000);
-    (0..5).for_each(|_| run.beat(500));
+    for _ in 0..5 {
+        run.beat(500);
+    }
     assert!(run.detector.is_suspected());
-    (0..5).for_each(|_| run.beat(200));
+    for _ in 0..5 {
+        run.beat(200);
+    }
     assert_eq!(run.changes, [Transition::Suspect, Transition::Trust]);
 }
 
@@ -197,7 +211,9 @@ fn a_link_that_comes_and_goes_does_not_flap() {
     for pattern in [short, bursts, slow] {
         for regular in [0, 100] {
             let mut run = DetectorFixture::after(&vec![100; regular]);
-            (0..500).flat_map(|_| pattern).for_each(|gap| run.beat(*gap));
+            for gap in (0..500).flat_map(|_| pattern) {
+                run.beat(*gap);
+            }
             assert!(run.changes.len() <= 2, "{pattern:?}: {:?}", run.changes);
             assert!(!run.detector.is_suspected(), "{pattern:?}");
         }

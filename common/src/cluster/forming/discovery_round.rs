@@ -51,7 +51,9 @@ impl Round {
         contacts: impl Iterator<Item = &'a BootstrapContact>,
     ) -> Self {
         let mut round = Self { own, intent, results: BTreeMap::new(), unasked: Vec::new() };
-        contacts.for_each(|contact| round.add_contact(contact.clone()));
+        for contact in contacts {
+            round.add_contact(contact.clone());
+        }
         round
     }
 
@@ -85,7 +87,9 @@ impl Round {
     /// An address has answered, or failed to.
     pub fn record(&mut self, address: &str, mut result: DiscoveryProbeResult) {
         if let DiscoveryProbeResult::Node(_, contacts) = &mut result {
-            std::mem::take(contacts).into_iter().for_each(|contact| self.add_contact(contact));
+            for contact in std::mem::take(contacts) {
+                self.add_contact(contact);
+            }
         }
         if let Some((_, known)) = self.results.get_mut(address) {
             *known = result;

@@ -71,7 +71,9 @@ impl MemberLinks {
 
     /// The members have changed, and no peer is known to have the change.
     pub(super) fn mark_members_stale(&mut self) {
-        self.links.values_mut().for_each(|link| link.same_members = false);
+        for link in self.links.values_mut() {
+            link.same_members = false;
+        }
     }
 
     /// Forgets peers that are neither connected nor `known`, to limit the memory they take.

@@ -29,9 +29,12 @@ impl Membership {
     }
 
     fn upgrade(&self) -> UpgradeReadiness {
-        let version_of = |member| match member == self.config.node {
-            true => Some(PROTOCOL),
-            false => self.links.get(member).map(|link| link.version),
+        let version_of = |member| {
+            if member == self.config.node {
+                Some(PROTOCOL)
+            } else {
+                self.links.get(member).map(|link| link.version)
+            }
         };
         UpgradeReadiness::of(
             self.members.version(),

@@ -78,7 +78,9 @@ impl History {
             history.bytes += event.weight();
             history.events.push_front(event);
         }
-        history.events.iter().for_each(|event| note(&mut history.times, event));
+        for event in &history.events {
+            note(&mut history.times, event);
+        }
         history
     }
 }

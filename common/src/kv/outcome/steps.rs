@@ -61,7 +61,9 @@ impl StepOutcome {
 
 impl Rows {
     pub(crate) fn drop_values(&mut self) {
-        self.items.iter_mut().for_each(|(_, item)| *item = Item::new(Head::clone(item), &[]));
+        for (_, item) in &mut self.items {
+            *item = Item::new(Head::clone(item), &[]);
+        }
     }
 
     pub(crate) fn into_page(self) -> Page {

@@ -194,7 +194,9 @@ impl Assembly {
         }
         state.history = History::restore(head.history, changes, &state.store);
         state.modes = ModeTable::from_rows(rules)?;
-        mode_change.into_iter().for_each(|change| state.modes.put(change));
+        if let Some(change) = mode_change {
+            state.modes.put(change);
+        }
         state.revision = head.revision;
         state.log_ms = head.log_ms;
         Some(state)

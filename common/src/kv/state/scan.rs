@@ -191,7 +191,7 @@ impl State {
         let mut looks = 0;
         let passing =
             self.visible(scan).inspect(|_| looks += 1).filter(|it| passes(scan, None, *it));
-        passing.take(page_len(scan) + 1).for_each(drop);
+        for _ in passing.take(page_len(scan) + 1) {}
         looks
     }
 

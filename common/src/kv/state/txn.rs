@@ -27,7 +27,9 @@ impl State {
         step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         let general = widen(txn)?;
-        general.compares.iter().try_for_each(|it| self.check_span(&it.span))?;
+        for it in &general.compares {
+            self.check_span(&it.span)?;
+        }
         let budget = RequestWorkBudget {
             deletions: DELETED_MAX,
             counts: false,

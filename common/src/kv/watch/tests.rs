@@ -150,7 +150,9 @@ fn watch(selection: Selection) -> Watch {
 #[test]
 fn a_watch_of_the_past_goes_on_live_without_gap_or_repetition() {
     let mut node = WatchFixture::new();
-    (0..5).for_each(|_| node.put("k"));
+    for _ in 0..5 {
+        node.put("k");
+    }
     let watches = [2, 3, 4, 5, 6, 7].map(|from| node.begin(from, all(), from));
     node.put("k");
     node.catch_all_up();
@@ -166,10 +168,14 @@ fn a_watch_of_the_future_gets_nothing_before() {
     let mut node = WatchFixture::new();
     node.put("k");
     let request = node.begin(1, all(), 5);
-    (0..2).for_each(|_| node.put("k"));
+    for _ in 0..2 {
+        node.put("k");
+    }
     node.catch_all_up();
     assert!(node.lines[&request].is_empty());
-    (0..2).for_each(|_| node.apply(Command::Asked(put("k"))));
+    for _ in 0..2 {
+        node.apply(Command::Asked(put("k")));
+    }
     node.advance();
     node.catch_all_up();
     node.put("k");
@@ -181,7 +187,9 @@ fn a_watch_of_the_future_gets_nothing_before() {
 fn a_piece_has_whole_revisions() {
     let mut node = WatchFixture::new();
     let names: Vec<String> = (0..3_000).map(|n| format!("k{n}")).collect();
-    names.iter().for_each(|name| node.put(name));
+    for name in &names {
+        node.put(name);
+    }
     node.run(Command::Asked(Request::delete(Selection::Prefix("k".to_owned()))));
     node.put("last");
     let request = node.begin(1, all(), 1);
@@ -203,7 +211,9 @@ fn a_revision_that_is_too_long_for_a_line_comes_in_several() {
     let mut node = WatchFixture::new();
     let name = |n: usize| format!("k{n:0width$}", width = KEY_BYTES_MAX - 1);
     let count = 2 * LINE_BYTES_MAX / KEY_BYTES_MAX;
-    (0..count).for_each(|n| node.put(&name(n)));
+    for n in 0..count {
+        node.put(&name(n));
+    }
     let of_all = watch(Selection::Prefix("k".to_owned()));
     let next = node.state.revision + 1;
     let [all, left] = [1, 2].map(|connection| node.begin_as(connection, of_all.clone(), next));
@@ -214,7 +224,9 @@ fn a_revision_that_is_too_long_for_a_line_comes_in_several() {
     assert_eq!(node.revisions(other), [next + 1]);
     node.catch_up(1);
     assert_eq!(node.lines[&all].len(), 1, "one line at a time");
-    (0..2).for_each(|_| drop(node.catch_up(1)));
+    for _ in 0..2 {
+        drop(node.catch_up(1));
+    }
     let mut joined = Joined::default();
     let mut whole = Vec::new();
     for line in &node.lines[&all] {
@@ -238,7 +250,9 @@ fn a_revision_that_is_too_long_for_a_line_comes_in_several() {
 #[test]
 fn compaction_ends_a_watch_that_is_behind_it() {
     let mut node = WatchFixture::new();
-    (0..5).for_each(|_| node.put("k"));
+    for _ in 0..5 {
+        node.put("k");
+    }
     let [behind, ahead] = [3, 5].map(|from| node.begin(from, all(), from));
     node.compact(5);
     assert_eq!(node.catch_up(3), [behind]);
@@ -257,7 +271,9 @@ fn a_live_watch_survives_a_snapshot_that_has_what_it_missed() {
         let mut node = WatchFixture::new();
         node.put("k");
         let request = node.begin(1, all(), 3);
-        (0..3).for_each(|_| node.apply(Command::Asked(put("k"))));
+        for _ in 0..3 {
+            node.apply(Command::Asked(put("k")));
+        }
         node.apply(Command::Asked(Request::Compact(Compact::To(floor))));
         node.apply(Command::Asked(delete("k")));
         node.advance();

@@ -189,7 +189,9 @@ fn r1_a_lost_log_is_no_new_log() {
     assert!(files.len() > 2);
     let lost = |files: &[String]| {
         let mut disk = disk.clone();
-        files.iter().for_each(|file| disk.remove(file).expect("a file"));
+        for file in files {
+            disk.remove(file).expect("a file");
+        }
         open(disk)
     };
     for file in &files[..files.len() - 1] {
@@ -219,7 +221,9 @@ fn r18_the_newest_snapshot_is_found_and_the_others_go() {
     assert_eq!(read.configuration, snapshot(12).configuration);
     let gone =
         leftovers.into_iter().map(str::to_owned).chain([5, 9].map(|index| Kind::Raft.name(index)));
-    gone.for_each(|file| assert!(!storage.disk.has(&file), "{file}"));
+    for file in gone {
+        assert!(!storage.disk.has(&file), "{file}");
+    }
     assert!(storage.disk.has("notes.new"));
     let before = storage.wal_bytes();
     storage.release(Kind::Raft, 12).expect("removed");

@@ -65,7 +65,9 @@ impl ManualSyncNode {
         self.now = self.now + Duration::from_millis(10);
         self.sync();
         let answered = self.answered();
-        answered.iter().for_each(|connection| self.put(*connection, "k", "v"));
+        for connection in &answered {
+            self.put(*connection, "k", "v");
+        }
         answered
     }
 
@@ -85,7 +87,9 @@ impl ManualSyncNode {
 fn writes_during_a_sync_share_the_next_one() {
     for mode in [Mode::Raft, Mode::Causal] {
         let mut it = ManualSyncNode::start(mode);
-        (1..=3).for_each(|connection| it.put(connection, "k", "v"));
+        for connection in 1..=3 {
+            it.put(connection, "k", "v");
+        }
         assert_eq!(it.answered(), [0; 0], "{mode:?}");
         it.sync();
         assert_eq!(it.answered(), [1], "{mode:?}");
@@ -97,7 +101,9 @@ fn writes_during_a_sync_share_the_next_one() {
 #[test]
 fn clients_that_write_again_share_one_slow_sync() {
     let mut it = ManualSyncNode::start(Mode::Raft);
-    (1..=4).for_each(|connection| it.put(connection, "k", "v"));
+    for connection in 1..=4 {
+        it.put(connection, "k", "v");
+    }
     assert_eq!(it.sync_slowly_and_write_again(), [1]);
     assert_eq!(it.sync_slowly_and_write_again(), [2, 3, 4, 1]);
     assert_eq!(it.sync_slowly_and_write_again(), [2, 3, 4, 1]);
@@ -107,13 +113,17 @@ fn clients_that_write_again_share_one_slow_sync() {
 fn a_single_client_never_waits_for_company() {
     let mut it = ManualSyncNode::start(Mode::Raft);
     it.put(1, "k", "v");
-    (0..3).for_each(|_| assert_eq!(it.sync_slowly_and_write_again(), [1]));
+    for _ in 0..3 {
+        assert_eq!(it.sync_slowly_and_write_again(), [1]);
+    }
 }
 
 #[test]
 fn a_pause_that_brings_no_writes_ends_and_is_not_repeated() {
     let mut it = ManualSyncNode::start(Mode::Raft);
-    (1..=2).for_each(|connection| it.put(connection, "k", "v"));
+    for connection in 1..=2 {
+        it.put(connection, "k", "v");
+    }
     it.now = it.now + Duration::from_millis(10);
     it.sync();
     assert!(it.group.is_none());
@@ -130,7 +140,9 @@ fn a_pause_that_brings_no_writes_ends_and_is_not_repeated() {
 #[test]
 fn a_causal_write_ends_a_pause() {
     let mut it = ManualSyncNode::start(Mode::Causal);
-    (1..=2).for_each(|connection| it.request(connection, r#"{"op":"lease_grant","ttl_ms":60000}"#));
+    for connection in 1..=2 {
+        it.request(connection, r#"{"op":"lease_grant","ttl_ms":60000}"#);
+    }
     it.now = it.now + Duration::from_millis(10);
     it.sync();
     assert!(it.group.is_none());
@@ -209,7 +221,9 @@ fn writes_wait_outside_the_log_while_the_backlog_is_full() {
     let mut it = ManualSyncNode::start(Mode::Raft);
     let value = "v".repeat(VALUE_BYTES_MAX);
     let writes = UNSYNCED_BYTES_MAX / VALUE_BYTES_MAX + 2;
-    (0..writes).for_each(|_| it.put(1, "k", &value));
+    for _ in 0..writes {
+        it.put(1, "k", &value);
+    }
     let backlog = it.node.raft().expect("it has a log").log().bytes();
     assert!(backlog < (UNSYNCED_BYTES_MAX + VALUE_BYTES_MAX) as u64, "{backlog}");
     it.sync_all();
@@ -222,7 +236,9 @@ fn the_causal_backlog_is_limited_during_a_sync() {
     let mut it = ManualSyncNode::start(Mode::Causal);
     let value = "v".repeat(VALUE_BYTES_MAX);
     let writes = CAUSAL_COMMIT_BYTES / VALUE_BYTES_MAX + 3;
-    (0..writes).for_each(|_| it.put(1, "k", &value));
+    for _ in 0..writes {
+        it.put(1, "k", &value);
+    }
     let backlog = it.node.causal().expect("it has a log").unsaved_bytes();
     let limit = CAUSAL_COMMIT_BYTES as u64;
     assert!((limit..limit + VALUE_BYTES_MAX as u64).contains(&backlog), "{backlog}");
@@ -235,7 +251,9 @@ fn the_causal_backlog_is_limited_during_a_sync() {
 fn lists_that_wait_for_the_disk_are_limited_and_go_with_their_clients() {
     let mut it = ManualSyncNode::start(Mode::Causal);
     it.put(1, "k", "v");
-    (2..200).for_each(|connection| it.request(connection, r#"{"op":"list","prefix":""}"#));
+    for connection in 2..200 {
+        it.request(connection, r#"{"op":"list","prefix":""}"#);
+    }
     it.step(Input::Abandoned(RequestId { connection: 2, sequence: 2 }));
     it.request(200, r#"{"op":"list","prefix":""}"#);
     it.sync();

@@ -105,7 +105,9 @@ fn a_watch_gets_each_key_however_many_change_at_once() {
     for mode in [Mode::Causal, Mode::Broadcast] {
         let mut served = WatchTestNode::by(mode);
         let keys = 3 * UNREAD_LINES_MAX / 2;
-        (0..keys).for_each(|n| served.put(&format!("k{n}")));
+        for n in 0..keys {
+            served.put(&format!("k{n}"));
+        }
         served.submit(r#"{"op":"watch","prefix":"k"}"#);
         served.submit(r#"{"op":"delete","prefix":"k"}"#);
         served.rest();
@@ -128,7 +130,9 @@ fn a_watch_gets_each_key_however_many_change_at_once() {
 fn a_watch_that_goes_on_elsewhere_gets_all_existing_keys() {
     for mode in [Mode::Causal, Mode::Broadcast] {
         let mut served = WatchTestNode::by(mode);
-        ["a", "b", "c"].iter().for_each(|key| served.put(key));
+        for key in &["a", "b", "c"] {
+            served.put(key);
+        }
         served.submit(r#"{"op":"delete","key":"b"}"#);
         served.submit(r#"{"op":"watch","prefix":"","from":1000}"#);
         assert_eq!(served.begun.take().map(|begun| begun.state), Some(vec![mode]));
@@ -149,7 +153,9 @@ fn a_watch_of_all_keys_reports_those_of_each_mode() {
     served.submit(r#"{"op":"mode_set","prefix":"b/","mode":"broadcast"}"#);
     served.read();
     served.lines.clear();
-    ["r", "c/1", "b/1"].iter().for_each(|key| served.put(key));
+    for key in &["r", "c/1", "b/1"] {
+        served.put(key);
+    }
     let put = |mode| vec![(EventKind::Put, mode)];
     let received: Vec<_> = served.received().into_iter().collect();
     let expected = [("b/1", Some(Mode::Broadcast)), ("c/1", Some(Mode::Causal)), ("r", None)];
@@ -210,7 +216,9 @@ fn a_filter_applies_to_resumed_and_lagging_watches_without_history() {
     for mode in [Mode::Causal, Mode::Broadcast] {
         let mut served = WatchTestNode::by(mode);
         let keys = 3 * UNREAD_LINES_MAX / 2;
-        (0..keys).for_each(|n| served.put(&format!("k{n}")));
+        for n in 0..keys {
+            served.put(&format!("k{n}"));
+        }
         served.submit(r#"{"id":0,"op":"watch","prefix":"k","from":1,"events":["delete"]}"#);
         served.read();
         assert_eq!(got(&served, 0), "", "existing keys are puts");
@@ -255,7 +263,9 @@ fn a_watch_of_a_range_gets_complete_keys_in_raft_mode_live_and_from_history() {
     served.now = served.now + std::time::Duration::from_secs(1);
     served.rest();
     assert_eq!(served.node.mode_of("c"), Ok(Mode::Broadcast));
-    ["a", "b", "c", "d", "b"].into_iter().for_each(|key| served.put(key));
+    for key in ["a", "b", "c", "d", "b"] {
+        served.put(key);
+    }
     served.submit(r#"{"op":"delete_range","prefix":""}"#);
     served.submit(r#"{"op":"watch_range","id":2,"start":"b","end":"d","previous":true,"from":1}"#);
     served.read();
@@ -279,7 +289,9 @@ fn progress_stays_behind_a_watch_that_is_catching_up() {
     let mut served = WatchTestNode::by(Mode::Raft);
     served.rest();
     served.submit(r#"{"op":"watch_range","id":1,"key":"quiet"}"#);
-    ["a", "b", "c"].into_iter().for_each(|key| served.put(key));
+    for key in ["a", "b", "c"] {
+        served.put(key);
+    }
     served.submit(r#"{"op":"watch_range","id":2,"prefix":"","from":3}"#);
     served.submit(r#"{"op":"progress"}"#);
     assert_eq!(served.progressed, Some((2, 4)));

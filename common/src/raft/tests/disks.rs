@@ -59,7 +59,9 @@ impl<P: TestMember<Message: Clone + From<Message>>> TestCluster<P> {
 fn led_with_slow(slow: &[u64]) -> Cluster {
     let mut cluster = Cluster::led(3);
     cluster.beat(1);
-    slow.iter().for_each(|node| cluster.slow_down(*node));
+    for node in slow {
+        cluster.slow_down(*node);
+    }
     cluster
 }
 
@@ -129,12 +131,16 @@ fn a_snapshot_that_overtakes_a_sync_stays_durable() {
 #[test]
 fn an_election_succeeds_however_long_votes_take_to_sync() {
     let mut cluster = Cluster::of(3);
-    (1..=3).for_each(|node| cluster.slow_down(node));
+    for node in 1..=3 {
+        cluster.slow_down(node);
+    }
     cluster.time_out(1);
     cluster.settle();
     for _ in 0..2 {
         cluster.live_all(12);
-        (1..=3).for_each(|node| cluster.sync(node));
+        for node in 1..=3 {
+            cluster.sync(node);
+        }
     }
     cluster.live_all(1);
     let leaders: Vec<_> = (1..=3).filter(|node| cluster.raft(*node).leads()).collect();
@@ -163,7 +169,9 @@ fn a_leader_hands_over_only_if_a_majority_stays_much_faster() {
                 cluster.settle();
             }
             cluster.live_all(7);
-            slow.iter().for_each(|node| cluster.sync(*node));
+            for node in slow {
+                cluster.sync(*node);
+            }
         }
         assert_eq!(cluster.raft(1).leads(), stays, "{slow:?}");
         assert_eq!(cluster.raft(2).term(), if stays { 2 } else { 3 }, "{slow:?}");

@@ -97,14 +97,18 @@ fn who_was_cut_off_deposes_nobody() {
     let mut cluster = Cluster::led(3);
     for _ in 0..30 {
         cluster.now = cluster.now + HEARTBEAT;
-        [1, 2, 3].into_iter().for_each(|node| cluster.live(node));
+        for node in [1, 2, 3] {
+            cluster.live(node);
+        }
         cluster.settle_among(&[1, 2]);
     }
     assert_eq!(cluster.node(3).leader(), None);
     assert_eq!(cluster.node(3).term(), 2);
     for _ in 0..10 {
         cluster.now = cluster.now + HEARTBEAT;
-        [3, 2, 1].into_iter().for_each(|node| cluster.live(node));
+        for node in [3, 2, 1] {
+            cluster.live(node);
+        }
         cluster.settle();
     }
     assert_eq!(cluster.node(3).leader(), Some(NodeId(1)));

@@ -7,7 +7,9 @@ fn write(cluster: &mut Cluster, count: u32, among: &[u64]) {
     for _ in 0..count {
         cluster.propose(1);
         cluster.settle_among(among);
-        among.iter().for_each(|node| apply(cluster, *node));
+        for node in among {
+            apply(cluster, *node);
+        }
     }
 }
 
@@ -33,10 +35,10 @@ fn a_probe_is_sent_once_and_a_lost_one_is_made_up_for() {
     let mut cluster = Cluster::of(3);
     cluster.elect_silently(1);
     cluster.settle_between(&[1, 2]);
-    (0..3).for_each(|_| {
+    for _ in 0..3 {
         cluster.now = cluster.now + HEARTBEAT;
         cluster.tick(1);
-    });
+    }
     let has_entries = |it: &&Message| matches!(it, Message::Append(it) if !it.entries.is_empty());
     assert_eq!(cluster.take(1, 3).iter().filter(has_entries).count(), 1);
     cluster.beat(1);
@@ -51,7 +53,9 @@ fn a_follower_that_is_receiving_keeps_its_leader_and_confirms_nothing() {
     for _ in 0..3 * ELECTION.as_millis() / HEARTBEAT.as_millis() {
         cluster.now = cluster.now + HEARTBEAT;
         cluster.step(2, Input::Receiving(NodeId(1)));
-        [1, 2].into_iter().for_each(|node| cluster.live(node));
+        for node in [1, 2] {
+            cluster.live(node);
+        }
         cluster.take(1, 2);
         cluster.settle();
     }
@@ -93,11 +97,15 @@ fn a_follower_that_is_receiving_from_a_former_leader_votes_again() {
 #[test]
 fn a_late_objection_does_not_concern_a_later_term() {
     let mut cluster = stepped_down();
-    cluster.take(2, 1).into_iter().for_each(|it| cluster.receive(2, 1, it));
+    for it in cluster.take(2, 1) {
+        cluster.receive(2, 1, it);
+    }
     let objections = cluster.take(1, 2);
     assert_eq!(objections.len(), 1);
     cluster.elect(1);
-    objections.into_iter().for_each(|it| cluster.receive(1, 2, it));
+    for it in objections {
+        cluster.receive(1, 2, it);
+    }
     assert_eq!(cluster.raft(2).leader(), Some(NodeId(1)));
 }
 
@@ -125,7 +133,9 @@ fn nothing_is_held_back_from_a_member_whose_client_waits() {
 fn lagging() -> Cluster {
     let mut cluster = Cluster::of(3);
     cluster.keeping.log_memory_bytes = 10 * (Entry::OVERHEAD + b"command".len());
-    (1..=3).for_each(|node| cluster.restart(node));
+    for node in 1..=3 {
+        cluster.restart(node);
+    }
     cluster.elect(1);
     write(&mut cluster, 50, &[1, 2]);
     cluster
@@ -138,7 +148,9 @@ fn all_keep_old_entries_in_memory_while_a_member_lacks_them() {
     let mut cluster = lagging();
     cluster.beat_among(1, &[1, 2]);
     assert_eq!([1, 2].map(|node| cluster.log(node).len()), [50, 50]);
-    (0..2).for_each(|_| cluster.beat(1));
+    for _ in 0..2 {
+        cluster.beat(1);
+    }
     assert_eq!([1, 2].map(|node| cluster.log(node).len()), [10, 10]);
     cluster.restart(2);
     assert_eq!(cluster.log(2).len(), 52, "the disk has all");
@@ -147,7 +159,9 @@ fn all_keep_old_entries_in_memory_while_a_member_lacks_them() {
 #[test]
 fn voters_take_turns_if_a_large_snapshot_is_due_on_all_at_once() {
     let mut cluster = lagging();
-    (0..2).for_each(|_| cluster.beat(1));
+    for _ in 0..2 {
+        cluster.beat(1);
+    }
     apply(&mut cluster, 3);
     let waits = cluster.nodes.values_mut().map(|raft| {
         raft.take_snapshots_often();

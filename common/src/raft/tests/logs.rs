@@ -42,7 +42,9 @@ fn an_entry_of_an_old_term_is_not_committed_by_counting() {
     for follower in [2, 3] {
         cluster.receive(1, follower, append(term, (1, 1), &[2], 1));
         let sent = cluster.take(follower, 1);
-        sent.into_iter().for_each(|message| cluster.receive(follower, 1, message));
+        for message in sent {
+            cluster.receive(follower, 1, message);
+        }
     }
     assert_eq!(cluster.log(3), [1, 2]);
     cluster.pool.clear();

@@ -7,7 +7,9 @@ use crate::raft::FED_MAX;
 fn observers_that_reach_only_the_voters_keep_to_them_until_they_have_links() {
     let mut tree = ObserverCluster::of(24, 3, PROTOCOL);
     let pairs = || (4..=24).flat_map(|a| (4..=24).map(move |b| (a, b))).filter(|(a, b)| a != b);
-    pairs().for_each(|(a, b)| tree.cluster.step(a, Input::PeerDown(NodeId(b))));
+    for (a, b) in pairs() {
+        tree.cluster.step(a, Input::PeerDown(NodeId(b)));
+    }
     tree.run(ELECTION * 4, &[]);
     // That is longer than the leader remembers feeders that have failed.
     let sent = tree.run(ELECTION * 70, &[]);
@@ -15,7 +17,9 @@ fn observers_that_reach_only_the_voters_keep_to_them_until_they_have_links() {
     tree.cluster.propose(1);
     tree.run(HEARTBEAT, &[]);
     tree.assert_current(&[]);
-    pairs().for_each(|(a, b)| tree.cluster.connect(a, b));
+    for (a, b) in pairs() {
+        tree.cluster.connect(a, b);
+    }
     tree.run(ELECTION * 4, &[]);
     assert!((4..=24).all(|node| tree.cluster.raft(node).feeder().is_some()));
 }
@@ -226,7 +230,9 @@ fn a_late_report_of_a_gap_does_not_end_a_slow_resend() {
     tree.receive(4, feeder, &[]);
     // The entry is lost, and two answers to repeated questions arrive.
     let reports = std::mem::take(&mut tree.withheld).drain(1..3).collect::<Vec<_>>();
-    reports.into_iter().for_each(|(from, to, message)| tree.cluster.receive(from, to, message));
+    for (from, to, message) in reports {
+        tree.cluster.receive(from, to, message);
+    }
     tree.receive(4, feeder, &[]);
     assert_eq!(tree.feeder(4), feeder);
 }
@@ -387,7 +393,9 @@ impl ObserverCluster {
             let first = &mut disk.0[0].tail.as_mut().expect("the members").entries[0];
             first.payload = Payload::Configuration(Box::new(all.clone()));
         }
-        (1..=members).for_each(|node| cluster.restart(node));
+        for node in 1..=members {
+            cluster.restart(node);
+        }
         if seats > 1 {
             cluster.elect(1);
         }

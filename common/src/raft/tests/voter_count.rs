@@ -15,7 +15,9 @@ fn change(cluster: &mut TestCluster<Raft>, change: &Change) {
 fn seated() -> (TestCluster<Raft>, u64, Vec<u64>) {
     let mut cluster = TestCluster::<Raft>::led(5);
     change(&mut cluster, &Change::Seats(3));
-    (0..8).for_each(|_| cluster.beat(1));
+    for _ in 0..8 {
+        cluster.beat(1);
+    }
     let (voters, observers): (Vec<u64>, Vec<u64>) =
         (2..=5).partition(|node| cluster.raft(1).configuration().is_voter(NodeId(*node)));
     assert_eq!(observers.len(), 2);
@@ -31,7 +33,9 @@ fn each_observer_is_fed_by_another_follower_and_not_by_the_leader() {
     let (mut cluster, _, observers) = seated();
     cluster.propose(1);
     assert!(observers.iter().all(|node| !has_entries(&cluster.take(1, *node))));
-    (0..3).for_each(|_| cluster.beat(1));
+    for _ in 0..3 {
+        cluster.beat(1);
+    }
     let feeders: Vec<_> = observers.iter().map(|it| cluster.raft(*it).feeder()).collect();
     assert!(feeders[0] != feeders[1] && feeders.iter().all(|it| it.is_some_and(|it| it.0 != 1)));
     for node in observers {
@@ -47,7 +51,9 @@ fn an_observer_that_no_follower_reaches_is_fed_by_the_leader() {
         cluster.step(observers[0], Input::PeerDown(NodeId(peer)));
     }
     cluster.propose(1);
-    (0..20).for_each(|_| cluster.beat(1));
+    for _ in 0..20 {
+        cluster.beat(1);
+    }
     assert_eq!(cluster.log(observers[0]), cluster.log(1));
 }
 
@@ -58,7 +64,9 @@ fn an_observer_is_promoted_before_an_absent_voter_is_demoted() {
     cluster.nodes.get_mut(&1).expect("it runs").config.seating.seat_after = ELECTION * 2;
     let present: Vec<u64> = (1..=5).filter(|node| *node != absent).collect();
     cluster.events.clear();
-    (0..40).for_each(|_| cluster.beat_among(1, &present));
+    for _ in 0..40 {
+        cluster.beat_among(1, &present);
+    }
     let proposed = cluster.events.iter().filter_map(|(_, event)| {
         let Event::ProposeConfiguration { voters, .. } = event else { return None };
         Some((voters.len(), voters.contains(&NodeId(absent))))
@@ -71,14 +79,18 @@ fn an_observer_is_promoted_before_an_absent_voter_is_demoted() {
 fn a_reserved_seat_goes_to_a_successor_that_has_started_over() {
     let mut cluster = TestCluster::<Raft>::led(3);
     change(&mut cluster, &Change::Seats(3));
-    (0..2).for_each(|_| cluster.beat(1));
+    for _ in 0..2 {
+        cluster.beat(1);
+    }
     let lost = cluster.raft(1).configuration().get(NodeId(3)).expect("a member").clone();
     change(&mut cluster, &Change::Remove(NodeId(3)));
     let now = cluster.now;
     let leader = cluster.nodes.get_mut(&1).expect("it runs");
     leader.reserve_seat(now, leader.log().last().index, |_| vec![NodeId(8)]);
     for (node, name) in [(7, "other".parse().expect("a name")), (9, lost.name)] {
-        (0..2).for_each(|_| cluster.beat_among(1, &[1, 2]));
+        for _ in 0..2 {
+            cluster.beat_among(1, &[1, 2]);
+        }
         let add = Change::Add { node: NodeId(node), name, key: lost.key, is_observer: false };
         change(&mut cluster, &add);
     }
@@ -103,7 +115,9 @@ fn a_member_stops_before_a_version_that_it_does_not_know() {
     let before = cluster.raft(1).log().last().index.0;
     change(&mut cluster, &Change::Version(PROTOCOL + 1));
     cluster.propose(1);
-    (0..2).for_each(|_| cluster.beat(1));
+    for _ in 0..2 {
+        cluster.beat(1);
+    }
     let member = cluster.nodes.get_mut(&2).expect("it runs");
     while member.next_committed().is_some() {
         member.on_applied(|| 0);
@@ -119,7 +133,9 @@ fn a_node_that_the_log_does_not_have_is_shut_out() {
     for node in [2, 9] {
         let leader = cluster.nodes.get_mut(&1).expect("it runs");
         leader.expel(cluster.now, NodeId(node), &mut Effects::default());
-        (0..2).for_each(|_| cluster.beat(1));
+        for _ in 0..2 {
+            cluster.beat(1);
+        }
     }
     assert_eq!(cluster.raft(3).removed(), [NodeId(9)]);
 }

@@ -1,8 +1,21 @@
-//! Explains why a request was not answered in time.
+//! How long a request may take, and why it was not answered in that time.
+
+use std::time::Duration;
 
 use crate::ops::failure::{Applied, ErrorCode, Failure};
+use crate::ops::request::Request;
 use crate::raft_mode::clients::pending::PendingRequest;
 use crate::raft_mode::replica::Replica;
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The timeout of a claim to a lock.
+const FOREVER: Duration = Duration::from_secs(366 * 24 * 3_600);
+
+/// The timeout of a request that has none.
+pub(super) fn default_for(request: &Request) -> Duration {
+    if request.is_long() { FOREVER } else { TIMEOUT }
+}
 
 /// The failure for a request whose time is over. It says whether the request may have taken
 /// effect.

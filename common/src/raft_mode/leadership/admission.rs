@@ -186,9 +186,10 @@ fn once_bytes(proposal: &[u8]) -> Option<u64> {
     origin.once?;
     let request = Proposal::read(proposal)?.command.into_request()?;
     let view = request.view();
-    let answered = match view.any(|access| access.returns) {
-        true => once::OUTCOME_BYTES_MAX,
-        false => view.results() as u64 * RESULT_BYTES,
+    let answered = if view.any(|access| access.returns) {
+        once::OUTCOME_BYTES_MAX
+    } else {
+        view.results() as u64 * RESULT_BYTES
     };
     Some(once::BASE_BYTES + ONCE_BYTES_MAX as u64 + answered)
 }

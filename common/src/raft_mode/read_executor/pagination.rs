@@ -39,9 +39,9 @@ impl PaginationCache {
         for result in results {
             match result {
                 StepDone::Scan(page) => {
-                    page.revision
-                        .into_iter()
-                        .for_each(|it| self.expect(now, (it, page.items.is_empty())));
+                    if let Some(it) = page.revision {
+                        self.expect(now, (it, page.items.is_empty()));
+                    }
                 }
                 StepDone::Transact { results, .. } => self.expect_rests(now, results),
                 StepDone::Put { .. } | StepDone::DeleteRange { .. } | StepDone::Incr { .. } => {}

@@ -25,7 +25,9 @@ fn entries(cluster: &Cluster, to: u64) -> Vec<usize> {
 /// Lets a heartbeat interval pass for all nodes.
 fn all_live(cluster: &mut Cluster) {
     cluster.now = cluster.now + HEARTBEAT;
-    (1..=3).for_each(|node| cluster.live(node));
+    for node in 1..=3 {
+        cluster.live(node);
+    }
     cluster.settle();
 }
 
@@ -81,7 +83,9 @@ fn a_cluster_of_full_disks_elects_a_leader_that_serves_reads() {
     }
     let leader = leads(&cluster).expect("it was just there");
     for (heartbeats, code) in [(1, ErrorCode::Overloaded), (20, ErrorCode::Quota)] {
-        (0..heartbeats).for_each(|_| all_live(&mut cluster));
+        for _ in 0..heartbeats {
+            all_live(&mut cluster);
+        }
         let put = cluster.put(leader, "w", None);
         assert_eq!(refusal(&cluster, put), (code, Some(Applied::No)));
     }
@@ -129,7 +133,9 @@ fn a_leader_without_space_hands_over_to_a_voter_that_has_some() {
     cluster.step(1, FULL);
     all_live(&mut cluster);
     assert!(cluster.raft(1).leads(), "a snapshot may be about to free space");
-    (0..15).for_each(|_| all_live(&mut cluster));
+    for _ in 0..15 {
+        all_live(&mut cluster);
+    }
     assert!(cluster.raft(3).leads());
 }
 
@@ -183,7 +189,9 @@ fn what_ends_by_itself_has_space_whatever_clients_send() {
     let refused = delete(&mut cluster, 2);
     assert_eq!(refusal(&cluster, refused).1, Some(Applied::No));
     cluster.pass(REMEMBERED);
-    (0..5).for_each(|_| cluster.beat(1));
+    for _ in 0..5 {
+        cluster.beat(1);
+    }
     assert!(cluster.node(1).state().sessions.is_empty());
 }
 
@@ -191,7 +199,9 @@ fn what_ends_by_itself_has_space_whatever_clients_send() {
 #[test]
 fn moving_the_leader_leaves_space_for_elections() {
     let mut cluster = Cluster::led(3);
-    (1..=3).for_each(|node| cluster.step(node, Input::Disk(FreeSpace::Reserve(MAINTENANCE_BYTES))));
+    for node in 1..=3 {
+        cluster.step(node, Input::Disk(FreeSpace::Reserve(MAINTENANCE_BYTES)));
+    }
     let id = cluster.call(2, Call::new(Request::TransferLeader(TransferLeader::new())));
     cluster.settle();
     assert!(cluster.raft(1).leads());

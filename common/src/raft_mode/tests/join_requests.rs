@@ -65,7 +65,9 @@ fn nobody_is_dialled_without_a_good_invitation() {
     assert_kept_out(&mut cluster, with(Ticket { index: 1_000, ..unknown }), None);
     assert_kept_out(&mut cluster, with(Ticket { is_proven: false, ..who.ticket }), None);
     assert_kept_out(&mut cluster, another(&who), Some(Denial::OtherName(name(4))));
-    (0..3).for_each(|_| cluster.beat(1));
+    for _ in 0..3 {
+        cluster.beat(1);
+    }
     assert_kept_out(&mut cluster, who.clone(), Some(Denial::Expired));
     cluster.request(1, Request::MemberWithdraw(Withdraw::new(who.ticket.invitation)), None);
     cluster.settle();

@@ -92,7 +92,9 @@ fn the_clock_stops_during_a_long_entry() {
     jobs(&mut cluster, 0);
     cluster.put(1, "long", None);
     cluster.pass(Duration::from_secs(10));
-    jobs(&mut cluster, u64::MAX).into_iter().for_each(crate::raft_mode::BackgroundJob::run);
+    for job in jobs(&mut cluster, u64::MAX) {
+        job.run();
+    }
     cluster.pass(Duration::from_millis(800));
     assert!(has_lease(&cluster, 1));
     cluster.pass(Duration::from_millis(800));

@@ -12,7 +12,9 @@ const HOUR: Duration = Duration::from_secs(3_600);
 /// A cluster with the leases 1, 2 and 3. The first one holds the lock.
 fn cluster() -> Cluster {
     let mut cluster = Cluster::led(3);
-    (1..=3).for_each(|lease| grant(&mut cluster, lease, HOUR));
+    for lease in 1..=3 {
+        grant(&mut cluster, lease, HOUR);
+    }
     let first = claim(&mut cluster, 1, 1, None);
     cluster.pass(HEARTBEAT);
     assert!(matches!(cluster.kv_reply(first), Reply::Claimed(_)));

@@ -118,7 +118,9 @@ fn a_full_store_that_was_emptied_takes_writes_again() {
 #[test]
 fn history_is_forgotten_by_count() {
     let mut cluster = cluster(Keeping { events: 100, ..Keeping::default() });
-    (0..300).for_each(|_| assert!(put(&mut cluster)));
+    for _ in 0..300 {
+        assert!(put(&mut cluster));
+    }
     cluster.pass(Duration::from_secs(3));
     let history = &cluster.node(1).state().history;
     assert_eq!((history.floor(), history.len()), (202, 100));
@@ -129,9 +131,13 @@ fn history_is_forgotten_by_count() {
 fn history_is_forgotten_by_age() {
     let age = Duration::from_secs(10);
     let mut cluster = cluster(Keeping { age, ..Keeping::default() });
-    (0..3).for_each(|_| assert!(put(&mut cluster)));
+    for _ in 0..3 {
+        assert!(put(&mut cluster));
+    }
     cluster.pass(Duration::from_secs(8));
-    (0..3).for_each(|_| assert!(put(&mut cluster)));
+    for _ in 0..3 {
+        assert!(put(&mut cluster));
+    }
     cluster.pass(Duration::from_secs(4));
     assert_eq!(cluster.node(1).state().history.floor(), 4, "the state before a recent put stays");
     cluster.pass(Duration::from_secs(8));
@@ -172,7 +178,9 @@ fn history_goes_by_the_clock_as_soon_as_that_is_right() {
 #[test]
 fn a_clock_that_jumps_makes_nobody_forget_history() {
     let mut cluster = cluster(Keeping::default());
-    (0..3).for_each(|_| assert!(put(&mut cluster)));
+    for _ in 0..3 {
+        assert!(put(&mut cluster));
+    }
     for unix_ms in [2 * MONTH_MS, MONTH_MS] {
         cluster.step(1, Input::Wall(unix_ms));
         assert!(put(&mut cluster));
@@ -186,7 +194,9 @@ fn a_clock_that_jumps_makes_nobody_forget_history() {
 fn history_is_forgotten_while_leases_run() {
     let mut cluster = cluster(Keeping { events: 100, ..Keeping::default() });
     cluster.request_kv(1, grant_of(None, ELECTION * 1_000), None);
-    (0..300).for_each(|_| assert!(put(&mut cluster)));
+    for _ in 0..300 {
+        assert!(put(&mut cluster));
+    }
     for _ in 0..10 {
         cluster.now = cluster.now + Duration::from_millis(300);
         cluster.live(1);
@@ -200,7 +210,9 @@ fn history_is_forgotten_while_leases_run() {
 fn a_time_before_the_floor_is_not_told() {
     let mut cluster = cluster(Keeping::default());
     cluster.pass(Duration::from_secs(1));
-    (0..2).for_each(|_| assert!(put(&mut cluster)));
+    for _ in 0..2 {
+        assert!(put(&mut cluster));
+    }
     let lock = Request::Lock(Lock::new(key(), LeaseId(7)));
     let grant = grant_of(Some(LeaseId(7)), ELECTION * 100);
     for kv in [grant, lock, Request::Compact(Compact::To(4))] {

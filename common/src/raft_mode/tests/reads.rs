@@ -76,11 +76,15 @@ fn a_followers_read_waits_for_what_the_leader_has() {
     cluster.settle_among(&[1, 3]);
     let read = cluster.get(2);
     let asked = cluster.take(2, 1);
-    asked.into_iter().for_each(|message| cluster.receive(2, 1, message));
+    for message in asked {
+        cluster.receive(2, 1, message);
+    }
     cluster.settle_between(&[1, 3]);
     let sent = cluster.take(1, 2);
     let answers = sent.into_iter().filter(|message| matches!(message, Message::Answer { .. }));
-    answers.for_each(|message| cluster.receive(1, 2, message));
+    for message in answers {
+        cluster.receive(1, 2, message);
+    }
     assert_eq!(cluster.revision_read(read), None, "it is told up to where, and has not come there");
     cluster.beat(1);
     assert_eq!(cluster.revision_read(read), Some(2));

@@ -47,7 +47,9 @@ impl Cluster {
         let end = self.now + duration;
         while self.now < end {
             self.now = self.now + HEARTBEAT / 4;
-            nodes.iter().for_each(|node| self.live(*node));
+            for node in nodes {
+                self.live(*node);
+            }
             self.settle_among(nodes);
         }
     }

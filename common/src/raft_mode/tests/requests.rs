@@ -80,13 +80,17 @@ fn an_answer_to_the_process_before_is_nobodys() {
     let mut cluster = Cluster::led(3);
     cluster.put(2, "of the process before", None);
     let asked = cluster.take(2, 1);
-    asked.into_iter().for_each(|message| cluster.receive(2, 1, message));
+    for message in asked {
+        cluster.receive(2, 1, message);
+    }
     let appends = cluster.take(1, 3);
     cluster.restart(2);
     cluster.beat(1);
     let other = cluster.put(2, "of this one", None);
     cluster.pool.clear();
-    appends.into_iter().for_each(|message| cluster.receive(1, 3, message));
+    for message in appends {
+        cluster.receive(1, 3, message);
+    }
     cluster.settle();
     assert!(cluster.answer(other).is_none(), "{:?}", cluster.answer(other));
 }
@@ -113,7 +117,9 @@ fn a_refused_retry_does_not_tell_of_the_first_try() {
     let mut cluster = Cluster::led(3);
     let put = cluster.put(3, "v", Some(1));
     let asked = cluster.take(3, 1);
-    asked.into_iter().for_each(|message| cluster.receive(3, 1, message));
+    for message in asked {
+        cluster.receive(3, 1, message);
+    }
     cluster.pool.clear();
     cluster.elect_silently(2);
     cluster.step(2, Input::Disk(FreeSpace::Reserve(0)));

@@ -54,7 +54,9 @@ fn a_read_is_served_from_a_snapshot() {
     }
     let read = cluster.get(2);
     let asked = cluster.take(2, 1);
-    asked.into_iter().for_each(|message| cluster.receive(2, 1, message));
+    for message in asked {
+        cluster.receive(2, 1, message);
+    }
     cluster.settle_among(&[1, 3]);
     let sent = Message::Answer {
         ask: cluster.node(2).clients.last_forward_number(),
@@ -86,7 +88,9 @@ fn a_refusal_from_before_a_snapshot_does_not_cause_a_second_one() {
     let (mut cluster, snapshot) = sending();
     cluster.now = cluster.now + HEARTBEAT;
     cluster.tick(1);
-    cluster.take(1, 2).into_iter().for_each(|message| cluster.receive(1, 2, message));
+    for message in cluster.take(1, 2) {
+        cluster.receive(1, 2, message);
+    }
     transfer(&mut cluster, snapshot);
     cluster.beat(1);
     assert_eq!(snapshots_sent(&cluster), 1);
@@ -97,7 +101,9 @@ fn a_refusal_from_before_a_snapshot_does_not_cause_a_second_one() {
 fn a_snapshot_that_was_confirmed_but_not_installed_is_sent_again() {
     let (mut cluster, snapshot) = sending();
     cluster.step(1, Input::SnapshotSent { to: NodeId(2), index: Some(snapshot.last.index.0) });
-    (0..2).for_each(|_| cluster.beat(1));
+    for _ in 0..2 {
+        cluster.beat(1);
+    }
     assert_eq!(snapshots_sent(&cluster), 2);
 }
 
@@ -105,7 +111,9 @@ fn a_snapshot_that_was_confirmed_but_not_installed_is_sent_again() {
 fn voters_reach_the_limit_in_bytes_at_different_entries() {
     let mut cluster = Cluster::of(3);
     cluster.keeping.log_bytes = 30_000;
-    (1..=3).for_each(|node| cluster.restart(node));
+    for node in 1..=3 {
+        cluster.restart(node);
+    }
     cluster.elect(1);
     for _ in 0..30 {
         cluster.put(1, &"v".repeat(1_000), None);

@@ -110,7 +110,9 @@ fn old_heartbeats_after_a_freeze_do_not_make_it_count() {
     cluster.live(1);
     cluster.now = cluster.now + TTL * 3;
     for node in [2, 3] {
-        cluster.take(1, node).into_iter().for_each(|it| cluster.receive(1, node, it));
+        for it in cluster.take(1, node) {
+            cluster.receive(1, node, it);
+        }
     }
     cluster.elect_among(2, &[2, 3]);
     assert_lasts(&mut cluster, &[2, 3], TTL / 2);
@@ -152,7 +154,9 @@ fn a_lease_lasts_while_its_renewal_waits_for_a_long_entry() {
     let id = cluster.call(1, Call { timeout: Some(TTL * 3), ..Call::new(renewal(LEASE)) });
     cluster.pass(TTL * 2);
     assert!(cluster.answer(id).is_none());
-    jobs(&mut cluster, u64::MAX).into_iter().for_each(crate::raft_mode::BackgroundJob::run);
+    for job in jobs(&mut cluster, u64::MAX) {
+        job.run();
+    }
     cluster.pass(TTL / 2);
     assert!(remaining(&cluster, id) == TTL && has_lease(&cluster, 1));
 }

@@ -127,7 +127,9 @@ fn upgraded() -> Cluster {
         let first = &mut disk.0[0].tail.as_mut().expect("the members").entries[0];
         first.payload = Payload::Configuration(Box::new(voters_up_to(3).with_version(1)));
     }
-    (1..=3).for_each(|node| cluster.restart(node));
+    for node in 1..=3 {
+        cluster.restart(node);
+    }
     cluster.elect(1);
     cluster.beat(1);
     cluster

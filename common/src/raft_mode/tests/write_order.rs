@@ -20,7 +20,9 @@ fn a_write_that_comes_back_from_a_former_leader_stays_before_those_behind_it() {
     cluster.elect(2);
     cluster.put(3, "second", None);
     cluster.settle();
-    asked.into_iter().for_each(|message| cluster.receive(3, 1, message));
+    for message in asked {
+        cluster.receive(3, 1, message);
+    }
     cluster.settle();
     cluster.beat(2);
     assert_eq!(cluster.node(3).state().revision, 3);
@@ -106,7 +108,9 @@ impl PipelinedTestWriters {
             }
         }
         let leader = self.heal();
-        (0..3).for_each(|_| self.cluster.beat(leader));
+        for _ in 0..3 {
+            self.cluster.beat(leader);
+        }
         self.judge()
     }
 

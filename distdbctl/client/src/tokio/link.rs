@@ -49,17 +49,19 @@ impl NodeLineReader {
     /// Whether the next line has been read ahead completely.
     pub fn has_line(&self) -> bool {
         let ahead = self.reader.buffer();
-        match frame::is_frame(ahead) {
-            true => frame::length(ahead).is_some_and(|length| length < ahead.len()),
-            false => ahead.contains(&b'\n'),
+        if frame::is_frame(ahead) {
+            frame::length(ahead).is_some_and(|length| length < ahead.len())
+        } else {
+            ahead.contains(&b'\n')
         }
     }
 
     /// The next line or frame, without its newline. It is cancel safe.
     pub async fn next(&mut self) -> Result<Vec<u8>, ReceiveError> {
-        let start = match self.line.is_empty() {
-            true => self.reader.fill_buf().await.map_err(|_| ReceiveError::Closed)?,
-            false => self.line.as_slice(),
+        let start = if self.line.is_empty() {
+            self.reader.fill_buf().await.map_err(|_| ReceiveError::Closed)?
+        } else {
+            self.line.as_slice()
         };
         if frame::is_frame(start) {
             return self.next_frame().await;

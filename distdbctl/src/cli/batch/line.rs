@@ -85,7 +85,9 @@ impl BatchReplyFormat {
                 let outcome = view(reply);
                 warnings.extend(list.and_then(|list| truncation::in_batch(*list, reply)));
                 warnings.extend(outcome.iter().filter_map(|it| it.warning().map(str::to_owned)));
-                warnings.iter().for_each(|warning| output.note(warning));
+                for warning in &warnings {
+                    output.note(warning);
+                }
                 match (outcome, output.format() == OutputFormat::Json) {
                     (Ok(answer), false) => return print_text(&*answer, output),
                     (Err(error), false) => return print_refusal(error, false, output),

@@ -184,7 +184,9 @@ impl PartialBatchCommand {
             }
             BatchCommandSyntax::Request(json, nesting) => {
                 json.extend(line);
-                line.iter().for_each(|byte| nesting.take(*byte));
+                for byte in line {
+                    nesting.take(*byte);
+                }
                 // A request that merely lacks its last bracket is refused at once.
                 let goes_on = number > self.first_line
                     || nesting.is_in_string()

@@ -240,7 +240,9 @@ mod tests {
         page += &table(usage::common_flags(&root));
         for (title, commands) in GROUPS.iter().map(|file| group(&root, file)) {
             page += &format!("\n## {title}\n");
-            commands.into_iter().for_each(|(command, _)| describe(command, &mut page));
+            for (command, _) in commands {
+                describe(command, &mut page);
+            }
         }
         expect_test::expect_file!["../../../manual/generated/distdbctl-flags.md"].assert_eq(&page);
     }
@@ -288,7 +290,9 @@ mod tests {
         let name = command.get_bin_name().expect("the definition is built");
         *page += &format!("\n### {name}\n\n{}.\n", usage::about(command));
         *page += &table(usage::arguments(command, true));
-        command.get_subcommands().filter(|it| !it.is_hide_set()).for_each(|it| describe(it, page));
+        for it in command.get_subcommands().filter(|it| !it.is_hide_set()) {
+            describe(it, page);
+        }
     }
 
     fn table(list: MarkdownBlock) -> String {

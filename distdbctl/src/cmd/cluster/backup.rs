@@ -123,7 +123,9 @@ fn store(
         Some(mut file) => file.write(&bytes).and_then(|()| file.finish())?,
         None => output.bytes(&bytes).and_then(|()| output.flush())?,
     }
-    notes.iter().for_each(|note| output.note(note));
+    for note in &notes {
+        output.note(note);
+    }
     if output.is_verbose() {
         let bytes = bytes.len();
         let revision = contents.state.revision;

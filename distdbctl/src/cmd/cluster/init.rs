@@ -37,9 +37,10 @@ pub(crate) fn init(init: &InitArgs, warning: Option<String>) -> PreparedRequest 
     let mut request = forming::Init::new();
     request.force = init.force;
     PreparedRequest::new(Request::Init(request), move |reply: Initialized| {
-        let text = match reply.changed {
-            true => format!("created the cluster {}", reply.cluster),
-            false => format!("the cluster {} already exists", reply.cluster),
+        let text = if reply.changed {
+            format!("created the cluster {}", reply.cluster)
+        } else {
+            format!("the cluster {} already exists", reply.cluster)
         };
         CommandOutput::new(TextOutput::plain(text), reply).with_warning(warning.clone())
     })

@@ -135,7 +135,9 @@ fn show(
     if output.is_for_people() {
         output.answer(&CommandOutput::new(TextOutput::Prose(verdict(&found, issues)), ()))?;
     } else {
-        issues.iter().for_each(|issue| output.note(issue));
+        for issue in issues {
+            output.note(issue);
+        }
     }
     let table = if output.is_for_people() && !output.is_verbose() {
         CommandOutput::each(table(&BRIEF_COLUMNS, &found), found)

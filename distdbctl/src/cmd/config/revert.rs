@@ -116,7 +116,9 @@ fn all(
         wanted.insert(key, setting);
     }
     let exit = now.change_to(&wanted, is_dry_run, client, output)?;
-    warnings.iter().for_each(|warning| output.note(warning));
+    for warning in &warnings {
+        output.note(warning);
+    }
     Ok(exit)
 }
 

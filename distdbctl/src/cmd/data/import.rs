@@ -93,7 +93,9 @@ pub(crate) fn import(
     bar.finish_and_clear();
     let (reader, target) = &*shared.lock().expect("no holder panics");
     if outcome.is_ok() || done.stored > 0 {
-        reader.warnings().chain(done.remarks.warnings()).for_each(|it| output.note(&it));
+        for it in reader.warnings().chain(done.remarks.warnings()) {
+            output.note(&it);
+        }
     }
     outcome?;
     done.skipped += target.skipped();

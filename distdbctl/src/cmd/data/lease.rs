@@ -166,13 +166,16 @@ pub(crate) fn keep(client: &mut CliNodeClient, id: LeaseId) -> Result<CliExitCod
         }
         let sent_at = Instant::now();
         // One that was founded anew may have a lease of the same name.
-        let kept_on = cluster(client).and_then(|its| match its.is_none() || its == ours {
-            true => renew(client),
-            false => Err(Failure::new(
-                ErrorCode::LeaseLost,
-                "the node now belongs to a different cluster",
-            )
-            .into()),
+        let kept_on = cluster(client).and_then(|its| {
+            if its.is_none() || its == ours {
+                renew(client)
+            } else {
+                Err(Failure::new(
+                    ErrorCode::LeaseLost,
+                    "the node now belongs to a different cluster",
+                )
+                .into())
+            }
         });
         match kept_on {
             Ok(reply) => {

@@ -103,7 +103,9 @@ pub(crate) fn extension_at(text: &str, error: &serde_json::Error) -> Option<&'st
     let at = earlier.map(str::len).sum::<usize>() + error.column().checked_sub(1)?;
     let (before, rest) = text.split_at_checked(at)?;
     let mut nesting = JsonNesting::default();
-    before.bytes().for_each(|byte| nesting.take(byte));
+    for byte in before.bytes() {
+        nesting.take(byte);
+    }
     if nesting.is_in_string() {
         None
     } else if ["//", "/*", "#"].iter().any(|it| rest.starts_with(it)) {

@@ -30,7 +30,9 @@ impl<'a> CompiledTemplate<'a> {
         let mut compiler = JinjaStatementCompiler::new(&literals.source);
         compiler.statement(&machinery::parse(&literals.source, "", syntax.clone())?)?;
         let (mut main, mut blocks) = compiler.finish();
-        blocks.values_mut().chain([&mut main]).for_each(|code| adapt(code, literals));
+        for code in blocks.values_mut().chain([&mut main]) {
+            adapt(code, literals);
+        }
         Ok(Self { main, blocks })
     }
 

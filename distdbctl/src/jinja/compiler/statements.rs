@@ -146,10 +146,14 @@ impl<'a> JinjaStatementCompiler<'a> {
     /// All values are computed before the first is assigned.
     fn with(&mut self, with: &WithBlock<'a>) -> Result<(), TemplateError> {
         let count = with.assignments.len();
-        with.assignments.iter().for_each(|(_, value)| self.code.compile_expr(value));
+        for (_, value) in &with.assignments {
+            self.code.compile_expr(value);
+        }
         self.add([Instruction::BuildList(Some(count)), Instruction::UnpackList(count)]);
         self.add([Instruction::PushWith]);
-        with.assignments.iter().for_each(|(name, _)| self.code.compile_assignment(name));
+        for (name, _) in &with.assignments {
+            self.code.compile_assignment(name);
+        }
         self.scope(&with.body, &[Instruction::PopFrame])?;
         self.add([Instruction::PopFrame]);
         Ok(())
@@ -176,7 +180,11 @@ impl<'a> JinjaStatementCompiler<'a> {
 
     fn for_loop(&mut self, it: &ForLoop<'a>, span: Span) -> Result<(), TemplateError> {
         let has_else = !it.else_body.is_empty();
-        let body = compiled(|code| it.body.iter().for_each(|it| code.compile_stmt(it)));
+        let body = compiled(|code| {
+            for it in &it.body {
+                code.compile_stmt(it);
+            }
+        });
         self.code.compile_expr(&it.iter);
         if it.recursive || it.filter_expr.as_ref().is_some_and(|it| reads_what_is_set(it, &body)) {
             return self.stepwise_loop(it, &body, span);
@@ -289,7 +297,11 @@ impl<'a> JinjaStatementCompiler<'a> {
     }
 
     fn block(&mut self, block: &Block<'a>, span: Span) -> Result<(), TemplateError> {
-        let body = compiled(|code| block.body.iter().for_each(|it| code.compile_stmt(it)));
+        let body = compiled(|code| {
+            for it in &block.body {
+                code.compile_stmt(it);
+            }
+        });
         // It would see the variables around it, unlike in Jinja2.
         let local = variables(&body).into_iter().find(|it| self.locals.contains(it));
         if self.depth > 0
@@ -318,11 +330,18 @@ impl<'a> JinjaStatementCompiler<'a> {
 
     /// Leaves the macro on the stack.
     fn build_macro(&mut self, it: &Macro<'a>, span: Span) -> Result<(), TemplateError> {
-        let parameters =
-            variables(&compiled(|code| it.args.iter().for_each(|it| code.compile_expr(it))));
+        let parameters = variables(&compiled(|code| {
+            for it in &it.args {
+                code.compile_expr(it);
+            }
+        }));
         let inner = compiled(|code| {
-            it.defaults.iter().for_each(|it| code.compile_expr(it));
-            it.body.iter().for_each(|it| code.compile_stmt(it));
+            for it in &it.defaults {
+                code.compile_expr(it);
+            }
+            for it in &it.body {
+                code.compile_stmt(it);
+            }
         });
         let mut used = BTreeSet::from_iter(variables(&inner));
         used.retain(|name| !parameters.contains(name));

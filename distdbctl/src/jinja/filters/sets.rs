@@ -79,7 +79,9 @@ impl PythonSetTable {
     fn of<'a>(size: usize, entries: impl IntoIterator<Item = &'a PythonSetEntry>) -> Self {
         let slots = vec![None; (size + 1).next_power_of_two().max(8)];
         let mut table = Self { slots, vacated: BTreeSet::new(), count: 0 };
-        entries.into_iter().for_each(|it| table.insert(it));
+        for it in entries {
+            table.insert(it);
+        }
         table
     }
 
@@ -140,7 +142,9 @@ impl PythonSetTable {
         if self.count == 0 && self.slots.len() == other.slots.len() {
             return other.clone();
         }
-        other.entries().for_each(|it| self.insert(it));
+        for it in other.entries() {
+            self.insert(it);
+        }
         self
     }
 
@@ -159,7 +163,9 @@ impl PythonSetTable {
             return Self::of(0, self.entries().filter(|it| other.find(it).is_err()));
         }
         let mut rest = self.copy();
-        other.entries().for_each(|it| _ = rest.remove(it));
+        for it in other.entries() {
+            rest.remove(it);
+        }
         rest
     }
 

@@ -95,7 +95,9 @@ impl NodeConnection {
         let Some(ssh) = &mut self.ssh else { return line };
         if matches!(line, Ok(Some(_))) || self.inner.partial_bytes() > before {
             ssh.on_heard();
-            self.probe.iter().for_each(|probe| probe.lock().silent_ticks = 0);
+            if let Some(probe) = &self.probe {
+                probe.lock().silent_ticks = 0;
+            }
         }
         ssh.is_suspect = self.probe.as_ref().is_some_and(SshLivenessProbe::is_unanswered);
         if line == Err(ReceiveError::Closed) && has_given_up {
@@ -112,7 +114,9 @@ impl Channel for NodeConnection {
 
     fn send(&mut self, line: &[u8], deadline: Instant) -> Result<(), (ReceiveError, Applied)> {
         let _not_probed = self.probe.as_ref().map(SshLivenessProbe::lock);
-        self.ssh.iter_mut().for_each(SshProcess::on_sent);
+        if let Some(ssh) = &mut self.ssh {
+            ssh.on_sent();
+        }
         self.inner.send(line, deadline)
     }
 

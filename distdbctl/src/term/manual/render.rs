@@ -84,9 +84,12 @@ impl TerminalLayout {
 
     /// Wraps a text. Its first line begins with `first`; the others are indented.
     fn fill(self, text: &str, first: &str, indent: usize) -> String {
-        let styled = |(text, is_bold): (&str, bool)| match is_bold && self.is_styled {
-            true => format!("\x1b[1m{text}\x1b[0m"),
-            false => text.to_owned(),
+        let styled = |(text, is_bold): (&str, bool)| {
+            if is_bold && self.is_styled {
+                format!("\x1b[1m{text}\x1b[0m")
+            } else {
+                text.to_owned()
+            }
         };
         let text: String = spans(text).into_iter().map(styled).collect();
         let indent = " ".repeat(indent);
@@ -130,9 +133,8 @@ pub(crate) fn roff(page: &ManualPage) -> String {
 
 /// A line of text; `\&` keeps a dot at its start from being a request.
 fn line(text: &str) -> String {
-    let styled = |(text, is_bold)| match is_bold {
-        true => format!("\\fB{}\\fP", escaped(text)),
-        false => escaped(text),
+    let styled = |(text, is_bold)| {
+        if is_bold { format!("\\fB{}\\fP", escaped(text)) } else { escaped(text) }
     };
     let text: String = spans(text).into_iter().map(styled).collect();
     format!("\\&{}\n", text.replace('\n', "\n.br\n\\&"))

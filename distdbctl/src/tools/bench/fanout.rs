@@ -202,7 +202,9 @@ impl<'a> FanoutBench<'a> {
             return Ok(());
         }
         self.lines.clear();
-        (0..count).for_each(|_| self.lines.extend_from_slice(&self.line));
+        for _ in 0..count {
+            self.lines.extend_from_slice(&self.line);
+        }
         writer.send(&self.lines, count).map_err(|_| gone())
     }
 

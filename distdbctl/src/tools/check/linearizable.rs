@@ -42,7 +42,9 @@ pub(super) fn check(run: &CheckRun, read: Option<Read>) -> Result<CheckFindings,
         // What was lost shows at the latest here.
         let mut caller = LinearizabilityClient::new(run, read, run.clients, &log);
         for key in &run.keys {
-            (0..run.nodes.len()).for_each(|node| caller.perform(node, key, Action::Get));
+            for node in 0..run.nodes.len() {
+                caller.perform(node, key, Action::Get);
+            }
         }
     }
     let RecordedHistory { history, nodes } = log.into_recorded();

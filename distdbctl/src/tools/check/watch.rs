@@ -149,7 +149,9 @@ fn follow(
 ) -> DeliveredWatchEvents {
     let sockets = run.nodes.iter().map(|node| node.path.clone()).collect();
     let mut client = CliNodeClient::among(&run.nodes[node].globals, sockets, run.timeout);
-    (0..node).for_each(|_| client.leave());
+    for _ in 0..node {
+        client.leave();
+    }
     let selection = Selection::Prefix(run.prefix.clone());
     let policy = client.policy();
     let progress = Some(PROGRESS);

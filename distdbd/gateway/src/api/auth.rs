@@ -96,9 +96,10 @@ pub(crate) async fn add_user(
     context: CallContext,
     request: AuthUserAddRequest,
 ) -> AuthChangeResult {
-    let hash = match request.options.is_some_and(|it| it.no_password) {
-        true => None,
-        false => Some(hash(request.password).await?),
+    let hash = if request.options.is_some_and(|it| it.no_password) {
+        None
+    } else {
+        Some(hash(request.password).await?)
     };
     change(context, AuthChange::AddUser { user: request.name, hash }).await
 }

@@ -31,11 +31,13 @@ pub(crate) async fn member_list(
         name: member.name.to_string(),
         peer_urls: vec![format!("http://{}", member.address)],
         // Ours may not be published yet.
-        client_urls: match member.id.0 == node.id && !node.settings.client_urls.is_empty() {
-            true => node.settings.client_urls.clone(),
+        client_urls: if member.id.0 == node.id && !node.settings.client_urls.is_empty() {
+            node.settings.client_urls.clone()
+        } else if stale_urls {
             // Patroni tries every listed URL, and demotes its primary if that takes too long.
-            false if stale_urls => Vec::new(),
-            false => client_urls,
+            Vec::new()
+        } else {
+            client_urls
         },
         is_learner: !votes(&member.role),
     };

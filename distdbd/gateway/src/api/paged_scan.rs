@@ -66,9 +66,10 @@ impl<'a, S: RangePageSource> PagedRangeReader<'a, S> {
         scan: impl FnOnce() -> Result<Scan, Status>,
     ) -> Result<RangeResponse, Status> {
         let count = page.count.unwrap_or(0).cast_signed();
-        let (kvs, more) = match page.cut {
-            true => Box::pin(self.read_on(scan()?, page)).await?,
-            false => (pairs(page.items), page.more),
+        let (kvs, more) = if page.cut {
+            Box::pin(self.read_on(scan()?, page)).await?
+        } else {
+            (pairs(page.items), page.more)
         };
         Ok(RangeResponse { header: None, kvs, more, count })
     }

@@ -59,7 +59,9 @@ pub(super) fn response_of(request: &RangeRequest, mut found: RangeResponse) -> R
         found.more = found.kvs.len() > limit;
         found.kvs.truncate(limit);
         if request.keys_only {
-            found.kvs.iter_mut().for_each(|pair| pair.value.clear());
+            for pair in &mut found.kvs {
+                pair.value.clear();
+            }
         }
     }
     found

@@ -108,8 +108,12 @@ impl<'a> TxnBranchWriteSet<'a> {
             let TxnOperation::Txn(inner) = op else { continue };
             let success = Self::of(&inner.success)?;
             let failure = Self::of(&inner.failure)?;
-            success.deletes.iter().chain(&failure.deletes).try_for_each(|it| writes.delete(it))?;
-            success.puts.union(&failure.puts).try_for_each(|key| writes.put(key))?;
+            for it in success.deletes.iter().chain(&failure.deletes) {
+                writes.delete(it)?;
+            }
+            for key in success.puts.union(&failure.puts) {
+                writes.put(key)?;
+            }
         }
         for op in ops {
             if let TxnOperation::Delete(delete) = op {

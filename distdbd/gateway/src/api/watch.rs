@@ -84,9 +84,10 @@ pub(crate) async fn watch(
             Some(())
         };
         let has_capacity = async {
-            match inbox.ready().await {
-                true => account.capacity_unless_stalled().await,
-                false => !account.is_stalled(),
+            if inbox.ready().await {
+                account.capacity_unless_stalled().await
+            } else {
+                !account.is_stalled()
             }
         };
         tokio::select! {
@@ -257,14 +258,18 @@ impl WatchStream {
 
     fn remove(&mut self, id: i64) -> bool {
         let Some(watcher) = self.watchers.remove(&id) else { return false };
-        watcher.subscription.into_iter().for_each(|it| self.feeds.unsubscribe(it));
+        if let Some(it) = watcher.subscription {
+            self.feeds.unsubscribe(it);
+        }
         self.paused.remove(&id);
         true
     }
 
     fn pause(&mut self, id: i64) {
         let Some(watcher) = self.watchers.get_mut(&id) else { return };
-        watcher.pause().into_iter().for_each(|it| self.feeds.unsubscribe(it));
+        if let Some(it) = watcher.pause() {
+            self.feeds.unsubscribe(it);
+        }
         self.paused.insert(id);
         self.retry_soon();
         metrics::PAUSES.add(1);
@@ -276,7 +281,9 @@ impl WatchStream {
 
     fn on_retry(&mut self) -> Result<(), Status> {
         self.retry_at = None;
-        std::mem::take(&mut self.paused).into_iter().try_for_each(|id| self.subscribe(id))?;
+        for id in std::mem::take(&mut self.paused) {
+            self.subscribe(id)?;
+        }
         self.owed.take_if(|owed| owed.until < Instant::now());
         if self.owed.is_some() {
             self.retry_soon();
@@ -426,7 +433,9 @@ impl WatchStream {
         }
         if self.watchers.values().all(|it| it.may_hear_of(revision)) {
             let response = self.response(NO_ID, revision);
-            (0..*count).for_each(|_| self.sink.push(&response));
+            for _ in 0..*count {
+                self.sink.push(&response);
+            }
         } else if self.feeds.ids().count() > 1 {
             // One feed has overtaken another, so each watcher gets an answer of its own.
             let future = self.node.revision() + 1;

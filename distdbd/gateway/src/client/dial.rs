@@ -107,11 +107,10 @@ impl TlsSettings {
     fn connector(&self) -> Result<TlsConnector> {
         let builder = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?;
-        let builder = match self.skips_verification {
-            true => {
-                builder.dangerous().with_custom_certificate_verifier(Arc::new(InsecureCertVerifier))
-            }
-            false => builder.with_root_certificates(self.roots()?),
+        let builder = if self.skips_verification {
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(InsecureCertVerifier))
+        } else {
+            builder.with_root_certificates(self.roots()?)
         };
         let mut config = match &self.files.identity {
             Some((cert, key)) => builder

@@ -57,7 +57,9 @@ pub(crate) fn begin_call(path: &'static str) -> &'static str {
 pub(crate) fn count_call(method: &'static str, code: Code, took: Option<Duration>) {
     methods().entry(method).and_modify(|MethodCallMetrics { ended, histogram, .. }| {
         *ended.entry(code).or_default() += 1;
-        took.into_iter().for_each(|took| histogram.add(took));
+        if let Some(took) = took {
+            histogram.add(took);
+        }
     });
 }
 
@@ -79,7 +81,9 @@ pub(super) fn write_grpc(page: &mut MetricsPage) {
     let methods = methods();
     let known = || methods.iter().filter_map(|(name, it)| Some((*name, it.labels.as_ref()?, it)));
     page.family("grpc_server_started_total", "counter", "Calls and streams that have begun.");
-    known().for_each(|(_, labels, it)| page.sample(format_args!("{{{labels}}}"), it.started));
+    for (_, labels, it) in known() {
+        page.sample(format_args!("{{{labels}}}"), it.started);
+    }
     page.family("grpc_server_handled_total", "counter", "Calls and streams that have ended.");
     for (_, labels, calls) in known() {
         for (code, count) in &calls.ended {

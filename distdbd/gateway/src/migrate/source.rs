@@ -70,7 +70,9 @@ impl UnmigratableKeys {
 
     /// Prints them, and fails if there are any.
     pub(super) fn report(&self) -> Result<()> {
-        self.lines.iter().for_each(|line| eprintln!("{line}"));
+        for line in &self.lines {
+            eprintln!("{line}");
+        }
         let Self { count, lines } = self;
         let which = if *count > lines.len() { "; the first are above" } else { ", listed above" };
         ensure!(

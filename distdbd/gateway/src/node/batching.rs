@@ -117,7 +117,9 @@ async fn end_round<P: BatchableCall>(context: CallContext, group: CallBatchGroup
     if batch.parts.len() > 1 {
         return Box::pin(batch.send(context)).await;
     }
-    batch.callers.into_iter().for_each(|caller| drop(caller.send(None)));
+    for caller in batch.callers {
+        drop(caller.send(None));
+    }
 }
 
 impl<P: BatchableCall> CallBatch<P> {

@@ -19,7 +19,9 @@ pub(super) fn request(mut request: Request) -> Result<Request, Failure> {
         Request::DeleteRange(it) => it.span = span(&it.span),
         Request::Transact(it) => transaction(it),
         Request::LeaseShow(it) => {
-            it.start_bytes().into_iter().for_each(|start| it.start = text_from(&start));
+            if let Some(start) = it.start_bytes() {
+                it.start = text_from(&start);
+            }
         }
         _ => {}
     }
@@ -30,7 +32,9 @@ pub(super) fn request(mut request: Request) -> Result<Request, Failure> {
 }
 
 fn transaction(all: &mut Transaction) {
-    all.compares.iter_mut().for_each(|it| it.span = span(&it.span));
+    for it in &mut all.compares {
+        it.span = span(&it.span);
+    }
     for step in all.then.iter_mut().chain(&mut all.otherwise) {
         match step {
             Step::Scan(it) => it.span = span(&it.span),
@@ -76,9 +80,10 @@ fn first_letter_above(bytes: &[u8]) -> Option<char> {
     let mut high = u32::from(char::MAX) + 1;
     while low < high {
         let middle = low.midpoint(high);
-        match letter(middle).encode_utf8(&mut [0; 4]).as_bytes() > bytes {
-            true => high = middle,
-            false => low = middle + 1,
+        if letter(middle).encode_utf8(&mut [0; 4]).as_bytes() > bytes {
+            high = middle;
+        } else {
+            low = middle + 1;
         }
     }
     (low <= u32::from(char::MAX)).then(|| letter(low))

@@ -208,7 +208,9 @@ impl WatchFeedRouter {
         {
             inbox.push(ticket, WatchUpdate::Missed(resume), 0);
         }
-        error.iter().for_each(|failure| self.end(id, route, failure));
+        if let Some(failure) = &error {
+            self.end(id, route, failure);
+        }
         match (route, result, events) {
             (WatchReplyDestination::Subscription(inbox), Some(result), _) => {
                 let begun: WatchBegun = serde_json::from_str(result.get())?;

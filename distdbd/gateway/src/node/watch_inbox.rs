@@ -122,9 +122,10 @@ impl WatchInbox {
             let all_max = if state.bytes < NEAR_BYTES { ALL_BYTES_MAX } else { ALL_BYTES_MAX / 2 };
             let counted = QUEUED_BYTES.hold(bytes, all_max).filter(|_| state.bytes < BYTES_MAX);
             fits = counted.is_some();
-            entry = match fits {
-                true => WatchInboxEntry { bytes, _counted: counted, ..entry },
-                false => WatchInboxEntry::short(ticket, WatchUpdate::Missed(revision)),
+            entry = if fits {
+                WatchInboxEntry { bytes, _counted: counted, ..entry }
+            } else {
+                WatchInboxEntry::short(ticket, WatchUpdate::Missed(revision))
             };
         }
         state.bytes += entry.bytes;

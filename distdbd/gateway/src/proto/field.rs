@@ -108,7 +108,9 @@ impl<E: ProtobufFieldElement> ProtobufField for Vec<E> {
 }
 
 pub(super) fn encode(field: &impl ProtobufField, tag: u32, to: &mut impl BufMut) {
-    field.elements().iter().for_each(|element| element.encode_as(tag, to));
+    for element in field.elements() {
+        element.encode_as(tag, to);
+    }
 }
 
 pub(super) fn encoded_len(field: &impl ProtobufField, tag: u32) -> usize {

@@ -49,9 +49,10 @@ pub(super) fn read<F: ProtobufField>(
     if value.is_null() || !letters(name).eq(letters(given)) {
         return Ok(());
     }
-    let values = match F::IS_LIST {
-        true => value.as_array().ok_or_else(|| format!("{name}: expected a list"))?.as_slice(),
-        false => std::slice::from_ref(value),
+    let values = if F::IS_LIST {
+        value.as_array().ok_or_else(|| format!("{name}: expected a list"))?.as_slice()
+    } else {
+        std::slice::from_ref(value)
     };
     for value in values {
         *field.slot() = Json::from_json(value).map_err(|error| format!("{name}: {error}"))?;

@@ -43,9 +43,10 @@ impl VerifiedTokenCache {
         token: &[u8],
     ) -> Result<Arc<ClientIdentity>, Status> {
         let is_base64 = token.iter().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(it));
-        let login = match is_base64 && TOKEN_BYTES.contains(&token.len()) {
-            true => auth::login_of(context, String::from_utf8_lossy(token).into()).await?,
-            false => None,
+        let login = if is_base64 && TOKEN_BYTES.contains(&token.len()) {
+            auth::login_of(context, String::from_utf8_lossy(token).into()).await?
+        } else {
+            None
         };
         let ttl = context.node.settings.token_ttl;
         let Some(login) = login.filter(|it| Duration::from_millis(it.age_ms) < ttl) else {

@@ -83,10 +83,14 @@ fn write_store(status: &Status, page: &mut MetricsPage) {
 /// `text` has the daemon's metrics.
 fn write_measured(text: &str, page: &mut MetricsPage) {
     page.family("etcd_server_leader_changes_seen_total", "counter", "New leaders.");
-    samples(text, "distdb_leader_changes_total").for_each(|(rest, it)| page.sample(rest, it));
+    for (rest, it) in samples(text, "distdb_leader_changes_total") {
+        page.sample(rest, it);
+    }
     let help = "Time to write and sync the log.";
     page.family("etcd_disk_wal_fsync_duration_seconds", "histogram", help);
-    samples(text, "distdb_disk_sync_duration_seconds").for_each(|(rest, it)| page.sample(rest, it));
+    for (rest, it) in samples(text, "distdb_disk_sync_duration_seconds") {
+        page.sample(rest, it);
+    }
     let name = "process_resident_memory_bytes";
     if let Some(((_, daemon), own)) = samples(text, name).next().zip(resident_bytes()) {
         page.gauge(name, "Memory of the daemon and this gateway together.", daemon + own);

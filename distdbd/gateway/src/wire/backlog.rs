@@ -128,7 +128,9 @@ impl UnsentResponseBacklog {
             // A chunk that is partly sent still counts as a whole.
             let left: usize = accounts.iter().map(|it| it.unsent.get()).sum();
             if excess > 0 && read < unsent.min(READ_BYTES_MIN) && left > 0 {
-                accounts.iter().for_each(|account| account.evicted.cancel());
+                for account in &accounts {
+                    account.evicted.cancel();
+                }
                 excess = excess.saturating_sub(left);
             }
         }
@@ -274,7 +276,9 @@ impl Buf for ResponseChunk {
 
 impl Drop for ResponseChunk {
     fn drop(&mut self) {
-        self.charged.iter().for_each(|(account, length)| account.discharge(*length));
+        if let Some((account, length)) = &self.charged {
+            account.discharge(*length);
+        }
     }
 }
 
@@ -305,7 +309,9 @@ mod tests {
             let respond = |_| backlog.open(Arc::clone(&evicted)).charge(vec![0; READ_BYTES_MIN]);
             let mut responses: Vec<_> = (0..count).map(respond).collect();
             let groups = backlog.groups();
-            responses[..2].iter_mut().for_each(|it| it.advance(READ_BYTES_MIN / 2));
+            for it in &mut responses[..2] {
+                it.advance(READ_BYTES_MIN / 2);
+            }
             backlog.evict_among(groups);
             assert_eq!(evicted.is_cancelled(), is_evicted);
         }

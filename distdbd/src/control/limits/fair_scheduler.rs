@@ -153,11 +153,11 @@ impl UserThrottle {
 
     /// What the work of so many short requests counts at the moment; `None` if it is free.
     fn permits(&self, cost: usize) -> Option<u32> {
-        let factor = match self.do_others_wait() {
-            true if self.is_privileged => CONTENDED_COST / 4,
-            true => CONTENDED_COST,
-            false if self.is_privileged => return None,
-            false => 1,
+        let factor = match (self.do_others_wait(), self.is_privileged) {
+            (true, true) => CONTENDED_COST / 4,
+            (true, false) => CONTENDED_COST,
+            (false, true) => return None,
+            (false, false) => 1,
         };
         Some(u32::try_from(cost).unwrap_or(u32::MAX).saturating_mul(factor))
     }

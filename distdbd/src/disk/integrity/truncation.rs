@@ -73,7 +73,9 @@ mod tests {
         let path = directory.path();
         let write = |name: &str, text| fs::write(path.join(name), text).expect("there is space");
         let names = ["grown", "renewed", "allowed", "cut"].map(str::to_owned);
-        names.iter().for_each(|name| write(name, "12"));
+        for name in &names {
+            write(name, "12");
+        }
         let mut lengths = KnownFileLengths::default();
         assert_eq!(lengths.intact(path, &names), names);
         for (name, text) in [("grown", "123"), ("new", "1"), ("allowed", "1"), ("cut", "1")] {

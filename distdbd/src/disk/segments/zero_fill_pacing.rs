@@ -58,7 +58,9 @@ mod tests {
     #[test]
     fn a_quarter_of_a_segment_ends_all_pauses_of_the_next() {
         let (mut pace, pauses) = start();
-        (0..1_000).for_each(|_| pace.on_logged(1_000));
+        for _ in 0..1_000 {
+            pace.on_logged(1_000);
+        }
         pace.on_logged((4 << 20) - 1_000_000);
         assert_eq!(pauses.0.try_iter().count() * PIECE_BYTES, 16 << 20);
     }

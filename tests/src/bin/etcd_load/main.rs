@@ -65,9 +65,10 @@ fn main() -> io::Result<()> {
         let mut tallies = threads.into_iter().map(|it| it.join().expect("no panic"));
         tallies.try_fold(LoadResult::default(), |all, one| one.map(|one| all.with(one)))
     })?;
-    match shows_times {
-        true => println!("{}", tally.times()),
-        false => println!("{:.0}", tally.rate()?),
+    if shows_times {
+        println!("{}", tally.times());
+    } else {
+        println!("{:.0}", tally.rate()?);
     }
     Ok(())
 }
@@ -162,7 +163,9 @@ fn ask(
 
 fn watch(mut grpc: Grpc, watchers: usize, time: Duration) -> io::Result<LoadResult> {
     let stream = grpc.begin("Watch/Watch");
-    (0..watchers).try_for_each(|_| grpc.send(stream, &field(1, &field(1, WATCHED)), false))?;
+    for _ in 0..watchers {
+        grpc.send(stream, &field(1, &field(1, WATCHED)), false)?;
+    }
     let begun = Instant::now();
     let mut events = 0;
     while begun.elapsed() < time {

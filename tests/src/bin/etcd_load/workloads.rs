@@ -237,7 +237,9 @@ impl EtcdWorkload<'_> {
             pause_until(Instant::now() + IDLE);
             Ok(())
         })?;
-        connections.iter_mut().try_for_each(|grpc| position(grpc).map(drop))?;
+        for grpc in &mut connections {
+            position(grpc).map(drop)?;
+        }
         Ok(vec![usage.cpu_seconds / usage.seconds * 100.0])
     }
 

@@ -115,9 +115,10 @@ impl ReplicasCheck {
         let progress = replica.follow(node, ledger)?;
         let Some((clock, store)) = replica.shown.take() else { return Ok(progress) };
         replica.compare_clock(node, &clock)?;
-        let touched: Vec<Key> = match progress.has_jumped {
-            true => ledger.keys().cloned().collect(),
-            false => progress.touched.iter().cloned().collect(),
+        let touched: Vec<Key> = if progress.has_jumped {
+            ledger.keys().cloned().collect()
+        } else {
+            progress.touched.iter().cloned().collect()
         };
         replica.compare(node, &store, touched.iter())?;
         Ok(progress)

@@ -125,7 +125,9 @@ impl PersistenceCheck {
         for record in std::mem::take(&mut disk.pending) {
             disk.term = record.term.0;
             disk.voted_for = record.voted_for;
-            record.tail.into_iter().for_each(|tail| tail.replay(&mut disk.log));
+            if let Some(tail) = record.tail {
+                tail.replay(&mut disk.log);
+            }
         }
         disk.follow_snapshot();
     }

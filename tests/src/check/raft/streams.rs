@@ -51,7 +51,9 @@ impl WatchStreamsCheck {
         state: &State,
     ) -> Result<(), String> {
         let process = self.nodes.entry(node).or_default();
-        inputs.iter().for_each(|input| process.on_input(input));
+        for input in inputs {
+            process.on_input(input);
+        }
         process.kept = RetainedRevisions { floor: state.history.floor(), revision: state.revision };
         answers.iter().try_for_each(|(id, answer)| {
             process.on_answer(ledger, *id, answer).map_err(|what| format!("{node}, {id:?}: {what}"))

@@ -117,7 +117,9 @@ impl DurableHarness {
         machine.is_stalled = false;
         machine.syncing = None;
         self.raft_checks.on_crash(id);
-        self.causal_checks.iter_mut().for_each(|checks| checks.on_crash(id));
+        if let Some(checks) = &mut self.causal_checks {
+            checks.on_crash(id);
+        }
         Ok(())
     }
 

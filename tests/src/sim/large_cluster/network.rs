@@ -122,13 +122,17 @@ impl LargeCluster {
         };
         sim.take_counts();
         sim.event_queue.put(now, LargeClusterEvent::Dial);
-        (0..members).for_each(|at| sim.step(at));
+        for at in 0..members {
+            sim.step(at);
+        }
         sim
     }
 
     pub(super) fn connect_all(&mut self) {
         for later in 1..self.len() {
-            (0..later).for_each(|earlier| self.connect(earlier, later));
+            for earlier in 0..later {
+                self.connect(earlier, later);
+            }
             self.pass(DELAY * 2);
         }
     }
@@ -292,7 +296,9 @@ impl LargeCluster {
         };
         let now = self.now + *offset;
         let mut effects = Effects::default();
-        inbox.drain(..).for_each(|input| node.step(now, input, &mut effects));
+        for input in inbox.drain(..) {
+            node.step(now, input, &mut effects);
+        }
         if node.deadline().is_some_and(|deadline| deadline <= now) {
             node.step(now, Input::Tick, &mut effects);
         }

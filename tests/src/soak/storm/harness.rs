@@ -68,9 +68,10 @@ pub(super) struct StormHarness {
 impl StormHarness {
     /// Three nodes; none where small disks are asked for, and this machine has none.
     pub(super) fn set(dir: &Path, has_small_disks: bool) -> Option<Self> {
-        let disks = match has_small_disks {
-            true => (0..NODES).map(|_| Mount::small_in(dir, DISK_KIB)).collect::<Option<_>>()?,
-            false => Vec::new(),
+        let disks = if has_small_disks {
+            (0..NODES).map(|_| Mount::small_in(dir, DISK_KIB)).collect::<Option<_>>()?
+        } else {
+            Vec::new()
         };
         let cluster = LocalCluster::empty_in(dir.to_owned(), Mode::Raft, FLAGS);
         let mut harness =

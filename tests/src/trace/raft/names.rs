@@ -27,9 +27,13 @@ impl Names {
             found.add(line.id());
             if line.ev == "ProposeConfiguration" {
                 // Who knocked and was never taken in has told nothing.
-                line.node("removed")?.into_iter().for_each(|node| found.add(node));
+                if let Some(node) = line.node("removed")? {
+                    found.add(node);
+                }
                 // Nor has a member that was added just before the trace ends.
-                line.nodes("members")?.into_iter().for_each(|node| found.add(node));
+                for node in line.nodes("members")? {
+                    found.add(node);
+                }
             }
         }
         Ok(found)

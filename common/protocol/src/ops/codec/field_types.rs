@@ -150,7 +150,11 @@ impl JsonField for Value {
     fn put(&self, name: &str, to: &mut JsonObjectWriter) {
         match bytes::split_shortest(self.clone()) {
             (None, Some(base64)) => to.base64_value(name, &base64),
-            (text, _) => text.iter().for_each(|text| to.text_value(name, text)),
+            (text, _) => {
+                if let Some(text) = &text {
+                    to.text_value(name, text);
+                }
+            }
         }
     }
 }

@@ -81,8 +81,10 @@ impl AuthChange {
         let mut shown = self.clone();
         if let Self::Enable { secret } = &mut shown {
             secret.0.clear();
-        } else if let Self::AddUser { hash, .. } | Self::SetPassword { hash, .. } = &mut shown {
-            hash.iter_mut().for_each(String::clear);
+        } else if let Self::AddUser { hash, .. } | Self::SetPassword { hash, .. } = &mut shown
+            && let Some(hash) = hash
+        {
+            hash.clear();
         }
         shown
     }
@@ -135,9 +137,10 @@ pub struct Binary(pub Bytes);
 
 impl Serialize for Binary {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        match to.is_human_readable() {
-            true => to.serialize_str(&STANDARD.encode(&self.0)),
-            false => to.serialize_bytes(&self.0),
+        if to.is_human_readable() {
+            to.serialize_str(&STANDARD.encode(&self.0))
+        } else {
+            to.serialize_bytes(&self.0)
         }
     }
 }

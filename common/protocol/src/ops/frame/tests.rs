@@ -39,7 +39,9 @@ proptest! {
     fn events_serve_both_forms(values in prop::collection::vec((value(), value()), 0..15)) {
         let list: Vec<_> = values.into_iter().map(event).collect();
         let mut piece = Piece::default();
-        list.iter().for_each(|event| piece.push(event.clone()).expect("it fits"));
+        for event in &list {
+            piece.push(event.clone()).expect("it fits");
+        }
         for events in [piece.take(), Events::new(list.clone())] {
             prop_assert_eq!(events.bytes(), serde_json::to_vec(&list)?.len());
             let line = WatchLine::Events { id: None, events, revision: 7, more: false, mode: None };

@@ -28,7 +28,9 @@ impl Get {
     fn write(&self, to: &mut JsonObjectWriter) {
         let Self { found, item, conflict, siblings, context } = self;
         found.put("found", to);
-        item.iter().for_each(|item| item.write(to));
+        if let Some(item) = item {
+            item.write(to);
+        }
         to.some("conflict", conflict.then_some(conflict));
         to.some("siblings", Some(siblings).filter(|all| !all.is_empty()));
         to.some("context", context.as_ref());
@@ -67,8 +69,12 @@ impl Item {
         } else {
             to.text("key", key.as_bytes());
         }
-        value.iter().for_each(|value| to.text_value("value", value));
-        value_b64.iter().for_each(|value| to.base64_value("value", value));
+        if let Some(value) = value {
+            to.text_value("value", value);
+        }
+        if let Some(value) = value_b64 {
+            to.base64_value("value", value);
+        }
         to.json("create_revision", "", create_revision);
         to.json("mod_revision", "", mod_revision);
         to.json("version", "", version);

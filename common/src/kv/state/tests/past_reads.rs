@@ -24,9 +24,10 @@ fn write(state: &mut State, runs: &[PutOrDeleteStep]) {
     let author = Author::default();
     for &(first, count, stores) in runs {
         for key in (first..first + count).map(key) {
-            match stores {
-                true => state.store_at(key, b"v", None, revision, &author),
-                false => state.remove_at(key, EventKind::Delete, revision, &author),
+            if stores {
+                state.store_at(key, b"v", None, revision, &author)
+            } else {
+                state.remove_at(key, EventKind::Delete, revision, &author)
             };
         }
     }
@@ -61,7 +62,9 @@ proptest! {
         state.history.compact(floor);
         state.history.sweep(100);
         for state in [restore(&state), state] {
-            stores.iter().filter(|it| it.0 >= floor).for_each(|it| assert_finds(&state, it.0, &it.1));
+            for it in stores.iter().filter(|it| it.0 >= floor) {
+                assert_finds(&state, it.0, &it.1);
+            }
         }
     }
 }

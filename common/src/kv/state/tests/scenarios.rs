@@ -129,7 +129,9 @@ fn a_lease_of_a_key_lasts_as_long_as_a_claim_with_it() {
 #[test]
 fn a_lock_does_not_go_to_a_lease_that_ends_as_well() {
     let mut script = KvStateFixture::new();
-    (1..=3).for_each(|lease| script.grant(lease, if lease == 3 { 9_000 } else { 1_000 }));
+    for lease in 1..=3 {
+        script.grant(lease, if lease == 3 { 9_000 } else { 1_000 });
+    }
     let [first, second, third] = [1, 2, 3].map(|lease| script.claim(lease));
     script.ms = 5_000;
     let turns = script.apply(Command::Tick).turns;
@@ -140,7 +142,9 @@ fn a_lock_does_not_go_to_a_lease_that_ends_as_well() {
 #[test]
 fn the_last_holder_is_not_fenced_off_by_a_claim_that_ended_with_its_own() {
     let mut script = KvStateFixture::new();
-    (1..=2).for_each(|lease| script.grant(lease, 1_000));
+    for lease in 1..=2 {
+        script.grant(lease, 1_000);
+    }
     let [first, _] = [1, 2].map(|lease| script.claim(lease));
     script.ms = 5_000;
     script.apply(Command::Tick);
@@ -209,7 +213,9 @@ fn all_ways_to_end_keys_report_what_they_held() {
 #[test]
 fn a_later_holder_fences_off_the_one_before() {
     let mut script = KvStateFixture::new();
-    (1..=2).for_each(|lease| script.grant(lease, 9_000));
+    for lease in 1..=2 {
+        script.grant(lease, 9_000);
+    }
     let first = script.claim(1);
     script.run(Request::LeaseRevoke(NamedLease::new(LeaseId(1))));
     assert!(matches!(script.fenced_put(first), Outcome::Put { .. }));
@@ -223,7 +229,9 @@ fn a_later_holder_fences_off_the_one_before() {
 #[test]
 fn a_late_release_is_none() {
     let mut script = KvStateFixture::new();
-    (1..=3).for_each(|lease| script.grant(lease, 9_000));
+    for lease in 1..=3 {
+        script.grant(lease, 9_000);
+    }
     let [first, second, _] = [1, 2, 3].map(|lease| script.claim(lease));
     let release = || Request::Unlock(Unlock::new(key("l"), Claimant::Token(first)));
     let turns = script.apply(Command::Asked(release())).turns;

@@ -67,7 +67,9 @@ impl IsolatedDaemon {
             let free_space =
                 self.node.check_free_space(self.now, &mut self.storage, 1_000, &mut effects);
             free_space.expect("a full disk is no error");
-            inputs.drain(..).for_each(|input| self.node.step(self.now, input, &mut effects));
+            for input in inputs.drain(..) {
+                self.node.step(self.now, input, &mut effects);
+            }
             self.node.flush(self.now, &mut effects);
             let early = effects.take_early();
             let late = effects.commit(&mut self.storage).expect("free space");
@@ -108,7 +110,9 @@ impl IsolatedDaemon {
             self.now = self.now + Duration::from_millis(100);
             self.step(Input::Tick);
             let lacking = std::mem::take(&mut self.lacking);
-            lacking.into_iter().for_each(|kind| self.step(Input::written(kind, None)));
+            for kind in lacking {
+                self.step(Input::written(kind, None));
+            }
         }
     }
 
@@ -157,7 +161,9 @@ fn d7_a_protocol_that_rests_does_not_hold_up_the_log() {
         daemon.live(3);
         daemon.put("rests/a", 100);
         for round in 0..20 {
-            (0..25).for_each(|key| daemon.put(&format!("busy/{key}"), 100));
+            for key in 0..25 {
+                daemon.put(&format!("busy/{key}"), 100);
+            }
             // Between two snapshots of either there are at most 60 frames of some 250 bytes.
             let bytes = daemon.storage.wal_bytes();
             assert!(bytes <= 8 * SEGMENT_BYTES, "{mode:?}, round {round}: {bytes} bytes");

@@ -171,7 +171,9 @@ fn r1_term_and_vote_outlive_the_frame_that_saved_them() {
 fn r1_a_torn_frame_takes_no_vote_with_it() {
     let mut storage = founded();
     save(&mut storage, &[Record::Raft(vote(5))]);
-    (1..=40).for_each(|position| save(&mut storage, &[Record::Causal(written(position))]));
+    for position in 1..=40 {
+        save(&mut storage, &[Record::Causal(written(position))]);
+    }
     storage.release(Kind::Causal, 40).expect("removed");
     storage.disk.set_syncs(false);
     save(&mut storage, &[Record::Causal(write(41, vec![3; 1_000]))]);
@@ -210,8 +212,12 @@ fn d7_a_frame_goes_when_both_snapshots_have_it() {
 fn d7_what_was_saved_anew_holds_up_nothing_where_it_was() {
     for restarts in [false, true] {
         let mut storage = founded();
-        (1..=3).for_each(|index| save(&mut storage, &[Record::Raft(entry(index))]));
-        (1..=60).for_each(|position| save(&mut storage, &[Record::Causal(written(position))]));
+        for index in 1..=3 {
+            save(&mut storage, &[Record::Raft(entry(index))]);
+        }
+        for position in 1..=60 {
+            save(&mut storage, &[Record::Causal(written(position))]);
+        }
         let bytes = storage.wal_bytes();
         storage.release(Kind::Causal, 60).expect("nothing to remove");
         assert_eq!(storage.wal_bytes(), bytes, "it has the only copy of entry 3");

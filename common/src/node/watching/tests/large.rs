@@ -54,7 +54,9 @@ fn assert_flat(size: usize, looks: impl Fn(&mut WatchTestNode, usize) -> usize) 
 #[test]
 fn a_read_of_the_past_does_not_pay_for_later_versions() {
     assert_flat(20, |served, rounds| {
-        (0..rounds).for_each(|_| served.fill("k", 10, "v"));
+        for _ in 0..rounds {
+            served.fill("k", 10, "v");
+        }
         work_counter::of(|| {
             let page = served.scan(r#""prefix":"k","revision":2"#).expect("it is kept");
             assert_eq!(page.items.iter().map(|it| it.version).collect::<Vec<_>>(), [1; 10]);
@@ -66,7 +68,9 @@ fn a_read_of_the_past_does_not_pay_for_later_versions() {
 fn a_resumed_watch_does_not_pay_for_other_keys() {
     assert_flat(5, |served, rounds| {
         served.put("quiet/a");
-        (0..rounds).for_each(|_| served.fill("k", 50, "v"));
+        for _ in 0..rounds {
+            served.fill("k", 50, "v");
+        }
         served.submit(r#"{"op":"delete","key":"quiet/a"}"#);
         served.submit(r#"{"op":"watch","id":1,"prefix":"quiet/","from":2}"#);
         let looks = work_counter::of(|| served.read());
@@ -134,7 +138,9 @@ fn a_paused_watch_continues_after_a_compaction_but_a_new_one_does_not_begin() {
 #[test]
 fn a_list_under_way_outlasts_a_compaction_until_it_pauses() {
     let mut served = WatchTestNode::by(Mode::Raft);
-    ["k1", "k2", "k3"].iter().for_each(|it| served.fill(it, 1, &"v".repeat(900_000)));
+    for it in &["k1", "k2", "k3"] {
+        served.fill(it, 1, &"v".repeat(900_000));
+    }
     assert!(served.scan(r#""prefix":"k""#).is_some_and(|page| page.cut));
     served.submit(r#"{"op":"delete","prefix":"k"}"#);
     served.compact_all();

@@ -82,7 +82,9 @@ impl LeaseAgeRecovery {
             && lowest.len() == ages_ms.len()
         {
             poll.on_answer(voter);
-            lowest.iter_mut().zip(ages_ms).for_each(|(lowest, age)| *lowest = *age.min(lowest));
+            for (lowest, age) in lowest.iter_mut().zip(ages_ms) {
+                *lowest = *age.min(lowest);
+            }
         }
     }
 

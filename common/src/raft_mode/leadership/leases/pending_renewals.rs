@@ -122,7 +122,9 @@ impl PendingLeaseRenewals {
     }
 
     pub(super) fn repeat(&mut self, out: &mut RaftResponder<'_>) {
-        self.polls.iter_mut().for_each(|poll| poll.repeat(out));
+        for poll in &mut self.polls {
+            poll.repeat(out);
+        }
     }
 
     pub(super) fn on_polled(&mut self, voter: NodeId, number: u64) {

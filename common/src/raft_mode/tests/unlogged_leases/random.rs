@@ -59,7 +59,9 @@ impl LeaseSimulation {
     fn act(&mut self) {
         let count = self.cluster.nodes.len() as u64;
         self.cluster.now = self.cluster.now + HEARTBEAT / 4;
-        (1..=count).for_each(|node| self.cluster.live(node));
+        for node in 1..=count {
+            self.cluster.live(node);
+        }
         let node = 1 + self.below(count);
         let recent = self.below(6);
         let request = match self.below(200) {

@@ -93,7 +93,9 @@ impl RewritableCommandLine {
     pub(crate) fn replacing(mut self, old: &str, new: &str) -> Self {
         let own = self.flags.iter_mut().filter(|flag| !scan::is_global(&flag.name));
         let words = self.operands.iter_mut().chain(own.filter_map(|flag| flag.value.as_mut()));
-        words.filter(|word| *word == old).for_each(|word| *word = new.into());
+        for word in words.filter(|word| *word == old) {
+            *word = new.into();
+        }
         self
     }
 
@@ -228,7 +230,9 @@ impl RewritableCommandLine {
 impl fmt::Display for RewritableCommandLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("distdbctl")?;
-        self.words().iter().try_for_each(|word| write!(f, " {}", quoted(word)))?;
+        for word in &self.words() {
+            write!(f, " {}", quoted(word))?;
+        }
         f.write_str(&self.tail)
     }
 }

@@ -143,7 +143,9 @@ fn list_flags(line: &mut RewritableCommandLine) -> CliTranslationResult {
         Some(_) => return Err(CliTranslationError::Unknown),
     };
     if !line.has(&["--count"]) {
-        field.into_iter().for_each(|field| line.add("--sort-by", Some(field.as_ref())));
+        if let Some(field) = field {
+            line.add("--sort-by", Some(field.as_ref()));
+        }
         if is_reversed {
             line.add("--reverse", None);
         }

@@ -70,6 +70,8 @@ fn read(path: &Path, at: Option<Moment>, output: &CliOutputStreams) -> Result<Co
         RestoreError::Damage(damage) => unreadable(&path.join(&damage.file), &damage.error),
         RestoreError::Other(error) => unreadable(path, &error),
     })?;
-    doubts.iter().for_each(|doubt| output.note(&format!("warning: {doubt}")));
+    for doubt in &doubts {
+        output.note(&format!("warning: {doubt}"));
+    }
     Ok(restored.contents)
 }

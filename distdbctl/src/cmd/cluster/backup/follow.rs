@@ -68,7 +68,9 @@ pub(super) fn follow(
     loop {
         let begun = Instant::now();
         let stepped = follower.step(Time(begun - origin), &mut |it| node.call(spec, it));
-        follower.notices().for_each(|notice| output.note(&notice.to_string()));
+        for notice in follower.notices() {
+            output.note(&notice.to_string());
+        }
         match stepped.map_err(|error| explain(error, directory)) {
             Ok(()) => {
                 failing_since = None;

@@ -43,9 +43,10 @@ pub(super) fn show(
         return summarize(only.map_err(|error| unreadable(path, &error))?.head, output);
     }
     let BackupDirectorySummary { names, scans, spans } = BackupDirectorySummary::of(path)?;
-    let exit = match as_spans || output.is_for_people() {
-        true => show_spans(&spans, output)?,
-        false => show_chains(&scans, &spans, output)?,
+    let exit = if as_spans || output.is_for_people() {
+        show_spans(&spans, output)?
+    } else {
+        show_chains(&scans, &spans, output)?
     };
     note_replaced(path, &names, output);
     note_short(path, &scans, output);
@@ -110,7 +111,9 @@ fn report(
 ) -> Result<(), CliError> {
     let to_error = |it: &Damage| unreadable(&directory.join(&it.file), &it.error);
     let last = damages.pop();
-    damages.iter().for_each(|damage| output.note(&to_error(damage).to_string()));
+    for damage in &damages {
+        output.note(&to_error(damage).to_string());
+    }
     last.map_or(Ok(()), |damage| Err(to_error(&damage)))
 }
 

@@ -49,7 +49,9 @@ pub(super) fn show_spans(
         let mut legend: Vec<_> = spans.iter().map(|span| describe(span.cover)).collect();
         legend.sort_unstable();
         legend.dedup();
-        legend.iter().for_each(|(name, meaning)| output.note(&format!("{name}: {meaning}")));
+        for (name, meaning) in &legend {
+            output.note(&format!("{name}: {meaning}"));
+        }
     }
     Ok(exit)
 }

@@ -64,9 +64,10 @@ pub(crate) fn rotate_keys(
     all: bool,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let (begun, absent) = match all {
-        true => begin_all_rotations(client)?,
-        false => (vec![client.call(&Request::MemberRotateKey(RotateKey { member }))?], Vec::new()),
+    let (begun, absent) = if all {
+        begin_all_rotations(client)?
+    } else {
+        (vec![client.call(&Request::MemberRotateKey(RotateKey { member }))?], Vec::new())
     };
     let has_new_key = |it: &MemberStatus, is_any_down: bool| {
         let is_announced = it.next_key.is_some() && is_any_down;

@@ -13,7 +13,9 @@ pub(super) fn text(status: &Status, members: &[MemberStatus]) -> String {
     let rows = members.iter().map(|member| row(status, member));
     let mut rows: Vec<_> = [header].into_iter().chain(rows).map(Vec::from).collect();
     if status.zones.is_empty() {
-        rows.iter_mut().for_each(|row| drop(row.remove(ZONE_COLUMN)));
+        for row in &mut rows {
+            drop(row.remove(ZONE_COLUMN));
+        }
     }
     let Status { node, keys, revision, .. } = status;
     let noun = if *keys == 1 { "key" } else { "keys" };

@@ -54,7 +54,9 @@ pub(super) fn read(
             return Err(in_file(path, wrong(line, &format!("the key {key} is set twice"))));
         }
     }
-    entries.warnings().for_each(|warning| output.note(&warning));
+    for warning in entries.warnings() {
+        output.note(&warning);
+    }
     Ok(values)
 }
 

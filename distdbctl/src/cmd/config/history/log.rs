@@ -68,7 +68,9 @@ pub(crate) fn print(
     };
     let shown = &rows[rows.len().saturating_sub(limit)..];
     if shown.len() < limit || shown.first().is_some_and(|row| row.version.revision < floor) {
-        cut_at(floor).iter().for_each(|warning| output.note(warning));
+        for warning in &cut_at(floor) {
+            output.note(warning);
+        }
     }
     for page in shown.chunks(ALIGNED_ROWS) {
         let mut lines = Vec::new();

@@ -223,10 +223,9 @@ impl ImportDocumentReader {
                 empty.push(key);
             }
         }
-        empty
-            .iter()
-            .flatten()
-            .for_each(|key| self.entries.remarks.add(ImportWarning::NoValue, key));
+        for key in empty.iter().flatten() {
+            self.entries.remarks.add(ImportWarning::NoValue, key);
+        }
         Ok(())
     }
 

@@ -102,7 +102,9 @@ impl ImportTarget {
             let add = |line| Request::Add(Element::new(key.clone(), part(line)));
             let mut lines = value.as_bytes().split(|byte| *byte == b'\n');
             let last = lines.next_back().unwrap_or_default();
-            lines.try_for_each(|line| self.client.call::<reply::Written>(&add(line)).map(drop))?;
+            for line in lines {
+                self.client.call::<reply::Written>(&add(line)).map(drop)?;
+            }
             add(last)
         } else if !self.is_conflict(&key, rule.mode())? {
             let if_absent =

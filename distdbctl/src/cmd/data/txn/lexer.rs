@@ -265,7 +265,9 @@ impl<'a> TxnLexer<'a> {
             ("'", _) => lines.into_bytes(),
             ("\"", TxnDialect::Own | TxnDialect::Uncommented) => {
                 let (text, warning) = escapes::double_quoted(&lines);
-                warning.into_iter().for_each(|what| self.warn(start, what));
+                if let Some(what) = warning {
+                    self.warn(start, what);
+                }
                 text.into_bytes()
             }
             (_, _) => dollar_quote::unescape_all(lines.as_bytes()).map_err(|_| {

@@ -23,9 +23,10 @@ enum TxnJsonOutput {
 }
 
 pub(super) fn answer(request: &Request, line: &[u8]) -> Result<Box<dyn PrintableAnswer>, CliError> {
-    let json = match matches!(request, Request::Txn(_)) {
-        true => TxnJsonOutput::Simple(decode::result(line)?),
-        false => TxnJsonOutput::General(decode::result(line)?),
+    let json = if matches!(request, Request::Txn(_)) {
+        TxnJsonOutput::Simple(decode::result(line)?)
+    } else {
+        TxnJsonOutput::General(decode::result(line)?)
     };
     let done = txn::result(request, line)?;
     let mut lines = Vec::new();

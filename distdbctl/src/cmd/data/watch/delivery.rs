@@ -278,7 +278,9 @@ fn last_of_each_key(events: Vec<WatchEvent>) -> Vec<WatchEvent> {
 }
 
 fn print(events: &[WatchEvent], output: &mut CliOutputStreams) -> Result<(), CliError> {
-    events.iter().try_for_each(|event| output.answer(event).map(drop))?;
+    for event in events {
+        output.answer(event).map(drop)?;
+    }
     output.flush()
 }
 

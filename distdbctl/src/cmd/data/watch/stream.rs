@@ -58,7 +58,9 @@ impl ResumingWatch {
 
     /// Skips the first revision up to this key, which was already handled.
     pub(super) fn pass_over(&mut self, last: Option<Key>) {
-        last.into_iter().for_each(|last| self.watches.pass_over(0, last));
+        if let Some(last) = last {
+            self.watches.pass_over(0, last);
+        }
     }
 
     pub(super) fn as_fd(&self) -> Option<BorrowedFd<'_>> {

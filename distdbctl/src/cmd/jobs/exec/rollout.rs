@@ -187,7 +187,9 @@ fn obey(
     while command.is_running() {
         match link.receive() {
             Ok(RolloutOrder::Check) => {
-                health.verify(command).into_iter().for_each(|it| link.send(it));
+                if let Some(it) = health.verify(command) {
+                    link.send(it);
+                }
             }
             Ok(RolloutOrder::Try(new)) => {
                 if let Err(why) = command.check_start(&new) {

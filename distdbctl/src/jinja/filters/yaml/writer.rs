@@ -72,7 +72,9 @@ impl YamlWriter {
                 if self.column > self.width {
                     self.indent(inner);
                 }
-                name.iter().try_for_each(|name| self.name(name, true))?;
+                for name in name {
+                    self.name(name, true)?;
+                }
                 self.value(part, Some(inner), true)?;
             }
             self.put(if is_map(value) { "}" } else { "]" });

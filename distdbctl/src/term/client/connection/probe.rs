@@ -112,7 +112,9 @@ mod tests {
     fn a_silent_connection_is_probed_once_and_then_given_up() -> io::Result<()> {
         let (ours, mut theirs) = UnixStream::pair()?;
         let mut state = SshProbeState { is_active: true, ..SshProbeState::default() };
-        (0..SILENT_TICKS_MAX).for_each(|_| state.tick(&ours));
+        for _ in 0..SILENT_TICKS_MAX {
+            state.tick(&ours);
+        }
         assert!(state.has_given_up);
         let mut sent = Vec::new();
         theirs.read_to_end(&mut sent)?;
@@ -126,7 +128,9 @@ mod tests {
         let (ours, mut theirs) = UnixStream::pair()?;
         theirs.write_all(b"{}\n")?;
         let mut state = SshProbeState { is_active: true, ..SshProbeState::default() };
-        (0..SILENT_TICKS_MAX).for_each(|_| state.tick(&ours));
+        for _ in 0..SILENT_TICKS_MAX {
+            state.tick(&ours);
+        }
         assert!(!state.has_given_up);
         Ok(())
     }

@@ -103,7 +103,9 @@ fn writers_side_by_side_lose_nothing() {
         })
     };
     let writers: Vec<_> = (1..=WRITERS).map(write).collect();
-    writers.into_iter().for_each(|writer| writer.join().unwrap());
+    for writer in writers {
+        writer.join().unwrap();
+    }
     let all: Vec<_> = (1..=WRITERS).map(|node| (node, ROUNDS)).collect();
     assert_eq!(file.load(), Ok(seen(&all, WRITERS * ROUNDS + ROUNDS)));
     assert_eq!(entries(&dir), 1);

@@ -93,6 +93,8 @@ impl WatchFeedSubscriptions {
 
 impl Drop for WatchFeedUsage {
     fn drop(&mut self) {
-        self.watches.keys().for_each(|id| self.feed.cancel(*id));
+        for id in self.watches.keys() {
+            self.feed.cancel(*id);
+        }
     }
 }

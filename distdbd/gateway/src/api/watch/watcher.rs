@@ -179,7 +179,9 @@ impl EtcdWatchState {
             && events.iter().any(|event| event.prev_kv.is_some())
             && Box::pin(kv::is_compacted(&CallContext::new(node, TIMEOUT), revision - 1)).await?
         {
-            events.iter_mut().for_each(|event| event.prev_kv = None);
+            for event in &mut events {
+                event.prev_kv = None;
+            }
         }
         metrics::EVENTS.add(events.len());
         self.advance(revision);

@@ -67,7 +67,9 @@ fn long_frames_of_several_lanes_arrive_intact_and_in_the_order_of_their_lanes() 
         let requests = [ask(1, Ask::Propose(vec![7; bytes].into())), ask(2, Ask::Read)];
         let long = long_append(4 * SHORT_FRAME_BYTES_MAX);
         let mut backlog = LinkBacklog::new(true);
-        requests.iter().chain([&long]).for_each(|it| backlog.push(parcel(it, false)));
+        for it in requests.iter().chain([&long]) {
+            backlog.push(parcel(it, false));
+        }
         let (log, others): (Vec<_>, Vec<_>) = arrived(backlog, Vec::new())
             .into_iter()
             .partition(|it| MessageLane::of(it) == MessageLane::Log);
@@ -108,7 +110,9 @@ fn a_peer_without_fragments_gets_a_long_frame_in_one_piece() {
 /// The order in which these leave, if they all wait.
 fn sent(messages: &[Message]) -> Vec<Message> {
     let mut backlog = LinkBacklog::new(true);
-    messages.iter().for_each(|message| backlog.push(parcel(message, false)));
+    for message in messages {
+        backlog.push(parcel(message, false));
+    }
     arrived(backlog, Vec::new())
 }
 

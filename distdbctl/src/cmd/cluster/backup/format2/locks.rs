@@ -54,14 +54,17 @@ pub(super) fn lock_names(directory: &Path, leases: &BTreeSet<LeaseId>) -> LockCl
             // A lock is its name, the number of its claims, and the first claim with its token.
             let head = snapshot_head(&directory.join(file)).unwrap_or_default();
             let locks = (0..head.len()).filter_map(|at| postcard::from_bytes(&head[at..]).ok());
-            locks.for_each(|(name, [_, _], lease, sharing): (_, [u64; 2], _, _)| {
+            for lock in locks {
+                let (name, _, lease, sharing): (_, [u64; 2], _, _) = lock;
                 add((name, lease, sharing));
-            });
+            }
         } else if file.starts_with("wal-") {
             let log = fs::read(directory.join(file)).unwrap_or_default();
             let starts = memchr::memmem::find_iter(&log, &LOCK_COMMAND);
             let claim = |at| postcard::from_bytes(&log[at + LOCK_COMMAND.len()..]).ok();
-            starts.filter_map(claim).for_each(&mut add);
+            for found in starts.filter_map(claim) {
+                add(found);
+            }
         }
     }
     names

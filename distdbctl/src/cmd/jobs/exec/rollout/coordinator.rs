@@ -139,13 +139,17 @@ impl RolloutCoordinator {
         if !self.store.names(records.failed.as_ref(), current)? {
             records.failed = None;
         }
-        records.failed.iter_mut().for_each(|it| current.renew(it));
+        if let Some(it) = &mut records.failed {
+            current.renew(it);
+        }
         self.skipped.take_if(|it| self.is_healthy || it.variables != current.variables);
         if current.variables == self.own.variables {
             self.own = current.clone();
             self.has_own_failed = records.failed.is_some();
             if self.store.names(records.good.as_ref(), current)? {
-                records.good.iter_mut().for_each(|it| current.renew(it));
+                if let Some(it) = &mut records.good {
+                    current.renew(it);
+                }
             } else if self.is_healthy && records.trying.is_none() && records.failed.is_none() {
                 records.good = Some(current.to_record());
             }
