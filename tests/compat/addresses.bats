@@ -1,5 +1,6 @@
 #!/usr/bin/env bats
-# Detected addresses beside the daemons of a release, in DISTDB_RELEASED_BIN, which dial nobody back.
+# Detected addresses beside the daemons of a release, in DISTDB_RELEASED_BIN. Before 0.5.0, they
+# dial nobody back.
 
 load ../bats/common
 load ../bats/network
@@ -68,6 +69,7 @@ add_address_undialled() {
 }
 
 @test "an upgrade keeps an address that works, and a guess that brings no link is undone" {
+    [[ $("$released" --version) == *' 0.'[234].* ]] || skip 'the release dials back, so nobody guesses'
     form_released
     read -r first second n < <(by_id)
     # Its connections leave from an address at which it can't be reached.
