@@ -5,6 +5,7 @@
 load common
 load agents
 load ../compat/interface
+load ../compat/rollouts
 load ../compat/versions
 
 mode=raft
@@ -101,17 +102,30 @@ has_zone() {
 
 # What no backup has. The agents need no new token, and keep their roles.
 has_version_3_data() {
-    local it
     answers_as_recorded node1 cluster
     answers_as_recorded node2 cluster
+    agents_connect agent
+}
+
+# Starts the agents old-$1 and new-$1 on their recorded directories.
+agents_connect() {
+    local it agent
     for it in old new; do
-        mv "data-$it-agent" "$dir"
-        start_agent $it-agent --join "$(address node1)"
-        holds $it-agent $it/raft/one 1
-        expect 77 ctl --node $it-agent get $it/long
-        kill_node $it-agent
-        mv "$dir/data-$it-agent" .
+        agent=$it-$1
+        mv "data-$agent" "$dir"
+        start_agent "$agent" --join "$(address node1)"
+        holds "$agent" $it/raft/one 1
+        expect 77 ctl --node "$agent" get $it/long
+        kill_node "$agent"
+        mv "$dir/data-$agent" .
     done
+}
+
+# The rebuilt agents have replaced their namesakes.
+has_version_4_data() {
+    agents_connect rebuilt
+    rollouts_go_on node1 old
+    rollouts_go_on node2 new
 }
 
 open_data_directories() {
@@ -125,6 +139,7 @@ open_data_directories() {
     answers_as_recorded node1 durable members
     answers_as_recorded node2 durable members
     [ "$version" -lt 3 ] || has_version_3_data
+    [ "$version" -lt 4 ] || has_version_4_data
     works_off_the_queue node2
     [ "$(ctl --node node1 incr new/counter/key --acks all)" = 4 ]
     holds node2 new/counter/key 4
@@ -204,6 +219,7 @@ restore_one_off() {
     restore whole one-off.backup
     answers_as_recorded whole durable broadcast
     [ "$version" -lt 3 ] || renews_without_a_write whole
+    [ "$version" -lt 4 ] || rollouts_go_on whole new
     works_off_the_queue whole
     # It is a new cluster.
     [ "$(of whole status raft.cluster_version)" = "$NEWEST" ]
@@ -223,4 +239,67 @@ restore_followed() {
 
 @test "the released continuous backups restore the newest and an earlier revision" {
     for_each_release restore_followed
+}
+
+# A write and a lock get higher numbers than all that the restored cluster has recorded.
+continues_above_recorded() {
+    local node=$1 highest revision token
+    highest=$(jq -s '[.. | objects | .mod_revision, .token | numbers] | max' restored.ndjson)
+    [ ${#highest} = 16 ]
+    revision=$(ctl --node "$node" put later v -v)
+    [ "$revision" -gt "$highest" ]
+    token=$(ctl --node "$node" lock later -- printenv DISTDB_TOKEN)
+    [ "$token" -gt "$highest" ]
+}
+
+# Two seats are free, so only its recorded setting makes a member an observer.
+has_both_observers() {
+    has_role restored old-observer observer
+    has_role restored new-observer observer
+}
+
+open_restored_directories() {
+    local node
+    # Earlier releases have no such recording.
+    [ "$version" -ge 4 ] || return 0
+    reopen restored
+    wait_for restored synced
+    # Until the observers run, their settings can only come from the data.
+    has_both_observers
+    for node in old-observer new-observer; do
+        reopen $node --join "$(address restored)" --observer --forget-after never --seat-after 1h
+    done
+    for node in restored old-observer new-observer; do
+        wait_for $node members=3
+        answers_as_recorded $node restored restored-members
+    done
+    [ "$(of restored status raft.cluster_version)" = "$version" ]
+    rollout_stays_halted old-observer old restored
+    continues_above_recorded new-observer
+    [ "$(ctl --node restored upgrade finalize)" = "$(finalized_message)" ]
+    has_both_observers
+    eventually have_one_state restored old-observer new-observer
+}
+
+@test "the released directories of a restored cluster keep its revisions and its observers" {
+    for_each_release open_restored_directories
+}
+
+restore_again() {
+    [ "$version" -ge 4 ] || return 0
+    ctl backup verify restored.backup
+    restore whole restored.backup
+    answers_as_recorded whole restored
+    rollout_stays_halted whole new restored
+    continues_above_recorded whole
+    ctl backup verify restored-follow
+    restore newest restored-follow
+    answers_as_recorded newest restored
+    restore earlier restored-follow --at "$(<restored-earlier.revision)"
+    answers_as_recorded earlier restored-earlier
+    continues_above_recorded earlier
+}
+
+@test "the released backups of a restored cluster restore again, and its revisions never repeat" {
+    for_each_release restore_again
 }

@@ -57,12 +57,18 @@ metrics() {
     metric_names <scraped
 }
 
-# Only an agent's own port has them.
+# Those of an agent's own port, and those that a member has only while there are agents.
 agent_metrics() {
     local url
     start_agent agent --join "$(invite node1 --agent web)" --metrics 127.0.0.1:0
     url=http://$(grep -m 1 -oP 'serving metrics address=\K\S+' agent.log)
     fetch /metrics | metric_names
+    eventually has_agent_counts
+    grep -E '^(# TYPE )?distdb_agents' scraped | metric_names
+}
+
+has_agent_counts() {
+    ctl --node node1 metrics >scraped && grep -q '^distdb_agents' scraped
 }
 
 metric_names() {

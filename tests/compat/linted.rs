@@ -15,5 +15,8 @@ mod released_0_3;
 #[expect(clippy::print_stdout, reason = "a program for a terminal")]
 #[path = "releases/4c3e4c07/program/main.rs"]
 mod released_0_4;
+#[expect(clippy::print_stdout, reason = "a program for a terminal")]
+#[path = "releases/6d322d33/program/main.rs"]
+mod released_0_5;
 #[path = "releases/9460991/program/requests.rs"]
 mod requests;

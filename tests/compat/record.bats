@@ -5,6 +5,7 @@
 load ../bats/common
 load ../bats/agents
 load interface
+load rollouts
 
 mode=raft
 # The command lines take thousands of probes.
@@ -76,6 +77,7 @@ END
     ctl --node node2 put "$it/siblings/key" right --context "$context" --acks all
     fill_version_2 "$it" "$lease"
     fill_version_3 "$it"
+    fill_version_4 "$it"
     fill_queue "$it"
     ctl member invite --name "$it-node"
 }
@@ -113,6 +115,24 @@ fill_version_3() {
     ctl secret >removed.secret
     ctl secret add - <removed.secret
     ctl secret remove - <removed.secret
+}
+
+fill_version_4() {
+    local it=$1 token
+    large_transaction "$it" | ctl batch >/dev/null
+    fill_rollouts "$it"
+    # A rebuilt machine replaces its namesake.
+    token=$(invite node1 --agent "$it" --uses 2)
+    start_agent "$it-rebuilt" --join "$token"
+    kill_node "$it-rebuilt"
+    rm -r "data-$it-rebuilt"
+    start_agent "$it-rebuilt" --join "$token"
+}
+
+# It has more than 512 steps. Its answer is stored too.
+large_transaction() {
+    jq -cn --arg it "$1" '{op: "transact", once: "\($it)-large",
+        "then": [range(513) | {op: "incr", key: "\($it)/large/\(. % 100)"}]}'
 }
 
 # It has the form of a bcrypt hash. The daemon only compares it.
@@ -203,7 +223,8 @@ questions() {
         printf '{"op":"incr","key":"%s/raft/count","delta":7,"once":"%s"}\n' "$it" "$it"
     done
     version_3_questions "$@"
-    of node1 lease_list 'leases[] | {op: "lease_show", lease} | tojson'
+    version_4_questions "$@"
+    of "$DISTDB_NODE" lease_list 'leases[] | {op: "lease_show", lease} | tojson'
 }
 
 version_3_questions() {
@@ -216,6 +237,15 @@ version_3_questions() {
         printf '{"op":"scan","prefix":{"b64":"%s"}}\n' "$prefix"
         printf '{"op":"history","key":{"b64":"%s"}}\n' \
             "$(printf '%s/bytes/\0\377' "$it" | base64)" "$(printf '%s/bytes/\ngone' "$it" | base64)"
+    done
+}
+
+version_4_questions() {
+    local it
+    for it; do
+        printf '{"op":"list","prefix":"%s"}\n' "rollout/$it-" "$it/rollouts/"
+        printf '{"op":"scan","prefix":"%s/large/","checksum":0}\n' "$it"
+        large_transaction "$it"
     done
 }
 
@@ -238,24 +268,76 @@ record_answers() {
         | del(.result | .. | objects
             | (.remaining_ms, .context, .address, .state, .seen_ms, .expires_ms, .age_ms))
         | del(.result.members[]?.role, .result.login.token, .result.login.credential)
+        | del(.result.agents[]? | (.connected, .member, .away_since_ms))
         | del(select(.request.op == "scan").result.revision)' >"data/$1.ndjson"
 }
 
+# A state of this size gets a snapshot only after several entries, so each call adds one.
 has_snapshots() {
+    ctl --node "$1" incr padding
     [ "$(of "$1" status snapshot_index)" -ge "$2" ] && ls "data-$1"/causal-*
 }
 
+# is_followed CONTINUOUS ONE_OFF
 is_followed() {
-    [ "$(hash_of data/follow)" = "$(hash_of data/one-off.backup)" ]
+    [ "$(hash_of "$1")" = "$(hash_of "$2")" ]
 }
 
 hash_of() {
     ctl backup verify "$1" -o json | jq .hash
 }
 
+# Restores the one-off backup, and adds to it. The new revisions and tokens have 16 digits.
+record_restored_cluster() {
+    local -x DISTDB_NODE=restored
+    local applied follower
+    start_node restored --restore data/one-off.backup --snapshot-every 1
+    wait_for restored synced
+    # With a free seat, a member is an observer only by its own setting.
+    ctl member seats 3
+    fill_restored old
+    applied=$(of restored status applied_index)
+    eventually has_snapshots restored "$applied"
+    kill_node restored
+    start_node restored
+    wait_for restored synced
+    background "$bin/distdbctl" backup --follow data/restored-follow
+    follower=$helper
+    eventually ctl backup verify data/restored-follow
+    ctl put old/raft/name dave -v >data/restored-earlier.revision
+    grep -xE '[0-9]{16}' data/restored-earlier.revision
+    printf '{"op":"list","prefix":"%s/raft/"}\n' old new | record_answers restored-earlier
+    fill_restored new
+    restored_questions old new | record_answers restored
+    echo '{"op":"members"}' | record_answers restored-members
+    ctl backup data/restored.backup
+    eventually is_followed data/restored-follow data/restored.backup
+    kill -KILL "$follower"
+}
+
+fill_restored() {
+    local it=$1 lease
+    # It joins first, because that causes a snapshot. Its invitation would allow a vote.
+    start_node "$it-observer" --join "$(invite restored)" --observer --forget-after never --seat-after 1h
+    eventually has_role restored "$it-observer" observer
+    wait_for "$it-observer" synced
+    lease=$(ctl lease grant $TTL)
+    ctl batch <<END
+put $it/raft/name restored
+put $it/raft/restored v --lease $lease
+{"op":"lock","name":"$it/restored","lease":"$lease","value":"holder"}
+END
+    fill_halted_rollout "$it" restored
+}
+
+restored_questions() {
+    questions "$@"
+    printf '{"op":"leader","name":"%s/restored"}\n' "$@"
+}
+
 # Each kind of data is stored twice: below old/ in the snapshots, and below new/ in the log.
 @test "the stored data" {
-    export DISTDB_NODE=node1 DISTDB_SEGMENT_SIZE=64K
+    export DISTDB_NODE=node1 DISTDB_SEGMENT_SIZE=64K DISTDB_REPLACE_AFTER=2s
     mkdir data
     echo a >data/node1.zone
     echo b >data/node2.zone
@@ -289,11 +371,12 @@ hash_of() {
     echo '{"op":"members"}' | record_answers members
     cluster_questions | record_answers cluster
     ctl backup data/one-off.backup
-    eventually is_followed
+    eventually is_followed data/follow data/one-off.backup
     kill -KILL "$follower"
+    record_restored_cluster
     mode=broadcast start_node lone --bootstrap
     echo '{"op":"members"}' | DISTDB_NODE=lone record_answers lone
-    for name in {old,new}-agent node1 node2 lone; do
+    for name in {old,new}-{agent,rebuilt} node1 node2 restored {old,new}-observer lone; do
         kill_node "$name"
         mv "data-$name" data
     done
