@@ -68,7 +68,7 @@ pub(crate) fn print(
     };
     let shown = &rows[rows.len().saturating_sub(limit)..];
     if shown.len() < limit || shown.first().is_some_and(|row| row.version.revision < floor) {
-        for warning in &cut_at(floor) {
+        if let Some(warning) = &cut_at(floor) {
             output.note(warning);
         }
     }
