@@ -3,7 +3,7 @@
 # shellcheck shell=bash disable=SC2154
 
 # This tree's cluster version.
-NEWEST=4
+NEWEST=5
 
 # Sets $version to that of a new cluster of the daemon in $released.
 read_released_version() {

@@ -9,7 +9,7 @@ use crate::modes::Mode;
 
 /// The newest version that this node knows: of entries, messages and files. It uses a version only
 /// once the cluster has agreed on it ([`crate::node::Node::cluster_version`]).
-pub const PROTOCOL: u32 = 4;
+pub const PROTOCOL: u32 = 5;
 
 /// The oldest version that it can run beside. A cluster rolls from any release in one upgrade.
 pub const PROTOCOL_MIN: u32 = 1;
@@ -101,6 +101,9 @@ pub struct Received {
 }
 
 /// Why a hello is not accepted. Nothing was changed.
+///
+/// The texts are part of the wire protocol: a peer gets only the text, as [`Refused::reason`], and
+/// released versions compare it with their own. Never reword a variant that has no fields.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
     /// There is no common version.
@@ -226,6 +229,33 @@ mod tests {
             purpose: Purpose::Messages,
             heartbeat: Duration::from_millis(100),
             clock: 0,
+        }
+    }
+
+    /// These are the texts of the releases.
+    #[test]
+    fn the_refusals_that_peers_compare_keep_their_texts() {
+        let pinned = [
+            (HelloError::Itself, "it is this node itself"),
+            (HelloError::Stranger, "it is not a member and has to join first"),
+            (HelloError::Removed, "it was removed from the cluster"),
+            (HelloError::NoCluster, "neither node has joined a cluster"),
+            (
+                HelloError::Copy,
+                "a node with the same id is connected from another address; is its data directory \
+                 a copy?",
+            ),
+            (
+                HelloError::Split,
+                "a recovery has split the cluster between these nodes; see distdbctl help recover",
+            ),
+            (
+                HelloError::Excluded,
+                "the dialled node has a twin, and stays out; run distdbctl explain there",
+            ),
+        ];
+        for (error, text) in pinned {
+            assert_eq!(error.to_string(), text);
         }
     }
 
