@@ -262,6 +262,14 @@ impl Protocol for Causal {
             | Input::Verified { .. }
             | Input::Newcomer(..)
             | Input::Knocked(_)
+            | Input::AnnounceStop
+            | Input::SnapshotProgress { .. }
+            | Input::OwnAddress(_)
+            | Input::Enrol(_)
+            | Input::AgentLink { .. }
+            | Input::PortClosed(_)
+            | Input::KeepChangesAfter(_)
+            | Input::LastBackup(_)
             | Input::KeyMade(_)
             | Input::Forming(_)
             | Input::Reception(_)

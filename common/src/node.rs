@@ -301,6 +301,14 @@ impl Node {
                 self.step_all(now, &input, effects);
             }
             Input::Knocked(peer) => self.on_knocked(now, peer),
+            Input::AnnounceStop => self.on_announce_stop(effects),
+            Input::OwnAddress(address) => self.on_own_address(address, effects),
+            Input::SnapshotProgress { to, bytes } => self.on_snapshot_progress(now, to, bytes),
+            Input::Enrol(request) => self.on_enrol_request(*request, effects),
+            Input::AgentLink { index, is_up } => self.on_agent_link(now, index, is_up),
+            Input::PortClosed(member) => self.on_port_closed(now, member),
+            Input::KeepChangesAfter(revision) => self.keep_changes_after(revision),
+            Input::LastBackup(last) => self.hear_of_backup(now, last),
             Input::Start
             | Input::PeerDown(_)
             | Input::KeyMade(_)
@@ -384,7 +392,7 @@ impl Node {
         self.policy = Some(policy);
     }
 
-    /// Reports how many bytes of a snapshot were sent to a member so far, for `explain`.
+    /// Handles [`Input::SnapshotProgress`], and is its released form.
     #[doc(hidden)]
     pub fn on_snapshot_progress(&mut self, now: Time, to: NodeId, bytes: u64) {
         if let Some(it) = &mut self.raft_mode {
@@ -392,10 +400,14 @@ impl Node {
         }
     }
 
-    /// Replaces the address that this node advertises. Its links stay.
+    /// The released form of [`Input::OwnAddress`].
     #[doc(hidden)]
     pub fn set_address(&mut self, address: String, effects: &mut Effects<Self>) {
         self.tick_clock(&Input::Tick, effects);
+        self.on_own_address(address, effects);
+    }
+
+    fn on_own_address(&mut self, address: String, effects: &mut Effects<Self>) {
         self.with_membership(effects, |it| it.set_address(address));
     }
 

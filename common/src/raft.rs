@@ -305,6 +305,8 @@ impl Protocol for Raft {
             Input::SnapshotLacking(Kind::Raft) => self.on_snapshot_lacking(),
             Input::SnapshotSent { to, index } => self.on_snapshot_sent(now, to, index.map(Index)),
             Input::Removed => self.on_removed(effects),
+            Input::SnapshotProgress { to, bytes } => self.on_snapshot_progress(now, to, bytes),
+            Input::AnnounceStop => self.announce_stop(effects),
             Input::Retire => self.on_retire(now, effects),
             Input::SnapshotReceived(none) => match none {},
             // These concern clients, or other protocols.
@@ -315,6 +317,12 @@ impl Protocol for Raft {
             | Input::Wall(_)
             | Input::Newcomer(..)
             | Input::Knocked(_)
+            | Input::OwnAddress(_)
+            | Input::Enrol(_)
+            | Input::AgentLink { .. }
+            | Input::PortClosed(_)
+            | Input::KeepChangesAfter(_)
+            | Input::LastBackup(_)
             | Input::KeyMade(_)
             | Input::Forming(_)
             | Input::Verified { .. }

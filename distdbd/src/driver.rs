@@ -298,8 +298,8 @@ impl Driver {
             PeerInput::Messages { from, serial, messages, bytes: _ } => {
                 if self.peers.is_current(from, serial) {
                     self.node.hear(messages.clock);
-                    if let Some(it) = messages.backup {
-                        self.node.hear_of_backup(now, it);
+                    if let Some(last) = messages.backup {
+                        self.node.step(now, Input::LastBackup(last), effects);
                     }
                     if let Some(it) = messages.pulse {
                         self.peers.hear_pulse(from, it);
@@ -336,15 +336,23 @@ impl Driver {
             PeerInput::Surveyed(surveyed) => self.on_surveyed(*surveyed, effects),
             PeerInput::Forming(step) => self.node.step(now, Input::Forming(step), effects),
             PeerInput::Removed(address) => self.on_shut_out(&address, effects),
-            PeerInput::Enrol(request) => self.node.on_enrol_request(*request, effects),
-            PeerInput::AgentLink { index, is_up } => self.node.on_agent_link(now, index, is_up),
-            PeerInput::PortClosed(member) => self.node.on_port_closed(now, member),
-            PeerInput::OwnAddress(address) => self.node.set_address(address, effects),
+            PeerInput::Enrol(request) => self.node.step(now, Input::Enrol(request), effects),
+            PeerInput::AgentLink { index, is_up } => {
+                self.node.step(now, Input::AgentLink { index, is_up }, effects);
+            }
+            PeerInput::PortClosed(member) => {
+                self.node.step(now, Input::PortClosed(member), effects)
+            }
+            PeerInput::OwnAddress(address) => {
+                self.node.step(now, Input::OwnAddress(address), effects);
+            }
             PeerInput::KeyMade(key) => self.node.step(now, Input::KeyMade(key), effects),
             PeerInput::Verified { node, outcome } => {
                 self.node.step(now, Input::Verified { node, outcome }, effects);
             }
-            PeerInput::SnapshotBytes(to, bytes) => self.node.on_snapshot_progress(now, to, bytes),
+            PeerInput::SnapshotBytes(to, bytes) => {
+                self.node.step(now, Input::SnapshotProgress { to, bytes }, effects);
+            }
             PeerInput::SnapshotSent { to, index } => {
                 self.node.step(now, Input::SnapshotSent { to, index }, effects);
             }
@@ -379,7 +387,8 @@ impl Driver {
             ClientInput::Scraped(probe, answer) => drop(answer.send(self.answer_probe(probe))),
             ClientInput::Closed { connection } => {
                 self.backups.on_closed(connection);
-                self.node.keep_changes_after(self.backups.oldest_revision());
+                let oldest = self.backups.oldest_revision();
+                self.node.step(self.now(), Input::KeepChangesAfter(oldest), effects);
                 for request in self.clients.on_closed(connection) {
                     self.secrets.remove(&request);
                     self.node.step(self.now(), Input::Abandoned(request), effects);

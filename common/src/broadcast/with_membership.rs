@@ -65,6 +65,14 @@ impl ReplicaWithMembership<'_> {
             // The state is only in memory, and there is no leader.
             Input::Newcomer(..)
             | Input::Knocked(_)
+            | Input::AnnounceStop
+            | Input::SnapshotProgress { .. }
+            | Input::OwnAddress(_)
+            | Input::Enrol(_)
+            | Input::AgentLink { .. }
+            | Input::PortClosed(_)
+            | Input::KeepChangesAfter(_)
+            | Input::LastBackup(_)
             | Input::Forming(_)
             | Input::Reception(_)
             | Input::SnapshotWritten(_)

@@ -36,7 +36,7 @@ impl Node {
             })
     }
 
-    /// A link to the agent that the entry at `index` has enrolled has begun or ended.
+    /// Handles `Input::AgentLink`, and is its released form.
     #[doc(hidden)]
     pub fn on_agent_link(&mut self, now: Time, index: u64, is_up: bool) {
         if let Some(it) = &mut self.raft_mode {
@@ -44,7 +44,7 @@ impl Node {
         }
     }
 
-    /// Nothing listens at the address of a member, so it has no agents.
+    /// Handles `Input::PortClosed`, and is its released form.
     #[doc(hidden)]
     pub fn on_port_closed(&mut self, now: Time, member: NodeId) {
         if let Some(it) = &mut self.raft_mode {
@@ -52,7 +52,7 @@ impl Node {
         }
     }
 
-    /// Proposes an enrolment, if there is a leader. Only the state shows the outcome.
+    /// Handles `Input::Enrol`, and is its released form. Without a leader, nothing is proposed.
     #[doc(hidden)]
     pub fn on_enrol_request(
         &mut self,

@@ -174,18 +174,29 @@ impl Node {
         None
     }
 
-    /// The driver is about to stop: notifies the peers, answers the waits for `stopping`, and
-    /// returns their connections.
+    /// The released form of `Input::AnnounceStop`. Returns the [`Self::stop_waiters`].
     #[doc(hidden)]
     pub fn announce_stop(&mut self, effects: &mut Effects<Self>) -> BTreeSet<u64> {
+        let connections = self.stop_waiters();
+        self.on_announce_stop(effects);
+        connections
+    }
+
+    /// The connections that wait for `stopping`.
+    #[doc(hidden)]
+    pub fn stop_waiters(&self) -> BTreeSet<u64> {
+        let requests = self.waits.waiting.get(&Condition::Stopping).into_iter().flatten();
+        requests.map(|request| request.connection).collect()
+    }
+
+    pub(super) fn on_announce_stop(&mut self, effects: &mut Effects<Self>) {
         self.with_raft_mode(effects, RaftMode::announce_stop);
         let requests = self.waits.waiting.get(&Condition::Stopping).cloned().unwrap_or_default();
-        for request in &requests {
-            self.waits.forget(*request);
+        for request in requests {
+            self.waits.forget(request);
             let (header, reply) = self.waited(&Condition::Stopping);
-            effects.answer(*request, Answer::Reply(header, Ok(reply)));
+            effects.answer(request, Answer::Reply(header, Ok(reply)));
         }
-        requests.iter().map(|request| request.connection).collect()
     }
 
     fn holds(&self, condition: &Condition) -> bool {

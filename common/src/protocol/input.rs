@@ -5,6 +5,8 @@ use crate::cluster::hello::Hello;
 use crate::cluster::joining::Reception;
 use crate::identity::{NodeId, PublicKey};
 use crate::invitation::Ticket;
+use crate::kv::agents::AgentEnrolRequest;
+use crate::ops::backup::LastBackup;
 use crate::ops::request::Call;
 use crate::protocol::{Group, RequestId};
 use crate::storage::FreeSpace;
@@ -73,6 +75,31 @@ pub enum Input<M, S> {
     /// A step of a node that has a cluster secret.
     #[doc(hidden)]
     Forming(Step),
+    /// The node will soon stop, and still serves: it notifies its peers, and answers the waits for
+    /// `stopping`.
+    #[doc(hidden)]
+    AnnounceStop,
+    /// The node advertises this address from now on. Its links stay.
+    #[doc(hidden)]
+    OwnAddress(String),
+    /// So many bytes of a snapshot were sent to a member so far.
+    #[doc(hidden)]
+    SnapshotProgress { to: NodeId, bytes: u64 },
+    /// An agent asks to be enrolled, or to stay so. Only the state shows the outcome.
+    #[doc(hidden)]
+    Enrol(Box<AgentEnrolRequest>),
+    /// A link to the agent that the entry at `index` has enrolled has begun or ended.
+    #[doc(hidden)]
+    AgentLink { index: u64, is_up: bool },
+    /// Nothing listens at the address of a member, so it has no agents.
+    #[doc(hidden)]
+    PortClosed(NodeId),
+    /// The connected backups need the changes after this revision; `None` if there are none.
+    #[doc(hidden)]
+    KeepChangesAfter(Option<u64>),
+    /// What a peer has sent about the last backup.
+    #[doc(hidden)]
+    LastBackup(LastBackup),
 }
 
 impl<M, S> Input<M, S> {
@@ -105,6 +132,14 @@ impl<M, S> Input<M, S> {
             Self::Retire => Input::Retire,
             Self::Stop => Input::Stop,
             Self::Knocked(peer) => Input::Knocked(peer),
+            Self::AnnounceStop => Input::AnnounceStop,
+            Self::OwnAddress(address) => Input::OwnAddress(address),
+            Self::SnapshotProgress { to, bytes } => Input::SnapshotProgress { to, bytes },
+            Self::Enrol(request) => Input::Enrol(request),
+            Self::AgentLink { index, is_up } => Input::AgentLink { index, is_up },
+            Self::PortClosed(member) => Input::PortClosed(member),
+            Self::KeepChangesAfter(revision) => Input::KeepChangesAfter(revision),
+            Self::LastBackup(last) => Input::LastBackup(last),
         })
     }
 

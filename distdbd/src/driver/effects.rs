@@ -201,6 +201,7 @@ impl Driver {
     fn begin_backup(&mut self, request: RequestId, params: Backup) -> Result<(), Failure> {
         let source = self.node.backup_source(self.now())?;
         self.backups.begin(request, params, source)?;
+        // As an input, this would come a round later, and history could be compacted meanwhile.
         self.node.keep_changes_after(self.backups.oldest_revision());
         Ok(())
     }

@@ -117,9 +117,11 @@ impl Driver {
 
     /// Announces the stop, and retires once the notified clients have left.
     pub(super) fn await_drain(&mut self, effects: &mut Effects<Node>) {
+        let now = self.now();
         let Some(GracefulShutdown { begun, until, step, .. }) = &mut self.shutdown else { return };
         let ShutdownPhase::Draining(notified) = step else { return };
-        notified.extend(self.node.announce_stop(effects));
+        notified.extend(self.node.stop_waiters());
+        self.node.step(now, Input::AnnounceStop, effects);
         notified.retain(|connection| self.clients.is_connected(*connection));
         if !notified.is_empty() && Instant::now() < *until {
             return;
@@ -128,7 +130,7 @@ impl Driver {
         *step = if leads { ShutdownPhase::HandingOver } else { ShutdownPhase::Retiring };
         *until = *begun + RETIRED_BY;
         self.socket.remove();
-        self.node.step(self.now(), Input::Retire, effects);
+        self.node.step(now, Input::Retire, effects);
     }
 
     /// The outcome of a request that the shutdown decides.

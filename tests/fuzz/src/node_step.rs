@@ -143,7 +143,7 @@ impl Life {
             }
             12 => self.greet(serde_json::from_slice(source.line()).ok()?),
             13 => self.restart(),
-            14 => self.inbox.push(news(from, source)),
+            14 => self.inbox.push(news(from, source)?),
             _ => self.turn(source.byte()),
         }
         // What comes at once goes into one commit.
@@ -209,7 +209,8 @@ impl Life {
             32..64 => self.is_disk_hung = true,
             64..96 => self.host.disk_mut().set_capacity(u64::MAX),
             96..128 => self.is_disk_hung = false,
-            128..192 => self.inbox.push(Input::Retire),
+            128..160 => self.inbox.push(Input::AnnounceStop),
+            160..192 => self.inbox.push(Input::Retire),
             192.. => self.inbox.push(Input::Stop),
         }
     }
@@ -281,14 +282,22 @@ fn hello_of(peer: u64, source: &mut Source<'_>) -> Hello {
 }
 
 /// What a driver tells unasked.
-fn news(peer: NodeId, source: &mut Source<'_>) -> common::node::Input {
+fn news(peer: NodeId, source: &mut Source<'_>) -> Option<common::node::Input> {
     let kind = source.byte();
-    match kind & 3 {
+    let number = u64::from(kind >> 4);
+    Some(match kind & 15 {
         0 => Input::SnapshotSent { to: peer, index: None },
-        1 => Input::SnapshotSent { to: peer, index: Some(u64::from(kind >> 2)) },
-        2 => Input::Verified { node: peer, outcome: Ok(()) },
-        _ => Input::Verified { node: peer, outcome: Err("nobody answers".to_owned()) },
-    }
+        1 | 5 | 9 | 13 => Input::SnapshotSent { to: peer, index: Some(u64::from(kind >> 2)) },
+        2 | 14 => Input::Verified { node: peer, outcome: Ok(()) },
+        3 => Input::Verified { node: peer, outcome: Err("nobody answers".to_owned()) },
+        4 => Input::OwnAddress(format!("own:{}", 7101 + number)),
+        6 => Input::SnapshotProgress { to: peer, bytes: source.postcard()? },
+        7 => Input::Enrol(Box::new(source.postcard()?)),
+        8 | 10 => Input::AgentLink { index: number, is_up: kind & 2 == 0 },
+        11 => Input::PortClosed(peer),
+        12 => Input::KeepChangesAfter(number.checked_sub(1)),
+        _ => Input::LastBackup(source.postcard()?),
+    })
 }
 
 /// Looks at what leaves the node, and returns what is to be done.

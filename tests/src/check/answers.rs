@@ -80,6 +80,14 @@ impl AnsweredOnce {
             | Input::SnapshotLacking(_)
             | Input::Receiving(_)
             | Input::Knocked(_)
+            | Input::AnnounceStop
+            | Input::SnapshotProgress { .. }
+            | Input::OwnAddress(_)
+            | Input::Enrol(_)
+            | Input::AgentLink { .. }
+            | Input::PortClosed(_)
+            | Input::KeepChangesAfter(_)
+            | Input::LastBackup(_)
             | Input::SnapshotReceived(_) => {}
             Input::Forming(_) => {}
             Input::Newcomer(..) | Input::KeyMade(_) | Input::Reception(_) | Input::Removed => {}
