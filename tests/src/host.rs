@@ -25,6 +25,8 @@ pub struct Host {
     name: NodeName,
     address: String,
     setup: Setup,
+    /// The flags that differ between the machines of a cluster.
+    policy: Policy,
     id: NodeId,
     /// Who the node is as long as nothing is on the disk: that of `distdbd --bootstrap`.
     founding: Option<Identity>,
@@ -139,6 +141,7 @@ impl Host {
             name,
             address,
             setup,
+            policy: Policy::default(),
             id,
             founding: None,
             clock: 0,
@@ -147,6 +150,17 @@ impl Host {
             wall_ahead: Duration::ZERO,
             state,
         }
+    }
+
+    /// This host with a zone, and with times for members that leave.
+    #[must_use]
+    pub fn with_policy(self, policy: Policy) -> Self {
+        Self { policy, ..self }
+    }
+
+    /// Whether its nodes run with `--observer`.
+    pub fn is_observer(&self) -> bool {
+        self.policy.profile.voting.is_observer
     }
 
     /// The host's name, which is that of every node that ever runs here.
@@ -264,7 +278,7 @@ impl Host {
         node.hear(self.clock);
         // Without memory, a node keeps no log for members that catch up, and sends many snapshots.
         let memory_bytes = if log_kept_bytes > 0 { u64::MAX } else { 0 };
-        node.set_policy(Policy { memory_bytes, ..Policy::default() });
+        node.set_policy(Policy { memory_bytes, ..self.policy.clone() });
         self.state =
             State::Up(Box::new(NodeProcess { node, storage, jobs: BackgroundJobs::new(seed) }));
         Ok(())

@@ -44,6 +44,7 @@ mod checkers;
 mod commit;
 mod connect;
 mod credentials;
+mod daemon_reports;
 pub mod dice;
 mod event_queue;
 mod faults;

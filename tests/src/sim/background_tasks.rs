@@ -8,6 +8,7 @@ use common::node::{Node, Snapshot, Task};
 use common::protocol::Input;
 use common::storage::is_full;
 use common::storage::snapshot::Content;
+use common::time::Time;
 
 use super::credentials::HIDEOUT;
 use super::network::Packet;
@@ -28,6 +29,8 @@ pub(super) enum BackgroundTask {
     Tell(Box<common::node::Input>),
     /// Whether the node answers at that address.
     Verify(NodeId, String),
+    /// A stopping daemon checks whether it may exit. At this time, it does so anyway.
+    AwaitExit(Time),
     /// The daemon has handed over, and ends.
     Stop,
 }
@@ -72,8 +75,22 @@ impl World {
         self.later(index, after, BackgroundTask::Tell(Box::new(input)));
     }
 
-    pub(super) fn stop_later(&mut self, index: usize, after: Duration) {
-        self.later(index, after, BackgroundTask::Stop);
+    pub(super) fn await_exit(&mut self, index: usize, after: Duration, deadline: Time) {
+        self.later(index, after, BackgroundTask::AwaitExit(deadline));
+    }
+
+    /// Like the daemon, it stays while its vote or its leadership has to move.
+    fn exit_if_allowed(&mut self, index: usize, deadline: Time) {
+        let machine = &self.machines[index];
+        let clock = machine.clock.read(self.now);
+        let raft = machine.host.node().and_then(Node::raft);
+        let is_needed = raft.is_some_and(|it| it.must_delay_stop(clock) || it.is_transferring());
+        if is_needed && self.now < deadline {
+            self.await_exit(index, self.profile.pace.heartbeat_interval / 4, deadline);
+            return;
+        }
+        self.give(index, Input::Stop);
+        self.later(index, self.profile.think_max + self.profile.sync_max * 2, BackgroundTask::Stop);
     }
 
     /// Goes on with `work`, unless the process that began it is gone.
@@ -109,6 +126,7 @@ impl World {
                 let outcome = if answers { Ok(()) } else { Err("nobody answers".to_owned()) };
                 self.give(index, Input::Verified { node, outcome });
             }
+            BackgroundTask::AwaitExit(deadline) => self.exit_if_allowed(index, deadline),
             BackgroundTask::Stop => self.end(index),
         }
     }

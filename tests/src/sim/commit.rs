@@ -39,6 +39,9 @@ impl World {
         } else {
             machine.host.set_stalled_client(None);
         }
+        if self.is_chaos && !self.recorder.is_tracing() {
+            inputs.extend(machine.host.node().and_then(|node| self.reports.draw_input(node)));
+        }
         self.step(index, inputs)
     }
 

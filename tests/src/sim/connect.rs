@@ -150,7 +150,8 @@ impl World {
             self.give(index, Input::Knocked(theirs.node));
             return;
         }
-        let target = self.machine_at(&theirs.address).expect("simulated nodes tell their address");
+        // It may have got another address since it dialled.
+        let Some(target) = self.machine_at(&theirs.address) else { return };
         assert_eq!(target, from, "simulated nodes tell their own address");
         self.dial(index, target);
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use common::protocol::Input;
 use common::time::Time;
 
 use crate::disk::DiskFailure;
@@ -30,6 +31,8 @@ pub(super) enum SimulatedFault {
     RetireDaemon,
     Intrude,
     RotateKey,
+    /// A running node gets another address.
+    Renumber,
 }
 
 impl World {
@@ -47,6 +50,7 @@ impl World {
             SimulatedFault::RetireDaemon,
             SimulatedFault::Intrude,
             SimulatedFault::RotateKey,
+            SimulatedFault::Renumber,
         ] {
             self.plan(fault);
         }
@@ -65,12 +69,17 @@ impl World {
             SimulatedFault::RemoveMember => self.profile.removals,
             SimulatedFault::Transfer => self.profile.transfers,
             SimulatedFault::RetireDaemon => self.profile.retirements,
-            // The specifications that traces are held against know neither.
-            SimulatedFault::Intrude | SimulatedFault::RotateKey if self.recorder.is_tracing() => {
+            // The specifications that traces are held against know none of these.
+            SimulatedFault::Intrude | SimulatedFault::RotateKey | SimulatedFault::Renumber
+                if self.recorder.is_tracing() =>
+            {
                 None
             }
             SimulatedFault::Intrude => Some(self.profile.pace.election_timeout / 2),
             SimulatedFault::RotateKey => Some(self.profile.pace.election_timeout * 4),
+            SimulatedFault::Renumber => {
+                (self.profile.moves > 0.0).then_some(self.profile.pace.election_timeout * 4)
+            }
             SimulatedFault::Reunite | SimulatedFault::Resume(_) | SimulatedFault::FreeDisk(_) => {
                 None
             }
@@ -113,8 +122,19 @@ impl World {
             SimulatedFault::RetireDaemon => self.retire_daemon(victim),
             SimulatedFault::Intrude => self.intrude(victim),
             SimulatedFault::RotateKey => self.rotate_key(victim),
+            SimulatedFault::Renumber => self.renumber(victim),
         }
         self.plan(fault);
+    }
+
+    fn renumber(&mut self, victim: usize) {
+        if self.machines[victim].awake().is_none() || self.machines[victim].is_stranger {
+            return;
+        }
+        let address = format!("renumbered{victim}-{}:7101", self.statistics.events);
+        self.machines[victim].host.move_to(address.clone());
+        self.machines[victim].seeds = self.others(victim);
+        self.give(victim, Input::OwnAddress(address));
     }
 
     /// Resets a connection: what is on its way is lost, and both ends notice.

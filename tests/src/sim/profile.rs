@@ -14,8 +14,11 @@ use crate::host::{HeartbeatTiming, Setup};
 use super::dice::Dice;
 
 mod causal;
+mod placement;
 mod raft;
 mod traced;
+
+pub use placement::Placement;
 
 /// What one seed brings. A kind of fault that has a period happens once in about that time.
 #[derive(Debug, Clone)]
@@ -75,6 +78,8 @@ pub struct Profile {
     pub mode: Mode,
     /// How many vote.
     pub seating: Seating,
+    /// Who votes, and who stays a member.
+    pub placement: Placement,
     /// See [`Setup::snapshot_every`].
     pub snapshot_every: u64,
     /// See [`Setup::log_kept_bytes`].
@@ -152,6 +157,7 @@ impl Profile {
             pauses: None,
             clock_steps: None,
             seating: Seating::ALL,
+            placement: Placement::default(),
             moves: 0.0,
             is_uneven: false,
             operations: dice.pick(&[5, 20, 50].map(Duration::from_millis)),
@@ -197,6 +203,7 @@ impl Profile {
         let seat_after = self.pace.election_timeout * dice.pick(&[1, 2, 100]);
         self.seating = Seating { seats: dice.pick(&[1, 2, 3, 3]), seat_after };
         self.machines = self.machines.max(dice.pick(&[3, 4, 5]));
+        self.draw_seat_after_stop(dice);
     }
 
     /// Makes more observers than one member may feed, so that observers feed observers.

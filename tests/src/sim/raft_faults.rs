@@ -21,6 +21,9 @@ use super::world::{ScheduledEvent, World};
 /// found to be full.
 const HOARD: usize = 60;
 
+/// A stopping daemon exits after so many election timeouts, even if its vote has not moved.
+const STOP_TIMEOUTS_MAX: u32 = 3;
+
 impl World {
     /// A disk takes next to nothing more for a while, or all do. Its node may start like that.
     pub(super) fn fill_disk(&mut self, victim: usize) {
@@ -134,10 +137,14 @@ impl World {
         if self.machines[victim].awake().is_none() {
             return;
         }
-        self.give(victim, Input::Retire);
-        let patience = self.dice.about(self.profile.pace.election_timeout);
-        self.give_later(victim, patience, Input::Stop);
-        self.stop_later(victim, patience + self.profile.think_max + self.profile.sync_max * 2);
+        let timeout = self.profile.pace.election_timeout;
+        // It drains its gateways first, if it has any.
+        let drain_max = self.dice.pick(&[Duration::ZERO, timeout / 2]);
+        let drain = self.dice.between(Duration::ZERO, drain_max);
+        self.give(victim, Input::AnnounceStop);
+        self.give_later(victim, drain, Input::Retire);
+        let first_check = drain + self.profile.think_max + self.dice.about(timeout / 2);
+        self.await_exit(victim, first_check, self.now + timeout * STOP_TIMEOUTS_MAX);
         self.statistics.retirements += 1;
     }
 

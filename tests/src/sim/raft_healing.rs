@@ -225,7 +225,7 @@ impl World {
             let raft = raft_mode.raft();
             let voters: Vec<NodeId> = raft.configuration().voters().collect();
             let known: Vec<NodeId> = raft.configuration().members().map(|(id, _)| id).collect();
-            if voters.len() != members.len().min(self.profile.seating.seats) || known != members {
+            if !self.are_votes_settled(&voters) || known != members {
                 return Some(format!("{name} knows {known:?}, voters {voters:?}, of {members:?}"));
             }
             if !node.is_ready() {
@@ -249,6 +249,14 @@ impl World {
             }
         }
         self.trouble_of_tree()
+    }
+
+    /// Whether no seat is free that a member could take, and no voter is one too many.
+    fn are_votes_settled(&self, voters: &[NodeId]) -> bool {
+        let mut hosts = self.ours().filter(|it| !it.is_retired).map(|machine| &machine.host);
+        let has_spare = hosts.any(|host| !host.is_observer() && !voters.contains(&host.id()));
+        let seats = self.profile.seating.seats;
+        voters.len() == seats || voters.len() < seats && !has_spare
     }
 
     /// Why the observers do not form a tree in which no member feeds too many.

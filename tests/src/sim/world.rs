@@ -17,6 +17,7 @@ use super::causal_clients::CausalClients;
 use super::checkers::ModeCheckers;
 use super::connect::Dial;
 use super::credentials::Credentials;
+use super::daemon_reports::DaemonReports;
 use super::dice::Dice;
 use super::event_queue::EventQueue;
 use super::faults::SimulatedFault;
@@ -56,6 +57,7 @@ pub(super) struct World {
     pub(super) callers: RaftClients,
     pub(super) followers: WatchClients,
     pub(super) gateways: Gateways,
+    pub(super) reports: DaemonReports,
     pub(super) holders: LeaseHolders,
     pub(super) sessions: CausalClients,
     pub(super) trust: Credentials,
@@ -128,6 +130,10 @@ impl World {
             profile.shorten(lab);
         } else if has_observers {
             profile.limit_seats(&mut dice);
+            profile.draw_zones_and_observers(&mut dice);
+            if lab == Lab::Raft {
+                profile.draw_forget_after(&mut dice);
+            }
             if seed.is_multiple_of(25) && lab == Lab::Raft && !is_storm {
                 profile.crowd();
             }
@@ -148,6 +154,7 @@ impl World {
             callers: RaftClients::default(),
             followers: WatchClients::default(),
             gateways: Gateways::new(seed),
+            reports: DaemonReports::new(seed),
             holders: LeaseHolders::default(),
             sessions: CausalClients::default(),
             trust: Credentials::default(),
@@ -201,7 +208,9 @@ impl World {
         if self.profile.is_uneven && self.dice.chance(0.5) {
             setup.pace.heartbeat_interval /= 2;
         }
-        let host = Host::new(name, format!("machine{index}:{PORT}"), setup);
+        let is_founder = index == 0 || index == self.profile.machines;
+        let policy = self.profile.placement.draw_policy(&mut self.dice, is_founder);
+        let host = Host::new(name, format!("machine{index}:{PORT}"), setup).with_policy(policy);
         let mut machine = Machine::new(host, self.draw_clock());
         if index == 0 {
             machine.host.bootstrap(NodeId(self.dice.draw()), ClusterId(self.dice.draw()));

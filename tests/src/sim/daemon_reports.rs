@@ -1,0 +1,61 @@
+//! What a daemon reports to its node of agents, backups and snapshots under way. The reports may be
+//! late or pointless, and must break none of the properties.
+//!
+//! They have their own dice, and join rounds that happen anyway. So they do not change the faults
+//! of a seed.
+
+use common::identity::{InvitationId, NodeId};
+use common::kv::agents::{AgentEnrolRequest, AgentSharedSecret};
+use common::node::{Input, Node};
+use common::ops::backup::LastBackup;
+
+use super::dice::Dice;
+use crate::host::key_of;
+
+/// The share of the rounds that have a report.
+const ACTIVITY: f64 = 0.01;
+
+#[derive(Debug)]
+pub(super) struct DaemonReports {
+    dice: Dice,
+}
+
+impl DaemonReports {
+    pub(super) fn new(seed: u64) -> Self {
+        Self { dice: Dice::new(seed.rotate_left(32)) }
+    }
+
+    /// What the daemon adds to the next round of its node.
+    pub(super) fn draw_input(&mut self, node: &Node) -> Option<Input> {
+        if !self.dice.chance(ACTIVITY) {
+            return None;
+        }
+        let members: Vec<NodeId> = node.other_members().map(|member| member.id).collect();
+        if members.is_empty() {
+            return None;
+        }
+        let member = self.dice.pick(&members);
+        let number = self.dice.draw() % 8;
+        Some(match self.dice.below(6) {
+            0 => Input::SnapshotProgress { to: member, bytes: number * 1_000 },
+            1 => Input::Enrol(Box::new(uninvited_agent(number))),
+            2 => Input::AgentLink { index: number, is_up: self.dice.chance(0.5) },
+            3 => Input::PortClosed(member),
+            4 => {
+                let revision = node.raft_mode()?.state().revision;
+                Input::KeepChangesAfter(revision.checked_sub(number))
+            }
+            _ => Input::LastBackup(LastBackup { clock: node.clock(), age_ms: number }),
+        })
+    }
+}
+
+fn uninvited_agent(number: u64) -> AgentEnrolRequest {
+    AgentEnrolRequest {
+        name: format!("agent{number}").parse().expect("a name"),
+        key: key_of(number),
+        invitation: Some(InvitationId(number)),
+        secret: AgentSharedSecret([0; 32]),
+        absence_ms: 1_000,
+    }
+}
