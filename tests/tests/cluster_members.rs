@@ -73,6 +73,8 @@ fn a_repeated_request_is_known_from_a_snapshot() {
     cluster.wait_voters(2);
     cluster.kill(0);
     cluster.restart(0);
+    // An election may take longer than a request waits.
+    cluster.leader();
     let again: Outcome<reply::Written> =
         cluster.client(newcomer).try_ask(&call).expect("an answer");
     assert_eq!(again, Ok(reply::Written { duplicate: true, ..first }));
