@@ -9,7 +9,7 @@ use crate::config::Config;
 use crate::raft::compaction::SnapshotTracker;
 use crate::raft::configuration::{Configuration, Configurations};
 use crate::raft::log::{Entry, Log, Payload};
-use crate::raft::observer_feeding::ObserverReplicationState;
+use crate::raft::observers::feeding::ObserverReplicationState;
 use crate::raft::persistence::{HardState, UnsavedRaftChanges};
 use crate::raft::record::Record;
 use crate::raft::state_comparison::{Machine, StateHashCheckpoints};

@@ -28,17 +28,17 @@ const CONGESTED_FACTOR: u32 = 4;
 const USUAL_GROWTH_MAX: Duration = Duration::from_micros(100);
 
 #[derive(Debug, Default)]
-pub(super) struct ObserverFeedStatus {
+pub(in crate::raft) struct ObserverFeedStatus {
     /// `None` if the leader feeds it.
-    pub(super) feeder: Option<NodeId>,
+    pub(in crate::raft) feeder: Option<NodeId>,
     /// Whether it is polled at the next heartbeat.
-    pub(super) is_poll_due: bool,
+    pub(in crate::raft) is_poll_due: bool,
     /// Whether it has yet to answer a poll.
-    pub(super) is_polled: bool,
+    pub(in crate::raft) is_polled: bool,
     /// Whether it was polled again before it had answered.
-    pub(super) is_silent: bool,
+    pub(in crate::raft) is_silent: bool,
     /// The entries that it lacked at its last answer.
-    pub(super) lag: u64,
+    pub(in crate::raft) lag: u64,
     /// If it lags: its position, and since when it has been seen there with this feeder.
     lagging: Option<(Index, Time)>,
     lags_until: Time,
@@ -46,9 +46,9 @@ pub(super) struct ObserverFeedStatus {
     avoided: Vec<NodeId>,
     avoided_until: Time,
     /// The members that it has links to, if it has found that it lacks some.
-    pub(super) reachable: Option<BTreeSet<NodeId>>,
+    pub(in crate::raft) reachable: Option<BTreeSet<NodeId>>,
     /// Of heartbeats and polls, whose answers do not wait for its disk.
-    pub(super) round_trip: AckLatency<u64>,
+    pub(in crate::raft) round_trip: AckLatency<u64>,
     /// The round trip without queues, which only shows the distance.
     usual: Option<Duration>,
     /// How late the last answers were: a single late one is more likely a busy machine.
@@ -60,7 +60,7 @@ pub(super) struct ObserverFeedStatus {
 impl ObserverFeedStatus {
     /// The member has the log up to `matched`, and should have had `overdue` for a while. `timeout`
     /// is the election timeout.
-    pub(super) fn on_position(
+    pub(in crate::raft) fn on_position(
         &mut self,
         now: Time,
         matched: Index,
@@ -79,11 +79,11 @@ impl ObserverFeedStatus {
 
     /// A member that is receiving is not stuck, although its position stays the same. The leader
     /// would only compete with its feeder for a thin link.
-    pub(super) fn on_receiving(&mut self) {
+    pub(in crate::raft) fn on_receiving(&mut self) {
         self.lagging = None;
     }
 
-    pub(super) fn on_answer(&mut self, now: Time, round: u64) {
+    pub(in crate::raft) fn on_answer(&mut self, now: Time, round: u64) {
         if let Some(took) = self.round_trip.on_stored(now, round) {
             let usual = self.usual.map_or(took, |it| took.min(it + USUAL_GROWTH_MAX));
             self.usual = Some(usual);
@@ -92,13 +92,13 @@ impl ObserverFeedStatus {
     }
 
     /// Whether a slow transfer to `observer` waits at this member's end.
-    pub(super) fn is_bottleneck_of(&self, now: Time, observer: &Self) -> bool {
+    pub(in crate::raft) fn is_bottleneck_of(&self, now: Time, observer: &Self) -> bool {
         let own = observer.round_trip.at(now).saturating_sub(observer.usual.unwrap_or_default());
         self.lateness.iter().all(|late| *late >= CONGESTED_TIME_MIN.max(own * CONGESTED_FACTOR))
     }
 
     /// Avoids its congested feeder, but only once at each position: the next one sends a new copy.
-    pub(super) fn leave_feeder(&mut self, now: Time, matched: Index, timeout: Duration) {
+    pub(in crate::raft) fn leave_feeder(&mut self, now: Time, matched: Index, timeout: Duration) {
         if let Some(feeder) = self.feeder
             && self.moved_at.replace(matched) != Some(matched)
         {
@@ -106,27 +106,27 @@ impl ObserverFeedStatus {
         }
     }
 
-    pub(super) fn set_feeder(&mut self, feeder: Option<NodeId>) {
+    pub(in crate::raft) fn set_feeder(&mut self, feeder: Option<NodeId>) {
         self.feeder = feeder;
         self.is_poll_due = feeder.is_some();
         self.lagging = None;
     }
 
     /// Whether it has lagged lately.
-    pub(super) fn lags(&self, now: Time) -> bool {
+    pub(in crate::raft) fn lags(&self, now: Time) -> bool {
         now < self.lags_until
     }
 
     /// Whether other members have not been able to feed it.
-    pub(super) fn needs_leader(&self, now: Time) -> bool {
+    pub(in crate::raft) fn needs_leader(&self, now: Time) -> bool {
         now < self.stuck_until || self.avoided.len() >= AVOIDED_MAX
     }
 
-    pub(super) fn avoided(&self) -> &[NodeId] {
+    pub(in crate::raft) fn avoided(&self) -> &[NodeId] {
         &self.avoided
     }
 
-    pub(super) fn avoid(&mut self, now: Time, feeder: NodeId, timeout: Duration) {
+    pub(in crate::raft) fn avoid(&mut self, now: Time, feeder: NodeId, timeout: Duration) {
         if self.avoided.len() < AVOIDED_MAX && !self.avoided.contains(&feeder) {
             self.avoided.push(feeder);
             self.avoided_until = now + timeout * AVOIDED_TIMEOUTS;
@@ -134,7 +134,7 @@ impl ObserverFeedStatus {
     }
 
     /// Forgets old failures, and those of feeders that have gone down: they had a reason.
-    pub(super) fn forgive(&mut self, now: Time, is_up: impl Fn(&NodeId) -> bool) {
+    pub(in crate::raft) fn forgive(&mut self, now: Time, is_up: impl Fn(&NodeId) -> bool) {
         let is_recent = now < self.avoided_until;
         self.avoided.retain(|feeder| is_recent && is_up(feeder));
     }

@@ -1,4 +1,4 @@
-//! A leader's side of [feeding](super::observer_feeding): it names each observer's feeder, and
+//! A leader's side of [feeding](super::feeding): it names each observer's feeder, and
 //! polls the observers in rotation.
 //!
 //! The leader feeds a member itself until it has caught up, while it is a candidate for promotion,
@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::identity::NodeId;
 use crate::ops::status::MemberProgress;
 use crate::raft::message::{Append, Message, Relayed};
-use crate::raft::observer_tree::{self, FED_MAX, ObserverNeedingFeeder};
+use crate::raft::observers::tree::{self, FED_MAX, ObserverNeedingFeeder};
 use crate::raft::progress::{FollowerProgress, ReplicationPace};
 use crate::raft::replication::send;
 use crate::raft::{Effects, Raft, RaftRole, trace};
@@ -40,7 +40,7 @@ const CANDIDATES_MAX: usize = 2;
 const POLLS_MAX: usize = 2;
 
 #[derive(Debug, Default)]
-pub(super) struct ObserverFeederAssignment {
+pub(in crate::raft) struct ObserverFeederAssignment {
     /// The commit index at the last [`LAG_BEATS`] heartbeats, the latest last.
     commits: VecDeque<Index>,
     /// The last observer that was polled in turn.
@@ -61,14 +61,14 @@ impl ObserverFeederAssignment {
 
 impl Raft {
     /// The leader's work for the observers at each heartbeat.
-    pub(super) fn name_feeders(&mut self, now: Time, effects: &mut Effects) {
+    pub(in crate::raft) fn name_feeders(&mut self, now: Time, effects: &mut Effects) {
         let members = self.configuration();
         if !self.leads() || members.len() == members.voters().count() {
             return;
         }
         let committed = self.review_members(now);
         let roots = self.roots(now);
-        let tree = observer_tree::arrange(&roots, &self.observers(now, &roots, committed));
+        let tree = tree::arrange(&roots, &self.observers(now, &roots, committed));
         let is_changed = self.assign(&tree, effects);
         let is_relayed = self.has_relay() && !tree.is_empty() && self.begin_relay(now, is_changed);
         let polls = self.choose_polls(is_relayed);
@@ -301,7 +301,7 @@ impl Raft {
     }
 
     /// A member has answered a poll, or any other `Append`.
-    pub(super) fn on_position(&mut self, now: Time, member: NodeId) {
+    pub(in crate::raft) fn on_position(&mut self, now: Time, member: NodeId) {
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&member) else { return };
         let matched = progress.match_index();
@@ -317,7 +317,7 @@ impl Raft {
     }
 
     /// A member reports that a long message is arriving.
-    pub(super) fn on_still_receiving(&mut self, now: Time, member: NodeId) {
+    pub(in crate::raft) fn on_still_receiving(&mut self, now: Time, member: NodeId) {
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&member) else { return };
         progress.feed.on_receiving();
@@ -336,14 +336,14 @@ impl Raft {
     }
 
     /// An observer has links only to these members.
-    pub(super) fn on_reaches(&mut self, from: NodeId, members: Vec<NodeId>) {
+    pub(in crate::raft) fn on_reaches(&mut self, from: NodeId, members: Vec<NodeId>) {
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let reachable = Some(members.into_iter().collect());
         leader.progress.entry(from).and_modify(|it| it.feed.reachable = reachable);
     }
 
     /// An observer gets nothing or too little from `feeder`, or has lost contact and names nobody.
-    pub(super) fn on_unfed(
+    pub(in crate::raft) fn on_unfed(
         &mut self,
         now: Time,
         from: NodeId,

@@ -27,7 +27,7 @@
 //! `Reaches`. It then gets only those.
 //!
 //! This file moves the entries. The leader names the feeders in [`super::feeder_assignment`], with
-//! the shape from [`super::observer_tree`]. [`super::heartbeat_relay`] notices a feeder that fails.
+//! the shape from [`super::tree`]. [`super::heartbeat_relay`] notices a feeder that fails.
 //!
 //! Spec: TraceHandleFed in `TraceRaft.tla`.
 
@@ -47,7 +47,7 @@ const FEED_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Both ends of feeding.
 #[derive(Debug, Default)]
-pub(super) struct ObserverReplicationState {
+pub(in crate::raft) struct ObserverReplicationState {
     /// At an observer: the member that feeds it.
     feeder: Option<NodeId>,
     /// When that last brought new entries.
@@ -78,27 +78,27 @@ struct ObserverProgress {
 }
 
 impl ObserverReplicationState {
-    pub(super) fn observers(&self) -> impl Iterator<Item = NodeId> {
+    pub(in crate::raft) fn observers(&self) -> impl Iterator<Item = NodeId> {
         self.hungry.keys().copied()
     }
 
     /// The entry after which each observer continues.
-    pub(super) fn positions(&self) -> impl Iterator<Item = (NodeId, Index)> {
+    pub(in crate::raft) fn positions(&self) -> impl Iterator<Item = (NodeId, Index)> {
         self.hungry.iter().map(|(observer, it)| (*observer, it.after.unwrap_or(it.sent)))
     }
 
-    pub(super) fn on_new_link(&mut self) {
+    pub(in crate::raft) fn on_new_link(&mut self) {
         self.links_reported = self.links_reported.map(|(at, _)| (at, true));
     }
 
     /// An observer has another feeder, or is disconnected.
-    pub(super) fn forget(&mut self, observer: NodeId) {
+    pub(in crate::raft) fn forget(&mut self, observer: NodeId) {
         self.hungry.remove(&observer);
     }
 
     /// Whether the entries that this observer lacks may be among the bytes that `from` is sending,
     /// or behind them.
-    pub(super) fn is_awaited(&self, from: NodeId) -> bool {
+    pub(in crate::raft) fn is_awaited(&self, from: NodeId) -> bool {
         self.feeder == Some(from) && !self.is_gap_lasting
     }
 
@@ -123,7 +123,7 @@ impl Raft {
         self.feeding.feeder
     }
 
-    pub(super) fn on_feed_from(
+    pub(in crate::raft) fn on_feed_from(
         &mut self,
         now: Time,
         from: NodeId,
@@ -151,7 +151,7 @@ impl Raft {
 
     /// Reports new links to the leader, if it has a list of them; at most once per election
     /// timeout.
-    pub(super) fn update_links(&mut self, now: Time, effects: &mut Effects) {
+    pub(in crate::raft) fn update_links(&mut self, now: Time, effects: &mut Effects) {
         let is_due = |(at, has_more)| has_more && now.since(at) >= self.config.election_timeout;
         if self.feeding.links_reported.is_some_and(is_due) {
             self.report_links(now, effects);
@@ -171,7 +171,7 @@ impl Raft {
     }
 
     /// Returns whether it is another one.
-    pub(super) fn set_feeder(
+    pub(in crate::raft) fn set_feeder(
         &mut self,
         now: Time,
         feeder: Option<NodeId>,
@@ -194,7 +194,7 @@ impl Raft {
 
     /// Reads and watches wait for the answer, so the request waits for the disk only if the
     /// backlog is full.
-    pub(super) fn request_entries(&self, effects: &mut Effects) {
+    pub(in crate::raft) fn request_entries(&self, effects: &mut Effects) {
         if let Some(feeder) = self.feeding.feeder {
             let when = if self.is_backlog_full() { SendTiming::AfterSync } else { SendTiming::Now };
             self.send_if_connected(feeder, Message::Hungry(self.commit_index), when, effects);
@@ -202,7 +202,7 @@ impl Raft {
     }
 
     /// If entries are missing and none flow, the request or its answer may have been lost.
-    pub(super) fn repeat_request(&self, now: Time, effects: &mut Effects) {
+    pub(in crate::raft) fn repeat_request(&self, now: Time, effects: &mut Effects) {
         let is_flowing = now.since(self.feeding.fed_at) < self.config.heartbeat_interval;
         let is_paused = now < self.feeding.paused_until;
         if !is_flowing && !is_paused && self.commit_index < self.leader_commit {
@@ -210,7 +210,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn on_hungry(
+    pub(in crate::raft) fn on_hungry(
         &mut self,
         now: Time,
         from: NodeId,
@@ -235,7 +235,7 @@ impl Raft {
     }
 
     /// Answers the observers for which there is something new.
-    pub(super) fn feed(&mut self, now: Time, effects: &mut Effects) {
+    pub(in crate::raft) fn feed(&mut self, now: Time, effects: &mut Effects) {
         let commit = self.commit_index;
         if self.feeding.hungry.values().filter_map(|it| it.after).all(|after| after >= commit) {
             return;
@@ -269,7 +269,13 @@ impl Raft {
         self.send_if_connected(to, Message::Fed(fed), self.when_term_is_durable(), effects);
     }
 
-    pub(super) fn on_fed(&mut self, now: Time, from: NodeId, fed: Append, effects: &mut Effects) {
+    pub(in crate::raft) fn on_fed(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        fed: Append,
+        effects: &mut Effects,
+    ) {
         if self.feeding.feeder != Some(from) || self.configuration().is_voter(self.config.node) {
             return;
         }

@@ -22,7 +22,7 @@ use crate::time::Time;
 const HOPS_MAX: u8 = 4;
 
 #[derive(Debug, Default)]
-pub(super) struct HeartbeatRelay {
+pub(in crate::raft) struct HeartbeatRelay {
     /// The newest heartbeat.
     last: Option<Relayed>,
     /// When it came, if this node has passed it on.
@@ -32,22 +32,22 @@ pub(super) struct HeartbeatRelay {
     /// Since when this node has lacked committed entries without getting any.
     waiting_since: Option<Time>,
     /// The last leader, which may still lead.
-    pub(super) leader: Option<NodeId>,
+    pub(in crate::raft) leader: Option<NodeId>,
 }
 
 impl HeartbeatRelay {
     /// Starts both waits again.
-    pub(super) fn restart(&mut self, now: Time) {
+    pub(in crate::raft) fn restart(&mut self, now: Time) {
         self.last_heard_at = now;
         self.waiting_since = None;
     }
 
-    pub(super) fn on_progress(&mut self) {
+    pub(in crate::raft) fn on_progress(&mut self) {
         self.waiting_since = None;
     }
 
     /// The heartbeat for an observer that has just come, and may have missed it by a moment.
-    pub(super) fn recent(&self, now: Time) -> Option<Relayed> {
+    pub(in crate::raft) fn recent(&self, now: Time) -> Option<Relayed> {
         let (last, passed) = self.last.zip(self.passed)?;
         (now.since(passed) < last.interval() / 2).then(|| last.passed_on())
     }
@@ -69,7 +69,7 @@ impl Relayed {
 
 impl Raft {
     /// Whether all members know relayed heartbeats.
-    pub(super) fn has_relay(&self) -> bool {
+    pub(in crate::raft) fn has_relay(&self) -> bool {
         self.version() >= 2
     }
 
@@ -81,7 +81,7 @@ impl Raft {
     }
 
     /// How long the feeder may be silent. The leader may be silent for that much longer than usual.
-    pub(super) fn relay_timeout(&self) -> Duration {
+    pub(in crate::raft) fn relay_timeout(&self) -> Duration {
         if !self.depends_on_relay() {
             return Duration::ZERO;
         }
@@ -89,7 +89,7 @@ impl Raft {
         interval + interval / 2 + interval / 5 * self.relay.hops()
     }
 
-    pub(super) fn on_relayed(
+    pub(in crate::raft) fn on_relayed(
         &mut self,
         now: Time,
         from: NodeId,
@@ -137,13 +137,13 @@ impl Raft {
     }
 
     /// Notes in each batch whether this node waits for its feeder, and not for its own disk.
-    pub(super) fn time_feeder(&mut self, now: Time) {
+    pub(in crate::raft) fn time_feeder(&mut self, now: Time) {
         let waits = self.commit_index < self.leader_commit && self.syncing.is_none();
         self.relay.waiting_since = waits.then(|| self.relay.waiting_since.unwrap_or(now));
     }
 
     /// When this node complains of its feeder.
-    pub(super) fn feeder_deadline(&self) -> Option<Time> {
+    pub(in crate::raft) fn feeder_deadline(&self) -> Option<Time> {
         if !self.depends_on_relay() || self.leader().is_none() {
             return None;
         }
@@ -153,7 +153,12 @@ impl Raft {
     }
 
     /// Reports to the leader that this node gets nothing from `feeder`, or from anybody.
-    pub(super) fn complain(&mut self, now: Time, feeder: Option<NodeId>, effects: &mut Effects) {
+    pub(in crate::raft) fn complain(
+        &mut self,
+        now: Time,
+        feeder: Option<NodeId>,
+        effects: &mut Effects,
+    ) {
         if self.has_relay()
             && !self.configuration().is_voter(self.config.node)
             && let Some(leader) = self.relay.leader
