@@ -740,7 +740,7 @@ InstallSnapshot(n, m) ==
 (* Membership, one server at a time (thesis 4).  A node joins as a learner *)
 (* and is promoted; one that was removed never comes back under its id.    *)
 (* An observer is a learner here.  It takes the seat of a voter in two     *)
-(* entries: Promote, then Demote.                                          *)
+(* entries: Promote and Demote, in either order.                           *)
 (***************************************************************************)
 AddLearner(c, x) == [c EXCEPT !.learners = @ \cup {x}]
 Promote(c, x) == [c EXCEPT !.voters = @ \cup {x}, !.learners = @ \ {x}]

@@ -43,14 +43,15 @@
 //!    after it are kept while the member makes progress (`log_retention`).
 //! 8. **Transfer** (`leader_transfer`). A leader brings another member up to date, and asks it to
 //!    begin an election at once (thesis §3.10).
-//! 9. **Observers** (`voter_replacement`, `observer_feeding`). The number of voters is limited. The
-//!    other members get committed entries through a tree of followers and observers, and can
-//!    replace a voter that stays absent or stalled.
-//! 10. **Health** (`health`). A member works if it stores and applies entries. Only such members
-//!     are promoted, feed others, or count for a change of the voters.
-//! 11. **Placement** (`voter_selection`, `zones`, `absent_members`, `probation`, `clean_stop`). The
-//!     voters are spread over the zones. Those that stop or flap are soon replaced, and absent
-//!     non-voters can be removed.
+//!
+//! Safety depends on these rules alone. The rest of this module is policy:
+//!
+//! - `health`: a member works if it stores and applies entries. Only such members are promoted, feed
+//!   others, or count for a change of the voters.
+//! - `observers`: the number of voters is limited. The other members get committed entries through
+//!   a tree of followers and observers.
+//! - `autopilot`: decides who votes, who leads and who is removed. `placement` connects it to this
+//!   type.
 //!
 //! ```text
 //!          leader                       follower
@@ -76,10 +77,9 @@
 //! - Leader leases: each read costs a round. (Thesis §6.4.1; they would depend on clocks.)
 //! - Joint consensus (§6): one voter at a time is enough for a handful of machines.
 
-mod absent_members;
 mod accessors;
 mod append;
-mod clean_stop;
+mod autopilot;
 mod compaction;
 pub mod configuration;
 mod disk_latency;
@@ -94,7 +94,7 @@ mod membership;
 pub mod message;
 mod observers;
 mod persistence;
-mod probation;
+mod placement;
 mod progress;
 mod read_index;
 mod receive_rate;
@@ -106,9 +106,6 @@ mod state_comparison;
 #[cfg(test)]
 pub(crate) mod tests;
 mod trace;
-mod voter_replacement;
-mod voter_selection;
-mod zones;
 
 pub(crate) use health::{ApplyStatus, HANG_TIME};
 pub use membership::NotNow;
@@ -125,30 +122,27 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 
 use crate::cluster::hello::Hello;
-use crate::config::{Config, Policy, Profile};
-use crate::identity::{NodeId, NodeName};
+use crate::config::{Config, Profile};
+use crate::identity::NodeId;
 use crate::protocol::held_effects::FlushSaveMode;
 use crate::protocol::{Input, Protocol};
-use crate::raft::absent_members::MemberAbsenceTracker;
 use crate::raft::append::PendingAppendAck;
-use crate::raft::clean_stop::StopNotices;
 use crate::raft::compaction::SnapshotTracker;
 use crate::raft::configuration::Configurations;
 use crate::raft::disk_latency::LeaderDiskLatency;
 use crate::raft::health::HealthMonitor;
 use crate::raft::leader_transfer::LeaderTransfer;
 use crate::raft::log::Log;
-use crate::raft::message::Message;
+use crate::raft::message::{Impairments, Message};
 use crate::raft::observers::feeder_assignment::ObserverFeederAssignment;
 use crate::raft::observers::feeding::ObserverReplicationState;
 use crate::raft::observers::heartbeat_relay::HeartbeatRelay;
 use crate::raft::persistence::{HardState, RunningSync, UnsavedRaftChanges};
-use crate::raft::probation::ProbationTracker;
+use crate::raft::placement::{Placement, Steering};
 use crate::raft::progress::FollowerProgress;
 use crate::raft::read_index::HeartbeatRounds;
 use crate::raft::record::Record;
 use crate::raft::state_comparison::{StateHashCheckpoints, StateHashComparison};
-use crate::raft::zones::MemberZoneTracker;
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;
 use crate::term::{Index, Term};
@@ -160,7 +154,6 @@ type Effects = crate::protocol::Effects<Raft>;
 #[derive(Debug)]
 pub struct Raft {
     config: Config,
-    policy: Policy,
     rng: ChaCha8Rng,
     // Persistent state (Raft Figure 2).
     term: Term,
@@ -199,7 +192,7 @@ pub struct Raft {
     /// By the leader's last message: whether the cluster accepts writes, and its commit index.
     leader_has_space: bool,
     leader_commit: Index,
-    /// The node is about to stop: it won't become leader.
+    /// The node is about to stop, and no vote has to move first: it won't become leader.
     is_retiring: bool,
     leader_heard_at: Time,
     /// The last removed member that the other protocols were notified of.
@@ -207,12 +200,7 @@ pub struct Raft {
     feeding: ObserverReplicationState,
     relay: HeartbeatRelay,
     health: HealthMonitor,
-    absences: MemberAbsenceTracker,
-    probation: ProbationTracker,
-    stops: StopNotices,
-    zones: MemberZoneTracker,
-    /// The names of voters that are being replaced, and since when their seats are reserved.
-    successors: BTreeMap<NodeName, Time>,
+    placement: Placement,
     /// The members that were found to lack entries that they had acknowledged, and when.
     fell_back: BTreeMap<NodeId, Time>,
 }
@@ -255,8 +243,9 @@ struct LeaderState {
     had_space: Time,
     disk: LeaderDiskLatency,
     feeders: ObserverFeederAssignment,
-    /// Whether a steady observer should have had a vote at the last heartbeat.
-    is_unbalanced: bool,
+    steering: Steering,
+    /// Whether it has begun to hand over for its stop.
+    has_handed_over: bool,
     /// Until then, it does not try again to hand over for a zone or a swap.
     stays_until: Time,
 }
@@ -328,6 +317,7 @@ impl Protocol for Raft {
     }
 
     fn flush(&mut self, now: Time, effects: &mut Effects) {
+        self.steer(now, effects);
         self.retire_when_ready(now, effects);
         self.trim_log();
         if effects.saving != FlushSaveMode::Postponed {
@@ -377,6 +367,7 @@ impl Raft {
     fn on_start(&mut self, now: Time, effects: &mut Effects) {
         self.timers.set(RaftTimer::Heartbeat, now.next_beat(self.config.heartbeat_interval));
         self.leader_heard_at = now;
+        self.placement.started_at = now;
         self.trace_restart(effects);
         if self.is_sole_voter() {
             self.campaign(now, effects);
@@ -402,7 +393,8 @@ impl Raft {
     /// A member that does not lead sleeps, unless it has a commit index to save.
     fn plan_heartbeat(&mut self, now: Time) {
         if self.leads() || self.unsaved.commit_index < self.commit_index {
-            let interval = if self.must_replace_stopping(now) {
+            let is_hurried = matches!(&self.role, RaftRole::Leader(it) if it.steering.is_hurried);
+            let interval = if is_hurried {
                 self.config.heartbeat_interval.min(HURRIED_HEARTBEAT)
             } else {
                 self.config.heartbeat_interval
@@ -414,15 +406,9 @@ impl Raft {
     fn on_heartbeat_due(&mut self, now: Time, effects: &mut Effects) {
         self.lead_on(now, effects);
         self.time_absences(now, effects);
-        self.review_balance(now);
+        self.review_placement();
+        self.steer(now, effects);
         self.name_feeders(now, effects);
-        self.consider_demotion(now, effects);
-        if self.is_retiring && self.must_replace_stopping(now) {
-            // Its first possible successor may only just have been promoted.
-            self.begin_transfer(now, None, effects);
-        }
-        self.record_profiles(now, effects);
-        self.forget_absent(now, effects);
         self.announce_everywhere(effects);
         // The commit index is saved even if nothing else is, so that a restart finds it.
         if self.unsaved.commit_index < self.commit_index {
@@ -454,7 +440,6 @@ impl Raft {
         }
         self.feeding.forget(peer);
         self.health.on_peer_down(peer);
-        self.zones.on_peer_down(peer);
         self.note_departure(now, peer);
         if self.feeder() == Some(peer) {
             self.complain(now, Some(peer), effects);
@@ -488,12 +473,20 @@ impl Raft {
             Message::Sated => self.feeding.forget(from),
             Message::Unfed(feeder) => self.on_unfed(now, from, feeder, effects),
             Message::Fed(committed) => self.on_fed(now, from, committed, effects),
-            Message::Health(report) => self.on_health(now, from, report, effects),
+            Message::Health(report) => {
+                self.on_health(now, from, report, Impairments::default(), effects);
+            }
+            Message::ImpairedHealth(report, impairments) => {
+                self.on_health(now, from, report, impairments, effects);
+            }
             Message::Volunteer => self.on_volunteer(now, from, effects),
             Message::Reaches(members) => self.on_reaches(from, members),
             Message::Stopping => self.on_stopping(now, from, effects),
             Message::StopConfirmed => self.on_stop_confirmed(from),
-            Message::Failures(counts) => self.on_failures(now, counts),
+            Message::Failures(counts) => self.on_failures(now, from, counts),
+            Message::AgedFailures { uptime, counts } => {
+                self.on_aged_failures(now, from, uptime, counts);
+            }
             Message::Absent(members) => self.on_absent(now, from, members),
             Message::Profile(profile) => self.on_profile(now, from, profile, effects),
             Message::VotingProfile(profile, voting) => {

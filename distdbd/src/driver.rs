@@ -19,6 +19,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use common::identity::NodeId;
 use common::node::files::Storage;
 use common::node::{Node, Snapshot};
 use common::protocol::{Answer, Effects, Input, Protocol, RequestId};
@@ -47,7 +48,9 @@ use crate::driver::wakeup::{EventLoopWaitState, EventLoopWakeReason};
 use crate::fault::FaultInjector;
 use crate::join::discovery::PendingClusterInit;
 use crate::observe::event_sink::DiagnosticEventSink;
-use crate::peers::{JoinReplySender, PeerInput, PeerLinkClusterView, PeerLinks};
+use crate::peers::{
+    JoinReplySender, LamportStampedMessages, PeerInput, PeerLinkClusterView, PeerLinks,
+};
 use crate::process::{SystemdNotifier, watchdog};
 
 /// The most inputs of one commit: enough to share its costs, but not so many that clients wait
@@ -297,16 +300,7 @@ impl Driver {
             }
             PeerInput::Messages { from, serial, messages, bytes: _ } => {
                 if self.peers.is_current(from, serial) {
-                    self.node.hear(messages.clock);
-                    if let Some(last) = messages.backup {
-                        self.node.step(now, Input::LastBackup(last), effects);
-                    }
-                    if let Some(it) = messages.pulse {
-                        self.peers.hear_pulse(from, it);
-                    }
-                    for message in messages.messages {
-                        self.node.step(now, Input::Message { from, message }, effects);
-                    }
+                    self.on_messages(now, from, messages, effects);
                 }
             }
             PeerInput::Receiving { from, serial } if self.peers.is_current(from, serial) => {
@@ -363,6 +357,25 @@ impl Driver {
             }
         }
         Ok(())
+    }
+
+    fn on_messages(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        messages: LamportStampedMessages,
+        effects: &mut Effects<Node>,
+    ) {
+        self.node.hear(messages.clock);
+        if let Some(last) = messages.backup {
+            self.node.step(now, Input::LastBackup(last), effects);
+        }
+        if let Some(pulse) = messages.pulse {
+            self.peers.hear_pulse(from, pulse);
+        }
+        for message in messages.messages {
+            self.node.step(now, Input::Message { from, message }, effects);
+        }
     }
 
     fn on_client(&mut self, input: ClientInput, effects: &mut Effects<Node>) {

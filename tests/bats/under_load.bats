@@ -78,7 +78,7 @@ is_outpaced() {
     ctl call lease_grant_unlogged "{\"lease\":\"7\",\"ttl_ms\":$((12000 * slowness))}"
     ctl put unlogged v --lease 7
     ctl put logged v --ttl $((12 * slowness))s
-    for n in 1 2 3; do ctl --node "node$n" fault disk $((15 * slowness))s; done
+    for n in 1 2 3; do ctl --node "node$n" fault disk $((slowness < 4 ? 15 * slowness : 60))s; done
     background ctl put waits v
     for n in 1 2 3; do eventually refute ctl --node "node$n" ready; done
     for n in 1 2 3; do ctl --node "node$n" fault heal; done

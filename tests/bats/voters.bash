@@ -34,3 +34,34 @@ start_zones() {
     start_node "$1" --bootstrap --zone "${1:0:1}"
     for node in "${@:2}"; do join_at "$1" "$node" --zone "${node:0:1}"; done
 }
+
+# join NAME FLAGS...
+join() {
+    start_node "$1" --join "$(invite "$DISTDB_NODE")" "${@:2}"
+    wait_for "$1" synced
+}
+
+# crash NAME FLAGS...: the member catches up again each time.
+crash() {
+    kill_node "$1"
+    start_node "$@"
+    wait_for "$1" synced
+}
+
+is_healthy() {
+    ctl --node "$1" health >/dev/null
+}
+
+fails_health_with() {
+    local reason
+    ! reason=$(ctl --node "$1" health 2>&1) && [[ $reason == *"$2"* ]]
+}
+
+# start_members COUNT: three of them vote.
+start_members() {
+    local i
+    export DISTDB_NODE=node1
+    start_cluster 3
+    for ((i = 4; i <= $1; i++)); do join "node$i"; done
+    eventually is_healthy node1
+}

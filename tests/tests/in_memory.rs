@@ -1,8 +1,12 @@
 //! Real nodes in memory, and the daemon's part around them: dialling, joining, snapshots and
 //! surveys. Links and disks take no time, unless a test makes them slow.
+//!
+//! With `SHOW_EVENTS=1`, a test prints what the nodes observe.
 
+mod faults;
 mod thin_link;
 
+pub(super) use faults::StopKind;
 pub(super) use thin_link::ThinLink;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -23,6 +27,7 @@ use common::protocol::{Answer, Group, Outbox, Protocol, RequestId};
 use common::raft::Raft;
 use common::storage::snapshot::Content;
 use common::time::Time;
+use tests::describe::Names;
 use tests::host::{HeartbeatTiming, Host, Setup, key_of};
 use tests::sim::dice::Dice;
 use thin_link::Transfer;
@@ -41,6 +46,8 @@ pub(super) struct Fleet {
     pub(super) isolated: BTreeSet<usize>,
     /// The machines that reach only each other.
     pub(super) island: BTreeSet<usize>,
+    /// The pairs that do not reach each other, the smaller number first.
+    cut: BTreeSet<(usize, usize)>,
     /// The machines whose nodes have stopped because they were removed.
     pub(super) retired: BTreeSet<usize>,
     /// The member that `--join` names on a machine that has data.
@@ -50,9 +57,17 @@ pub(super) struct Fleet {
     pub(super) thin_link: Option<ThinLink>,
     /// How long the syncs take that begin from now on.
     pub(super) sync_time: Duration,
+    /// The machines whose syncs take another time.
+    slow_disks: BTreeMap<usize, Duration>,
+    /// The daemons that have got their signal, and when they exit at the latest.
+    pub(super) stopping: BTreeMap<usize, Time>,
+    /// How the next member stops that the leader promotes, before it hears of that.
+    pub(super) ambush: Option<StopKind>,
     /// The running syncs, and when they end.
     syncing: BTreeMap<usize, (Group, Time)>,
     pub(super) snapshots_sent: usize,
+    /// Whether `SHOW_EVENTS` is set.
+    shows_events: bool,
     setup: Setup,
     tickets: BTreeMap<usize, Ticket>,
     /// Both directions of each link.
@@ -77,8 +92,20 @@ impl Fleet {
         snapshot_every: u64,
         log_kept_bytes: usize,
     ) -> Self {
+        let pace = HeartbeatTiming { heartbeat_interval: BEAT, election_timeout: BEAT * 4 };
+        Self::at_pace(seed, seating, snapshot_every, log_kept_bytes, pace)
+    }
+
+    /// The same, with other timeouts. Time still passes in steps of 100 ms.
+    pub(super) fn at_pace(
+        seed: u64,
+        seating: Seating,
+        snapshot_every: u64,
+        log_kept_bytes: usize,
+        pace: HeartbeatTiming,
+    ) -> Self {
         let setup = Setup {
-            pace: HeartbeatTiming { heartbeat_interval: BEAT, election_timeout: BEAT * 4 },
+            pace,
             mode: Mode::Raft,
             seating,
             snapshot_every,
@@ -98,8 +125,13 @@ impl Fleet {
             introduced: BTreeMap::new(),
             thin_link: None,
             sync_time: Duration::ZERO,
+            cut: BTreeSet::new(),
+            slow_disks: BTreeMap::new(),
+            stopping: BTreeMap::new(),
+            ambush: None,
             syncing: BTreeMap::new(),
             snapshots_sent: 0,
+            shows_events: std::env::var_os("SHOW_EVENTS").is_some(),
             setup,
             policies: BTreeMap::new(),
             tickets: BTreeMap::new(),
@@ -161,6 +193,8 @@ impl Fleet {
         self.unlink_all(machine);
         self.queue.retain(|(_, to, _)| *to != machine);
         self.hosts[machine].end();
+        self.syncing.remove(&machine);
+        self.stopping.remove(&machine);
     }
 
     /// The first half of a clean stop.
@@ -239,6 +273,7 @@ impl Fleet {
             self.pass_thin_link();
             for machine in 0..self.hosts.len() {
                 self.end_sync(machine);
+                self.exit_if_allowed(machine);
                 self.look_around(machine);
                 let deadline = self.hosts[machine].node().and_then(Node::deadline);
                 if deadline.is_some_and(|deadline| deadline <= self.now) {
@@ -288,10 +323,6 @@ impl Fleet {
         assert!(self.queue.is_empty(), "the nodes never stop talking");
     }
 
-    pub(super) fn is_quiet(&self) -> bool {
-        self.queue.is_empty()
-    }
-
     pub(super) fn deliver(&mut self, most: usize) {
         for _ in 0..most {
             let Some((_, to, input)) = self.queue.pop_front() else { return };
@@ -338,13 +369,18 @@ impl Fleet {
         one != other
             && !self.isolated.contains(&one)
             && !self.isolated.contains(&other)
+            && !self.cut.contains(&(one.min(other), one.max(other)))
             && self.island.contains(&one) == self.island.contains(&other)
     }
 
     /// The machine on which `node` runs, if `from` can talk to it.
     fn reach(&self, from: usize, node: NodeId) -> Option<usize> {
-        let is_it = |host: &Host| host.id() == node && host.node().is_some();
-        self.hosts.iter().position(is_it).filter(|other| self.can_talk(from, *other))
+        self.machine_of(node).filter(|other| self.can_talk(from, *other))
+    }
+
+    /// The machine on which `node` runs.
+    pub(super) fn machine_of(&self, node: NodeId) -> Option<usize> {
+        self.hosts.iter().position(|host| host.id() == node && host.node().is_some())
     }
 
     /// Dials the missing members, and asks where `--join` says.
@@ -397,16 +433,18 @@ impl Fleet {
     }
 
     pub(super) fn step(&mut self, machine: usize, input: Input) {
-        let host = &mut self.hosts[machine];
-        if host.node().is_none() {
+        if self.hosts[machine].node().is_none() {
             return;
         }
-        let outbox = if self.sync_time.is_zero() && !self.syncing.contains_key(&machine) {
+        let voters = self.ambush.map(|_| self.voters_at(machine));
+        let sync_time = self.slow_disks.get(&machine).copied().unwrap_or(self.sync_time);
+        let host = &mut self.hosts[machine];
+        let outbox = if sync_time.is_zero() && !self.syncing.contains_key(&machine) {
             host.submit_and_sync(self.now, [input]).expect("its disk works")
         } else {
             let (Submitted { outbox, group, .. }, _) =
                 host.submit(self.now, [input]).expect("it works");
-            self.syncing.extend(group.map(|group| (machine, (group, self.now + self.sync_time))));
+            self.syncing.extend(group.map(|group| (machine, (group, self.now + sync_time))));
             outbox
         };
         for task in self.send(machine, outbox) {
@@ -414,10 +452,17 @@ impl Fleet {
                 self.work(machine, task);
             }
         }
+        if let Some(voters) = voters {
+            self.stop_promoted(machine, &voters);
+        }
+        self.exit_if_allowed(machine);
     }
 
     fn send(&mut self, machine: usize, outbox: Outbox<Node>) -> Vec<Task> {
         let from = self.hosts[machine].id();
+        if self.shows_events {
+            self.show_events(machine, &outbox);
+        }
         for envelope in outbox.messages {
             for peer in envelope.to.as_slice() {
                 let to = self.reach(machine, *peer);
@@ -434,7 +479,7 @@ impl Fleet {
             }
         }
         for peer in outbox.disconnects {
-            if let Some(other) = self.reach(machine, peer) {
+            if let Some(other) = self.machine_of(peer) {
                 self.unlink(machine, other);
             }
         }
@@ -446,6 +491,17 @@ impl Fleet {
             }
         }
         outbox.tasks
+    }
+
+    #[expect(clippy::print_stdout, reason = "it shows how a seed fails")]
+    fn show_events(&self, machine: usize, outbox: &Outbox<Node>) {
+        let mut names = Names::default();
+        for host in &self.hosts {
+            names.insert(host.id(), host.name().to_string());
+        }
+        for event in outbox.events() {
+            println!("{:?} n{machine}: {}", self.now.0, names.event(event));
+        }
     }
 
     fn work(&mut self, machine: usize, task: Task) {

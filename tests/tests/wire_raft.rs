@@ -153,6 +153,17 @@ fn health_keeps_its_bytes_of_version_3() {
 }
 
 #[test]
+fn reports_keep_their_bytes_of_version_5() {
+    let second = std::time::Duration::from_secs(1);
+    let counts = vec![(NodeId(7), 2, second * 3)];
+    assert_message(Message::AgedFailures { uptime: second, counts }, "010017 0100 01 07 02 0300");
+    let impairments = json!({"is_disk_slow": true, "unreached": [NodeId(7)]});
+    let impairments = serde_json::from_value(impairments).expect("it is valid");
+    let report = common::raft::message::HealthReport::SOUND;
+    assert_message(Message::ImpairedHealth(report, impairments), "010018 000000 01 0107");
+}
+
+#[test]
 fn votes_keep_their_bytes_of_version_4() {
     let voting = VotingSettings { is_observer: true, seat_after_ms: Some(5) };
     assert_message(Message::VotingProfile(Profile::default(), voting), "010014 0000 01 0105");

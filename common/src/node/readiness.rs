@@ -97,8 +97,9 @@ impl Node {
             .or_else(|reason| if needs_no_leader { Ok(reason) } else { Err(reason) })
     }
 
-    /// Healthy means: this node and all other members have caught up and can store writes, and no
-    /// vote is still to move. So the next planned stop is as safe as the members allow.
+    /// Healthy means: this node and all other members have caught up and can store writes, the
+    /// voters reach each other, and no vote is still to move. So the next planned stop is as safe as
+    /// the members allow.
     fn check_members(&self, now: Time, host: &HostFacts, serves: Check) -> Check {
         let Check { ok, reason } = serves;
         let (up, all) = self.members_up();
@@ -123,7 +124,9 @@ impl Node {
             it.takes_writes(now).and_then(|()| it.commits_writes().map_err(str::to_owned)).err()
         });
         let votes = self.raft().and_then(|it| it.pending_vote(now));
-        let faults: Vec<_> = self.stopping_members().chain(refusal).chain(votes).collect();
+        let links = self.raft().and_then(Raft::unlinked_voters);
+        let faults = self.stopping_members().chain(refusal).chain(links).chain(votes);
+        let faults: Vec<_> = faults.collect();
         let ok = up == all && faults.is_empty();
         let warning = self.raft().and_then(Raft::observer_warning);
         let reasons = self.lagging_members().chain(faults).chain(warning).chain([reason]);

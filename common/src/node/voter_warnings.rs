@@ -15,7 +15,8 @@ use crate::time::Time;
 pub(super) fn facts(now: Time, raft: &Raft) -> impl Iterator<Item = Fact> {
     let members = raft.configuration();
     let pending = raft.pending_vote(now).map(|it| format!("{it}; wait for distdbctl health"));
-    let votes = [pending.or_else(|| voting_observer(members)), raft.observer_warning()];
+    let unlinked = raft.unlinked_voters().map(|it| format!("{it}; check the network between them"));
+    let votes = [unlinked, pending.or_else(|| voting_observer(members)), raft.observer_warning()];
     let settings = [differing_forget_after(members), differing_seat_after(members)];
     let all = votes.map(|is| ("votes", is)).into_iter().chain(settings.map(|is| ("settings", is)));
     all.filter_map(|(what, is)| Some(Fact { what: what.to_owned(), is: is?, ok: false }))

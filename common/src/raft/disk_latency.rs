@@ -98,7 +98,7 @@ impl Raft {
             disk.slow = Default::default();
             disk.not_before = now + timeout * RETRY_TIMEOUTS;
             effects.observe(Event::SlowDisk { ms: millis(took), majority_ms: millis(others) });
-            self.zones.on_slow_disk(now);
+            self.placement.profiles.on_slow_disk(now);
             self.begin_transfer(now, Some(fastest), effects);
         }
     }

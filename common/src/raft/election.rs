@@ -13,12 +13,17 @@ use crate::raft::disk_latency::LeaderDiskLatency;
 use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
 use crate::raft::observers::feeder_assignment::ObserverFeederAssignment;
+use crate::raft::placement::Steering;
 use crate::raft::progress::FollowerProgress;
 use crate::raft::read_index::HeartbeatRounds;
 use crate::raft::replication::send;
 use crate::raft::{Effects, LeaderState, Raft, RaftRole, RaftTimer, SendTiming, Standing};
 use crate::term::{Ballot, EntryId, Index, Term};
 use crate::time::{Time, micros};
+
+/// A daemon has only seconds for its stop, however long its election timeout is. If votes have to
+/// move and nobody leads, as after a failed transfer, it must not wait for that timeout.
+const STOPPING_TIMEOUT_MAX: Duration = Duration::from_millis(400);
 
 impl Raft {
     /// "If a follower receives no communication over a period of time called the election timeout,
@@ -264,7 +269,8 @@ impl Raft {
             had_space: now,
             disk: LeaderDiskLatency::default(),
             feeders: ObserverFeederAssignment::default(),
-            is_unbalanced: false,
+            steering: Steering::default(),
+            has_handed_over: false,
             stays_until: now,
         }));
         self.timers.cancel(RaftTimer::Election);
@@ -316,7 +322,10 @@ impl Raft {
 
     /// Restarts the election timer with a new random timeout (§5.2; R24).
     pub(super) fn await_leader(&mut self, now: Time) {
-        let timeout = self.leader_timeout();
+        let mut timeout = self.leader_timeout();
+        if self.leader().is_none() && self.is_stop_waiting() {
+            timeout = timeout.min(STOPPING_TIMEOUT_MAX);
+        }
         let after = self.relay_timeout() + timeout + self.draw(timeout / 2);
         self.timers.set(RaftTimer::Election, now + after);
     }

@@ -10,11 +10,13 @@
 //!    disk can't store a vote for a successor.
 //! 4. The disk of an idle member may hang unnoticed. So before a majority comes to depend on a
 //!    member, the leader appends an empty entry, and waits until the member has stored it.
+//! 5. A node also reports its `impairments`: a slow disk, and missing links.
 //!
 //! Reports concern one link and are never stored. So they go to every peer that supports version 3,
 //! and protect a rolling upgrade before it is finalized. None of this affects safety.
 
 mod catch_up;
+mod impairments;
 mod report_exchange;
 
 pub(crate) use catch_up::{ApplyStatus, HANG_TIME};
@@ -31,10 +33,10 @@ use crate::raft::free_space::cost;
 use crate::raft::health::catch_up::{ApplyProgressSample, FollowerLagGauge};
 use crate::raft::health::report_exchange::HealthReportExchange;
 use crate::raft::log::{Entry, Payload};
-use crate::raft::message::{HealthReport, Message, WriteStallCause};
+use crate::raft::message::{HealthReport, Impairments, Message, WriteStallCause};
 use crate::raft::{Effects, Raft, RaftRole, SendTiming};
 use crate::storage::FreeSpace;
-use crate::term::Index;
+use crate::term::{EntryId, Index};
 use crate::time::Time;
 
 /// The first version with reports, and with the other messages for members that lag.
@@ -59,11 +61,14 @@ pub(super) struct HealthMonitor {
     /// Whether raft mode is busy with committed entries. That is progress, however long it takes.
     is_applying: bool,
     blocker: Option<WriteStallCause>,
+    impairments: Impairments,
+    /// The configuration for which the missing links were listed, unless links have changed since.
+    links_listed_for: Option<EntryId>,
 }
 
 impl HealthMonitor {
     pub(super) fn on_peer_up(&mut self, now: Time, hello: &Hello) {
-        self.exchange.on_peer_down(hello.node);
+        self.on_peer_down(hello.node);
         if hello.protocol_max >= VERSION {
             self.exchange.on_peer_up(now, hello.node, hello.protocol_max);
         }
@@ -71,6 +76,12 @@ impl HealthMonitor {
 
     pub(super) fn on_peer_down(&mut self, peer: NodeId) {
         self.exchange.on_peer_down(peer);
+        self.on_links_changed();
+    }
+
+    /// This node's links have changed, or what it knows of the leader's.
+    pub(super) fn on_links_changed(&mut self) {
+        self.links_listed_for = None;
     }
 
     pub(super) fn on_synced(&mut self, now: Time) {
@@ -147,13 +158,14 @@ impl Raft {
     }
 
     /// For a message that leaves nothing in the log, and so need not wait for the finalization.
-    pub(super) fn send_on_link_of_version_4(
+    pub(super) fn send_on_link(
         &self,
+        version: u32,
         to: NodeId,
         message: Message,
         effects: &mut Effects,
     ) {
-        if self.supports(to, 4) {
+        if self.supports(to, version) {
             self.send_if_connected(to, message, SendTiming::Now, effects);
         }
     }
@@ -220,7 +232,8 @@ impl Raft {
             self.health.gauge.on_paused(now, pause);
         }
         self.health.gauge.update(now, &sample);
-        if self.health.gauge.has_hung() && !sample.is_disk_busy && !sample.is_disk_full {
+        let must_retest = self.health.gauge.has_hung() || self.is_slow_sync_old(now);
+        if must_retest && !sample.is_disk_busy && !sample.is_disk_full {
             self.save_commit();
         }
         self.health.reviewed = now;
@@ -230,9 +243,22 @@ impl Raft {
         let members = self.configuration().len();
         let expired = self.health.exchange.expire(now, members);
         for member in expired.into_iter().chain([self.config.node]) {
-            self.review_probation(now, member);
+            self.note_state(now, member);
         }
-        let peers = self.health.exchange.due(now, own, members);
+        self.review_impairments(now);
+        let peers = self.health.exchange.due(now, own, &self.health.impairments, members);
+        self.send_report(own, peers, effects);
+    }
+
+    fn send_report(&self, own: HealthReport, mut peers: Vec<NodeId>, effects: &mut Effects) {
+        let impairments = &self.health.impairments;
+        if *impairments != Impairments::default() {
+            let newer: Vec<_> = peers.extract_if(.., |peer| self.supports(*peer, 5)).collect();
+            if !newer.is_empty() {
+                let message = Message::ImpairedHealth(own, impairments.clone());
+                effects.send_early(Recipients::Each(newer.into()), message);
+            }
+        }
         if !peers.is_empty() {
             effects.send_early(Recipients::Each(peers.into()), Message::Health(own));
         }
@@ -257,11 +283,12 @@ impl Raft {
         now: Time,
         from: NodeId,
         report: HealthReport,
+        impairments: Impairments,
         effects: &mut Effects,
     ) {
-        self.health.exchange.on_report(now, from, report);
-        self.review_probation(now, from);
-        self.consider_promotion(now, from, effects);
+        self.health.exchange.on_report(now, from, report, impairments);
+        self.note_state(now, from);
+        self.review_placement();
         if self.leader() == Some(from)
             && report.obstacle == Some(WriteStallCause::NoMajority)
             && self.could_take_over()
@@ -283,7 +310,7 @@ impl Raft {
         {
             self.begin_transfer(now, Some(from), effects);
         } else {
-            self.yield_to_zone(now, from, effects);
+            self.note_volunteer(now, from);
         }
     }
 

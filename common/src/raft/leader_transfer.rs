@@ -80,6 +80,9 @@ impl Raft {
         let voters = self.configuration().voters().filter(|voter| *voter != self.config.node);
         let heard =
             voters.filter(|voter| self.is_working(now, *voter) && !self.is_stopping(*voter));
+        let members = self.configuration();
+        let missing = self.missing_links(members).filter(|(_, other)| members.is_voter(*other));
+        let unlinked: Vec<_> = missing.flat_map(|(one, other)| [one, other]).collect();
         heard.max_by_key(|voter| {
             let progress = leader.progress.get(voter);
             // Its own vote has to be synced before it can win, and it must catch up first.
@@ -88,9 +91,10 @@ impl Raft {
             };
             let is_preferred = self.configuration().is_in_leader_zone(*voter);
             let is_reliable = !self.is_unreliable(now, *voter);
+            let is_linked = !unlinked.contains(voter);
             progress.map(|it| {
                 let has_space = it.free_space == FreeSpace::Free;
-                (has_space, is_fast(it), is_reliable, is_preferred, it.match_index())
+                (has_space, is_linked, is_fast(it), is_reliable, is_preferred, it.match_index())
             })
         })
     }
@@ -133,31 +137,24 @@ impl Raft {
         }
     }
 
-    /// The node is about to stop.
-    pub(super) fn on_retire(&mut self, now: Time, effects: &mut Effects) {
-        self.announce_stop(effects);
-        self.stops.on_retire(now);
-        self.retire_when_ready(now, effects);
-    }
-
-    /// Hands over the leadership, if possible. A leader first moves the votes that the majority
-    /// needs: on slow disks, an election would use up the time for that.
-    pub(super) fn retire_when_ready(&mut self, now: Time, effects: &mut Effects) {
-        if self.is_retiring || !self.stops.is_due() || self.leads() && self.must_delay_stop(now) {
+    /// Hands over for a stop. After a failure, the members will notice on their own that this
+    /// leader is gone.
+    pub(super) fn hand_over_once(&mut self, now: Time, effects: &mut Effects) {
+        if !matches!(&self.role, RaftRole::Leader(leader) if !leader.has_handed_over) {
             return;
         }
-        self.is_retiring = true;
-        // Without a successor, the members will notice on their own that this leader is gone.
-        self.begin_transfer(now, None, effects);
+        let target = self.begin_transfer(now, None, effects);
+        if let RaftRole::Leader(leader) = &mut self.role {
+            leader.has_handed_over = target.is_some();
+        }
     }
 
-    /// A member has announced its stop. If a retiring leader hands over to it, it chooses again.
-    pub(super) fn retarget_retirement(&mut self, now: Time, member: NodeId, effects: &mut Effects) {
+    /// A member has announced its stop, so it is no successor.
+    pub(super) fn cancel_transfer_to(&mut self, member: NodeId) {
         if let RaftRole::Leader(leader) = &mut self.role
-            && self.is_retiring
             && leader.transfer.take_if(|transfer| transfer.target == member).is_some()
         {
-            self.begin_transfer(now, None, effects);
+            leader.has_handed_over = false;
         }
     }
 }

@@ -44,7 +44,7 @@ impl Raft {
     /// A member that is only just faster than the writes lacks a snapshot's size when that has
     /// arrived. The other half is for the time in which the snapshot is written and read.
     fn retained_bytes_max(&self) -> u64 {
-        let spare = self.policy.memory_bytes.saturating_sub(self.machine.bytes) / 2;
+        let spare = self.placement.policy.memory_bytes.saturating_sub(self.machine.bytes) / 2;
         let snapshot = self.machine.saved_bytes.max(self.snapshots.bytes);
         (snapshot / 2 * 3).saturating_add(self.config.log_kept_bytes as u64).min(spare)
     }

@@ -1,11 +1,10 @@
 //! Membership changes (thesis §4: one server at a time).
 //!
-//! A new node is first a learner ([`crate::cluster::joining`]), and becomes a voter once it has
-//! caught up.
+//! A new node is first a learner ([`crate::cluster::joining`]). The autopilot promotes it once it has
+//! caught up (thesis §4.2.1).
 
 use crate::identity::NodeId;
 use crate::observe::Event;
-use crate::ops::status::MemberProgress;
 use crate::protocol::Task;
 use crate::raft::configuration::{Change, Configuration};
 use crate::raft::free_space::cost;
@@ -13,7 +12,6 @@ use crate::raft::log::{Entry, Payload};
 use crate::raft::message::Message;
 use crate::raft::progress::{FollowerProgress, ReplicationPace};
 use crate::raft::{Effects, Raft, RaftRole, RaftTimer, SendTiming, Standing};
-use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index};
 use crate::time::Time;
 
@@ -138,37 +136,11 @@ impl Raft {
             && configuration.is_majority(|voter| self.is_working(now, voter))
     }
 
-    /// A learner has answered: it becomes a voter if it has caught up (thesis §4.2.1).
-    pub(super) fn consider_promotion(&mut self, now: Time, node: NodeId, effects: &mut Effects) {
-        if self.configuration().is_voter(node)
-            || self.check_change().is_err()
-            || !self.has_seat_for(now, node)
-            || self.progress_of(node) != MemberProgress::CaughtUp
-        {
-            return;
-        }
-        // A learner need not be faster than the leader's own disk.
-        let own = self.delay_of(now, self.config.node).unwrap_or_default();
-        let last = self.log.last().index;
-        let within = self.config.election_timeout + own;
-        let RaftRole::Leader(leader) = &mut self.role else { return };
-        let Some(progress) = leader.progress.get_mut(&node) else { return };
-        let matched = progress.match_index();
-        let is_proven = now.since(progress.last_match_at) <= within;
-        // Another voter with a full disk could leave no majority with free space.
-        if matched > Index(0)
-            && progress.free_space == FreeSpace::Free
-            && self.free_space == FreeSpace::Free
-            && progress.catch_up.is_over(now, matched, last, within)
-            && let Some(after) = self.configuration().after(&Change::Promote(node))
-            && self.has_quorum(now, &after)
-        {
-            if is_proven {
-                self.propose_configuration(now, after, effects);
-            } else if matched == last && !self.is_transferring() {
-                self.append_trial(effects);
-            }
-        }
+    /// Whether the demotion of a member is not committed yet. It gets no entries until then: with
+    /// that one it could not be elected, and would refuse its vote to all that lack it.
+    pub(super) fn is_losing_vote(&self, member: NodeId) -> bool {
+        !self.configuration().is_voter(member)
+            && self.configurations.at(self.commit_index).is_voter(member)
     }
 
     pub(super) fn on_configuration_committed(
@@ -181,6 +153,7 @@ impl Raft {
     ) {
         effects.observe(Event::Members { index: index.0, voters: configuration.voters().count() });
         self.snapshots.forget_all_but(self.configurations.latest());
+        self.review_placement();
         // A removed node stops for good when it is notified. If this node alone is a majority, it
         // must save the removal first.
         for node in self.peers.keys().filter(|node| configuration.is_removed(**node)) {

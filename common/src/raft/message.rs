@@ -93,6 +93,11 @@ pub enum Message {
     StopConfirmed,
     /// How often these members have failed lately.
     Failures(Vec<(NodeId, u32)>),
+    /// `Failures` with the time since each member's last one, and since the sender's start. This and
+    /// the next go only to peers that support version 5.
+    AgedFailures { uptime: Duration, counts: Vec<(NodeId, u32, Duration)> },
+    /// `Health` of a member that has impairments.
+    ImpairedHealth(HealthReport, Impairments),
 }
 
 /// For how long a member has been absent, by the leader's clock.
@@ -124,6 +129,16 @@ impl HealthReport {
     /// The report of a member which has caught up, and has free space.
     pub const SOUND: Self =
         Self { progress: MemberProgress::CaughtUp, is_disk_full: false, obstacle: None };
+}
+
+/// The faults of a member that its progress does not show.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct Impairments {
+    /// Whether its syncs take longer than an election timeout.
+    pub(super) is_disk_slow: bool,
+    /// Only from a voter that does not lead: the members that it has no link to, and that may vote.
+    pub(super) unreached: Vec<NodeId>,
 }
 
 /// What keeps a leader from committing writes.
@@ -210,6 +225,8 @@ impl Message {
             | Self::VotingProfile(..)
             | Self::StopConfirmed
             | Self::Failures(_)
+            | Self::AgedFailures { .. }
+            | Self::ImpairedHealth(..)
             | Self::Reaches(_)
             | Self::Diverged { .. }
             | Self::Everywhere(_)
@@ -263,6 +280,10 @@ impl Message {
                     && members.iter().all(|(_, it)| it.idle.max(it.down).as_secs() < NUMBER_MAX)
             }
             Self::Failures(members) => members.len() <= LISTED_MAX,
+            Self::AgedFailures { counts, .. } => counts.len() <= LISTED_MAX,
+            Self::ImpairedHealth(report, impairments) => {
+                report.progress != MemberProgress::Down && impairments.unreached.len() <= LISTED_MAX
+            }
             Self::Profile(it) | Self::VotingProfile(it, _) => {
                 it.zone.as_ref().is_none_or(|zone| read_zone(zone).is_ok())
             }

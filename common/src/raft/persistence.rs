@@ -197,5 +197,8 @@ impl Raft {
         let HardState { term, voted_for, .. } = saved;
         self.trace(effects, |_| RaftEvent::Sync { term: term.0, voted_for, last });
         self.time_own_disk(now);
+        if let RaftRole::Leader(leader) = &mut self.role {
+            leader.steering.on_stored();
+        }
     }
 }

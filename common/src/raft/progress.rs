@@ -45,8 +45,6 @@ pub(super) struct FollowerProgress {
     /// When the member last answered without being stalled, or else when this leader first knew of
     /// it.
     pub(super) last_working_at: Time,
-    /// When `match_index` last grew.
-    pub(super) last_match_at: Time,
     /// The highest round of reads that it acknowledged.
     pub(super) round: u64,
     /// The highest round that it was sent.
@@ -55,8 +53,6 @@ pub(super) struct FollowerProgress {
     pub(super) commit_sent: Index,
     /// The messages that it had to answer since the last heartbeat.
     pub(super) messages: u32,
-    /// For a learner: whether it has caught up.
-    pub(super) catch_up: LearnerCatchUpRound,
     /// The free space on its disk, by its last answer.
     pub(super) free_space: FreeSpace,
     pub(super) feed: ObserverFeedStatus,
@@ -78,14 +74,6 @@ pub(super) enum ReplicationPace {
     Fed,
 }
 
-/// Measures whether a learner has caught up: within one election timeout, it must get all entries
-/// that were in the log at the start of that time (thesis §4.2.1: rounds).
-#[derive(Debug, Clone, Copy)]
-pub(super) struct LearnerCatchUpRound {
-    target: Index,
-    since: Time,
-}
-
 impl FollowerProgress {
     /// For a member of which nothing is known, but that may have everything up to `last`.
     pub(super) fn new(now: Time, last: Index) -> Self {
@@ -102,12 +90,10 @@ impl FollowerProgress {
             rate: ReceiveRateMeter::default(),
             last_heard_at: None,
             last_working_at: now,
-            last_match_at: now,
             round: 0,
             round_sent: 0,
             commit_sent: Index(0),
             messages: 0,
-            catch_up: LearnerCatchUpRound { target: last, since: now },
             free_space: FreeSpace::Free,
             feed: ObserverFeedStatus::default(),
         }
@@ -258,7 +244,6 @@ impl FollowerProgress {
         log: &Log,
     ) {
         self.last_match_round = round;
-        self.last_match_at = now;
         if reported == MemberProgress::CaughtUp {
             self.rate = ReceiveRateMeter::default();
         } else if self.pace != ReplicationPace::Snapshot && self.match_index >= log.base().index {
@@ -305,29 +290,8 @@ impl FollowerProgress {
     }
 }
 
-impl LearnerCatchUpRound {
-    /// Updates the measurement. Returns whether the learner has caught up. `last` is the end of the
-    /// log.
-    pub(super) fn is_over(
-        &mut self,
-        now: Time,
-        matched: Index,
-        last: Index,
-        within: std::time::Duration,
-    ) -> bool {
-        if matched < self.target {
-            return false;
-        }
-        let was_fast = now.since(self.since) <= within;
-        *self = Self { target: last, since: now };
-        was_fast
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     /// R8: "matchIndex ... increases monotonically", Raft Figure 2.
@@ -354,16 +318,5 @@ mod tests {
         assert!(!progress.can_send());
         progress.on_match(Index(1));
         assert!(progress.can_send());
-    }
-
-    /// M6: a slow learner has not caught up, however close to the end it once was.
-    #[test]
-    fn a_slow_learner_is_not_caught_up() {
-        let at = |seconds| Time(Duration::from_secs(seconds));
-        let within = Duration::from_secs(1);
-        let mut catch_up = LearnerCatchUpRound { target: Index(100), since: at(0) };
-        assert!(!catch_up.is_over(at(0), Index(99), Index(200), within));
-        assert!(!catch_up.is_over(at(9), Index(100), Index(200), within));
-        assert!(catch_up.is_over(at(10), Index(200), Index(201), within));
     }
 }

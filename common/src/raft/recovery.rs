@@ -11,6 +11,7 @@ use crate::raft::configuration::{Configuration, Configurations};
 use crate::raft::log::{Entry, Log, Payload};
 use crate::raft::observers::feeding::ObserverReplicationState;
 use crate::raft::persistence::{HardState, UnsavedRaftChanges};
+use crate::raft::placement::Placement;
 use crate::raft::record::Record;
 use crate::raft::state_comparison::{Machine, StateHashCheckpoints};
 use crate::raft::{Raft, RaftRole, Standing};
@@ -139,6 +140,7 @@ impl Raft {
         let (last, configuration) = snapshot.unwrap_or_default();
         Self {
             rng: ChaCha8Rng::seed_from_u64(config.seed),
+            placement: Placement::new(config.election_timeout),
             config,
             term: last.term,
             voted_for: None,
@@ -170,13 +172,7 @@ impl Raft {
             last_removed_reported: None,
             relay: Default::default(),
             health: Default::default(),
-            policy: Default::default(),
-            absences: Default::default(),
-            probation: Default::default(),
-            stops: Default::default(),
-            zones: Default::default(),
             feeding: ObserverReplicationState::default(),
-            successors: BTreeMap::new(),
             fell_back: BTreeMap::new(),
         }
     }

@@ -196,6 +196,7 @@ impl Raft {
                 progress.delay.on_stored(now, index);
                 if is_new {
                     progress.on_advanced(now, leader.rounds.last, reported, &self.log);
+                    leader.steering.on_stored();
                 }
                 if appended.room.is_full() {
                     // Other messages that are under way will be refused as well.
@@ -230,7 +231,6 @@ impl Raft {
         }
         self.on_position(now, from);
         self.compare_checkpoint(now, from, appended.checkpoint, effects);
-        self.consider_promotion(now, from, effects);
         self.hand_over_if_ready(effects);
     }
 

@@ -117,6 +117,8 @@ fn consensus(message: &Message) -> String {
         Message::VotingProfile(profile, voting) => format!("{profile:?}, {voting:?}"),
         Message::StopConfirmed => "StopConfirmed".to_owned(),
         Message::Failures(members) => format!("Failures of {} members", members.len()),
+        Message::AgedFailures { counts, .. } => format!("Failures of {} members", counts.len()),
+        Message::ImpairedHealth(report, impairments) => format!("{report:?}, {impairments:?}"),
         Message::Reaches(members) => format!("Reaches {} members", members.len()),
         Message::Sated => "Sated".to_owned(),
         Message::Unfed(Some(feeder)) => format!("Unfed by {feeder}"),

@@ -206,7 +206,14 @@ fn after_raft(kind: &Raft) -> Option<Raft> {
         Raft::Profile(_) => Raft::VotingProfile(Default::default(), Default::default()),
         Raft::VotingProfile(..) => Raft::StopConfirmed,
         Raft::StopConfirmed => Raft::Failures(vec![(node, u32::MAX)]),
-        Raft::Failures(_) => return None,
+        Raft::Failures(_) => {
+            let uptime = std::time::Duration::MAX;
+            Raft::AgedFailures { uptime, counts: vec![(node, u32::MAX, uptime)] }
+        }
+        Raft::AgedFailures { .. } => {
+            Raft::ImpairedHealth(common::raft::message::HealthReport::SOUND, Default::default())
+        }
+        Raft::ImpairedHealth(..) => return None,
     })
 }
 

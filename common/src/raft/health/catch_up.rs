@@ -87,6 +87,7 @@ pub(super) struct FollowerLagGauge {
     resumed: Option<Time>,
     syncing_since: Option<Time>,
     last_sync: Duration,
+    synced_at: Time,
 }
 
 impl FollowerLagGauge {
@@ -119,6 +120,15 @@ impl FollowerLagGauge {
         self.last_sync >= HANG_TIME
     }
 
+    /// The time of the last sync, or of the running one if that is already longer.
+    pub(super) fn sync_time(&self, now: Time) -> Duration {
+        self.last_sync.max(elapsed(now, self.syncing_since))
+    }
+
+    pub(super) fn time_since_sync(&self, now: Time) -> Duration {
+        now.since(self.synced_at)
+    }
+
     /// Whether the node may have missed more than the last moment, even if it can't know yet.
     pub(super) fn may_lag(&self, now: Time) -> bool {
         let waits = [self.round.map(|(_, since)| since), self.syncing_since, self.leaderless_since];
@@ -148,6 +158,7 @@ impl FollowerLagGauge {
     pub(super) fn on_synced(&mut self, now: Time) {
         let since = self.syncing_since.take().unwrap_or(now);
         self.last_sync = now.since(since).min(HANG_TIME);
+        self.synced_at = now;
     }
 
     /// A long message or a snapshot is arriving. That helps only if the disk can take it.

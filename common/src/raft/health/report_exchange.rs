@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::identity::NodeId;
 use crate::ops::status::MemberProgress;
-use crate::raft::message::HealthReport;
+use crate::raft::message::{HealthReport, Impairments};
 use crate::time::Time;
 
 /// A bad report is repeated after this time for each member, which bounds a node's message rate.
@@ -27,10 +27,24 @@ pub(super) struct HealthReportExchange {
     peers: BTreeMap<NodeId, u32>,
     /// The peers that have not been sent a report yet.
     new: Vec<NodeId>,
-    /// The last report to all of them, and when it was sent.
-    sent: Option<(HealthReport, Time)>,
-    /// The peers' bad reports, and when these arrived.
-    received: BTreeMap<NodeId, (HealthReport, Time)>,
+    /// The last report to all of them.
+    sent: Option<DatedReport>,
+    /// The peers' bad reports.
+    received: BTreeMap<NodeId, DatedReport>,
+}
+
+#[derive(Debug)]
+struct DatedReport {
+    report: HealthReport,
+    impairments: Impairments,
+    /// When it was sent, or arrived.
+    at: Time,
+}
+
+impl DatedReport {
+    fn is_bad(&self) -> bool {
+        self.report != HealthReport::SOUND || self.impairments != Impairments::default()
+    }
 }
 
 impl HealthReportExchange {
@@ -39,7 +53,7 @@ impl HealthReportExchange {
         self.peers.insert(peer, version);
         self.new.push(peer);
         let unknown = HealthReport { progress: MemberProgress::CatchingUp, ..HealthReport::SOUND };
-        self.received.insert(peer, (unknown, now));
+        self.on_report(now, peer, unknown, Impairments::default());
     }
 
     pub(super) fn on_peer_down(&mut self, peer: NodeId) {
@@ -48,11 +62,18 @@ impl HealthReportExchange {
         self.received.remove(&peer);
     }
 
-    pub(super) fn on_report(&mut self, now: Time, from: NodeId, report: HealthReport) {
-        if report == HealthReport::SOUND {
+    pub(super) fn on_report(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        report: HealthReport,
+        impairments: Impairments,
+    ) {
+        let dated = DatedReport { report, impairments, at: now };
+        if !dated.is_bad() {
             self.received.remove(&from);
         } else if self.peers.contains_key(&from) {
-            self.received.insert(from, (report, now));
+            self.received.insert(from, dated);
         }
     }
 
@@ -62,32 +83,44 @@ impl HealthReportExchange {
 
     /// A peer of an older version counts as sound.
     pub(super) fn of(&self, peer: NodeId) -> HealthReport {
-        self.received.get(&peer).map_or(HealthReport::SOUND, |(report, _)| *report)
+        self.received.get(&peer).map_or(HealthReport::SOUND, |it| it.report)
+    }
+
+    pub(super) fn impairments_of(&self, peer: NodeId) -> Option<&Impairments> {
+        self.received.get(&peer).map(|it| &it.impairments)
     }
 
     /// Whether a report has to be repeated, or can expire.
     pub(super) fn is_running(&self) -> bool {
-        let is_bad = self.sent.is_some_and(|(report, _)| report != HealthReport::SOUND);
+        let is_bad = self.sent.as_ref().is_some_and(DatedReport::is_bad);
         is_bad && !self.peers.is_empty() || !self.received.is_empty()
     }
 
     /// Drops the expired reports, and returns their senders.
     pub(super) fn expire(&mut self, now: Time, members: usize) -> Vec<NodeId> {
         let lifetime = repeat_interval(members) * REPEATS_MISSED_MAX;
-        let expired = self.received.extract_if(.., |_, (_, at)| now.since(*at) >= lifetime);
+        let expired = self.received.extract_if(.., |_, it| now.since(it.at) >= lifetime);
         expired.map(|(peer, _)| peer).collect()
     }
 
     /// The peers that get this node's `own` report now.
-    pub(super) fn due(&mut self, now: Time, own: HealthReport, members: usize) -> Vec<NodeId> {
+    pub(super) fn due(
+        &mut self,
+        now: Time,
+        own: HealthReport,
+        impairments: &Impairments,
+        members: usize,
+    ) -> Vec<NodeId> {
         let repeat = repeat_interval(members);
         let new = std::mem::take(&mut self.new);
-        let is_current =
-            |(report, at)| report == own && (own == HealthReport::SOUND || now.since(at) < repeat);
-        if self.sent.is_some_and(is_current) {
+        let is_current = |sent: &DatedReport| {
+            let is_same = sent.report == own && sent.impairments == *impairments;
+            is_same && (!sent.is_bad() || now.since(sent.at) < repeat)
+        };
+        if self.sent.as_ref().is_some_and(is_current) {
             return new;
         }
-        self.sent = Some((own, now));
+        self.sent = Some(DatedReport { report: own, impairments: impairments.clone(), at: now });
         self.peers.keys().copied().collect()
     }
 }

@@ -23,7 +23,6 @@ use crate::raft::observers::tree::{self, FED_MAX, ObserverNeedingFeeder};
 use crate::raft::progress::{FollowerProgress, ReplicationPace};
 use crate::raft::replication::send;
 use crate::raft::{Effects, Raft, RaftRole, trace};
-use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::{Time, millis};
 
@@ -32,9 +31,6 @@ const LAG_BEATS: usize = 10;
 
 /// If no follower can feed, so many observers are the roots: one can fail.
 const ROOTS: usize = 2;
-
-/// So many members compete for a seat that is free, or whose voter is away.
-const CANDIDATES_MAX: usize = 2;
 
 /// The most observers that are polled in turn at a heartbeat while entries flow.
 const POLLS_MAX: usize = 2;
@@ -149,7 +145,8 @@ impl Raft {
     ) -> Vec<ObserverNeedingFeeder<'_>> {
         let RaftRole::Leader(leader) = &self.role else { return Vec::new() };
         let members = self.configuration();
-        let candidates = self.candidates(now);
+        // Only their own answers show in time that they have stored the trial entry.
+        let candidates = &leader.steering.successors;
         // While a seat is free, all observers count as learners.
         let are_many = members.len() - members.voters().count() > FED_MAX;
         let may_be_fed = |(id, it): &(&NodeId, &FollowerProgress)| {
@@ -169,23 +166,6 @@ impl Raft {
                 reachable: it.feed.reachable.as_ref(),
             });
         observers.collect()
-    }
-
-    /// The members that may be promoted next. Their speed is measured by their answers.
-    fn candidates(&self, now: Time) -> Vec<NodeId> {
-        let RaftRole::Leader(leader) = &self.role else { return Vec::new() };
-        if !self.is_seat_open(now) {
-            return Vec::new();
-        }
-        let is_eligible = |(id, it): &(&NodeId, &FollowerProgress)| {
-            !self.configuration().is_voter(**id)
-                && it.free_space == FreeSpace::Free
-                && self.is_working(now, **id)
-        };
-        let mut all: Vec<_> = leader.progress.iter().filter(is_eligible).collect();
-        all.sort_by_key(|(id, it)| (self.progress_of(**id), it.feed.lags(now)));
-        let wanted = all.into_iter().map(|(id, _)| *id).filter(|id| self.has_seat_for(now, *id));
-        wanted.take(CANDIDATES_MAX).collect()
     }
 
     /// Gives each member its feeder in `tree`, or else this leader. Returns whether any is new.

@@ -59,7 +59,7 @@ fn an_observer_that_no_follower_reaches_is_fed_by_the_leader() {
 
 /// Thesis §4.1: never two voters in one entry.
 #[test]
-fn an_observer_is_promoted_before_an_absent_voter_is_demoted() {
+fn an_absent_voter_is_demoted_and_then_an_observer_is_promoted() {
     let (mut cluster, absent, _) = seated();
     cluster.nodes.get_mut(&1).expect("it runs").config.seating.seat_after = ELECTION * 2;
     let present: Vec<u64> = (1..=5).filter(|node| *node != absent).collect();
@@ -71,7 +71,7 @@ fn an_observer_is_promoted_before_an_absent_voter_is_demoted() {
         let Event::ProposeConfiguration { voters, .. } = event else { return None };
         Some((voters.len(), voters.contains(&NodeId(absent))))
     });
-    assert_eq!(proposed.collect::<Vec<_>>(), [(4, true), (3, false)]);
+    assert_eq!(proposed.collect::<Vec<_>>(), [(2, false), (3, false)]);
 }
 
 /// Found by `make sim LAB=causal SEED=5574`: the seat stayed empty until the reservation ended.
@@ -95,8 +95,8 @@ fn a_reserved_seat_goes_to_a_successor_that_has_started_over() {
         change(&mut cluster, &add);
     }
     let now = cluster.now;
-    let leader = cluster.raft(1);
-    assert_eq!([7, 9].map(|node| leader.has_seat_for(now, NodeId(node))), [false, true]);
+    let pending = cluster.raft(1).pending_vote(now);
+    assert_eq!(pending.as_deref(), Some("a vote is reserved for n3, which is being replaced"));
 }
 
 /// With that entry it could not lead, and would not vote for those that lack it.

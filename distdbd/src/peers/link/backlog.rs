@@ -91,6 +91,8 @@ impl MessageLane {
                 | Raft::VotingProfile(..)
                 | Raft::StopConfirmed
                 | Raft::Failures(_)
+                | Raft::AgedFailures { .. }
+                | Raft::ImpairedHealth(..)
                 | Raft::Unfed(_) => Self::Urgent,
                 Raft::Append(_)
                 | Raft::Fed(_)

@@ -72,7 +72,7 @@ impl YamlWriter {
                 if self.column > self.width {
                     self.indent(inner);
                 }
-                for name in name {
+                if let Some(name) = name {
                     self.name(name, true)?;
                 }
                 self.value(part, Some(inner), true)?;

@@ -1,5 +1,4 @@
-//! Records the members' zones, and moves the leadership to the preferred one. `voter_replacement`
-//! spreads the voters over them.
+//! Gets the members' zones and flags into the configuration, and lets them offer to lead.
 //!
 //! A member sends its profile to the leader for as long as the configuration has another. A voter
 //! in the preferred zone volunteers to lead: only it knows whom it reaches, and whether it has just
@@ -8,10 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::config::{Policy, Profile, VotingSettings};
+use crate::config::{Profile, VotingSettings};
 use crate::identity::NodeId;
+use crate::ops::status::MemberProgress;
+use crate::raft::autopilot::probation::PROBATION_TIMEOUTS_MIN;
 use crate::raft::message::Message;
-use crate::raft::probation::PROBATION_TIMEOUTS_MIN;
 use crate::raft::{Effects, Raft, RaftRole};
 use crate::time::Time;
 
@@ -19,7 +19,7 @@ use crate::time::Time;
 const SLOW_DISK_PAUSE: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
-pub(super) struct MemberZoneTracker {
+pub(in crate::raft) struct ProfileExchange {
     /// At the leader: the profiles that wait for the next change of the configuration.
     unrecorded: BTreeMap<NodeId, Profile>,
     /// When this node may next send its profile or volunteer.
@@ -27,47 +27,39 @@ pub(super) struct MemberZoneTracker {
     volunteers_from: Time,
 }
 
-impl MemberZoneTracker {
-    pub(super) fn on_slow_disk(&mut self, now: Time) {
+impl ProfileExchange {
+    pub(in crate::raft) fn on_slow_disk(&mut self, now: Time) {
         self.volunteers_from = now + SLOW_DISK_PAUSE;
     }
 
-    pub(super) fn on_peer_down(&mut self, peer: NodeId) {
+    pub(in crate::raft) fn on_peer_down(&mut self, peer: NodeId) {
         self.unrecorded.remove(&peer);
-    }
-
-    /// Whether the configuration may have the wrong zone for a member.
-    pub(super) fn is_unrecorded(&self, member: NodeId) -> bool {
-        self.unrecorded.contains_key(&member)
     }
 }
 
 impl Raft {
-    pub(crate) fn set_policy(&mut self, policy: Policy) {
-        self.policy = policy;
-    }
-
     /// Sends this node's profile or volunteers, if there is a reason to.
-    pub(super) fn report_zone(&mut self, now: Time, effects: &mut Effects) {
-        let is_due = now >= self.zones.speaks_at && self.version() >= 3 && self.is_member();
+    pub(in crate::raft) fn report_zone(&mut self, now: Time, effects: &mut Effects) {
+        let is_due =
+            now >= self.placement.profiles.speaks_at && self.version() >= 3 && self.is_member();
         let Some(leader) = self.leader().filter(|_| is_due) else { return };
-        self.zones.speaks_at = now + self.config.election_timeout / 2;
+        self.placement.profiles.speaks_at = now + self.config.election_timeout / 2;
         let own = self.config.node;
         let members = self.configuration();
-        let profile = self.recordable(self.policy.profile.clone());
+        let profile = self.recordable(self.placement.policy.profile.clone());
         if *members.profile_of(own) != profile {
             let voting = profile.voting;
             if leader == own {
-                self.zones.unrecorded.insert(own, profile);
+                self.placement.profiles.unrecorded.insert(own, profile);
             } else if voting == VotingSettings::default() {
                 self.send_at_version_3(leader, Message::Profile(profile), effects);
             } else {
                 let message = Message::VotingProfile(profile, voting);
-                self.send_on_link_of_version_4(leader, message, effects);
+                self.send_on_link(4, leader, message, effects);
             }
         } else if members.is_in_leader_zone(own)
             && !members.is_in_leader_zone(leader)
-            && now >= self.zones.volunteers_from
+            && now >= self.placement.profiles.volunteers_from
             && self.could_take_over()
         {
             self.send_at_version_3(leader, Message::Volunteer, effects);
@@ -84,20 +76,25 @@ impl Raft {
     fn is_unrecorded_observer(&self) -> bool {
         let own = self.config.node;
         let members = self.configuration();
-        self.policy.profile.voting.is_observer
+        self.placement.policy.profile.voting.is_observer
             && !members.profile_of(own).voting.is_observer
             && !members.is_permanent_observer(own)
     }
 
     /// Whether this node has to keep the leader from promoting it. Before version 4 that may last
     /// for a whole upgrade, so it does so only while the leader may look for a voter.
-    pub(super) fn avoids_promotion(&self) -> bool {
+    pub(in crate::raft) fn avoids_promotion(&self) -> bool {
         let members = self.configuration();
+        let is_fit = |voter: &NodeId| {
+            self.progress_of(*voter) == MemberProgress::CaughtUp
+                && self.can_store(*voter)
+                && !self.is_stopping(*voter)
+        };
         self.is_unrecorded_observer()
             && !members.is_voter(self.config.node)
             && (self.version() >= 4
                 || members.has_zones()
-                || members.voters().filter(|voter| self.is_fit(*voter)).count() < members.seats())
+                || members.voters().filter(is_fit).count() < members.seats())
     }
 
     /// Why `--observer` is not recorded, if it waits for the cluster's version.
@@ -108,7 +105,7 @@ impl Raft {
         waits.then(|| warning.to_owned())
     }
 
-    pub(super) fn on_profile(
+    pub(in crate::raft) fn on_profile(
         &mut self,
         now: Time,
         from: NodeId,
@@ -116,37 +113,32 @@ impl Raft {
         effects: &mut Effects,
     ) {
         if self.leads() && self.version() >= 3 {
-            self.zones.unrecorded.insert(from, self.recordable(profile));
+            self.placement.profiles.unrecorded.insert(from, self.recordable(profile));
             self.record_profiles(now, effects);
         }
     }
 
     /// The leader puts the profiles that have arrived into one entry.
-    pub(super) fn record_profiles(&mut self, now: Time, effects: &mut Effects) {
-        if self.zones.unrecorded.is_empty() || !self.may_reconfigure(now) {
+    pub(in crate::raft) fn record_profiles(&mut self, now: Time, effects: &mut Effects) {
+        if self.placement.profiles.unrecorded.is_empty() || !self.may_reconfigure(now) {
             return;
         }
-        let profiles = std::mem::take(&mut self.zones.unrecorded);
+        let profiles = std::mem::take(&mut self.placement.profiles.unrecorded);
         let next = self.configuration().with_profiles(profiles);
         if next != *self.configuration() {
             self.propose_configuration(now, next, effects);
         }
     }
 
-    /// Hands over to a volunteer if it is in the preferred zone, and this leader is not.
-    pub(super) fn yield_to_zone(&mut self, now: Time, to: NodeId, effects: &mut Effects) {
-        let RaftRole::Leader(leader) = &self.role else { return };
-        let members = self.configuration();
+    /// A voter in the preferred zone has offered to lead.
+    pub(in crate::raft) fn note_volunteer(&mut self, now: Time, from: NodeId) {
+        let RaftRole::Leader(leader) = &mut self.role else { return };
         // An operator who has moved the leadership gets the time to stop the former leader.
-        if now.since(leader.since) >= self.config.election_timeout * PROBATION_TIMEOUTS_MIN
-            && leader.progress.get(&to).is_some_and(|it| !it.feed.lags(now))
-            && members.is_voter(to)
-            && members.is_in_leader_zone(to)
-            && !members.is_in_leader_zone(self.config.node)
-            && self.is_steady(now, to)
-            && self.may_reconfigure(now)
-        {
-            self.try_transfer(now, Some(to), effects);
+        let has_waited =
+            now.since(leader.since) >= self.config.election_timeout * PROBATION_TIMEOUTS_MIN;
+        if has_waited && leader.progress.get(&from).is_some_and(|it| !it.feed.lags(now)) {
+            leader.steering.volunteer = Some(from);
+            self.review_placement();
         }
     }
 }

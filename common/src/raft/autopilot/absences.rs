@@ -1,0 +1,176 @@
+//! How long each member has been absent, and whether it stopped on purpose.
+//!
+//! 1. For its vote, a member is absent until it has caught up, and after a failure until its
+//!    probation has ended. For its removal, it is absent until it connects.
+//! 2. Only the leader advances the clocks. So time without a majority counts against nobody, and
+//!    neither does a link that only a follower lacks.
+//! 3. It sends them to the voters once in an election timeout. Each voter passes its copy to the
+//!    next leader, which may have restarted, and which continues from the highest.
+//!
+//! The clocks are never stored: after a restart of all voters, every member gets its full time to
+//! return.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::identity::NodeId;
+use crate::raft::autopilot::status::{Condition, Grace, Reliability};
+use crate::raft::message::MemberAbsence;
+use crate::time::Time;
+
+/// A copy is void after so many election timeouts under a leader that has not repeated it.
+const COPY_TIMEOUTS: u32 = 5;
+
+/// Without a leader, a copy is void after so many election timeouts: this node may have been cut
+/// off while the members returned.
+const LEADERLESS_TIMEOUTS: u32 = 60;
+
+/// The leader's clocks of the absent members, or a copy of them.
+#[derive(Debug)]
+pub(in crate::raft) struct AbsenceClocks {
+    /// The election timeout.
+    timeout: Duration,
+    clocks: BTreeMap<NodeId, MemberAbsence>,
+    updated_at: Time,
+    sent_at: Time,
+    /// Whether the voters' copies may list anybody.
+    has_copies: bool,
+}
+
+/// A member that the leader finds absent at a heartbeat.
+#[derive(Debug)]
+pub(in crate::raft) struct AbsentMember {
+    pub(in crate::raft) node: NodeId,
+    pub(in crate::raft) is_connected: bool,
+    pub(in crate::raft) is_stopping: bool,
+    pub(in crate::raft) last_working_at: Time,
+}
+
+/// How long a voter keeps its seat.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::raft) struct SeatTimes {
+    pub(in crate::raft) usual: Duration,
+    /// If it has stopped cleanly, or flaps.
+    pub(in crate::raft) short: Duration,
+}
+
+impl SeatTimes {
+    pub(in crate::raft) fn grace(
+        self,
+        absence: MemberAbsence,
+        condition: Condition,
+        reliability: Reliability,
+    ) -> Grace {
+        let is_down = condition == Condition::Down;
+        let is_late = absence.idle >= self.usual && (is_down || condition == Condition::CatchingUp);
+        let down_max = if absence.has_stopped { self.short } else { self.usual };
+        match reliability {
+            _ if is_down && absence.down >= down_max => Grace::Over,
+            Reliability::Unreliable { flaps: true, .. } if absence.idle >= self.short => {
+                Grace::Overdue
+            }
+            Reliability::Steady | Reliability::New if is_late && is_down => Grace::Over,
+            _ if is_late => Grace::Overdue,
+            Reliability::Steady | Reliability::New | Reliability::Unreliable { .. } => {
+                Grace::Running
+            }
+        }
+    }
+}
+
+impl AbsenceClocks {
+    pub(in crate::raft) fn new(timeout: Duration) -> Self {
+        Self {
+            timeout,
+            clocks: BTreeMap::new(),
+            updated_at: Time::default(),
+            sent_at: Time::default(),
+            has_copies: false,
+        }
+    }
+
+    pub(in crate::raft) fn of(&self, member: NodeId) -> MemberAbsence {
+        self.clocks.get(&member).copied().unwrap_or_default()
+    }
+
+    pub(in crate::raft) fn on_link_up(&mut self, peer: NodeId) {
+        if let Some(absence) = self.clocks.get_mut(&peer) {
+            absence.down = Duration::ZERO;
+            absence.has_stopped = false;
+        }
+    }
+
+    /// There is a new leader. Returns the clocks that it should continue.
+    pub(in crate::raft) fn on_new_leader(
+        &mut self,
+        now: Time,
+        last_leader_heard_at: Time,
+    ) -> Vec<(NodeId, MemberAbsence)> {
+        if last_leader_heard_at.since(self.updated_at) > self.timeout * COPY_TIMEOUTS
+            || now.since(self.updated_at) > self.timeout * LEADERLESS_TIMEOUTS
+        {
+            self.clocks.clear();
+        }
+        self.listed()
+    }
+
+    /// This node leads from now on.
+    pub(in crate::raft) fn resume(&mut self, now: Time) {
+        self.updated_at = now;
+        self.sent_at = now;
+        self.has_copies = !self.listed().is_empty();
+    }
+
+    pub(in crate::raft) fn copy(&mut self, now: Time, listed: Vec<(NodeId, MemberAbsence)>) {
+        self.clocks = listed.into_iter().collect();
+        self.updated_at = now;
+    }
+
+    /// At the leader: continues from a voter's copy where that is higher.
+    pub(in crate::raft) fn merge(&mut self, listed: Vec<(NodeId, MemberAbsence)>) {
+        self.has_copies = true;
+        for (node, theirs) in listed {
+            let own = self.clocks.entry(node).or_default();
+            own.idle = own.idle.max(theirs.idle);
+            own.down = own.down.max(theirs.down);
+            own.has_stopped |= theirs.has_stopped;
+        }
+    }
+
+    /// At the leader: advances the clocks of these members, and drops the others. Returns what the
+    /// voters are sent now, if anything.
+    pub(in crate::raft) fn advance(
+        &mut self,
+        now: Time,
+        absent: Vec<AbsentMember>,
+    ) -> Option<Vec<(NodeId, MemberAbsence)>> {
+        // A pause of this node counts against nobody.
+        let passed = now.since(self.updated_at).min(self.timeout);
+        let before = std::mem::take(&mut self.clocks);
+        for member in absent {
+            let before = before.get(&member.node);
+            let unnoticed = now.since(member.last_working_at).min(self.timeout);
+            let idle = before.map_or(unnoticed, |it| it.idle + passed);
+            let mut absence = MemberAbsence { idle, ..MemberAbsence::default() };
+            if !member.is_connected {
+                absence.down = before.map_or(Duration::ZERO, |it| it.down + passed);
+                absence.has_stopped = member.is_stopping || before.is_some_and(|it| it.has_stopped);
+            }
+            self.clocks.insert(member.node, absence);
+        }
+        self.updated_at = now;
+        if now.since(self.sent_at) < self.timeout {
+            return None;
+        }
+        self.sent_at = now;
+        let listed = self.listed();
+        let had_copies = std::mem::replace(&mut self.has_copies, !listed.is_empty());
+        (had_copies || self.has_copies).then_some(listed)
+    }
+
+    /// The clocks worth sending. A new leader has not heard anybody for a moment.
+    fn listed(&self) -> Vec<(NodeId, MemberAbsence)> {
+        let all = self.clocks.iter().map(|(node, it)| (*node, *it));
+        all.filter(|(_, it)| !it.down.is_zero() || it.idle >= self.timeout).collect()
+    }
+}

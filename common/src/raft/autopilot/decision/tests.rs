@@ -1,0 +1,150 @@
+//! The decision alone, on arbitrary facts.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use super::*;
+
+const ZONES: &[&str] = &["a", "b", "c", "d"];
+
+static NAMES: LazyLock<Vec<NodeName>> =
+    LazyLock::new(|| (0..12).map(|n| format!("n{n}").parse().expect("a name")).collect());
+
+proptest! {
+    #[test]
+    fn no_other_choice_has_a_smaller_largest_zone(
+        zones in vec(select(ZONES), 3..12),
+        seats in 1_usize..8,
+        leader_zone in option::of(select(ZONES)),
+    ) {
+        let mut facts = Facts { seats, leader_zone, ..sound(&zones, 3) };
+        settle(&mut facts);
+        let members = |zone: &'static str| facts.members.iter().filter(move |it| it.zone == Some(zone));
+        let voters = |zone| members(zone).filter(|it| it.votes()).count();
+        let largest = ZONES.iter().copied().map(voters).max().expect("there are zones");
+        let with_fewer: usize = ZONES.iter().map(|it| members(it).count().min(largest - 1)).sum();
+        prop_assert_eq!(facts.voters().count(), seats.min(zones.len()));
+        prop_assert!(with_fewer < facts.voters().count());
+        prop_assert_eq!(decide(&facts).pending, None);
+    }
+
+    /// go-dqlite#268: a demotion that ignored zones undid each promotion.
+    #[test]
+    fn the_steps_end_and_keep_a_working_majority(
+        members in vec((select(ZONES), condition(), reliability(), any::<bool>()), 3..12),
+        voters in 1_usize..8,
+        seats in 1_usize..8,
+        leader_zone in option::of(select(ZONES)),
+    ) {
+        let zones: Vec<_> = members.iter().map(|it| it.0).collect();
+        let mut facts = Facts { seats, leader_zone, ..sound(&zones, voters) };
+        for (status, (_, condition, reliability, is_late)) in facts.members.iter_mut().zip(members).skip(1) {
+            status.condition = condition;
+            status.reliability = reliability;
+            if is_late && status.votes() && condition == Condition::Down {
+                status.grace = Grace::Over;
+            }
+        }
+        prop_assume!(is_majority(facts.voters(), MemberStatus::works));
+        settle(&mut facts);
+        let has_dead_voter = facts.voters().any(|voter| voter.grace == Grace::Over);
+        prop_assert!(!has_dead_voter || candidates(&facts, Basis::Tenure).next().is_none());
+    }
+}
+
+#[test]
+fn a_dead_voter_is_demoted_first_but_only_for_a_successor_that_has_passed_the_trial() {
+    let mut facts = sound(&["a"; 4], 3);
+    facts.members[2].condition = Condition::Down;
+    facts.members[2].grace = Grace::Over;
+    facts.members[3].has_passed_trial = false;
+    assert_eq!(decide(&facts).step, Some(Step::Trial));
+    facts.members[3].has_passed_trial = true;
+    assert_eq!(settle(&mut facts), [Step::Demote(NodeId(2)), Step::Promote(NodeId(3))]);
+}
+
+#[test]
+fn a_voter_that_flaps_is_demoted_last_and_only_for_a_reliable_observer() {
+    let unreliable = Reliability::Unreliable { left: Duration::from_secs(9), flaps: true };
+    let mut facts = sound(&["a"; 4], 3);
+    facts.members[2].reliability = unreliable;
+    facts.members[2].grace = Grace::Overdue;
+    facts.members[3].reliability = Reliability::Unreliable { left: Duration::ZERO, flaps: false };
+    assert_eq!(decide(&facts).step, None);
+    facts.members[3].reliability = Reliability::New;
+    assert_eq!(settle(&mut facts), [Step::Promote(NodeId(3)), Step::Demote(NodeId(2))]);
+}
+
+#[test]
+fn a_reserved_seat_waits_for_its_name_and_holds_up_no_other_replacement() {
+    let mut facts = Facts { seats: 5, reserved: vec![&NAMES[6]], ..sound(&["a"; 7], 4) };
+    facts.members[6].condition = Condition::CatchingUp;
+    assert_eq!(settle(&mut facts), []);
+    facts.members[3].condition = Condition::Down;
+    facts.members[3].grace = Grace::Over;
+    assert_eq!(settle(&mut facts), [Step::Demote(NodeId(3)), Step::Promote(NodeId(5))]);
+    facts.members[6].condition = Condition::Sound;
+    assert_eq!(decide(&facts).step, Some(Step::Promote(NodeId(6))));
+}
+
+/// Three seats. The first members vote, and the very first leads.
+fn sound(zones: &[&'static str], voters: usize) -> Facts<'static> {
+    let members = zones.iter().enumerate().map(|(number, zone)| MemberStatus {
+        node: NodeId(number as u64),
+        name: &NAMES[number],
+        zone: Some(zone),
+        seat: match number {
+            0 => Seat::Leader,
+            _ if number < voters => Seat::Voter,
+            _ => Seat::Spare,
+        },
+        condition: Condition::Sound,
+        reliability: Reliability::Steady,
+        grace: Grace::Running,
+        has_passed_trial: true,
+    });
+    Facts { members: members.collect(), seats: 3, ..Facts::default() }
+}
+
+/// Takes steps until there is none, and returns them.
+fn settle(facts: &mut Facts<'_>) -> Vec<Step> {
+    let mut steps = Vec::new();
+    while let Some(step) = decide(facts).step {
+        let changes = match step {
+            Step::Promote(node) => vec![(node, Seat::Voter)],
+            Step::Demote(node) => vec![(node, Seat::Spare)],
+            Step::Transfer(None) => {
+                let ranked = rank(facts, facts.voters(), Basis::Present);
+                let old = ranked.iter().find(|it| it.seat == Seat::Leader).expect("one leads");
+                let new = ranked.iter().find(|it| it.seat == Seat::Voter).expect("a successor");
+                vec![(old.node, Seat::Voter), (new.node, Seat::Leader)]
+            }
+            Step::Trial | Step::Remove(_) | Step::Transfer(Some(_)) => panic!("{step:?}"),
+        };
+        for (node, seat) in changes {
+            let member = facts.members.iter_mut().find(|it| it.node == node).expect("a member");
+            member.seat = seat;
+            member.grace = Grace::Running;
+        }
+        steps.push(step);
+        assert!(is_majority(facts.voters(), MemberStatus::works), "{steps:?}");
+        assert!(steps.len() <= 4 * facts.members.len(), "the votes don't rest: {steps:?}");
+    }
+    steps
+}
+
+fn condition() -> impl Strategy<Value = Condition> {
+    use Condition::{CatchingUp, Down, Full, Impaired, Sound, Stopping};
+    select(vec![Sound, Sound, Sound, Sound, Impaired, CatchingUp, Full, Stopping, Down])
+}
+
+fn reliability() -> impl Strategy<Value = Reliability> {
+    let left =
+        |seconds| Reliability::Unreliable { left: Duration::from_secs(seconds), flaps: false };
+    select(vec![Reliability::Steady, Reliability::Steady, Reliability::New, left(1), left(2)])
+}

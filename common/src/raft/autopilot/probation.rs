@@ -1,0 +1,259 @@
+//! How reliable each member has been.
+//!
+//! 1. A member is *fit* while it has caught up, has space, and is not stopping. It is *new* for the
+//!    first five election timeouts of that, and then *steady*.
+//! 2. A *failure* is a crash, a lost link to a voter, or a stall; a clean restart is none. It is
+//!    dated at the member's return, and makes it *unreliable* for five election timeouts. Each
+//!    further one doubles that *probation*. A member with three *flaps*.
+//! 3. Every node counts for itself, because the member that fails may be the leader. Nodes send each
+//!    other their counts with the ages, and keep the higher count and the later date. So a count
+//!    outlasts a restart, but no node can renew an old one.
+//!
+//! Nothing is stored.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::identity::{Incarnation, NodeId};
+use crate::raft::autopilot::status::Reliability;
+use crate::time::Time;
+
+/// The shortest and the longest probation, in election timeouts.
+pub(in crate::raft) const PROBATION_TIMEOUTS_MIN: u32 = 5;
+const PROBATION_TIMEOUTS_MAX: u32 = 60;
+
+/// For so many election timeouts after a probation, a new failure adds to its count.
+const REMEMBERED_TIMEOUTS: u32 = 60;
+
+/// So many failures give the longest probation.
+const FAILURES_MAX: u32 = 5;
+
+const FLAPPING_FAILURES: u32 = 3;
+
+#[derive(Debug)]
+pub(in crate::raft) struct Probations {
+    /// The election timeout.
+    timeout: Duration,
+    members: BTreeMap<NodeId, MemberHistory>,
+    /// When the end of a link last left this node without a majority.
+    cut_off_at: Time,
+}
+
+#[derive(Debug, Default)]
+struct MemberHistory {
+    fit_since: Option<Time>,
+    stalled_since: Option<Time>,
+    unlinked_at: Option<Time>,
+    incarnation: Option<Incarnation>,
+    failures: Option<Failures>,
+    /// If it has restarted without notice, and has yet to say when: the end of its last link.
+    crashed_at: Option<Time>,
+}
+
+/// Invariant: `count` is from 1 to [`FAILURES_MAX`].
+#[derive(Debug, Clone, Copy)]
+struct Failures {
+    count: u32,
+    /// The age of the last one at `noted_at`. It may be older than this node's clock.
+    age: Duration,
+    noted_at: Time,
+}
+
+/// What a new link shows of the time since the last one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::raft) enum Return {
+    /// The peer is new to this node, or the fault was likely this node's own.
+    Unexplained,
+    Restarted,
+    /// The same process has lost its link.
+    Reconnected,
+}
+
+impl Failures {
+    fn age(self, now: Time) -> Duration {
+        self.age.saturating_add(now.since(self.noted_at))
+    }
+
+    fn probation_timeouts(self) -> u32 {
+        assert!((1..=FAILURES_MAX).contains(&self.count), "counts are limited on entry");
+        PROBATION_TIMEOUTS_MAX.min(PROBATION_TIMEOUTS_MIN << (self.count - 1))
+    }
+
+    fn is_remembered(self, now: Time, timeout: Duration) -> bool {
+        self.age(now) < timeout * (self.probation_timeouts() + REMEMBERED_TIMEOUTS)
+    }
+}
+
+impl Probations {
+    pub(in crate::raft) fn new(timeout: Duration) -> Self {
+        Self { timeout, members: BTreeMap::new(), cut_off_at: Time::default() }
+    }
+
+    pub(in crate::raft) fn reliability(&self, now: Time, member: NodeId) -> Reliability {
+        if let Some(failures) = self.remembered(now, member) {
+            let left =
+                (self.timeout * failures.probation_timeouts()).saturating_sub(failures.age(now));
+            if !left.is_zero() {
+                return Reliability::Unreliable {
+                    left,
+                    flaps: failures.count >= FLAPPING_FAILURES,
+                };
+            }
+        }
+        let fit_since = self.members.get(&member).and_then(|it| it.fit_since);
+        let is_steady = fit_since.is_some_and(|since| now.since(since) >= self.shortest());
+        if is_steady { Reliability::Steady } else { Reliability::New }
+    }
+
+    pub(in crate::raft) fn is_unreliable(&self, now: Time, member: NodeId) -> bool {
+        matches!(self.reliability(now, member), Reliability::Unreliable { .. })
+    }
+
+    /// When this node's link to a member ended, if it had one and has none now.
+    pub(in crate::raft) fn unlinked_at(&self, member: NodeId) -> Option<Time> {
+        self.members.get(&member)?.unlinked_at
+    }
+
+    /// The counts that still matter, with their ages.
+    pub(in crate::raft) fn counts(&self, now: Time) -> Vec<(NodeId, u32, Duration)> {
+        let all = self.members.keys().filter_map(|it| Some((*it, self.remembered(now, *it)?)));
+        all.map(|(member, failures)| (member, failures.count, failures.age(now))).collect()
+    }
+
+    /// The count for which a member is on probation; else 0.
+    pub(in crate::raft) fn current_count(&self, now: Time, member: NodeId) -> u32 {
+        let failures = self.remembered(now, member).filter(|_| self.is_unreliable(now, member));
+        failures.map_or(0, |it| it.count)
+    }
+
+    /// The state of a connected member, or of this node, may have changed.
+    pub(in crate::raft) fn on_state(
+        &mut self,
+        now: Time,
+        member: NodeId,
+        is_fit: bool,
+        is_stalled: bool,
+    ) {
+        let history = self.members.entry(member).or_default();
+        history.fit_since = is_fit.then(|| history.fit_since.unwrap_or(now));
+        if is_stalled {
+            history.stalled_since.get_or_insert(now);
+        } else if let Some(began) = history.stalled_since.take() {
+            self.count(now, member, began, Duration::ZERO);
+        }
+    }
+
+    pub(in crate::raft) fn on_link_down(&mut self, now: Time, peer: NodeId, is_cut_off: bool) {
+        let history = self.members.entry(peer).or_default();
+        history.fit_since = None;
+        history.stalled_since = None;
+        history.unlinked_at = Some(now);
+        if is_cut_off {
+            self.cut_off_at = now;
+        }
+    }
+
+    /// Returns what has happened to the peer, and when its last link ended.
+    pub(in crate::raft) fn on_link_up(
+        &mut self,
+        now: Time,
+        peer: NodeId,
+        incarnation: Incarnation,
+    ) -> (Return, Time) {
+        let history = self.members.entry(peer).or_default();
+        let unlinked_at = history.unlinked_at.take();
+        let kind = match history.incarnation.replace(incarnation) {
+            Some(last) if last != incarnation => Return::Restarted,
+            Some(_) if unlinked_at > Some(self.cut_off_at) => Return::Reconnected,
+            Some(_) | None => Return::Unexplained,
+        };
+        (kind, unlinked_at.unwrap_or(now))
+    }
+
+    /// A peer has restarted without notice. That counts with [`Self::on_uptime`].
+    pub(in crate::raft) fn on_crash(&mut self, peer: NodeId, unlinked_at: Time) {
+        self.members.entry(peer).or_default().crashed_at = Some(unlinked_at);
+    }
+
+    /// If the peer's process is old, this node has missed its return, and maybe its notice, too. The
+    /// members that saw it have counted what there was to count.
+    pub(in crate::raft) fn on_uptime(&mut self, now: Time, peer: NodeId, uptime: Duration) {
+        let crashed_at = self.members.get_mut(&peer).and_then(|it| it.crashed_at.take());
+        if let Some(began) = crashed_at.filter(|_| uptime < self.shortest()) {
+            self.count(now, peer, began, uptime);
+        }
+    }
+
+    /// Counts a failure that `began` then, and has ended `age` ago. A count that is dated after its
+    /// beginning includes it already.
+    pub(in crate::raft) fn count(&mut self, now: Time, member: NodeId, began: Time, age: Duration) {
+        let count = match self.remembered(now, member) {
+            Some(known) if known.age(now) < now.since(began) => known.count,
+            Some(known) => known.count + 1,
+            None => 1,
+        };
+        self.merge(now, member, count, age);
+    }
+
+    pub(in crate::raft) fn merge(&mut self, now: Time, member: NodeId, count: u32, age: Duration) {
+        let mut failures = Failures { count: count.min(FAILURES_MAX), age, noted_at: now };
+        if count == 0 || !failures.is_remembered(now, self.timeout) {
+            return;
+        }
+        if let Some(known) = self.remembered(now, member) {
+            failures.count = failures.count.max(known.count);
+            failures.age = failures.age.min(known.age(now));
+        }
+        self.members.entry(member).or_default().failures = Some(failures);
+    }
+
+    pub(in crate::raft) fn retain(&mut self, is_member: impl Fn(NodeId) -> bool) {
+        self.members.retain(|node, _| is_member(*node));
+    }
+
+    fn remembered(&self, now: Time, member: NodeId) -> Option<Failures> {
+        self.members.get(&member)?.failures.filter(|it| it.is_remembered(now, self.timeout))
+    }
+
+    fn shortest(&self) -> Duration {
+        self.timeout * PROBATION_TIMEOUTS_MIN
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+    const MEMBER: NodeId = NodeId(7);
+
+    #[test]
+    fn a_count_that_arrives_after_its_probation_only_adds_to_the_next() {
+        let mut probations = Probations::new(SECOND);
+        probations.merge(at(1), MEMBER, 3, SECOND * 20);
+        assert!(!probations.is_unreliable(at(1), MEMBER));
+        probations.count(at(9), MEMBER, at(8), Duration::ZERO);
+        let expected = Reliability::Unreliable { left: SECOND * 40, flaps: true };
+        assert_eq!(probations.reliability(at(9), MEMBER), expected);
+    }
+
+    #[test]
+    fn a_failure_that_a_peer_has_reported_is_not_counted_again() {
+        let mut probations = Probations::new(SECOND);
+        probations.merge(at(3), MEMBER, 1, Duration::ZERO);
+        probations.count(at(4), MEMBER, at(2), Duration::ZERO);
+        assert_eq!(probations.current_count(at(4), MEMBER), 1);
+    }
+
+    #[test]
+    fn a_restart_long_ago_is_no_failure() {
+        let mut probations = Probations::new(SECOND);
+        probations.on_crash(MEMBER, at(1));
+        probations.on_uptime(at(100), MEMBER, SECOND * 5);
+        assert_eq!(probations.counts(at(100)), []);
+    }
+
+    fn at(seconds: u32) -> Time {
+        Time(SECOND * seconds)
+    }
+}

@@ -1,0 +1,61 @@
+//! The seats that are kept for members that are being replaced.
+//!
+//! A voter whose data was lost is removed before its successor is added. The seat is reserved
+//! meanwhile, or an observer would take it. It is reserved for the name, because the successor may
+//! start over with another id, and for as long as a voter would keep it. Every member records the
+//! reservation when it applies the removal, so a new leader knows it, too.
+//!
+//! # Not done
+//!
+//! - Snapshots don't hold reservations. A leader that starts from one may give the seat away.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::identity::{NodeId, NodeName};
+use crate::raft::configuration::Configuration;
+use crate::time::Time;
+
+#[derive(Debug, Default)]
+pub(in crate::raft) struct Reservations {
+    since: BTreeMap<NodeName, Time>,
+}
+
+impl Reservations {
+    /// The names for which seats are reserved among these `members`.
+    pub(in crate::raft) fn names(
+        &self,
+        now: Time,
+        members: &Configuration,
+        seat_after: Duration,
+    ) -> Vec<&NodeName> {
+        let is_spare = |node| members.spares().any(|spare| spare == node);
+        let valid = self.since.iter().filter(|(name, since)| {
+            now.since(**since) < seat_after && members.named(name).is_none_or(is_spare)
+        });
+        valid.map(|(name, _)| name).collect()
+    }
+
+    /// A configuration is being applied. If it removes a voter, reserves the seat for the node that
+    /// is joining under the same name.
+    pub(in crate::raft) fn on_applied(
+        &mut self,
+        now: Time,
+        (before, after): (&Configuration, &Configuration),
+        joining_as: impl Fn(&NodeName) -> Vec<NodeId>,
+    ) {
+        let has_free_seat = after.voters().count() < after.seats();
+        self.since.retain(|name, _| match after.named(name) {
+            _ if !has_free_seat => false,
+            Some(node) => !after.is_voter(node),
+            None => before.named(name).is_none(),
+        });
+        let is_new = |node: &NodeId| after.get(*node).is_none() && !after.is_removed(*node);
+        for (node, member) in before.members() {
+            let is_removed_voter = member.votes && after.get(node).is_none();
+            if is_removed_voter && joining_as(&member.name).iter().any(is_new) {
+                self.since.insert(member.name.clone(), now);
+            }
+        }
+    }
+}

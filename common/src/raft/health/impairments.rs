@@ -1,0 +1,72 @@
+//! The faults that a member's progress does not show: a slow disk, and missing links.
+//!
+//! Two followers without a link to each other both keep up, but can't elect a leader. So each voter
+//! that does not lead reports whom it lacks a link to. Of the observers, it leaves out those that the
+//! leader lacks as well, or an absent one would keep the reports going for ever.
+
+use crate::identity::NodeId;
+use crate::raft::Raft;
+use crate::raft::configuration::Configuration;
+use crate::raft::message::Impairments;
+use crate::time::Time;
+
+/// An idle node with a slow disk syncs again after so many election timeouts, to see if it still is.
+const RETEST_TIMEOUTS: u32 = 5;
+
+impl Raft {
+    /// Two voters that are connected to this node but not to each other, in words.
+    pub(crate) fn unlinked_voters(&self) -> Option<String> {
+        let members = self.configuration();
+        let (one, other) = self.missing_links(members).find(|it| members.is_voter(it.1))?;
+        Some(format!("{} has no link to {}", members.get(one)?.name, members.get(other)?.name))
+    }
+
+    /// The voters that lack a link, each with a member at its other end that this node does reach.
+    pub(in crate::raft) fn missing_links(
+        &self,
+        members: &Configuration,
+    ) -> impl Iterator<Item = (NodeId, NodeId)> {
+        members.voters().flat_map(move |voter| {
+            let unreached = self.impairments_of(voter).into_iter().flat_map(|it| &it.unreached);
+            unreached.filter(|other| self.is_connected(**other)).map(move |other| (voter, *other))
+        })
+    }
+
+    pub(in crate::raft) fn has_slow_disk(&self, member: NodeId) -> bool {
+        self.impairments_of(member).is_some_and(|it| it.is_disk_slow)
+    }
+
+    fn impairments_of(&self, member: NodeId) -> Option<&Impairments> {
+        if member == self.config.node {
+            Some(&self.health.impairments)
+        } else {
+            self.health.exchange.impairments_of(member)
+        }
+    }
+
+    pub(super) fn is_slow_sync_old(&self, now: Time) -> bool {
+        let age = self.health.gauge.time_since_sync(now);
+        self.health.impairments.is_disk_slow
+            && age >= self.config.election_timeout * RETEST_TIMEOUTS
+    }
+
+    pub(super) fn review_impairments(&mut self, now: Time) {
+        let is_disk_slow = self.health.gauge.sync_time(now) > self.config.election_timeout;
+        self.health.impairments.is_disk_slow = is_disk_slow;
+        let configuration = Some(self.configuration_id());
+        if std::mem::replace(&mut self.health.links_listed_for, configuration) != configuration {
+            self.health.impairments.unreached = self.unreached_members();
+        }
+    }
+
+    fn unreached_members(&self) -> Vec<NodeId> {
+        let own = self.config.node;
+        let members = self.configuration();
+        if self.leads() || !members.is_voter(own) {
+            return Vec::new();
+        }
+        let present_spares = members.spares().filter(|spare| self.down_for(*spare).is_zero());
+        let all = members.voters().chain(present_spares);
+        all.filter(|node| *node != own && !self.is_connected(*node)).collect()
+    }
+}

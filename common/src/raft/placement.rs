@@ -1,0 +1,210 @@
+//! Connects the [autopilot](super::autopilot) to consensus. This file takes the steps that it
+//! decides on; there are no rules here.
+//!
+//! | module | job |
+//! |---|---|
+//! | `facts` | describes the members to the autopilot |
+//! | `presence` | keeps the absences and failures up to date, and exchanges them |
+//! | `clean_stop` | announces a stop, and delays it |
+//! | `profiles` | gets the members' zones and flags into the configuration |
+//!
+//! A vote moves in two entries. One entry for both steps would change two voters, and the
+//! majorities before and after it need not overlap (thesis §4.1). Spec: Promote, Demote.
+
+mod clean_stop;
+mod facts;
+mod presence;
+mod profiles;
+
+use std::time::Duration;
+
+use crate::config::Policy;
+use crate::identity::{NodeId, NodeName};
+use crate::observe::Event;
+use crate::raft::autopilot::absences::AbsenceClocks;
+use crate::raft::autopilot::probation::Probations;
+use crate::raft::autopilot::reservations::Reservations;
+use crate::raft::autopilot::stops::StopNotices;
+use crate::raft::autopilot::{Decision, Step, decide, successors_in_time};
+use crate::raft::configuration::{Change, Configuration};
+use crate::raft::placement::profiles::ProfileExchange;
+use crate::raft::{Effects, HANG_TIME, Raft, RaftRole};
+use crate::term::Index;
+use crate::time::{Time, millis};
+
+/// A trial entry proves nothing after this time. A member that works needs at most two syncs for
+/// it, each shorter than a hang.
+const TRIAL_TIME_MAX: Duration = HANG_TIME.saturating_mul(2);
+
+/// What every member keeps for the autopilot.
+#[derive(Debug)]
+pub(super) struct Placement {
+    pub(super) policy: Policy,
+    pub(super) started_at: Time,
+    absences: AbsenceClocks,
+    probations: Probations,
+    stops: StopNotices,
+    reservations: Reservations,
+    pub(super) profiles: ProfileExchange,
+}
+
+/// What a leader keeps between two decisions.
+#[derive(Debug, Default)]
+pub(super) struct Steering {
+    /// Whether the facts may have changed.
+    is_due: bool,
+    volunteer: Option<NodeId>,
+    /// The entry that members must store before a vote moves, and when it was chosen.
+    trial: Option<(Index, Time)>,
+    /// The commit index, and since when it has been that.
+    committed: (Index, Time),
+    /// The observers that are to be promoted.
+    pub(super) successors: Vec<NodeId>,
+    /// Whether stopping voters wait for votes to move.
+    pub(super) is_hurried: bool,
+}
+
+impl Placement {
+    pub(super) fn new(election_timeout: Duration) -> Self {
+        Self {
+            policy: Policy::default(),
+            started_at: Time::default(),
+            absences: AbsenceClocks::new(election_timeout),
+            probations: Probations::new(election_timeout),
+            stops: StopNotices::default(),
+            reservations: Reservations::default(),
+            profiles: ProfileExchange::default(),
+        }
+    }
+}
+
+impl Steering {
+    pub(super) fn on_stored(&mut self) {
+        self.is_due |= self.trial.is_some();
+    }
+}
+
+impl Raft {
+    pub(crate) fn set_policy(&mut self, policy: Policy) {
+        self.placement.policy = policy;
+    }
+
+    /// Why the next stop should wait for the votes, if that is so. Every member can tell.
+    #[doc(hidden)]
+    pub fn pending_vote(&self, now: Time) -> Option<String> {
+        decide(&self.facts(now, self.configuration())).pending.map(|it| it.to_string())
+    }
+
+    /// Whether this leader would promote a member of `zone` if it had these `members`.
+    pub(crate) fn lacks_voter_in(
+        &self,
+        now: Time,
+        members: &Configuration,
+        zone: Option<&str>,
+    ) -> bool {
+        successors_in_time(&self.facts(now, members)).any(|successor| successor.zone == zone)
+    }
+
+    /// The configuration at `index` is being applied. `joining_as` lists the nodes that have asked
+    /// to join under a name.
+    pub(crate) fn reserve_seat(
+        &mut self,
+        now: Time,
+        index: Index,
+        joining_as: impl Fn(&NodeName) -> Vec<NodeId>,
+    ) {
+        let change = (self.configurations.at(index.previous()), self.configurations.at(index));
+        self.placement.reservations.on_applied(now, change, joining_as);
+    }
+
+    /// Lets a leader decide again at the end of this batch.
+    pub(super) fn review_placement(&mut self) {
+        if let RaftRole::Leader(leader) = &mut self.role {
+            leader.steering.is_due = true;
+        }
+    }
+
+    /// The leader's work in each batch.
+    pub(super) fn steer(&mut self, now: Time, effects: &mut Effects) {
+        let RaftRole::Leader(leader) = &mut self.role else { return };
+        let steering = &mut leader.steering;
+        if steering.committed.0 != self.commit_index {
+            steering.committed = (self.commit_index, now);
+        }
+        if !std::mem::take(&mut steering.is_due) {
+            return;
+        }
+        steering.trial.take_if(|(_, since)| now.since(*since) > TRIAL_TIME_MAX);
+        // The configuration may have the wrong zone for a member until then.
+        self.record_profiles(now, effects);
+        let mut step = self.next_step(now);
+        if step == Some(Step::Trial) && self.begin_trial(now, effects) {
+            step = self.next_step(now);
+        }
+        if let Some(step) = step {
+            self.take_step(now, step, effects);
+        }
+    }
+
+    /// Decides, and notes the result. There is a step only if the members may change now.
+    fn next_step(&mut self, now: Time) -> Option<Step> {
+        let Decision { step, successors, delays_stops, .. } =
+            decide(&self.facts(now, self.configuration()));
+        let step = step.filter(|_| self.check_change().is_ok() && !self.is_transferring());
+        let RaftRole::Leader(leader) = &mut self.role else { return None };
+        let steering = &mut leader.steering;
+        steering.successors = successors;
+        steering.is_hurried = delays_stops;
+        steering.volunteer = None;
+        steering.trial.take_if(|_| step != Some(Step::Trial));
+        step
+    }
+
+    /// Chooses the trial entry, unless there is one: the last entry if that is recent, or else a new
+    /// one. Returns whether it has.
+    fn begin_trial(&mut self, now: Time, effects: &mut Effects) -> bool {
+        let RaftRole::Leader(leader) = &self.role else { return false };
+        let has_space = self.check_reserves(now, self.configuration()).is_ok();
+        if leader.steering.trial.is_some() || !has_space {
+            return false;
+        }
+        let last = self.log.last().index;
+        let is_recent = self.commit_index < last
+            || now.since(leader.steering.committed.1) <= self.config.election_timeout;
+        let entry = if is_recent { last } else { self.append_trial(effects) };
+        let RaftRole::Leader(leader) = &mut self.role else { return false };
+        leader.steering.trial = Some((entry, now));
+        true
+    }
+
+    fn take_step(&mut self, now: Time, step: Step, effects: &mut Effects) {
+        let is_stopping = self.is_stopping(self.config.node);
+        match step {
+            Step::Trial => {}
+            Step::Promote(node) => self.change_voters(now, &Change::Promote(node), effects),
+            Step::Demote(node) => self.change_voters(now, &Change::Demote(node), effects),
+            Step::Transfer(None) if is_stopping => drop(self.begin_transfer(now, None, effects)),
+            Step::Transfer(None) => self.try_transfer(now, None, effects),
+            Step::Transfer(Some(_)) | Step::Remove(_) if !self.may_reconfigure(now) => {}
+            Step::Transfer(target) => self.try_transfer(now, target, effects),
+            Step::Remove(nodes) => self.forget(now, &nodes, effects),
+        }
+    }
+
+    fn change_voters(&mut self, now: Time, change: &Change, effects: &mut Effects) {
+        let next = self.configuration().after(change).expect("the step is for this configuration");
+        if self.check_reserves(now, &next).is_ok() {
+            self.propose_configuration(now, next, effects);
+        }
+    }
+
+    fn forget(&mut self, now: Time, nodes: &[NodeId], effects: &mut Effects) {
+        let members = self.configuration();
+        for (node, member) in members.members().filter(|(node, _)| nodes.contains(node)) {
+            let down_ms = millis(self.down_for(node));
+            effects.observe(Event::Forget { name: member.name.clone(), down_ms });
+        }
+        let next = members.without_non_voters(nodes);
+        self.propose_configuration(now, next, effects);
+    }
+}

@@ -1,0 +1,132 @@
+//! Describes the members to the autopilot.
+
+use std::collections::BTreeSet;
+
+use crate::identity::NodeId;
+use crate::ops::status::MemberProgress;
+use crate::raft::autopilot::absences::SeatTimes;
+use crate::raft::autopilot::status::{Condition, Facts, Grace, MemberStatus, Seat};
+use crate::raft::configuration::Configuration;
+use crate::raft::{Raft, RaftRole};
+use crate::storage::FreeSpace;
+use crate::time::{Time, millis};
+
+/// A member of a version without health reports has not caught up if it lacks more entries.
+const UNREPORTED_LAG_MAX: u64 = 1_000;
+
+impl Raft {
+    /// The facts if the cluster had these `members`.
+    pub(super) fn facts<'a>(&'a self, now: Time, members: &'a Configuration) -> Facts<'a> {
+        let steering = match &self.role {
+            RaftRole::Leader(leader) => Some(&leader.steering),
+            RaftRole::Follower { .. }
+            | RaftRole::PreCandidate { .. }
+            | RaftRole::Candidate { .. } => None,
+        };
+        let trial = steering.and_then(|it| it.trial);
+        let times = self.seat_times();
+        let impaired = self.impaired_members(members);
+        let statuses = members.members().map(|(node, member)| {
+            let condition = self.condition_of(now, node, impaired.contains(&node));
+            let reliability = self.placement.probations.reliability(now, node);
+            let grace = if member.votes {
+                times.grace(self.placement.absences.of(node), condition, reliability)
+            } else {
+                self.grace_of_non_voter(members, node)
+            };
+            MemberStatus {
+                node,
+                name: &member.name,
+                zone: members.zone_of(node),
+                seat: self.seat_of(members, node),
+                condition,
+                reliability,
+                grace,
+                has_passed_trial: trial.is_some_and(|(entry, _)| self.has_stored(node, entry)),
+            }
+        });
+        let unwilling = members.members().filter(|(_, it)| it.votes && it.is_observer);
+        Facts {
+            members: statuses.collect(),
+            seats: members.seats(),
+            leader_zone: members.leader_zone(),
+            is_changing: !members.voters().eq(self.configurations.at(self.commit_index).voters()),
+            unwilling: unwilling.map(|(node, _)| node).collect(),
+            swapped: members.outgoing(),
+            reserved: self.placement.reservations.names(now, members, times.usual),
+            volunteer: steering.and_then(|it| it.volunteer),
+        }
+    }
+
+    fn seat_times(&self) -> SeatTimes {
+        let usual = self.config.seating.seat_after.max(self.config.election_timeout);
+        SeatTimes { usual, short: self.placement.policy.seat_after_stop.unwrap_or(usual) }
+    }
+
+    fn seat_of(&self, members: &Configuration, node: NodeId) -> Seat {
+        if members.is_permanent_observer(node) {
+            Seat::Barred
+        } else if !members.is_voter(node) {
+            Seat::Spare
+        } else if self.leader() == Some(node) {
+            Seat::Leader
+        } else {
+            Seat::Voter
+        }
+    }
+
+    /// A member's own report, and what a leader knows beside it.
+    fn condition_of(&self, now: Time, node: NodeId, is_impaired: bool) -> Condition {
+        let mut progress = self.progress_of(node);
+        let mut has_space = self.can_store(node);
+        if let RaftRole::Leader(leader) = &self.role
+            && let Some(known) = leader.progress.get(&node)
+        {
+            has_space &= known.free_space == FreeSpace::Free;
+            // A new leader has had no time to hear from anybody.
+            let has_had_time = now.since(leader.since) >= self.config.election_timeout;
+            if has_had_time && !self.is_heard(now, node) {
+                progress = MemberProgress::Down;
+            } else if !self.sends_reports(node) && self.lag_of(node) > Some(UNREPORTED_LAG_MAX) {
+                progress = progress.max(MemberProgress::CatchingUp);
+            }
+        }
+        match progress {
+            MemberProgress::Down | MemberProgress::Stalled => Condition::Down,
+            _ if self.is_stopping(node) => Condition::Stopping,
+            _ if !has_space => Condition::Full,
+            // A leader has the whole log, whatever it has applied.
+            MemberProgress::CatchingUp if self.leader() != Some(node) => Condition::CatchingUp,
+            _ if is_impaired => Condition::Impaired,
+            MemberProgress::CatchingUp | MemberProgress::CaughtUp => Condition::Sound,
+        }
+    }
+
+    /// The members with a slow disk, unless the leader's is slow as well, and those that lack a
+    /// link to a voter.
+    fn impaired_members(&self, members: &Configuration) -> BTreeSet<NodeId> {
+        let mut impaired = BTreeSet::new();
+        if !self.leader().is_some_and(|leader| self.has_slow_disk(leader)) {
+            let all = members.members().map(|(node, _)| node);
+            impaired.extend(all.filter(|node| self.has_slow_disk(*node)));
+        }
+        for (voter, other) in self.missing_links(members) {
+            impaired.insert(other);
+            if members.is_voter(other) {
+                impaired.insert(voter);
+            }
+        }
+        impaired
+    }
+
+    /// A non-voter has its own `--forget-after`, or else this leader's.
+    fn grace_of_non_voter(&self, members: &Configuration, node: NodeId) -> Grace {
+        let own = members.profile_of(node).forget_after_ms;
+        let limit = own.or(self.placement.policy.profile.forget_after_ms);
+        let is_over = limit.is_some_and(|ms| millis(self.down_for(node)) >= ms)
+            && node != self.config.node
+            && !self.is_connected(node)
+            && !self.may_be_arriving(node);
+        if is_over { Grace::Over } else { Grace::Running }
+    }
+}

@@ -1,0 +1,117 @@
+//! Single situations that random runs reach too seldom.
+
+use std::collections::BTreeSet;
+
+use common::config::Seating;
+use tests::host::HeartbeatTiming;
+
+use super::faults::FaultKind;
+use super::{NEVER, OperatedFleet, beats, profile};
+use crate::in_memory::{Fleet, StopKind};
+
+fn healthy(seats: usize, seat_after: usize, zones: &[&str]) -> OperatedFleet {
+    let profiles = zones.iter().map(|zone| profile(Some(zone), false));
+    let mut run = OperatedFleet::new(1, seats, seat_after, profiles.collect());
+    run.await_rest();
+    assert_eq!(run.fleet.leader(), Some(0));
+    run
+}
+
+/// The zones favour the dead voter, which is alone in its zone.
+#[test]
+fn a_stopping_leader_demotes_a_dead_voter_before_a_flapping_stand_in() {
+    let mut run = healthy(3, NEVER, &["a", "b", "c", "b"]);
+    let spare = run.spares()[0];
+    for _ in 0..3 {
+        run.fleet.stop(spare);
+        run.fleet.run(2);
+        run.fleet.start(spare);
+        run.fleet.run(4);
+    }
+    run.failed_at.insert(spare, run.beat);
+    run.fleet.run(12);
+    run.fleet.stop(2);
+    run.fleet.run(2);
+    let began = run.beat;
+    run.switch_off(&BTreeSet::from([0]), StopKind::Clean);
+    let waited = run.beat - began;
+    assert!(waited < 10, "the vote has moved back and forth for {waited} heartbeats");
+    assert!(run.takes_write(), "writes have stopped");
+}
+
+/// The leader has both of its links, so it knows of the fault only from reports.
+#[test]
+fn a_voter_whose_link_to_another_follower_flaps_loses_its_vote() {
+    let mut run = healthy(3, NEVER, &["a"; 4]);
+    let voters = run.voters();
+    run.inject(voters[1], FaultKind::Cut { other: voters[2], is_silent: false }, true);
+    run.pass_flapping(80);
+    assert_ne!(run.voters(), voters);
+}
+
+#[test]
+fn no_vote_moves_to_a_zone_whose_member_lacks_a_link_to_a_voter() {
+    let mut run = healthy(3, NEVER, &["a", "a", "b"]);
+    run.fleet.cut_link(2, 3, false);
+    run.join(profile(Some("c"), false));
+    run.pass(60);
+    assert_eq!(run.voters(), [0, 1, 2]);
+    run.fleet.repair_link(2, 3);
+    run.await_rest();
+}
+
+#[test]
+fn a_slow_observer_gets_a_vote_only_if_no_other_can() {
+    for (zones, successor) in
+        [(["a", "b", "c", "c", "a"].as_slice(), 4), (&["a", "b", "c", "c"], 3)]
+    {
+        let mut run = healthy(3, 8, &zones[..3]);
+        for zone in &zones[3..] {
+            run.join(profile(Some(zone), false));
+        }
+        run.await_rest();
+        run.is_loaded = true;
+        run.inject(3, FaultKind::SlowDisk(12), false);
+        run.pass(30);
+        run.inject(2, FaultKind::Crash, false);
+        run.pass(120);
+        assert_eq!(run.voters(), [0, 1, successor]);
+    }
+}
+
+/// A stop has a fixed time, so no part of it may wait for a timeout.
+#[test]
+fn all_voters_stop_at_once_however_long_the_election_timeout() {
+    for seed in tests::seeds(500) {
+        println!("seed {seed}");
+        let seats = if seed % 4 == 0 { 1 } else { 3 };
+        let pace = HeartbeatTiming { heartbeat_interval: beats(5), election_timeout: beats(50) };
+        let seating = Seating { seats, seat_after: beats(NEVER) };
+        let fleet = Fleet::at_pace(seed, seating, 1_000, 0, pace);
+        let mut run = OperatedFleet::install(fleet, seats, NEVER, vec![profile(None, false); 5]);
+        run.await_health();
+        run.fleet.sync_time = beats(run.fleet.dice.pick(&[0, 1]));
+        let mut voters = run.voters();
+        voters.sort_by_cached_key(|_| run.fleet.dice.draw());
+        for voter in voters {
+            println!("n{voter} gets its signal");
+            run.fleet.stop_as(voter, StopKind::Clean);
+            let messages = run.fleet.dice.pick(&[0, 1, 3, 6, 10, 15, 20, 30]);
+            run.fleet.deliver(messages);
+            let pause = run.fleet.dice.pick(&[0, 0, 1]);
+            run.pass(pause);
+        }
+        run.await_exits();
+        assert!(run.takes_write(), "the observers are left without a leader");
+    }
+}
+
+/// The only voter would otherwise need a member that has gone.
+#[test]
+fn a_successor_that_is_told_to_stop_at_its_promotion_gives_the_vote_back() {
+    let mut run = healthy(1, NEVER, &["a"; 3]);
+    run.fleet.ambush = Some(StopKind::Clean);
+    run.switch_off(&BTreeSet::from([0]), StopKind::Clean);
+    assert_eq!(run.fleet.running().len(), 1);
+    assert!(run.takes_write(), "writes have stopped");
+}
