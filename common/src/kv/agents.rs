@@ -5,11 +5,11 @@
 //! outage of the cluster nor a jump of a wall clock locks a fleet out.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+pub use crate::cluster::enrolment::{AgentEnrolRequest, AgentSharedSecret};
 use crate::identity::{InvitationId, NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
 use crate::invitation::{Denial, INVITATION_BYTES_MAX, Invitation, Invitations};
 use crate::kv::outcome::{Distrust, Outcome, Refused};
@@ -36,17 +36,6 @@ pub const ABSENCE_MS_MAX: u64 = 30 * 24 * 3_600_000;
 /// The bounds of the interval between renewals, each of which is a log entry.
 const RENEWAL_MS_MIN: u64 = 1_000;
 const RENEWAL_MS_MAX: u64 = 3_600_000;
-
-/// Shared by one agent and the members. A member whose key the agent doesn't know proves with it
-/// that it is one. Each renewal replaces it, because removed members know it, too.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AgentSharedSecret(pub [u8; 32]);
-
-impl fmt::Debug for AgentSharedSecret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("..")
-    }
-}
 
 /// What the cluster knows of an agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,17 +73,6 @@ impl AgentEnrolment {
         let lasts = self.absence_ms + self.renewal_ms() + 3 * RENEWAL_MS_MIN;
         self.renewed.log_ms.saturating_add(lasts).saturating_sub(now.log_ms)
     }
-}
-
-/// A member's report that an agent is connected. It renews the enrolment, or makes one.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AgentEnrolRequest {
-    pub name: NodeName,
-    pub key: PublicKey,
-    /// For a new agent: the invitation whose secret it has proven.
-    pub invitation: Option<InvitationId>,
-    pub secret: AgentSharedSecret,
-    pub absence_ms: u64,
 }
 
 /// Why an agent is not enrolled.

@@ -1,11 +1,11 @@
 //! The inputs of a protocol.
 
+use crate::cluster::enrolment::AgentEnrolRequest;
 use crate::cluster::forming::Step;
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Reception;
 use crate::identity::{NodeId, PublicKey};
 use crate::invitation::Ticket;
-use crate::kv::agents::AgentEnrolRequest;
 use crate::ops::backup::LastBackup;
 use crate::ops::request::Call;
 use crate::protocol::{Group, RequestId};
