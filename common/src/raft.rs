@@ -46,8 +46,8 @@
 //!
 //! Safety depends on these rules alone. The rest of this module is policy:
 //!
-//! - `health`: a member works if it stores and applies entries. Only such members are promoted, feed
-//!   others, or count for a change of the voters.
+//! - `health`: a member works if it stores and applies entries. Only such members are promoted,
+//!   feed others, or count for a change of the voters.
 //! - `observers`: the number of voters is limited. The other members get committed entries through
 //!   a tree of followers and observers.
 //! - `autopilot`: decides who votes, who leads and who is removed. `placement` connects it to this
@@ -483,9 +483,9 @@ impl Raft {
             Message::Reaches(members) => self.on_reaches(from, members),
             Message::Stopping => self.on_stopping(now, from, effects),
             Message::StopConfirmed => self.on_stop_confirmed(from),
-            Message::Failures(counts) => self.on_failures(now, from, counts),
+            Message::Failures(counts) => self.on_failures(now, counts),
             Message::AgedFailures { uptime, counts } => {
-                self.on_aged_failures(now, from, uptime, counts);
+                self.on_aged_failures(now, from, uptime, counts, effects);
             }
             Message::Absent(members) => self.on_absent(now, from, members),
             Message::Profile(profile) => self.on_profile(now, from, profile, effects),

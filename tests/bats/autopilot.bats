@@ -129,3 +129,26 @@ keep_writing() {
     stop node{1..3}
     ctl --node node4 put after all
 }
+
+@test "a stopping leader replaces a dead voter before it forgets that one" {
+    export DISTDB_FORGET_AFTER=$((2 * slowness))s DISTDB_SEAT_AFTER=10m
+    start_cluster 3
+    join_at node1 node4 --forget-after never
+    eventually is_healthy node1
+    kill_node node3
+    eventually sees_down node1 node3
+    # Its removal shows that the leader's clocks have run.
+    join_at node1 node5 --observer
+    kill_node node5
+    DISTDB_NODE=node1 eventually has_members 4
+    stop node1
+    ctl --node node2 put after both
+}
+
+@test "a voter with a slow disk keeps its vote when another zone gets one" {
+    start_zones a1 a2 b1
+    ctl --node b1 fault disk 1200ms
+    background keep_writing a1
+    join c1 --zone c
+    eventually voters_are a1 'a? b1 c1'
+}

@@ -54,8 +54,9 @@ const PROBATION_MAX: usize = 240;
 /// After faults end, all is well within the longest probation and 20 more election timeouts.
 const RECOVERY_MAX: usize = PROBATION_MAX + 80;
 
-/// Three election timeouts. With slow disks, [`SYNCS_MAX`] of their syncs are added.
-const REPLACEMENT_MAX: usize = 12;
+/// Three election timeouts, and the second that shows a hung disk. With slow disks, [`SYNCS_MAX`]
+/// of their syncs are added.
+const REPLACEMENT_MAX: usize = 22;
 
 /// The time that writes may pause: a few elections. With slow disks, the same is added.
 const FAILOVER_MAX: usize = 24;
@@ -74,6 +75,7 @@ struct OperatedFleet {
     beat: usize,
     /// When each machine last had a fault.
     failed_at: BTreeMap<usize, usize>,
+    disk_repaired_at: Option<usize>,
     replacements: ReplacementWatch,
     writes: usize,
 }
@@ -153,6 +155,7 @@ impl OperatedFleet {
             faults: BTreeMap::new(),
             beat: 0,
             failed_at: BTreeMap::new(),
+            disk_repaired_at: None,
             replacements: ReplacementWatch::default(),
             writes: 0,
         };

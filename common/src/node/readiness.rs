@@ -98,8 +98,8 @@ impl Node {
     }
 
     /// Healthy means: this node and all other members have caught up and can store writes, the
-    /// voters reach each other, and no vote is still to move. So the next planned stop is as safe as
-    /// the members allow.
+    /// voters reach each other, and no vote is still to move. So the next planned stop is as safe
+    /// as the members allow.
     fn check_members(&self, now: Time, host: &HostFacts, serves: Check) -> Check {
         let Check { ok, reason } = serves;
         let (up, all) = self.members_up();

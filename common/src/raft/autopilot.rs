@@ -11,8 +11,8 @@
 //! # The rules
 //!
 //! 1. **Claims.** Each voter has a claim to a seat, and so has each observer that may vote, has
-//!    caught up, has space and is not stopping. The best claims get the seats; among equal ones, the
-//!    zones decide, and then a voter keeps its vote.
+//!    caught up, has space and is not stopping. The best claims get the seats; among equal ones,
+//!    the zones decide, and then a voter keeps its vote.
 //!
 //!    | claim | of a voter that | of an observer that |
 //!    |---|---|---|
@@ -27,10 +27,10 @@
 //! 2. **Stops.** If a stopping voter leaves no sound majority, and a move can keep one, voters get
 //!    no time: they are judged as observers are. The stopping ones wait until no move is left.
 //! 3. **Order.** A voter that does not work is demoted first, so that no majority has to do without
-//!    two. Otherwise the successor is promoted, and then the voter that is missed least is demoted.
+//!    two. Otherwise the successor is promoted, and then the voter with the worst claim is demoted.
 //!    A leader hands over instead of demoting itself.
-//! 4. **Trial.** A vote moves only after the successor and a majority of the next voters have stored
-//!    a recent entry. An idle disk may hang unnoticed.
+//! 4. **Trial.** A vote moves only after the successor and a majority of the next voters have
+//!    stored a recent entry. An idle disk may hang unnoticed.
 //! 5. **Reservations.** A seat that was freed for a namesake is kept for it, except in a stop.
 //! 6. **Removal.** A non-voter that has been down for its `--forget-after` is removed.
 //! 7. **The leader's zone.** A leader outside it hands over to a firm volunteer from there.

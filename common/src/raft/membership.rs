@@ -1,7 +1,7 @@
 //! Membership changes (thesis §4: one server at a time).
 //!
-//! A new node is first a learner ([`crate::cluster::joining`]). The autopilot promotes it once it has
-//! caught up (thesis §4.2.1).
+//! A new node is first a learner ([`crate::cluster::joining`]). The autopilot promotes it once it
+//! has caught up (thesis §4.2.1).
 
 use crate::identity::NodeId;
 use crate::observe::Event;

@@ -93,8 +93,8 @@ pub enum Message {
     StopConfirmed,
     /// How often these members have failed lately.
     Failures(Vec<(NodeId, u32)>),
-    /// `Failures` with the time since each member's last one, and since the sender's start. This and
-    /// the next go only to peers that support version 5.
+    /// `Failures` with the time since each member's last one, and since the sender's start. This
+    /// and the next go only to peers that support version 5.
     AgedFailures { uptime: Duration, counts: Vec<(NodeId, u32, Duration)> },
     /// `Health` of a member that has impairments.
     ImpairedHealth(HealthReport, Impairments),
@@ -135,7 +135,7 @@ impl HealthReport {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct Impairments {
-    /// Whether its syncs take longer than an election timeout.
+    /// Whether its syncs take longer than a second.
     pub(super) is_disk_slow: bool,
     /// Only from a voter that does not lead: the members that it has no link to, and that may vote.
     pub(super) unreached: Vec<NodeId>,

@@ -160,8 +160,8 @@ impl Raft {
         step
     }
 
-    /// Chooses the trial entry, unless there is one: the last entry if that is recent, or else a new
-    /// one. Returns whether it has.
+    /// Chooses the trial entry, unless there is one: the last entry if that is recent, or else a
+    /// new one. Returns whether it has.
     fn begin_trial(&mut self, now: Time, effects: &mut Effects) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
         let has_space = self.check_reserves(now, self.configuration()).is_ok();

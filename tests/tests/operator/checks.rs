@@ -11,8 +11,8 @@ use super::{OperatedFleet, PROBATION_MAX, RECOVERY_MAX, REPLACEMENT_MAX, SYNCS_M
 /// The votes must rest for longer than the shortest probation.
 const REST: usize = 24;
 
-/// Five election timeouts, and a sync.
-const RETEST: usize = 26;
+/// Five seconds, and a sync.
+const RETEST: usize = 56;
 
 /// A member that is repaired is connected again within this time.
 const RETURN_MAX: usize = 20;
@@ -93,8 +93,7 @@ impl OperatedFleet {
     pub(super) fn await_rest(&mut self) {
         self.repair();
         // An idle member finds out by itself that its disk is no longer slow.
-        let repaired_at = self.failed_at.values().max().copied();
-        self.pass(repaired_at.map_or(0, |at| (at + RETEST).saturating_sub(self.beat)));
+        self.pass(self.disk_repaired_at.map_or(0, |at| (at + RETEST).saturating_sub(self.beat)));
         let deadline = self.beat + RECOVERY_MAX;
         while let Some(complaint) = self.first_complaint() {
             assert!(self.beat < deadline, "the fleet stays unhealthy: {complaint}");

@@ -132,7 +132,10 @@ impl OperatedFleet {
             (FaultKind::Cut { other, .. }, false) => fleet.repair_link(machine, other),
             (FaultKind::SlowDisk(time), true) => fleet.slow_down_disk(machine, beats(time)),
             (FaultKind::HungDisk, true) => fleet.slow_down_disk(machine, beats(HUNG)),
-            (FaultKind::SlowDisk(_) | FaultKind::HungDisk, false) => fleet.repair_disk(machine),
+            (FaultKind::SlowDisk(_) | FaultKind::HungDisk, false) => {
+                fleet.repair_disk(machine);
+                self.disk_repaired_at = Some(self.beat);
+            }
         }
         for machine in self.faulty_now() {
             self.failed_at.insert(machine, self.beat);

@@ -41,9 +41,10 @@ pub(in crate::raft) enum Pending<'a> {
 }
 
 pub(in crate::raft) fn decide<'a>(facts: &Facts<'a>) -> Decision<'a> {
+    facts.assert_invariants();
     let delays_stops = must_replace_stopping(facts);
     let (basis, reserved) =
-        if delays_stops { (Basis::Present, 0) } else { (Basis::Tenure, reserved_seats(facts)) };
+        if delays_stops { (Basis::Present, 0) } else { (Basis::Incumbency, reserved_seats(facts)) };
     let mut successors = wanted_voters(facts, facts.seats - reserved, basis);
     successors.retain(|member| !member.votes());
     let namesake = candidates(facts, basis).find(|it| facts.reserved.contains(&it.name));
@@ -51,13 +52,9 @@ pub(in crate::raft) fn decide<'a>(facts: &Facts<'a>) -> Decision<'a> {
         successors = vec![namesake];
         promote(facts, namesake)
     } else {
-        move_vote(facts, successors.first().copied(), reserved)
+        move_vote(facts, basis, successors.first().copied(), reserved)
     };
-    let step = match vote {
-        Some(Step::Trial) => remove_absent(facts).or(vote),
-        Some(step) => Some(step),
-        None => remove_absent(facts).or_else(|| yield_to_zone(facts)),
-    };
+    let step = vote.or_else(|| remove_absent(facts)).or_else(|| yield_to_zone(facts));
     let successors = successors.iter().map(|member| member.node).collect();
     Decision { step, successors, delays_stops, pending: pending(facts) }
 }
@@ -91,34 +88,35 @@ fn reserved_seats(facts: &Facts<'_>) -> usize {
 /// Rule 3.
 fn move_vote(
     facts: &Facts<'_>,
+    basis: Basis,
     successor: Option<&MemberStatus<'_>>,
     reserved: usize,
 ) -> Option<Step> {
     let voters = facts.voters().count();
     if voters > facts.seats {
-        return demote(facts, least_missed(facts)?, None);
+        return demote(facts, least_missed(facts, basis)?, None);
     }
     let successor = successor?;
     if voters + reserved < facts.seats {
         return promote(facts, successor);
     }
-    if let Some(down) = longest_down(facts) {
+    if let Some(down) = last_voter(facts, basis).filter(|voter| !voter.works()) {
         return demote(facts, down, Some(successor));
     }
     // With one voter more, the seat that is kept would look taken.
     if reserved > 0 { None } else { promote(facts, successor) }
 }
 
-fn longest_down<'f, 'a>(facts: &'f Facts<'a>) -> Option<&'f MemberStatus<'a>> {
-    rank(facts, facts.voters(), Basis::Tenure).into_iter().rfind(|voter| !voter.works())
+/// The voter with the worst claim; but before it one that is down, and then one that is stopping.
+fn last_voter<'f, 'a>(facts: &'f Facts<'a>, basis: Basis) -> Option<&'f MemberStatus<'a>> {
+    let ranked = rank(facts, facts.voters(), basis).into_iter();
+    ranked.max_by_key(|voter| (!voter.works(), voter.condition == Condition::Stopping))
 }
 
-fn least_missed<'f, 'a>(facts: &'f Facts<'a>) -> Option<&'f MemberStatus<'a>> {
+fn least_missed<'f, 'a>(facts: &'f Facts<'a>, basis: Basis) -> Option<&'f MemberStatus<'a>> {
     let swapped = facts.voters().find(|voter| Some(voter.node) == facts.swapped);
     let swapped = swapped.filter(|it| is_majority(without(facts, it), MemberStatus::works));
-    swapped
-        .or_else(|| longest_down(facts))
-        .or_else(|| rank(facts, facts.voters(), Basis::Present).pop())
+    swapped.or_else(|| last_voter(facts, basis))
 }
 
 fn promote(facts: &Facts<'_>, successor: &MemberStatus<'_>) -> Option<Step> {

@@ -5,9 +5,9 @@
 //! 2. A *failure* is a crash, a lost link to a voter, or a stall; a clean restart is none. It is
 //!    dated at the member's return, and makes it *unreliable* for five election timeouts. Each
 //!    further one doubles that *probation*. A member with three *flaps*.
-//! 3. Every node counts for itself, because the member that fails may be the leader. Nodes send each
-//!    other their counts with the ages, and keep the higher count and the later date. So a count
-//!    outlasts a restart, but no node can renew an old one.
+//! 3. Every node counts for itself, because the member that fails may be the leader. Nodes send
+//!    each other their counts with the ages, and keep the higher count and the later date. So a
+//!    count outlasts a restart, but no node can renew an old one.
 //!
 //! Nothing is stored.
 
@@ -175,13 +175,14 @@ impl Probations {
         self.members.entry(peer).or_default().crashed_at = Some(unlinked_at);
     }
 
-    /// If the peer's process is old, this node has missed its return, and maybe its notice, too. The
-    /// members that saw it have counted what there was to count.
-    pub(in crate::raft) fn on_uptime(&mut self, now: Time, peer: NodeId, uptime: Duration) {
+    /// If the peer's process is old, this node has missed its return, and maybe its notice, too.
+    /// The members that saw it have counted what there was to count. Returns whether this node
+    /// counts it.
+    pub(in crate::raft) fn on_uptime(&mut self, now: Time, peer: NodeId, uptime: Duration) -> bool {
         let crashed_at = self.members.get_mut(&peer).and_then(|it| it.crashed_at.take());
-        if let Some(began) = crashed_at.filter(|_| uptime < self.shortest()) {
-            self.count(now, peer, began, uptime);
-        }
+        let Some(began) = crashed_at.filter(|_| uptime < self.shortest()) else { return false };
+        self.count(now, peer, began, uptime);
+        true
     }
 
     /// Counts a failure that `began` then, and has ended `age` ago. A count that is dated after its

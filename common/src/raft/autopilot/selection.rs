@@ -25,10 +25,10 @@ pub(super) enum Claim {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Basis {
     /// A voter keeps its claim until its time is over, so that a restart moves no vote.
-    Tenure,
+    Incumbency,
     /// Only the present counts, for voters too.
     Present,
-    /// As `Tenure`, once the observers have caught up and served their probations.
+    /// As `Incumbency`, once the observers have caught up and served their probations.
     Future,
 }
 
@@ -37,13 +37,13 @@ pub(super) fn claim(facts: &Facts<'_>, member: &MemberStatus<'_>, basis: Basis) 
         return if basis == Basis::Future { future_claim(member) } else { present_claim(member) };
     }
     let is_outgoing = facts.swapped == Some(member.node) || facts.unwilling.contains(&member.node);
-    let by_tenure = match member.grace {
+    let by_time = match member.grace {
         Grace::Over => Claim::Gone,
         Grace::Overdue => Claim::Overdue,
         Grace::Running if is_outgoing => Claim::Outgoing,
         Grace::Running => Claim::Firm,
     };
-    if basis == Basis::Present { by_tenure.max(present_claim(member)) } else { by_tenure }
+    if basis == Basis::Present { by_time.max(present_claim(member)) } else { by_time }
 }
 
 fn present_claim(member: &MemberStatus<'_>) -> Claim {
@@ -95,7 +95,9 @@ pub(super) fn rank<'f, 'a>(
     basis: Basis,
 ) -> Vec<&'f MemberStatus<'a>> {
     let mut members: Vec<_> = members.map(|it| (claim(facts, it, basis), it)).collect();
-    members.sort_by_key(|(claim, it)| (*claim, it.seat, it.condition, it.grace, Reverse(it.node)));
+    members.sort_by_key(|(claim, it)| {
+        (*claim, it.seat, it.condition, Reverse((it.has_passed_trial, it.node)))
+    });
     let mut counts: BTreeMap<Option<&str>, usize> = BTreeMap::new();
     let mut keyed = Vec::with_capacity(members.len());
     for (claim, member) in members {

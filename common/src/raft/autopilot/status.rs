@@ -34,7 +34,7 @@ pub(in crate::raft) enum Seat {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::raft) enum Condition {
     Sound,
-    /// It has caught up, but has a slow disk, or lacks a link to a voter that works.
+    /// It has caught up, but lacks a link to a voter, or is a non-voter with a slow disk.
     Impaired,
     CatchingUp,
     /// Its disk has no space for more keys.
@@ -69,6 +69,9 @@ pub(in crate::raft) enum Grace {
 }
 
 /// The cluster, as this node sees it.
+///
+/// Invariants: the members are in the order of their ids, and at most one leads. Only voters are
+/// `unwilling` or overdue.
 #[derive(Debug, Clone, Default)]
 pub(in crate::raft) struct Facts<'a> {
     pub(in crate::raft) members: Vec<MemberStatus<'a>>,
@@ -98,6 +101,16 @@ impl MemberStatus<'_> {
 }
 
 impl<'a> Facts<'a> {
+    pub(super) fn assert_invariants(&self) {
+        let ids = self.members.iter().map(|member| member.node);
+        assert!(ids.is_sorted_by(|one, next| one < next), "each member has one status");
+        assert!(self.voters().filter(|it| it.seat == Seat::Leader).count() <= 1, "one leads");
+        for member in self.members.iter().filter(|member| !member.votes()) {
+            assert!(!self.unwilling.contains(&member.node), "only a voter is unwilling");
+            assert_ne!(member.grace, Grace::Overdue, "only a voter is overdue");
+        }
+    }
+
     pub(super) fn voters(&self) -> impl Iterator<Item = &MemberStatus<'a>> + Clone {
         self.members.iter().filter(|member| member.votes())
     }

@@ -1,8 +1,10 @@
 //! The faults that a member's progress does not show: a slow disk, and missing links.
 //!
 //! Two followers without a link to each other both keep up, but can't elect a leader. So each voter
-//! that does not lead reports whom it lacks a link to. Of the observers, it leaves out those that the
-//! leader lacks as well, or an absent one would keep the reports going for ever.
+//! that does not lead reports whom it lacks a link to. Of the observers, it leaves out those that
+//! the leader lacks as well, or an absent one would keep the reports going for ever.
+
+use std::time::Duration;
 
 use crate::identity::NodeId;
 use crate::raft::Raft;
@@ -10,8 +12,11 @@ use crate::raft::configuration::Configuration;
 use crate::raft::message::Impairments;
 use crate::time::Time;
 
-/// An idle node with a slow disk syncs again after so many election timeouts, to see if it still is.
-const RETEST_TIMEOUTS: u32 = 5;
+/// A disk is slow if a sync takes longer. A stop that waits for a vote can lose this much time.
+const SYNC_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// An idle node with a slow disk syncs again after this time, to see if it still is.
+const RETEST_PAUSE: Duration = Duration::from_secs(5);
 
 impl Raft {
     /// Two voters that are connected to this node but not to each other, in words.
@@ -46,12 +51,11 @@ impl Raft {
 
     pub(super) fn is_slow_sync_old(&self, now: Time) -> bool {
         let age = self.health.gauge.time_since_sync(now);
-        self.health.impairments.is_disk_slow
-            && age >= self.config.election_timeout * RETEST_TIMEOUTS
+        self.health.impairments.is_disk_slow && age >= RETEST_PAUSE
     }
 
     pub(super) fn review_impairments(&mut self, now: Time) {
-        let is_disk_slow = self.health.gauge.sync_time(now) > self.config.election_timeout;
+        let is_disk_slow = self.health.gauge.sync_time(now) > SYNC_TIME_MAX;
         self.health.impairments.is_disk_slow = is_disk_slow;
         let configuration = Some(self.configuration_id());
         if std::mem::replace(&mut self.health.links_listed_for, configuration) != configuration {

@@ -102,13 +102,12 @@ impl Raft {
         }
     }
 
-    /// The members with a slow disk, unless the leader's is slow as well, and those that lack a
-    /// link to a voter.
+    /// The spares with a slow disk, unless the leader's is slow as well, and the members that lack
+    /// a link to a voter.
     fn impaired_members(&self, members: &Configuration) -> BTreeSet<NodeId> {
         let mut impaired = BTreeSet::new();
         if !self.leader().is_some_and(|leader| self.has_slow_disk(leader)) {
-            let all = members.members().map(|(node, _)| node);
-            impaired.extend(all.filter(|node| self.has_slow_disk(*node)));
+            impaired.extend(members.spares().filter(|node| self.has_slow_disk(*node)));
         }
         for (voter, other) in self.missing_links(members) {
             impaired.insert(other);

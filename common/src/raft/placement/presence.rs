@@ -120,7 +120,13 @@ impl Raft {
     fn report_lost_link(&self, now: Time, failed: NodeId, effects: &mut Effects) {
         let members = self.configuration();
         for peer in self.peers().filter(|peer| *peer != failed) {
-            if members.is_voter(failed) || members.is_voter(peer) {
+            // A voter of version 4 would count it again when its own link returns.
+            let is_told = if members.is_voter(peer) {
+                self.supports(peer, 5)
+            } else {
+                members.is_voter(failed)
+            };
+            if is_told {
                 self.send_failures(now, peer, effects);
             }
         }
@@ -148,8 +154,16 @@ impl Raft {
         from: NodeId,
         uptime: Duration,
         counts: Vec<(NodeId, u32, Duration)>,
+        effects: &mut Effects,
     ) {
-        self.placement.probations.on_uptime(now, from, uptime);
+        if self.placement.probations.on_uptime(now, from, uptime) {
+            // Its own `health` has to know of its crash, too.
+            self.send_failures(now, from, effects);
+        }
+        self.merge_failures(now, counts);
+    }
+
+    fn merge_failures(&mut self, now: Time, counts: Vec<(NodeId, u32, Duration)>) {
         for (member, count, age) in counts {
             if self.configuration().get(member).is_some() {
                 self.placement.probations.merge(now, member, count, age);
@@ -158,16 +172,11 @@ impl Raft {
     }
 
     /// Counts of version 4 have no age. Those above this node's own are taken as new.
-    pub(in crate::raft) fn on_failures(
-        &mut self,
-        now: Time,
-        from: NodeId,
-        counts: Vec<(NodeId, u32)>,
-    ) {
+    pub(in crate::raft) fn on_failures(&mut self, now: Time, counts: Vec<(NodeId, u32)>) {
         let probations = &self.placement.probations;
         let new = counts.into_iter().filter(|it| it.1 > probations.current_count(now, it.0));
         let aged = new.map(|(member, count)| (member, count, Duration::ZERO)).collect();
-        self.on_aged_failures(now, from, Duration::ZERO, aged);
+        self.merge_failures(now, aged);
     }
 
     /// This node or another has become the leader, and gets this node's copy of the absences.

@@ -53,7 +53,7 @@ proptest! {
         prop_assume!(is_majority(facts.voters(), MemberStatus::works));
         settle(&mut facts);
         let has_dead_voter = facts.voters().any(|voter| voter.grace == Grace::Over);
-        prop_assert!(!has_dead_voter || candidates(&facts, Basis::Tenure).next().is_none());
+        prop_assert!(!has_dead_voter || candidates(&facts, Basis::Incumbency).next().is_none());
     }
 }
 
@@ -90,6 +90,33 @@ fn a_reserved_seat_waits_for_its_name_and_holds_up_no_other_replacement() {
     assert_eq!(settle(&mut facts), [Step::Demote(NodeId(3)), Step::Promote(NodeId(5))]);
     facts.members[6].condition = Condition::Sound;
     assert_eq!(decide(&facts).step, Some(Step::Promote(NodeId(6))));
+}
+
+#[test]
+fn no_removal_comes_between_a_demotion_and_its_promotion() {
+    let mut facts = sound(&["a"; 4], 2);
+    facts.members[2].condition = Condition::Down;
+    facts.members[2].grace = Grace::Over;
+    facts.members[3].has_passed_trial = false;
+    assert_eq!(decide(&facts).step, Some(Step::Trial));
+}
+
+#[test]
+fn a_move_for_a_zone_demotes_a_voter_of_the_largest_zone_however_the_others_are() {
+    for condition in [Condition::Impaired, Condition::CatchingUp] {
+        let mut facts = sound(&["a", "a", "b", "c"], 3);
+        facts.members[2].condition = condition;
+        assert_eq!(settle(&mut facts), [Step::Promote(NodeId(3)), Step::Demote(NodeId(1))]);
+    }
+}
+
+#[test]
+fn among_equal_observers_the_first_to_pass_the_trial_is_promoted() {
+    for first in [2, 3] {
+        let mut facts = sound(&["a"; 4], 2);
+        facts.members[5 - first].has_passed_trial = false;
+        assert_eq!(decide(&facts).step, Some(Step::Promote(NodeId(first as u64))));
+    }
 }
 
 /// Three seats. The first members vote, and the very first leads.
