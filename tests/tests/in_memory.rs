@@ -63,6 +63,8 @@ pub(super) struct Fleet {
     pub(super) stopping: BTreeMap<usize, Time>,
     /// How the next member stops that the leader promotes, before it hears of that.
     pub(super) ambush: Option<StopKind>,
+    /// The machines whose start is not on their disks yet. Like daemons, they have no links.
+    starting: BTreeSet<usize>,
     /// The running syncs, and when they end.
     syncing: BTreeMap<usize, (Group, Time)>,
     pub(super) snapshots_sent: usize,
@@ -129,6 +131,7 @@ impl Fleet {
             slow_disks: BTreeMap::new(),
             stopping: BTreeMap::new(),
             ambush: None,
+            starting: BTreeSet::new(),
             syncing: BTreeMap::new(),
             snapshots_sent: 0,
             shows_events: std::env::var_os("SHOW_EVENTS").is_some(),
@@ -186,6 +189,7 @@ impl Fleet {
         if let Some(policy) = self.policies.get(&machine) {
             self.hosts[machine].set_policy(policy.clone());
         }
+        self.starting.insert(machine);
         self.step(machine, Input::Start);
     }
 
@@ -404,6 +408,9 @@ impl Fleet {
     }
 
     fn dial(&mut self, from: usize, to: usize) {
+        if self.starting.contains(&from) || self.starting.contains(&to) {
+            return;
+        }
         let ours = self.node(from).hello();
         let theirs = self.node(to).hello();
         match (self.node(to).check(&ours), self.node(from).check(&theirs)) {
@@ -447,6 +454,9 @@ impl Fleet {
             self.syncing.extend(group.map(|group| (machine, (group, self.now + sync_time))));
             outbox
         };
+        if self.node(machine).is_identity_durable() {
+            self.starting.remove(&machine);
+        }
         for task in self.send(machine, outbox) {
             if self.hosts[machine].node().is_some() {
                 self.work(machine, task);

@@ -227,8 +227,9 @@ impl OperatedFleet {
             self.pass(1);
             self.write();
             let leader = self.fleet.leader().and_then(|it| self.fleet.node(it).raft_mode());
-            let Some(state) = leader.map(|it| it.state()) else { continue };
-            if (first..=self.writes).any(|write| state.store.get(&key_of(write)).is_some()) {
+            let Some(leader) = leader else { continue };
+            if (first..=self.writes).any(|write| leader.state().store.get(&key_of(write)).is_some())
+            {
                 return true;
             }
         }

@@ -104,6 +104,10 @@ impl World {
         let name = machine.host.name();
         let hangs = machine.is_disk_hung;
         self.recorder.note(self.now, format_args!("{name} stalls for good, hung: {hangs}"));
+        // A leader would remove the members at the other end, whose clients must be served.
+        if self.profile.placement.forgets() {
+            return;
+        }
         for other in self.others(index) {
             if self.dice.chance(0.3) {
                 self.recorder.note(self.now, format_args!("no link between {index} and {other}"));

@@ -127,7 +127,7 @@ impl OperatedFleet {
             (FaultKind::Isolation, true) => fleet.isolate(machine),
             (FaultKind::Isolation, false) => drop(fleet.isolated.remove(&machine)),
             (FaultKind::Cut { other, is_silent }, true) => {
-                fleet.cut_link(machine, other, is_silent)
+                fleet.cut_link(machine, other, is_silent);
             }
             (FaultKind::Cut { other, .. }, false) => fleet.repair_link(machine, other),
             (FaultKind::SlowDisk(time), true) => fleet.slow_down_disk(machine, beats(time)),
@@ -163,10 +163,6 @@ impl OperatedFleet {
             machines.insert(*machine);
             if let FaultKind::Cut { other, .. } = fault.kind {
                 machines.insert(other);
-            }
-            // The only voter can't tell whose links have failed.
-            if fault.kind == FaultKind::Isolation && self.seats == 1 {
-                machines.extend(self.machines());
             }
         }
         machines

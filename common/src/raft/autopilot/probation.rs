@@ -35,7 +35,7 @@ pub(in crate::raft) struct Probations {
     /// The election timeout.
     timeout: Duration,
     members: BTreeMap<NodeId, MemberHistory>,
-    /// When the end of a link last left this node without a majority.
+    /// When a link last ended while this node seemed to be at fault.
     cut_off_at: Time,
 }
 
@@ -62,11 +62,13 @@ struct Failures {
 /// What a new link shows of the time since the last one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::raft) enum Return {
-    /// The peer is new to this node, or the fault was likely this node's own.
-    Unexplained,
+    /// This node knows no earlier process of the peer.
+    First,
     Restarted,
     /// The same process has lost its link.
     Reconnected,
+    /// The same process is back, and the fault was likely this node's own.
+    Excused,
 }
 
 impl Failures {
@@ -165,7 +167,8 @@ impl Probations {
         let kind = match history.incarnation.replace(incarnation) {
             Some(last) if last != incarnation => Return::Restarted,
             Some(_) if unlinked_at > Some(self.cut_off_at) => Return::Reconnected,
-            Some(_) | None => Return::Unexplained,
+            Some(_) => Return::Excused,
+            None => Return::First,
         };
         (kind, unlinked_at.unwrap_or(now))
     }
@@ -208,8 +211,8 @@ impl Probations {
         self.members.entry(member).or_default().failures = Some(failures);
     }
 
-    pub(in crate::raft) fn retain(&mut self, is_member: impl Fn(NodeId) -> bool) {
-        self.members.retain(|node, _| is_member(*node));
+    pub(in crate::raft) fn retain(&mut self, is_known: impl Fn(NodeId) -> bool) {
+        self.members.retain(|node, _| is_known(*node));
     }
 
     fn remembered(&self, now: Time, member: NodeId) -> Option<Failures> {

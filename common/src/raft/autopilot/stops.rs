@@ -52,7 +52,7 @@ impl StopNotices {
         self.stopping.remove(&peer)
     }
 
-    pub(in crate::raft) fn retain(&mut self, is_member: impl Fn(NodeId) -> bool) {
-        self.stopping.retain(|node| is_member(*node));
+    pub(in crate::raft) fn retain(&mut self, is_known: impl Fn(NodeId) -> bool) {
+        self.stopping.retain(|node| is_known(*node));
     }
 }

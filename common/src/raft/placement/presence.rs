@@ -82,8 +82,8 @@ impl Raft {
             self.placement.probations.on_link_up(now, peer, hello.incarnation);
         // One that stops may connect again just before it ends.
         let has_announced = match kind {
-            Return::Restarted => self.placement.stops.on_restart(peer),
-            Return::Reconnected | Return::Unexplained => self.is_stopping(peer),
+            Return::First | Return::Restarted => self.placement.stops.on_restart(peer),
+            Return::Reconnected | Return::Excused => self.is_stopping(peer),
         };
         // Before version 3, a clean stop looks like a crash.
         let may_have_failed = !has_announced && self.version() >= 3;
@@ -109,10 +109,15 @@ impl Raft {
     pub(in crate::raft) fn note_departure(&mut self, now: Time, peer: NodeId) {
         let members = self.configurations.latest();
         let is_reached = |voter| voter == self.config.node || self.is_connected(voter);
-        let is_cut_off = !members.is_majority(is_reached);
+        // The only voter is always a majority, and a node whose disk hangs may drop sound links.
+        let is_cut_off = !members.is_majority(is_reached)
+            || self.peers.is_empty()
+            || self.has_slow_disk(self.config.node);
         self.placement.probations.on_link_down(now, peer, is_cut_off);
-        self.placement.probations.retain(|node| members.get(node).is_some());
-        self.placement.stops.retain(|node| members.get(node).is_some());
+        // This node's log may not have a new member yet.
+        let is_known = |node| members.get(node).is_some() || self.peers.contains_key(&node);
+        self.placement.probations.retain(is_known);
+        self.placement.stops.retain(is_known);
         self.placement.profiles.on_peer_down(peer);
     }
 

@@ -42,6 +42,11 @@ impl Profile {
 }
 
 impl Placement {
+    /// Whether absent members are removed.
+    pub(in super::super) fn forgets(&self) -> bool {
+        self.forget_after.is_some()
+    }
+
     /// The flags of a machine. One that creates a cluster can't be an observer.
     pub(in super::super) fn draw_policy(&self, dice: &mut Dice, is_founder: bool) -> Policy {
         let zone = (self.zones > 0).then(|| dice.pick(&ZONES[..self.zones]).to_owned());
