@@ -335,7 +335,7 @@ impl Driver {
                 self.node.step(now, Input::AgentLink { index, is_up }, effects);
             }
             PeerInput::PortClosed(member) => {
-                self.node.step(now, Input::PortClosed(member), effects)
+                self.node.step(now, Input::PortClosed(member), effects);
             }
             PeerInput::OwnAddress(address) => {
                 self.node.step(now, Input::OwnAddress(address), effects);
