@@ -67,10 +67,10 @@ pub(crate) fn print(
         }
     };
     let shown = &rows[rows.len().saturating_sub(limit)..];
-    if shown.len() < limit || shown.first().is_some_and(|row| row.version.revision < floor) {
-        if let Some(warning) = &cut_at(floor) {
-            output.note(warning);
-        }
+    let may_be_cut =
+        shown.len() < limit || shown.first().is_some_and(|row| row.version.revision < floor);
+    if may_be_cut && let Some(warning) = &cut_at(floor) {
+        output.note(warning);
     }
     for page in shown.chunks(ALIGNED_ROWS) {
         let mut lines = Vec::new();
