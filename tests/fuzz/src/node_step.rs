@@ -143,7 +143,7 @@ impl Life {
             }
             12 => self.greet(serde_json::from_slice(source.line()).ok()?),
             13 => self.restart(),
-            14 => self.inbox.push(news(from, source)?),
+            14 => self.inbox.push(driver_report(from, source)?),
             _ => self.turn(source.byte()),
         }
         // What comes at once goes into one commit.
@@ -282,7 +282,7 @@ fn hello_of(peer: u64, source: &mut Source<'_>) -> Hello {
 }
 
 /// What a driver tells unasked.
-fn news(peer: NodeId, source: &mut Source<'_>) -> Option<common::node::Input> {
+fn driver_report(peer: NodeId, source: &mut Source<'_>) -> Option<common::node::Input> {
     let kind = source.byte();
     let number = u64::from(kind >> 4);
     Some(match kind & 15 {
