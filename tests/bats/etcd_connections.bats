@@ -223,8 +223,15 @@ is_refused() {
         exec {fd}<>"/dev/tcp/127.0.0.1/$port"
         printf '\x16\x03\x01' >&"$fd"
     done
-    fetch 'livez?[1-100]' --http1.1 --parallel --parallel-immediate --parallel-max 100 >answers
-    [ "$(grep -c '^ok$' answers)" = 100 ]
+    # A curl prepares all its connections before it continues a handshake. With 100, that takes a
+    # second of CPU, and on a busy machine more time than the gateway gives a client.
+    local batch clients=()
+    for batch in {1..10}; do
+        fetch 'livez?[1-10]' --http1.1 --parallel --parallel-immediate >"answers$batch" 3>&- &
+        clients+=($!)
+    done
+    wait "${clients[@]}"
+    [ "$(cat answers* | grep -c '^ok$')" = 100 ]
 }
 
 @test "a certificate of version 1 serves the port, and a client with one is told the fix" {
