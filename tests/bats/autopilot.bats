@@ -152,3 +152,15 @@ keep_writing() {
     join c1 --zone c
     eventually voters_are a1 'a? b1 c1'
 }
+
+@test "explain names the slow disk that keeps a zone without a vote" {
+    export DISTDB_SEAT_AFTER=$((2 * slowness))s
+    start_zones a1 b1 c1 c2 a2
+    eventually is_healthy a1
+    ctl --node c2 fault disk $((1200 * slowness))ms
+    background keep_writing a1
+    kill_node c1
+    eventually voters_are a1 'a1 a2 b1'
+    ctl member remove c1
+    eventually explains a1 'check the disk and the links of c2'
+}

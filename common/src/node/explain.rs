@@ -191,7 +191,7 @@ fn explain_raft(
     let next = if ok {
         about_absence(raft_mode, advice)
             .or_else(|| about_lag(status))
-            .or_else(|| zones::advice(status))
+            .or_else(|| zones::advice(status, &raft_mode.raft().impaired_spares()))
     } else {
         next_step(raft_mode, status, advice, has_space)
     };

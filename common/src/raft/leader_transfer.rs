@@ -80,9 +80,7 @@ impl Raft {
         let voters = self.configuration().voters().filter(|voter| *voter != self.config.node);
         let heard =
             voters.filter(|voter| self.is_working(now, *voter) && !self.is_stopping(*voter));
-        let members = self.configuration();
-        let missing = self.missing_links(members).filter(|(_, other)| members.is_voter(*other));
-        let unlinked: Vec<_> = missing.flat_map(|(one, other)| [one, other]).collect();
+        let unlinked = self.unlinked_members(self.configuration());
         heard.max_by_key(|voter| {
             let progress = leader.progress.get(voter);
             // Its own vote has to be synced before it can win, and it must catch up first.

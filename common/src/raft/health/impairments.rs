@@ -4,6 +4,7 @@
 //! that does not lead reports whom it lacks a link to. Of the observers, it leaves out those that
 //! the leader lacks as well, or an absent one would keep the reports going for ever.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::identity::NodeId;
@@ -27,14 +28,23 @@ impl Raft {
     }
 
     /// The voters that lack a link, each with a member at its other end that this node does reach.
-    pub(in crate::raft) fn missing_links(
-        &self,
-        members: &Configuration,
-    ) -> impl Iterator<Item = (NodeId, NodeId)> {
+    fn missing_links(&self, members: &Configuration) -> impl Iterator<Item = (NodeId, NodeId)> {
         members.voters().flat_map(move |voter| {
             let unreached = self.impairments_of(voter).into_iter().flat_map(|it| &it.unreached);
             unreached.filter(|other| self.is_connected(**other)).map(move |other| (voter, *other))
         })
+    }
+
+    /// The members that lack a link to a voter.
+    pub(in crate::raft) fn unlinked_members(&self, members: &Configuration) -> BTreeSet<NodeId> {
+        let mut unlinked = BTreeSet::new();
+        for (voter, other) in self.missing_links(members) {
+            unlinked.insert(other);
+            if members.is_voter(other) {
+                unlinked.insert(voter);
+            }
+        }
+        unlinked
     }
 
     pub(in crate::raft) fn has_slow_disk(&self, member: NodeId) -> bool {

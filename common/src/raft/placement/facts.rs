@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::identity::NodeId;
+use crate::identity::{NodeId, NodeName};
 use crate::ops::status::MemberProgress;
 use crate::raft::autopilot::absences::SeatTimes;
 use crate::raft::autopilot::status::{Condition, Facts, Grace, MemberStatus, Seat};
@@ -102,18 +102,20 @@ impl Raft {
         }
     }
 
+    /// The names of the observers that may vote, but are passed over because they are impaired.
+    pub(crate) fn impaired_spares(&self) -> Vec<&NodeName> {
+        let members = self.configuration();
+        let impaired = self.impaired_members(members);
+        let spares = members.spares().filter(|node| impaired.contains(node));
+        spares.filter_map(|node| members.get(node)).map(|member| &member.name).collect()
+    }
+
     /// The spares with a slow disk, unless the leader's is slow as well, and the members that lack
     /// a link to a voter.
     fn impaired_members(&self, members: &Configuration) -> BTreeSet<NodeId> {
-        let mut impaired = BTreeSet::new();
+        let mut impaired = self.unlinked_members(members);
         if !self.leader().is_some_and(|leader| self.has_slow_disk(leader)) {
             impaired.extend(members.spares().filter(|node| self.has_slow_disk(*node)));
-        }
-        for (voter, other) in self.missing_links(members) {
-            impaired.insert(other);
-            if members.is_voter(other) {
-                impaired.insert(voter);
-            }
         }
         impaired
     }

@@ -66,12 +66,16 @@ impl Raft {
 
     /// The report of a connected member, or this node's own, may have changed.
     pub(in crate::raft) fn note_state(&mut self, now: Time, member: NodeId) {
-        let progress = self.progress_of(member);
-        let is_fit = progress == MemberProgress::CaughtUp
-            && self.can_store(member)
-            && !self.is_stopping(member);
-        let is_stalled = progress == MemberProgress::Stalled;
+        let is_fit = self.is_fit(member);
+        let is_stalled = self.progress_of(member) == MemberProgress::Stalled;
         self.placement.probations.on_state(now, member, is_fit, is_stalled);
+    }
+
+    /// Whether a member reports that it has caught up, has space and is not stopping.
+    pub(super) fn is_fit(&self, member: NodeId) -> bool {
+        self.progress_of(member) == MemberProgress::CaughtUp
+            && self.can_store(member)
+            && !self.is_stopping(member)
     }
 
     /// A link has come up. Only now is it known whether the peer has failed.

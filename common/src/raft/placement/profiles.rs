@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use crate::config::{Profile, VotingSettings};
 use crate::identity::NodeId;
-use crate::ops::status::MemberProgress;
 use crate::raft::autopilot::probation::PROBATION_TIMEOUTS_MIN;
 use crate::raft::message::Message;
 use crate::raft::{Effects, Raft, RaftRole};
@@ -85,16 +84,11 @@ impl Raft {
     /// for a whole upgrade, so it does so only while the leader may look for a voter.
     pub(in crate::raft) fn avoids_promotion(&self) -> bool {
         let members = self.configuration();
-        let is_fit = |voter: &NodeId| {
-            self.progress_of(*voter) == MemberProgress::CaughtUp
-                && self.can_store(*voter)
-                && !self.is_stopping(*voter)
-        };
         self.is_unrecorded_observer()
             && !members.is_voter(self.config.node)
             && (self.version() >= 4
                 || members.has_zones()
-                || members.voters().filter(is_fit).count() < members.seats())
+                || members.voters().filter(|it| self.is_fit(*it)).count() < members.seats())
     }
 
     /// Why `--observer` is not recorded, if it waits for the cluster's version.
