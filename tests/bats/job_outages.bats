@@ -114,6 +114,14 @@ prepare() {
     [[ ${#began[@]} == 10 && $((began[8] - began[5])) -ge 8000 ]]
 }
 
+@test "after a pause, a worker takes the item with the fewest attempts" {
+    start_single
+    for item in bad1 bad2 bad3 good; do ctl queue push jobs $item; done
+    job queue take jobs --loop --tries 4 --max-pause 100ms -- sh -c 'xargs | tee -a taken | grep -q good'
+    eventually grep -qs good taken
+    [ "$(head -n 8 taken | xargs)" = 'bad1 bad1 bad1 bad1 bad2 bad2 bad3 good' ]
+}
+
 @test "a worker slows down by default, but neither for one bad item nor with -n" {
     start_single
     for item in 1 2 3 4 5 6 7; do ctl queue push jobs $item; done

@@ -26,6 +26,8 @@ pub(super) struct QueueItemsAndWaiters {
     pub(super) tickets: Vec<Key>,
     /// The keys of the idle workers.
     pub(super) sleepers: Vec<Key>,
+    /// The ids of the items that are taken or delayed.
+    pub(super) taken: BTreeSet<String>,
 }
 
 impl QueueItemsAndWaiters {
@@ -40,7 +42,7 @@ impl QueueItemsAndWaiters {
             let prefix = queue.range(part).prefix;
             marks.iter().filter(move |it| it.key.as_str().starts_with(&prefix))
         };
-        let taken: BTreeSet<_> = part("taken/").map(|it| queue.id(&it.key)).collect();
+        let taken: BTreeSet<_> = part("taken/").map(|it| queue.id(&it.key).to_owned()).collect();
         let range = Range { limit: Some(marks.len() as u64 + 1), ..queue.range("items/") };
         let (items, _) = match keys(client, Range { at, ..range.clone() }) {
             // Two revisions cost a lost claim at worst.
@@ -54,7 +56,27 @@ impl QueueItemsAndWaiters {
             free: items.filter(|key| !taken.contains(queue.id(key))).collect(),
             tickets: part("ready/").map(|it| it.key.clone()).collect(),
             sleepers: part("sleep/").map(|it| it.key.clone()).collect(),
+            taken,
         })
+    }
+
+    /// Of the `assigned` item and those that no ticket is for, the oldest with the fewest attempts.
+    pub(super) fn least_tried(
+        &self,
+        client: &mut CliNodeClient,
+        queue: &QueueKeys,
+        assigned: &Key,
+    ) -> Result<Key, CliError> {
+        let tries = queue.values(client, "tries/")?;
+        // So many include one that was never tried, if there is any.
+        let limit = tries.len() + self.taken.len() + self.tickets.len() + 1;
+        let (items, _) =
+            keys(client, Range { limit: Some(limit as u64), ..queue.range("items/") })?;
+        let free = items.iter().map(|it| &it.key).filter(|it| !self.taken.contains(queue.id(it)));
+        let attempts = |key: &&Key| tries.get(queue.id(key)).and_then(|it| it.parse().ok());
+        let candidates = [assigned].into_iter().chain(free.skip(self.tickets.len()));
+        let least = candidates.min_by_key(|key| attempts(key).unwrap_or(0_u64));
+        Ok(least.unwrap_or(assigned).clone())
     }
 
     /// The free items that no ticket is for.

@@ -113,7 +113,12 @@ mod tests {
 
     fn view(free: &[&str], tickets: &[&str], sleepers: &[&str]) -> QueueItemsAndWaiters {
         let keys = |names: &[&str]| names.iter().copied().map(key).collect();
-        QueueItemsAndWaiters { free: keys(free), tickets: keys(tickets), sleepers: keys(sleepers) }
+        QueueItemsAndWaiters {
+            free: keys(free),
+            tickets: keys(tickets),
+            sleepers: keys(sleepers),
+            ..QueueItemsAndWaiters::default()
+        }
     }
 
     fn key(name: &str) -> Key {

@@ -47,7 +47,16 @@ pub(super) fn take(
     let idle = IdleQueueWorker::new(globals, &queue)?;
     let client = idle.another_client();
     let signals = UnixSignalReader::catch()?;
-    let mut worker = QueueWorker { client, queue, take, signals, output, idle, held_lease: None };
+    let mut worker = QueueWorker {
+        client,
+        queue,
+        take,
+        signals,
+        output,
+        idle,
+        held_lease: None,
+        has_paused: false,
+    };
     let end = worker.serve();
     worker.release();
     worker.idle.leave(&mut worker.client);
@@ -63,6 +72,9 @@ struct QueueWorker<'a> {
     idle: IdleQueueWorker,
     /// The lease of its ticket or item.
     held_lease: Option<HeldLease>,
+    /// Whether it has slowed down since its last item. The cause may be in the items, too, so it
+    /// then takes the one with the fewest attempts.
+    has_paused: bool,
 }
 
 /// What came of one look at the queue.
@@ -137,14 +149,17 @@ impl<'a> QueueWorker<'a> {
         let view = QueueItemsAndWaiters::read(&mut self.client, &self.queue)?;
         let ticket = self.held_lease.as_ref().map(|it| self.queue.ticket(it.id));
         let rank = view.tickets.iter().position(|it| Some(it) == ticket.as_ref());
-        if let Some((item, held_lease)) =
-            rank.and_then(|it| view.free.get(it)).zip(self.held_lease.as_mut())
-        {
-            let Some(job) = ClaimedJob::claim(&mut self.client, self.take, item, held_lease)?
+        let mut item = rank.and_then(|it| view.free.get(it)).cloned();
+        if let Some(assigned) = item.as_mut().filter(|_| self.has_paused) {
+            *assigned = view.least_tried(&mut self.client, &self.queue, assigned)?;
+        }
+        if let Some((item, held_lease)) = item.zip(self.held_lease.as_mut()) {
+            let Some(job) = ClaimedJob::claim(&mut self.client, self.take, &item, held_lease)?
             else {
                 return Ok(QueuePollOutcome::LookAgain);
             };
             if !job.is_exhausted() {
+                self.has_paused = false;
                 return held_lease.freshen().map(|()| QueuePollOutcome::Claimed(job));
             }
             if let Err(error) = job.give_up(held_lease, self.output) {
@@ -215,7 +230,7 @@ impl<'a> QueueWorker<'a> {
     }
 
     /// Pauses twice as long after each further failure. Other workers can take the items meanwhile.
-    fn slow_down(&self, failures: u32) {
+    fn slow_down(&mut self, failures: u32) {
         let excess = failures.saturating_sub(FAILURES_AT_FULL_SPEED);
         let default = if self.take.nonblock { Duration::ZERO } else { PAUSE_MAX };
         let longest = self.take.max_pause.unwrap_or(default);
@@ -224,6 +239,7 @@ impl<'a> QueueWorker<'a> {
             let text = humantime::format_duration(pause);
             self.output.note(&format!("{failures} failures in a row; pausing for {text}"));
             self.pause(pause);
+            self.has_paused = true;
         }
     }
 
