@@ -6,6 +6,7 @@ pub(crate) mod flags;
 pub(crate) mod held_lease;
 mod holder;
 pub(crate) mod supervised_child;
+pub(crate) mod unlogged;
 
 use std::ffi::OsString;
 use std::io;

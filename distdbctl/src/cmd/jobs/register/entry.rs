@@ -15,20 +15,21 @@ use common::key::Key;
 use common::ops::compare::{Compare, Conditions, Relation, Target};
 use common::ops::failure::ErrorCode;
 use common::ops::keys::{Put, Selection};
-use common::ops::locks::{LeaseGrant, NamedLease};
+use common::ops::locks::LeaseGrant;
 use common::ops::reply::{Get, Item, Lease};
 use common::ops::request::Request;
 use common::ops::status::Hello;
 use common::ops::txn::Txn;
 use common::time::millis;
 use common::value::Value;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::IgnoredAny;
 
 use crate::cmd::jobs::register::lease_marker::LocalLeaseMarker;
 use crate::support::change_watcher::KeyChangeWatcher;
+use crate::support::locking::unlogged::UnloggedLeaseClient;
 use crate::support::operands;
 use crate::term::answer;
-use crate::term::client::{CliNodeClient, Deadline};
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
@@ -44,13 +45,6 @@ const TAKEN: CliErrorCode = CliErrorCode::Node(ErrorCode::ConditionFailed);
 const COLLISION: &str = "another process has registered it (machines that share a node or a \
     host name, as with --host, each need their own --instance NAME; see distdbctl help agents)";
 
-/// The refusals of an unlogged lease by a cluster that is not finalized, and by an older daemon.
-const TOO_NEW: [CliErrorCode; 2] =
-    [CliErrorCode::Node(ErrorCode::Version), CliErrorCode::Node(ErrorCode::UnknownOp)];
-
-/// After such a refusal, renewals are logged for so long. The cluster may be upgraded meanwhile.
-const UPGRADE_PAUSE: Duration = Duration::from_secs(60);
-
 /// What has become of the service, or of its key.
 pub(super) enum ServiceEvent {
     Healthy(bool),
@@ -61,7 +55,7 @@ pub(super) enum ServiceEvent {
 }
 
 pub(super) struct ServiceEntry {
-    client: CliNodeClient,
+    client: UnloggedLeaseClient,
     cluster: Option<ClusterId>,
     key: Key,
     value: Value,
@@ -70,7 +64,6 @@ pub(super) struct ServiceEntry {
     presence: Option<LocalLeaseMarker>,
     was_put: bool,
     trial_ends_at: Instant,
-    unlogged_from: Instant,
     /// The entry that ours has replaced, if its process was running.
     displaced: Option<(LeaseId, Value)>,
 }
@@ -85,7 +78,7 @@ impl ServiceEntry {
     ) -> Self {
         let trial_ends_at = Instant::now() + TRIAL;
         Self {
-            client,
+            client: UnloggedLeaseClient::new(client, ttl),
             cluster,
             key,
             value,
@@ -94,7 +87,6 @@ impl ServiceEntry {
             presence: None,
             was_put: false,
             trial_ends_at,
-            unlogged_from: Instant::now(),
             displaced: None,
         }
     }
@@ -104,7 +96,7 @@ impl ServiceEntry {
         let outcome = if is_healthy { self.keep() } else { self.clear() };
         match outcome {
             Err(error)
-                if !self.client.may_pass(&error, Patience::Lasting)
+                if !self.client.inner().may_pass(&error, Patience::Lasting)
                     && ![CliErrorCode::Node(ErrorCode::Quota), TAKEN].contains(&error.code) =>
             {
                 let _ = self.remove();
@@ -165,18 +157,18 @@ impl ServiceEntry {
 
     /// How long a request may take.
     pub(super) fn request_timeout(&self) -> Duration {
-        self.client.timeout().min(self.ttl / 3)
+        self.client.request_timeout()
     }
 
     /// Renews the lease, and puts the key if it is missing.
     fn keep(&mut self) -> Result<(), CliError> {
         if self.cluster.is_none() {
-            self.cluster = self.send::<Hello>(&Request::Hello)?.cluster;
+            self.cluster = self.client.call::<Hello>(&Request::Hello)?.cluster;
         }
-        let renewed = self.on_lease(Request::LeaseKeepAlive)?;
+        let renewed = self.client.on_lease(self.lease, Request::LeaseKeepAlive)?;
         let Lease { lease, keys_count, .. } = match renewed {
             Some(lease) => lease,
-            None => self.call(&Request::LeaseGrant(LeaseGrant::new(millis(self.ttl))))?,
+            None => self.client.call(&Request::LeaseGrant(LeaseGrant::new(millis(self.ttl))))?,
         };
         if self.lease.replace(lease) != Some(lease) {
             self.presence = LocalLeaseMarker::show(self.cluster, lease);
@@ -201,7 +193,7 @@ impl ServiceEntry {
         let conditions = Conditions { if_absent, if_revision, ..Conditions::default() };
         let put =
             Put { conditions, lease: self.lease, ..Put::new(self.key.clone(), self.value.clone()) };
-        self.call::<IgnoredAny>(&Request::Put(put)).map_err(|error| match error.code {
+        self.client.call::<IgnoredAny>(&Request::Put(put)).map_err(|error| match error.code {
             TAKEN => CliError { message: COLLISION.to_owned(), ..error },
             CliErrorCode::Node(_) | CliErrorCode::Own(_) => error,
         })?;
@@ -214,12 +206,12 @@ impl ServiceEntry {
         if self.read()?.is_some_and(|old| self.owner_of(&old).is_some()) {
             return Ok(());
         }
-        self.call::<IgnoredAny>(&Request::delete(Selection::Key(self.key.clone()))).map(drop)
+        self.client.call::<IgnoredAny>(&Request::delete(Selection::Key(self.key.clone()))).map(drop)
     }
 
     fn remove(&mut self) -> Result<(), CliError> {
         self.put_back();
-        self.on_lease::<IgnoredAny>(Request::LeaseRevoke)?;
+        self.client.on_lease::<IgnoredAny>(self.lease, Request::LeaseRevoke)?;
         self.lease = None;
         self.presence = None;
         Ok(())
@@ -235,48 +227,16 @@ impl ServiceEntry {
         let then = vec![Request::Put(Put { lease: Some(lease), ..Put::new(key.clone(), value) })];
         let compares = vec![Compare { key, relation: Relation::Equal, target }];
         // If this fails, its process finds the key free, and fills it.
-        let _ = self.call::<IgnoredAny>(&Request::Txn(Txn { compares, then, ..Txn::new() }));
+        let _ = self.client.call::<IgnoredAny>(&Request::Txn(Txn { compares, then, ..Txn::new() }));
     }
 
     fn read(&mut self) -> Result<Option<Item>, CliError> {
-        Ok(self.call::<Get>(&Request::get(self.key.clone(), None))?.item)
+        Ok(self.client.call::<Get>(&Request::get(self.key.clone(), None))?.item)
     }
 
     /// The lease of an entry, if its process is known to be running.
     fn owner_of(&self, entry: &Item) -> Option<LeaseId> {
         entry.lease.filter(|lease| LocalLeaseMarker::is_shown(self.cluster, *lease))
-    }
-
-    /// `None` if there is no lease, or it has ended.
-    fn on_lease<R: DeserializeOwned>(
-        &mut self,
-        request: fn(NamedLease) -> Request,
-    ) -> Result<Option<R>, CliError> {
-        match self.lease.map(|lease| self.call(&request(NamedLease { lease }))).transpose() {
-            Err(error) if error.is_lease_over() => Ok(None),
-            outcome => outcome,
-        }
-    }
-
-    /// Keeps the lease unlogged if the cluster can, so that an idle service writes nothing.
-    fn call<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
-        if let Some(unlogged) =
-            request.to_unlogged().filter(|_| Instant::now() >= self.unlogged_from)
-        {
-            match self.send(&unlogged) {
-                Err(error) if TOO_NEW.contains(&error.code) => {
-                    self.unlogged_from = Instant::now() + UPGRADE_PAUSE;
-                }
-                outcome => return outcome,
-            }
-        }
-        self.send(request)
-    }
-
-    /// Gives up in time to try another node.
-    fn send<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
-        let deadline = Deadline::after(self.request_timeout());
-        Ok(self.client.call_until(request, deadline)?.result.expect("it is good news"))
     }
 }
 
