@@ -74,7 +74,7 @@ PACKAGE = $(abspath $(or $(DEB),$(shell ls -t $(BUILT)/distdb_*.deb | head -n 1)
 CHECKED_ARCHIVE = $(abspath $(or $(ARCHIVE),$(if $(DEB),,$(shell ls -t $(BUILT)/distdb-*.tar.gz | head -n 1))))
 UNITS := lib/systemd/system
 
-.PHONY: bench-limits build build-quick test cluster cluster-stop verify fix public-items spec spec-quick spec-full sim sim-fleet sim-operator trace-check trace-quick fuzz fuzz-quick \
+.PHONY: bench-limits build build-quick test cluster cluster-stop verify fix public-items spec spec-quick spec-full sim sim-fleet sim-operator sim-rollout trace-check trace-quick fuzz fuzz-quick \
     check-all compat soak upgrade nginx haproxy resolvers bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-queue bench-agents bench-members measure install deb deb-check rehearsal static image archive dist arm64-check manual clean help
 
 ##@ Everyday
@@ -211,6 +211,9 @@ sim-fleet: ## replace REPLACEMENTS=1000 machines of a simulated fleet of 9, unde
 
 sim-operator: ## let an operator who trusts `health` stop machines and zones of SEEDS=200 simulated fleets
 	FIRST_SEED=$(FIRST) TEST_SEEDS=$(SEEDS) cargo test --locked --workspace --test all operator::writes_survive
+
+sim-rollout: ## run SEEDS=200 simulated fleets of `exec --rollout` through bad changes and faults
+	FIRST_SEED=$(FIRST) TEST_SEEDS=$(SEEDS) cargo test --locked --workspace --bin distdbctl rollouts_keep
 
 trace-check: ## validate traces of real clusters, and of SEEDS=200 simulated ones, against the specifications of LAB=all
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip

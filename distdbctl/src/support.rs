@@ -14,3 +14,4 @@ pub(crate) mod prefix_warnings;
 pub(crate) mod prepared_request;
 pub(crate) mod printing;
 pub(crate) mod ranges;
+pub(crate) mod rollout;

@@ -4,9 +4,11 @@
 # shellcheck disable=SC2004,SC2016,SC2034,SC2154
 
 # The service notes its start in `runs`. What it does then depends on V, and on files with its name.
+# With `hold_second.V`, the second start with that value creates `hold.V`.
 write_service() {
     cat >service <<'END'
 echo "$1 $V" >>runs
+[ ! -e "hold_second.$V" ] || [ "$(grep -c " $V\$" runs)" != 2 ] || touch "hold.$V"
 [ "$V" != crash ] && [ ! -e "crash.$V" ] || exit 3
 exec tail -f /dev/null
 END

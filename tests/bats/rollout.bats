@@ -27,7 +27,7 @@ prepare() {
         [ "$(values_of $name)" = "$([ $name = "$first" ] && echo 1 2 3 || echo 1 3)" ]
     done
     eventually is_idle
-    [ "$(ctl list rollout/web/ | cut -f 1)" = rollout/web/good ]
+    [ "$(ctl list rollout/web/ --keys | grep -v /units/)" = rollout/web/good ]
     # A key that gives no variable needs no turn.
     ctl put app/PATH /none
     all_say 'PATH is protected' a b c
@@ -108,19 +108,19 @@ prepare() {
     runs_with b '1 2 1'
 }
 
-@test "a machine that was sick before its turn halts nobody, and catches up when it recovers" {
+@test "a machine that was sick before its turn halts nobody, and keeps the change" {
     start_single
     start_machines a
     touch sick.a
     ctl put app/V 2
     all_say 'failed before the change' a
-    runs_with a '1 2 1'
+    runs_with a '1 2'
     refute has_record failed
     start_machine b
     eventually runs_with b '1 2'
-    runs_with a '1 2 1'
     rm sick.a
-    eventually runs_with a '1 2 1 2'
+    ctl wait rollout web
+    runs_with a '1 2'
 }
 
 @test "SIGTERM during a turn halts nobody, but SIGKILL does" {

@@ -23,10 +23,10 @@ has_run() {
     [ "$(xargs <runs)" = "$1" ]
 }
 
-# has_records IT NAME RECORDS: whether the rollout has exactly these keys.
+# has_records IT NAME RECORDS: whether the rollout has exactly these keys, beside its processes'.
 has_records() {
     local directory=rollout/$1-$2/
-    [ "$(ctl list "$directory" --keys | sed "s|^$directory||" | xargs)" = "$3" ]
+    [ "$(ctl list "$directory" --keys | sed "s|^$directory||; /^units/d" | xargs)" = "$3" ]
 }
 
 # is_good_since IT NAME REVISION

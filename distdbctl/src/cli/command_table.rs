@@ -51,6 +51,7 @@ use crate::cmd::jobs::once::OnceArgs;
 use crate::cmd::jobs::queue::flags::QueueCommand;
 use crate::cmd::jobs::register::RegisterArgs;
 use crate::cmd::jobs::render::RenderArgs;
+use crate::cmd::jobs::rollout::RolloutArgs;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::error::CliError;
@@ -124,7 +125,9 @@ pub(crate) enum Command {
     Render(RenderArgs),
     /// Run a command with keys as its environment
     Exec(ExecArgs),
-    /// Wait for a key, a leader, or the members
+    /// Show how far a rollout is, and what each process runs
+    Rollout(RolloutArgs),
+    /// Wait for a key, a rollout, a leader, or the members
     Wait(WaitArgs),
     /// Show the health of the cluster and its members
     Status(StatusArgs),

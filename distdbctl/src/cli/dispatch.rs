@@ -7,11 +7,11 @@ use crate::cmd::cluster::debug_bundle::{self, DebugCommand};
 use crate::cmd::cluster::member::flags::MemberCommand;
 use crate::cmd::cluster::member::{self, agents, credentials, placement};
 use crate::cmd::cluster::status::{self, StatusArgs};
-use crate::cmd::cluster::{backup, bridge, init, secret, wait};
-use crate::cmd::config::{apply, diff, edit, history, revert};
+use crate::cmd::cluster::{backup, bridge, explain, init, secret, wait};
+use crate::cmd::config::{apply, compact, diff, edit, history, revert};
 use crate::cmd::data::lease::{self, LeaseCommand};
 use crate::cmd::data::{add_remove, call, conflicts, delete, export, import, list, watch};
-use crate::cmd::jobs::{elect, exec, leader, lock, once, queue, register, render};
+use crate::cmd::jobs::{elect, exec, leader, lock, once, queue, register, render, rollout};
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
@@ -75,6 +75,9 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
         Command::Queue(queue) => queue::queue(globals, &queue, output),
         Command::Register(register) => register::register(globals, &register, output),
         Command::Render(render) => render::render(globals, &render, output),
+        Command::Rollout(it) => rollout::show(globals, &it, output),
+        Command::Explain(it) => explain::run(&mut client()?, &it, output),
+        Command::Compact(it) => compact::run(&mut client()?, &it, output),
         Command::Top(top) => top::top(globals, &top, output),
         Command::Status(StatusArgs { all: true }) => status::status_of_all(globals, output),
         Command::Status(_) => status::status_of_one(globals, output),

@@ -8,3 +8,4 @@ pub(crate) mod once;
 pub(crate) mod queue;
 pub(crate) mod register;
 pub(crate) mod render;
+pub(crate) mod rollout;

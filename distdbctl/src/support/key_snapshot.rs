@@ -110,16 +110,22 @@ impl LazyKeyValueSnapshot {
         Ok(())
     }
 
-    /// Reads a prefix in raft mode apart from the snapshot, now or `at` a revision. Returns the
-    /// revision and the items.
+    /// The client that it reads with.
+    pub(crate) fn client(&mut self) -> &mut CliNodeClient {
+        &mut self.client
+    }
+
+    /// Reads a prefix in raft mode apart from the snapshot, up to the key `end`, now or `at` a
+    /// revision. Returns the revision and the items.
     pub(crate) fn read_apart(
         &mut self,
         prefix: &str,
+        end: Option<&str>,
         at: Option<u64>,
     ) -> Result<(u64, Vec<Item>), CliError> {
         let selection = Selection::Prefix(prefix.to_owned());
         self.check_complete(&selection)?;
-        let (revisions, items) = self.call(&selection, at.map(Moment::Revision))?;
+        let (revisions, items) = self.call(&selection, end, at.map(Moment::Revision))?;
         self.check_complete(&selection)?;
         let revision = at.or(revisions.first().copied()).filter(|_| self.was_raft_mode);
         let message = || format!("not all keys with the prefix {prefix:?} are in raft mode");
@@ -162,21 +168,22 @@ impl LazyKeyValueSnapshot {
 
     fn items(&mut self, selection: &Selection) -> Result<Vec<Item>, CliError> {
         // Only the reply names the mode, and only raft mode has old revisions.
-        let (revisions, items) = self.call(selection, None)?;
+        let (revisions, items) = self.call(selection, None, None)?;
         self.revision = self.revision.or(revisions.first().copied());
         if revisions.iter().all(|it| Some(*it) == self.revision) {
             return Ok(items);
         }
-        Ok(self.call(selection, self.revision.map(Moment::Revision))?.1)
+        Ok(self.call(selection, None, self.revision.map(Moment::Revision))?.1)
     }
 
     /// The revisions at which keys in raft mode were read, and all items.
     fn call(
         &mut self,
         selection: &Selection,
+        end: Option<&str>,
         at: Option<Moment>,
     ) -> Result<(Vec<u64>, Vec<Item>), CliError> {
-        match self.call_as_set(selection, at) {
+        match self.call_as_set(selection, end, at) {
             Err(error)
                 if self.may_fall_back
                     && matches!(error.code, CliErrorCode::Node(_))
@@ -184,7 +191,7 @@ impl LazyKeyValueSnapshot {
             {
                 self.freshness = Some(Read::Stale);
                 self.may_fall_back = false;
-                let read = self.call_as_set(selection, at)?;
+                let read = self.call_as_set(selection, end, at)?;
                 CliOutputStreams::new(&self.client.globals)
                     .note(&format!("warning: {error}; using the node's copy, which may be stale"));
                 Ok(read)
@@ -196,6 +203,7 @@ impl LazyKeyValueSnapshot {
     fn call_as_set(
         &mut self,
         selection: &Selection,
+        end: Option<&str>,
         at: Option<Moment>,
     ) -> Result<(Vec<u64>, Vec<Item>), CliError> {
         let mut revisions = Vec::new();
@@ -222,7 +230,8 @@ impl LazyKeyValueSnapshot {
                     .pages(get, |header, it: reply::Get| add(header, Vec::from_iter(it.item)))
             }
             Selection::Prefix(prefix) => {
-                let list = Request::List(Range { prefix, at, read, ..Range::new() });
+                let end = end.map(str::to_owned);
+                let list = Request::List(Range { prefix, end, at, read, ..Range::new() });
                 self.client.pages(list, |header, page: reply::List| add(header, page.items))
             }
         }?;

@@ -23,6 +23,7 @@ use common::sizes::LINE_BYTES_MAX;
 use common::value::Value;
 
 use crate::support::printing::differences;
+use crate::support::rollout::halts;
 use crate::support::{binary_keys, operands};
 use crate::term::answer;
 use crate::term::client::{CliNodeClient, decode};
@@ -128,6 +129,8 @@ impl PrefixSnapshot {
             let checked = request.check_version(raft.cluster_version);
             checked.map_err(|it| explain(CliError::from(it)).applied(Applied::No))?;
         }
+        let keys: Vec<_> = changes.iter().map(|it| it.key.as_str()).collect();
+        halts::warn_of_change(client, &keys, output);
         if is_dry_run {
             return output.answer(&differences::listed(changes)?);
         }

@@ -82,6 +82,8 @@ pub(crate) enum LocalErrorCode {
     Output,
     /// A backup is damaged or cut off.
     Damaged,
+    /// The rollout that `wait` waited for is halted.
+    Halted,
     /// Stdout was closed. Silent, unless a write may have been applied.
     ClosedPipe,
     /// The node says something that this client does not understand.
@@ -190,7 +192,7 @@ impl CliError {
             LocalErrorCode::Disconnected => CliExitCode::UNAVAILABLE,
             LocalErrorCode::WaitedInVain => CliExitCode::TIMED_OUT,
             LocalErrorCode::Input => CliExitCode::NO_INPUT,
-            LocalErrorCode::Damaged => CliExitCode::FOUND_SOMETHING,
+            LocalErrorCode::Damaged | LocalErrorCode::Halted => CliExitCode::FOUND_SOMETHING,
             LocalErrorCode::Output => CliExitCode::NO_OUTPUT,
             LocalErrorCode::ClosedPipe => CliExitCode::DONE,
             LocalErrorCode::Protocol => CliExitCode::PROTOCOL,

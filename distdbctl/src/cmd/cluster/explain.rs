@@ -8,10 +8,15 @@ use common::ops::cluster;
 use common::ops::request::Request;
 
 use crate::support::prepared_request::PreparedRequest;
+use crate::support::rollout::halts;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments;
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
+use crate::term::exit::CliExitCode;
 use crate::term::flags::words;
+use crate::term::output::CliOutputStreams;
+use crate::term::quoting::quoted;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ExplainArgs {
@@ -35,11 +40,29 @@ words! {
 pub(crate) fn explain(explain: &ExplainArgs) -> Result<PreparedRequest, CliError> {
     let key = explain.key.as_deref().map(arguments::key).transpose()?;
     let purpose = explain.purpose.map(Into::into);
-    let to_output = |reply: cluster::Explain| {
-        let is_ok = reply.ok;
-        CommandOutput::new(TextOutput::Prose(screen(&reply)), reply).fail_unless(is_ok)
-    };
     Ok(PreparedRequest::new(Request::Explain(admin::Explain { key, purpose }), to_output))
+}
+
+/// Outside a batch, it also names the rollouts that are halted.
+pub(crate) fn run(
+    client: &mut CliNodeClient,
+    args: &ExplainArgs,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    let mut reply: cluster::Explain = decode::result(&explain(args)?.send(client)?)?;
+    for (rollout, failed) in halts::halted(client) {
+        let what = format!("rollout {}", rollout.name);
+        let is = format!("halted: {}", failed.describe_failure());
+        reply.facts.push(cluster::Fact { what, is, ok: false });
+        let name = quoted(rollout.name.as_ref());
+        reply.next.get_or_insert(format!("distdbctl rollout {name}; then fix or revert its keys"));
+    }
+    output.answer(&to_output(reply))
+}
+
+fn to_output(reply: cluster::Explain) -> CommandOutput<cluster::Explain> {
+    let is_ok = reply.ok;
+    CommandOutput::new(TextOutput::Prose(screen(&reply)), reply).fail_unless(is_ok)
 }
 
 /// The verdict, what it follows from, and what to do, on one screen.

@@ -1,4 +1,4 @@
-//! `wait`: waits for a key, a leader, or the members.
+//! `wait`: waits for a key, a rollout, a leader, or the members.
 
 use clap::Args as ClapArgs;
 use common::client::Patience;
@@ -9,6 +9,7 @@ use common::ops::reply::{Get, Waited};
 use common::ops::request::Request;
 use common::ops::status::Hello;
 
+use crate::cmd::jobs::rollout;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::{CliNodeClient, Deadline};
@@ -20,9 +21,18 @@ use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct WaitArgs {
-    /// synced, leader, stopping, members=N, key KEY or 'revision>=N'
+    /// synced, leader, stopping, members=N, key KEY, rollout NAME or 'revision>=N'
     #[arg(required = true, value_name = "CONDITION")]
     pub(crate) words: Vec<String>,
+}
+
+impl WaitArgs {
+    /// The name in `rollout NAME`. That is no condition of a node.
+    fn rollout(&self) -> Option<String> {
+        let condition = self.words.join(" ");
+        let (kind, name) = condition.split_once(' ').unwrap_or((&condition, ""));
+        (kind == "rollout").then(|| name.to_owned())
+    }
 }
 
 /// Outside a batch, it first catches up with the session, and outlasts an agent's member.
@@ -31,6 +41,9 @@ pub(crate) fn run(
     args: &WaitArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
+    if let Some(name) = args.rollout() {
+        return rollout::wait(globals, &name, output);
+    }
     let prepared = wait(args)?;
     let mut client = CliNodeClient::new(globals)?;
     catch_up(&mut client, &prepared.request)?;
@@ -38,6 +51,9 @@ pub(crate) fn run(
 }
 
 pub(crate) fn wait(wait: &WaitArgs) -> Result<PreparedRequest, CliError> {
+    if wait.rollout().is_some() {
+        return Err(CliError::usage("wait rollout is not allowed in a batch"));
+    }
     let condition: Result<Condition, _> = wait.words.join(" ").parse();
     let condition = condition.map_err(|error| CliError::usage(error.to_string()))?;
     let to_output = |reply: Waited| CommandOutput::new(TextOutput::plain(&reply.became), reply);

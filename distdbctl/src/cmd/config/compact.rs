@@ -10,9 +10,13 @@ use common::ops::request::Request;
 use common::time::millis;
 
 use crate::support::prepared_request::PreparedRequest;
+use crate::support::rollout::halts;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments::duration;
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct CompactArgs {
@@ -33,6 +37,20 @@ pub(crate) fn compact(compact: &CompactArgs) -> Result<PreparedRequest, CliError
             return Err(failure.into());
         }
     };
-    let to_output = |reply: Compacted| CommandOutput::new(TextOutput::plain(reply.floor), reply);
     Ok(PreparedRequest::new(Request::Compact(keep), to_output))
+}
+
+/// Outside a batch, it also warns of the rollouts that needed the history.
+pub(crate) fn run(
+    client: &mut CliNodeClient,
+    args: &CompactArgs,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    let reply: Compacted = decode::result(&compact(args)?.send(client)?)?;
+    halts::warn_of_lost_states(client, reply.floor, output);
+    output.answer(&to_output(reply))
+}
+
+fn to_output(reply: Compacted) -> CommandOutput<Compacted> {
+    CommandOutput::new(TextOutput::plain(reply.floor), reply)
 }

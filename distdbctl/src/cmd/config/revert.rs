@@ -17,6 +17,7 @@ use crate::cmd::config::history::log;
 use crate::support::flags::{AsOfFlags, IdempotencyFlag, RevisionOrTime};
 use crate::support::prefix_update::{self, PrefixSnapshot, ValueWithLease};
 use crate::support::printing::{differences, items};
+use crate::support::rollout::halts;
 use crate::support::{prefix_warnings, ranges};
 use crate::term::arguments;
 use crate::term::client::{CliNodeClient, decode};
@@ -145,8 +146,11 @@ fn one(
             Some(format!("nothing to change: {key} does not exist, and did not exist then"))
         }
     };
+    let change = prefix_update::difference(key, now.as_ref(), wanted.as_ref());
+    if change.is_some() {
+        halts::warn_of_change(client, &[key.as_str()], output);
+    }
     if args.dry_run {
-        let change = prefix_update::difference(key, now.as_ref(), wanted.as_ref());
         return output.answer(&differences::listed(Vec::from_iter(change))?.with_warning(warning));
     }
     let once = args.once.once.as_ref();

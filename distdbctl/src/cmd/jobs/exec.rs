@@ -21,7 +21,7 @@ use crate::process::signals::UnixSignalReader;
 use crate::support::job_flags::{FirstReadFlags, name, shell_line};
 use crate::support::operands::RequiredPrefix;
 use crate::support::prefix_warnings;
-use crate::term::arguments::duration;
+use crate::term::arguments::{duration, duration_or_zero};
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
@@ -49,6 +49,9 @@ pub(crate) struct ExecArgs {
     /// The time after a start within which the check must pass
     #[arg(long, value_name = "DURATION", default_value = "15s", requires = "check", value_parser = duration)]
     check_timeout: Duration,
+    /// With --rollout: how long the check must pass before the next process restarts
+    #[arg(long, value_name = "DURATION", default_value = "3s", requires = "rollout", value_parser = duration_or_zero)]
+    min_healthy: Duration,
     #[command(flatten)]
     first_read: FirstReadFlags,
     /// The command and its arguments

@@ -119,16 +119,17 @@ impl<'a> RestartableCommand<'a> {
         reap_orphans();
     }
 
-    /// Starts it again after [`Self::stop`], unless we are ending.
+    /// Starts it again after [`Self::stop`], unless we are ending. Returns whether it has.
     pub(super) fn restart(
         &mut self,
         variables: BTreeMap<String, OsString>,
-    ) -> Result<(), CliError> {
+    ) -> Result<bool, CliError> {
         self.poll();
-        if !self.is_ending {
-            *self = Self::start(self.args, variables, self.signals, self.output)?;
+        if self.is_ending {
+            return Ok(false);
         }
-        Ok(())
+        *self = Self::start(self.args, variables, self.signals, self.output)?;
+        Ok(true)
     }
 
     /// Waits for its end.
@@ -142,7 +143,8 @@ impl<'a> RestartableCommand<'a> {
         }
     }
 
-    fn poll(&mut self) {
+    /// Forwards the signals that have come, and notices its exit.
+    pub(super) fn poll(&mut self) {
         let running = self.launched.gate.is_none().then_some(self.launched.pid);
         self.note_exit();
         while let Some(received) = self.signals.next() {

@@ -1,88 +1,92 @@
 //! `exec --rollout NAME`: a change restarts one process at a time, and stops at the first failure.
 //!
-//! A *state* is the set of variables that the prefix gives at a revision. Two states are the same
-//! if their variables are. Below `rollout/NAME/` lie a lock, which orders the turns, and three
-//! [`records`], which name states by their revision: `good`, `trying` and `failed`. The records
-//! have no lease, and change only by compare-and-swap of all three.
+//! A *state* is the set of variables that the prefix gives at a revision. A lock orders the turns,
+//! and three [records](crate::support::rollout) name states: `good`, `trying` and `failed`.
+//! [`machine`] decides, without IO. This file and its [`threads`] carry the decisions out.
 //!
 //! # Rules
 //!
-//! 1. A first start takes no lock. It uses `good`; without a readable one, it warns and uses the
-//!    current state. If the command fails, and a change is untried by then, it gets that change at
-//!    once: otherwise, no process would ever live long enough to try the repair.
-//! 2. A process queues for the lock if the current state is valid, is not its own, and is not
-//!    `failed`. With the lock, it runs its check, reads everything again, and decides anew.
-//! 3. Before it stops its command, it writes `trying`. If `good` is unreadable, or is the state on
-//!    trial, it also sets `good` to the state that it leaves, in case the new one fails here; but
-//!    not to a state that has failed elsewhere.
-//! 4. The turn passes once the check has passed for a few seconds: `trying` becomes `good`. It
-//!    fails if the command can't be started, exits, or misses the check's timeout: `trying` becomes
-//!    `failed`, and the lock is kept until the previous state runs again. A signal that ends the
-//!    process only removes `trying`.
-//! 5. Whoever gets the lock and finds `trying` turns it into `failed`: its writer has died, or has
-//!    lost the lock. That writer finishes its turn without the cluster, and retries until it has
-//!    replaced its record with the result. So a pass that is reported late ends the halt.
-//! 6. Anyone deletes `failed` once the current state is another. The same values are then tried
-//!    again if they come back. A `trying` of another state is worth the lock, for rule 5.
-//! 7. A process whose check fails before its turn writes neither `trying` nor `failed`. If the turn
-//!    fails, it tries that state again only after its check has passed.
-//! 8. Without `trying` and `failed`, a healthy process that runs the current state makes it `good`.
-//!    This covers the first start, and a revert that needs no turn.
-//! 9. If the state of `good` or `failed` is written again, the record moves to the new revision.
-//!    Otherwise, it would be lost when its own is compacted.
+//! 1. **A start** takes no lock. It uses `good`, or without one the current state. If the command
+//!    exits at its start, it gets the current state at once, unless that is halted. After an OOM
+//!    kill, systemd stops us, too: then the next start on this host gets it.
+//! 2. **A turn.** A process queues for the lock if the current state is neither its own nor halted.
+//!    With the lock, it runs its check, looks again, writes `trying`, and restarts its command. The
+//!    turn passes once the check has passed for `--min-healthy`. It fails if the command can't
+//!    start or exits, or if the check still fails after its timeout: then the process goes back.
+//! 3. **A sick process,** whose check failed before its turn, writes neither `trying` nor `failed`.
+//!    It goes back only if its command exits, and then tries again later.
+//! 4. **`failed`** is written for the current state: when a turn fails, when a command exits after
+//!    its turn while the state is not yet good, and when the keys give no valid variables. Anybody
+//!    deletes it once the state is another.
+//! 5. **An orphan.** Anybody turns a `trying` whose writer has lost the lock into `failed`. That
+//!    writer ends its turn alone, and replaces the record with its result when it can.
+//! 6. **`good`** becomes the current state when a healthy process runs it, and nobody else wants
+//!    the lock. It moves back only if a turn fails for the state that it names.
 //!
 //! ```text
-//!  main thread                coordinator                 cluster
-//!    |                          | lock                      |
-//!    |<------- Check -----------|-------------------------->|
-//!    |------------------------->| read; put trying          |
-//!    |<------- Try -------------|-------------------------->|
-//!    | stop, start, check       | keep-alives               |
-//!    |------------------------->| good or failed; unlock    |
-//!    | after a failure, go back |-------------------------->|
+//!  process                                       cluster
+//!    | lock ------------------------------------->|
+//!    | check; look; put trying ------------------>|
+//!    | stop, start, check           keep-alives ->|
+//!    | delete trying; perhaps put good or failed ->|
+//!    | after a failure, go back; unlock --------->|
 //! ```
 //!
 //! # Invariants
 //!
-//! - After its start, the main thread never waits for the cluster. So neither an outage nor a lost
-//!   lock stops the command, or delays its signals or its return to the previous state.
-//! - While a state is `trying` or `failed`, no other process begins a turn for it.
+//! After its start, the main thread never waits for the cluster. So neither an outage nor a lost
+//! lock stops the command, or delays its signals or its return to the previous state. The
+//! simulation beside the machine states the properties of the rules, and checks them.
 //!
 //! # Not done
 //!
-//! - Processes that passed a state keep it when it fails elsewhere.
+//! - Processes that have passed a state keep it when it fails elsewhere.
 //! - A process that has lost its lock looks dead, so a turn for a newer state may overlap its own.
+//! - An exit after a turn is recorded only if there is contact within a few seconds.
 
-mod coordinator;
+mod bookkeeping;
 mod health;
-mod records;
-mod thread_link;
+mod machine;
+mod messages;
+mod reporter;
+#[cfg(test)]
+mod simulation;
+mod start;
+mod threads;
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::TryRecvError;
-use std::thread;
+use std::collections::VecDeque;
+use std::sync::mpsc::{Receiver, SyncSender};
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use common::key::Key;
+use common::ops::request::Request;
+use common::ops::status::Hello;
+use common::time::Time;
+
 use crate::cmd::jobs::exec::ExecArgs;
-use crate::cmd::jobs::exec::command::{KEPT, RESTARTING, RestartableCommand, usable};
-use crate::cmd::jobs::exec::rollout::coordinator::{RolloutCoordinator, RolloutOrder};
-use crate::cmd::jobs::exec::rollout::health::CommandHealth;
-use crate::cmd::jobs::exec::rollout::records::{PrefixState, RolloutStore};
-use crate::cmd::jobs::exec::rollout::thread_link::ThreadLink;
+use crate::cmd::jobs::exec::command::{RESTARTING, RestartableCommand};
+use crate::cmd::jobs::exec::rollout::health::HealthLimits;
+use crate::cmd::jobs::exec::rollout::machine::{LEAVE_MAX, RolloutMachine, RolloutSettings};
+use crate::cmd::jobs::exec::rollout::messages::{RolloutAction, RolloutEvent, StoreRequest};
+use crate::cmd::jobs::exec::rollout::reporter::ProcessReporter;
+use crate::cmd::jobs::exec::rollout::threads::{EventBell, LockThread};
+use crate::process::check::RunningCheck;
 use crate::process::shutdown::LOOK_PAUSE;
 use crate::process::signals::UnixSignalReader;
 use crate::support::change_watcher::KeyChangeWatcher;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
+use crate::support::rollout::records::PrefixState;
+use crate::support::rollout::store::RolloutStore;
+use crate::support::rollout::view::RolloutView;
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// How long our exit waits for the end of a turn to be recorded. That outlasts an election.
-const LEAVE_MAX: Duration = Duration::from_secs(5);
-
-/// Whether the coordinator has a lease, and perhaps a record, to remove before we exit.
-static HAS_LEASE: AtomicBool = AtomicBool::new(false);
+/// How long our exit waits for the key of this process to be removed. It also expires.
+const UNLIST_MAX: Duration = Duration::from_millis(500);
 
 pub(super) fn run(
     globals: &GlobalFlags,
@@ -92,126 +96,214 @@ pub(super) fn run(
     reader: LazyKeyValueSnapshot,
     output: &CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let mut store = RolloutStore::new(globals, name, prefix, args.naming.clone(), reader)?;
-    let mut own = first_state(&mut store, output)?;
+    let mut store = RolloutStore::new(name, prefix, Some(args.naming.clone()), reader)?;
+    let Hello { node, .. } = store.client().call(&Request::Hello)?;
+    let view = RolloutView::read_for_start(&mut store)?;
+    let (own, note) = start::first_state(name, &view, store.read_kill()?.as_ref());
+    if let Some(note) = note {
+        output.note(&note);
+    }
     store.check_permissions()?;
-    let changes = KeyChangeWatcher::new(globals, store.selections())?;
-    let (link, far_end) = ThreadLink::pair()?;
-    let variables = store.variables(&own, output)?;
+    let changes = KeyChangeWatcher::new(globals, store.to_watch()?)?;
+    let variables = store.variables(&own.values, output)?;
+    let lock_name = store.key("lock")?;
+    let kill_key = store.kill_key()?;
+    let client = store.client().another();
+    let bell = EventBell::new()?;
     let signals = UnixSignalReader::catch()?;
-    let mut command = RestartableCommand::start(args, variables, signals, output)?;
-    let mut health = CommandHealth::new(args, output.style());
-    let mut verdict = health.verify(&mut command);
-    let has_failed = command.exit().is_some_and(|it| it != CliExitCode::DONE);
-    if has_failed
-        && !command.is_ending()
-        && let Ok(Some(untried)) = untried_state(&mut store, &own)
-    {
-        output.note(&format!("revision {} fails here; using the current keys", own.revision));
-        command.stop();
-        command.restart(store.variables(&untried, output)?)?;
-        own = untried;
-        verdict = health.verify(&mut command);
-    }
-    if let Some(verdict) = verdict.filter(|_| command.is_running()) {
-        if let Err(why) = &verdict {
-            output.note(&format!("warning: {why}"));
-        }
-        let store = store.into_linearizable();
-        let style = output.style();
-        thread::spawn(move || {
-            let output = CliOutputStreams::with_style(style);
-            RolloutCoordinator::new(store, far_end, own, verdict.is_ok(), output).follow(changes);
-        });
-    }
-    let outcome = obey(&link, &mut command, health, output);
-    // This interrupts a turn.
-    drop(link);
-    let exit = outcome.map(|()| command.finish());
-    let began = Instant::now();
-    while HAS_LEASE.load(Ordering::SeqCst) && began.elapsed() < LEAVE_MAX {
-        thread::sleep(LOOK_PAUSE);
-    }
-    exit
-}
+    let command = RestartableCommand::start(args, variables, signals, output)?;
 
-/// The state to start with (rule 1).
-fn first_state(
-    store: &mut RolloutStore,
-    output: &CliOutputStreams,
-) -> Result<PrefixState, CliError> {
-    let (records, current) = store.read()?;
-    let name = store.name.clone();
-    let good = store.state_of(records.good.as_ref(), &current)?;
-    let is_halted = store.names(records.failed.as_ref(), &current)?;
-    let cause = match records.failed.filter(|_| is_halted) {
-        Some(failed) => store.describe_halt(&failed),
-        None => format!("rollout {name} has not tried the current keys"),
+    let style = output.style();
+    let (requests, replies) =
+        threads::serve_requests(store.into_linearizable(), own.to_record(), &bell, style);
+    let driver = RolloutDriver {
+        args,
+        output,
+        command,
+        has_told_signal: false,
+        has_told_exit: false,
+        start_error: None,
+        check: None,
+        outcomes: VecDeque::new(),
+        requests,
+        replies,
+        changes: threads::watch(changes, &bell),
+        reporter: ProcessReporter::start(client.another(), name, style),
+        bell,
+        client,
+        lock_name,
+        kill_key,
+        lock: None,
+        awaited: Vec::new(),
     };
-    match good.filter(|it| it.variables.is_ok()) {
-        Some(good) if good.variables == current.variables => Ok(current),
-        Some(good) => {
-            output.note(&format!("starting with revision {}, as {cause}", good.revision));
-            Ok(good)
-        }
-        None => {
-            let why = if records.good.is_some() { "is compacted" } else { "is not recorded yet" };
-            let halt = if is_halted { format!(", although {cause}") } else { String::new() };
-            output.note(&format!(
-                "warning: the last good revision of {name} {why}; using the current keys{halt}"
-            ));
-            Ok(current)
-        }
-    }
+    let host = nix::unistd::gethostname().unwrap_or_default();
+    let settings = RolloutSettings {
+        name: name.to_owned(),
+        process: format!("{}:{} at {node}", host.display(), std::process::id()),
+        limits: HealthLimits { min_healthy: args.min_healthy, check_timeout: args.check_timeout },
+    };
+    driver.drive(RolloutMachine::new(Time::default(), settings, own, view))
 }
 
-/// The current state, if it is another than ours, and no process has begun to try it (rule 1).
-fn untried_state(
-    store: &mut RolloutStore,
-    own: &PrefixState,
-) -> Result<Option<PrefixState>, CliError> {
-    let (records, current) = store.read()?;
-    let is_tried = store.names(records.trying.as_ref(), &current)?
-        || store.names(records.failed.as_ref(), &current)?;
-    let is_change = current.variables != own.variables && usable(current.variables.clone()).is_ok();
-    Ok((is_change && !is_tried).then_some(current))
+/// Turns what happens into events, and carries out the actions.
+struct RolloutDriver<'a> {
+    args: &'a ExecArgs,
+    output: &'a CliOutputStreams,
+    command: RestartableCommand<'a>,
+    has_told_signal: bool,
+    has_told_exit: bool,
+    /// Why the last restart has left no command.
+    start_error: Option<CliError>,
+    check: Option<RunningCheck>,
+    /// The outcomes of actions that were carried out at once.
+    outcomes: VecDeque<RolloutEvent>,
+    requests: SyncSender<StoreRequest>,
+    replies: Receiver<RolloutEvent>,
+    changes: Receiver<RolloutEvent>,
+    reporter: ProcessReporter,
+    bell: EventBell,
+    client: CliNodeClient,
+    lock_name: Key,
+    kill_key: Key,
+    lock: Option<LockThread>,
+    /// The threads for which our exit waits, such as those of earlier claims.
+    awaited: Vec<JoinHandle<()>>,
 }
 
-/// Does what the coordinator asks, until the command ends.
-fn obey(
-    link: &ThreadLink<Result<(), String>, RolloutOrder>,
-    command: &mut RestartableCommand<'_>,
-    mut health: CommandHealth<'_>,
-    output: &CliOutputStreams,
-) -> Result<(), CliError> {
-    while command.is_running() {
-        match link.receive() {
-            Ok(RolloutOrder::Check) => {
-                if let Some(it) = health.verify(command) {
-                    link.send(it);
+impl RolloutDriver<'_> {
+    fn drive(mut self, mut machine: RolloutMachine) -> Result<CliExitCode, CliError> {
+        let began = Instant::now();
+        loop {
+            let event = self.next_event(machine.wake_at().map(|at| began + at.0));
+            for action in machine.step(Time(began.elapsed()), event) {
+                match action {
+                    RolloutAction::Request(request) => {
+                        self.requests.send(request).expect("the thread runs until we exit");
+                    }
+                    RolloutAction::Lock => self.lock(),
+                    RolloutAction::Unlock => self.unlock(),
+                    RolloutAction::Check => self.begin_check(),
+                    RolloutAction::Try(state) => self.try_state(&state),
+                    RolloutAction::Restart(state) => self.restart(&state),
+                    RolloutAction::Report(report) => self.reporter.report(report),
+                    RolloutAction::RememberKill(record) => {
+                        let client = self.client.another();
+                        self.awaited.push(threads::remember_kill(
+                            client,
+                            self.kill_key.clone(),
+                            record,
+                        ));
+                    }
+                    RolloutAction::Note(message) => self.output.note(&message),
+                    RolloutAction::Exit => return self.leave(),
                 }
             }
-            Ok(RolloutOrder::Try(new)) => {
-                if let Err(why) = command.check_start(&new) {
-                    output.note(&format!("{why}; {KEPT}"));
-                    link.send(Err(why));
-                    continue;
-                }
-                output.note(RESTARTING);
-                let previous = command.variables().clone();
-                command.stop();
-                let failure = command.restart(new).err().map(|error| Err(error.message));
-                let Some(verdict) = failure.or_else(|| health.verify(command)) else { break };
-                link.send(verdict.clone());
-                if let Err(why) = verdict {
-                    output.note(&format!("{why}; returning to the previous variables"));
-                    command.stop();
-                    command.restart(previous)?;
-                }
-            }
-            Err(TryRecvError::Empty) => command.wait(Some(link.as_fd()), None),
-            Err(TryRecvError::Disconnected) => command.wait(None, None),
         }
     }
-    Ok(())
+
+    fn next_event(&mut self, tick_at: Option<Instant>) -> RolloutEvent {
+        loop {
+            if let Some(event) = self.outcomes.pop_front().or_else(|| self.event_of_command()) {
+                return event;
+            }
+            self.bell.reset();
+            let of_lock = self.lock.as_ref().map(|it| &it.events);
+            let mut channels = of_lock.into_iter().chain([&self.replies, &self.changes]);
+            if let Some(event) = channels.find_map(|it| it.try_recv().ok()) {
+                return event;
+            }
+            if tick_at.is_some_and(|at| at <= Instant::now()) {
+                return RolloutEvent::Tick;
+            }
+            self.command.wait(Some(self.bell.as_fd()), tick_at);
+        }
+    }
+
+    fn event_of_command(&mut self) -> Option<RolloutEvent> {
+        self.command.poll();
+        if self.command.is_ending() && !self.has_told_signal {
+            self.has_told_signal = true;
+            self.cancel_check();
+            return Some(RolloutEvent::Signalled);
+        }
+        if let Some(exit) = self.command.exit().filter(|_| !self.has_told_exit) {
+            self.has_told_exit = true;
+            self.cancel_check();
+            return Some(match &self.start_error {
+                Some(error) => RolloutEvent::Exited(error.exit(), error.message.clone()),
+                None => {
+                    let why = format!("the command exited with code {}", exit.code());
+                    RolloutEvent::Exited(exit, why)
+                }
+            });
+        }
+        let check = self.check.take_if(|it| !it.is_running())?;
+        Some(RolloutEvent::Checked(check.outcome()))
+    }
+
+    fn begin_check(&mut self) {
+        let Some(line) = &self.args.check else {
+            return self.outcomes.push_back(RolloutEvent::Checked(Ok(())));
+        };
+        let variables = self.command.variables();
+        match RunningCheck::start(line, variables, self.args.check_timeout, self.output.style()) {
+            Ok(check) => self.check = Some(check),
+            Err(why) => self.outcomes.push_back(RolloutEvent::Checked(Err(why))),
+        }
+    }
+
+    fn cancel_check(&mut self) {
+        if let Some(mut check) = self.check.take() {
+            check.cancel();
+            let _ = check.outcome();
+        }
+    }
+
+    fn try_state(&mut self, state: &PrefixState) {
+        let variables = state.variables.as_ref().expect("a turn has valid variables");
+        if let Err(why) = self.command.check_start(variables) {
+            return self.outcomes.push_back(RolloutEvent::Refused(why));
+        }
+        self.output.note(RESTARTING);
+        self.restart(state);
+    }
+
+    fn restart(&mut self, state: &PrefixState) {
+        let variables = state.variables.clone().expect("a command gets valid variables");
+        self.cancel_check();
+        self.command.stop();
+        let outcome = self.command.restart(variables);
+        if outcome == Ok(true) {
+            self.outcomes.push_back(RolloutEvent::Restarted);
+        }
+        self.start_error = outcome.err();
+        self.has_told_exit = false;
+    }
+
+    fn lock(&mut self) {
+        let client = self.client.another();
+        match LockThread::start(client, self.lock_name.clone(), &self.bell, self.output.style()) {
+            Ok(lock) => self.lock = Some(lock),
+            Err(error) => self.outcomes.push_back(RolloutEvent::LockLost(Some(error))),
+        }
+    }
+
+    fn unlock(&mut self) {
+        self.awaited.retain(|it| !it.is_finished());
+        self.awaited.extend(self.lock.take().map(LockThread::release));
+    }
+
+    fn leave(mut self) -> Result<CliExitCode, CliError> {
+        self.unlock();
+        let began = Instant::now();
+        let reporter = self.reporter.close();
+        let limits = self.awaited.iter().map(|it| (it, LEAVE_MAX));
+        for (thread, limit) in limits.chain([(&reporter, UNLIST_MAX)]) {
+            while !thread.is_finished() && began.elapsed() < limit {
+                thread::sleep(LOOK_PAUSE);
+            }
+        }
+        let exit = self.command.finish();
+        self.start_error.map_or(Ok(exit), Err)
+    }
 }

@@ -1,60 +1,108 @@
-//! Decides whether the command works with its variables.
+//! Judges a command by the results of its checks, and says when the next one is due.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::cmd::jobs::exec::ExecArgs;
-use crate::cmd::jobs::exec::command::RestartableCommand;
-use crate::process::check::RunningCheck;
-use crate::term::output::StderrMessageStyle;
+use common::time::Time;
 
-/// How long a command must work. Meanwhile, it is registered, and load balancers learn of it.
+/// How long a check must pass outside a turn. Meanwhile, load balancers learn of the command.
 const STEADY: Duration = Duration::from_secs(3);
 
-const CHECK_PAUSE: Duration = Duration::from_millis(500);
+/// The pause between checks while a verdict is awaited.
+const AWAITED_PAUSE: Duration = Duration::from_millis(500);
+const SICK_PAUSE: Duration = Duration::from_secs(2);
+/// These checks only keep the report of the process true.
+const HEALTHY_PAUSE: Duration = Duration::from_secs(10);
 
-pub(super) struct CommandHealth<'a> {
-    args: &'a ExecArgs,
-    style: StderrMessageStyle,
-    passing_since: Option<Instant>,
+#[derive(Debug, Clone, Copy)]
+pub(super) struct HealthLimits {
+    pub(super) min_healthy: Duration,
+    pub(super) check_timeout: Duration,
 }
 
-impl<'a> CommandHealth<'a> {
-    pub(super) fn new(args: &'a ExecArgs, style: StderrMessageStyle) -> Self {
-        Self { args, style, passing_since: None }
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum HealthVerdict {
+    /// The check fails, and the time for a start is over.
+    Sick(String),
+    /// The check has passed for [`STEADY`].
+    Healthy,
+    /// The check has passed for `--min-healthy`.
+    Proven,
+}
+
+/// The checks of one run of the command.
+#[derive(Debug)]
+pub(super) struct CommandHealth {
+    limits: HealthLimits,
+    started_at: Time,
+    /// When the check that is running began.
+    checking_since: Option<Time>,
+    /// When the last finished check began and ended.
+    last_check: Option<(Time, Time)>,
+    passing_since: Option<Time>,
+    verdict: Option<HealthVerdict>,
+}
+
+impl CommandHealth {
+    pub(super) fn new(limits: HealthLimits, started_at: Time) -> Self {
+        Self {
+            limits,
+            started_at,
+            checking_since: None,
+            last_check: None,
+            passing_since: None,
+            verdict: None,
+        }
     }
 
-    /// Checks until the command has worked for [`STEADY`], or says why it does not. A failed check
-    /// counts only once the time for a start is over. Returns `None` if we are ending.
-    pub(super) fn verify(
-        &mut self,
-        command: &mut RestartableCommand<'_>,
-    ) -> Option<Result<(), String>> {
-        self.passing_since.take_if(|it| *it < command.started_at());
-        while command.is_running() {
-            let outcome = self.check(command);
-            let now = Instant::now();
-            self.passing_since = outcome.is_ok().then(|| self.passing_since.unwrap_or(now));
-            let is_steady = self.passing_since.is_some_and(|it| now >= it + STEADY);
-            let is_late = outcome.is_err() && now >= command.started_at() + self.args.check_timeout;
-            if command.is_running() && (is_steady || is_late) {
-                return Some(outcome.map_err(|why| format!("the check failed: {why}")));
-            }
-            while command.is_running() && now.elapsed() < CHECK_PAUSE {
-                command.wait(None, Some(now + CHECK_PAUSE));
-            }
-        }
-        let exit = command.exit().filter(|_| !command.is_ending())?;
-        Some(Err(format!("the command exited with code {}", exit.code())))
+    /// `None` while the command starts, and shortly after its check has begun to pass again.
+    pub(super) fn verdict(&self) -> Option<&HealthVerdict> {
+        self.verdict.as_ref()
     }
 
-    fn check(&self, command: &mut RestartableCommand<'_>) -> Result<(), String> {
-        let Some(line) = &self.args.check else { return Ok(()) };
-        let mut check =
-            RunningCheck::start(line, command.variables(), self.args.check_timeout, self.style)?;
-        while command.is_running() && check.is_running() {
-            command.wait(None, None);
+    pub(super) fn is_healthy(&self) -> bool {
+        matches!(self.verdict, Some(HealthVerdict::Healthy | HealthVerdict::Proven))
+    }
+
+    /// Whether a check that began at or after this time has ended.
+    pub(super) fn was_checked_since(&self, time: Time) -> bool {
+        self.last_check.is_some_and(|(began, _)| began >= time)
+    }
+
+    /// When to begin the next check; `None` while one is running.
+    pub(super) fn check_at(&self, is_awaited: bool) -> Option<Time> {
+        if self.checking_since.is_some() {
+            return None;
         }
-        check.cancel();
-        check.outcome()
+        let Some((_, ended)) = self.last_check else { return Some(self.started_at) };
+        let pause = match &self.verdict {
+            Some(HealthVerdict::Sick(_)) if !is_awaited => SICK_PAUSE,
+            Some(_) if !is_awaited => HEALTHY_PAUSE,
+            Some(_) | None => AWAITED_PAUSE,
+        };
+        let verdicts_at = self.passing_since.map(|it| [it + STEADY, it + self.limits.min_healthy]);
+        let ahead = verdicts_at.into_iter().flatten().filter(|at| *at > ended);
+        Some(ahead.fold(ended + pause, Time::min))
+    }
+
+    pub(super) fn on_check_begun(&mut self, now: Time) {
+        assert!(self.checking_since.is_none(), "one check runs at a time");
+        self.checking_since = Some(now);
+    }
+
+    pub(super) fn on_checked(&mut self, now: Time, outcome: Result<(), String>) {
+        let began = self.checking_since.take().expect("only a check that has begun ends");
+        self.last_check = Some((began, now));
+        if let Err(why) = outcome {
+            self.passing_since = None;
+            let is_late = now.since(self.started_at) >= self.limits.check_timeout;
+            self.verdict = is_late.then(|| HealthVerdict::Sick(format!("the check failed: {why}")));
+            return;
+        }
+        let passed_for = now.since(*self.passing_since.get_or_insert(now));
+        self.verdict = if passed_for >= self.limits.min_healthy {
+            Some(HealthVerdict::Proven)
+        } else {
+            (passed_for >= STEADY).then_some(HealthVerdict::Healthy)
+        };
     }
 }

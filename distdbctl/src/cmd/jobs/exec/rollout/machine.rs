@@ -1,0 +1,643 @@
+//! The decisions of one process: events in, actions out. It follows the [rules](super).
+
+use std::mem;
+use std::time::Duration;
+
+use common::time::Time;
+use nix::sys::signal::Signal;
+
+use crate::cmd::jobs::exec::command::{KEPT, usable};
+use crate::cmd::jobs::exec::rollout::bookkeeping::{self, ProcessFacts, RolloutTurn, TurnResult};
+use crate::cmd::jobs::exec::rollout::health::{CommandHealth, HealthLimits, HealthVerdict};
+use crate::cmd::jobs::exec::rollout::messages::{
+    RolloutAction, RolloutEvent, StoreReply, StoreRequest,
+};
+use crate::cmd::jobs::exec::updates::{RETRY_PAUSE, SETTLE};
+use crate::support::rollout::records::{
+    PrefixState, ProcessReport, ReportedHealth, RolloutRecord, RolloutRecords,
+};
+use crate::support::rollout::view::{RecordSubject, RolloutView};
+use crate::term::error::{CliError, CliErrorCode};
+use crate::term::exit::CliExitCode;
+
+/// As for `lock`: it outlasts a failover.
+pub(super) const LOCK_TTL: Duration = Duration::from_secs(10);
+
+/// How long our exit waits for a result to be recorded. That outlasts an election.
+pub(super) const LEAVE_MAX: Duration = Duration::from_secs(5);
+
+/// A lock can't be watched. While it matters, we look again after this long without a change.
+const LOCK_POLL: Duration = Duration::from_secs(5);
+
+/// Within this time, all processes that have contact queue for a state that needs their turn.
+const QUEUE_TIME: Duration = Duration::from_secs(3);
+
+/// A state whose failure here was not recorded is tried again after this long.
+const RETRY_TURN_AFTER: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Clone)]
+pub(super) struct RolloutSettings {
+    pub(super) name: String,
+    /// This process, for people.
+    pub(super) process: String,
+    pub(super) limits: HealthLimits,
+}
+
+/// Where a process is on its way through the lock.
+#[derive(Debug)]
+enum TurnPhase {
+    Idle,
+    Queued,
+    /// It has had the lock since this time, and finds out whether its command is healthy.
+    Checking(Time),
+    /// It looks again, and decides anew.
+    Deciding {
+        was_healthy: bool,
+    },
+    /// It writes `trying`.
+    Announcing(RolloutTurn),
+    Trying(RolloutTurn),
+    /// It keeps the lock until its result is recorded, and its command works again.
+    Closing,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum CommandPhase {
+    Running,
+    Restarting,
+    /// It has exited at its first start. Until this time, we wait for a look (rule 1).
+    AwaitingRepair(Time),
+    /// It has exited. Until this time, we try to record a result.
+    Exited(Time),
+}
+
+#[derive(Debug)]
+struct UnrecordedResult {
+    turn: RolloutTurn,
+    result: TurnResult,
+    /// Whether the open request records it.
+    is_sent: bool,
+}
+
+/// One process of a rollout.
+///
+/// Invariants: at most one request and one check are open. No turn begins while a result is
+/// unrecorded.
+#[derive(Debug)]
+pub(super) struct RolloutMachine {
+    settings: RolloutSettings,
+    /// The state that the command runs with, or to which a failed turn returns.
+    own: PrefixState,
+    was_own_good: bool,
+    /// The turn that has led to `own`, until that state is good.
+    own_turn: Option<RolloutTurn>,
+    command: CommandPhase,
+    health: CommandHealth,
+    /// An exit before this time is one at the first start. `None` until the first verdict.
+    start_ends_at: Option<Time>,
+    signalled_at: Option<Time>,
+    phase: TurnPhase,
+    token: Option<u64>,
+    unrecorded: Option<UnrecordedResult>,
+    /// A turn that has failed without a record, and when to repeat it.
+    postponed: Option<(RolloutTurn, Time)>,
+    view: RolloutView,
+    /// Since when each look has shown this state without a halt.
+    open_since: Option<Time>,
+    look_at: Option<Time>,
+    requested_at: Option<Time>,
+    /// What was last said or reported, so that it is said once.
+    last_note: Option<String>,
+    last_error: Option<(CliErrorCode, bool)>,
+    last_report: Option<ProcessReport>,
+    actions: Vec<RolloutAction>,
+}
+
+impl RolloutMachine {
+    /// For a command that has just been started with `own`.
+    pub(super) fn new(
+        now: Time,
+        settings: RolloutSettings,
+        own: PrefixState,
+        view: RolloutView,
+    ) -> Self {
+        Self {
+            was_own_good: view.is_good(&own) || view.good.is_none() && view.halt().is_none(),
+            own,
+            own_turn: None,
+            command: CommandPhase::Running,
+            health: CommandHealth::new(settings.limits, now),
+            start_ends_at: None,
+            signalled_at: None,
+            phase: TurnPhase::Idle,
+            token: None,
+            unrecorded: None,
+            postponed: None,
+            view,
+            open_since: None,
+            look_at: Some(now),
+            requested_at: None,
+            last_note: None,
+            last_error: None,
+            last_report: None,
+            actions: Vec::new(),
+            settings,
+        }
+    }
+
+    pub(super) fn step(&mut self, now: Time, event: RolloutEvent) -> Vec<RolloutAction> {
+        match event {
+            RolloutEvent::Tick => {}
+            RolloutEvent::Changed => self.look_by(now + SETTLE),
+            RolloutEvent::Replied(reply) => self.on_reply(now, reply),
+            RolloutEvent::Granted(token) => self.on_granted(now, token),
+            RolloutEvent::LockLost(error) => self.on_lock_lost(now, error),
+            RolloutEvent::Checked(outcome) => self.on_checked(now, outcome),
+            RolloutEvent::Restarted => self.on_restarted(now),
+            RolloutEvent::Refused(why) => self.on_refused(now, why),
+            RolloutEvent::Signalled => self.on_signalled(now),
+            RolloutEvent::Exited(code, why) => self.on_exited(now, code, why),
+        }
+        self.advance_turn(now);
+        self.advance_exit(now);
+        if self.check_at().is_some_and(|at| at <= now) {
+            self.health.on_check_begun(now);
+            self.actions.push(RolloutAction::Check);
+        }
+        if self.next_look_at().is_some_and(|at| at <= now) {
+            self.look_at = None;
+            self.request(now, StoreRequest::Look);
+        }
+        self.report();
+        mem::take(&mut self.actions)
+    }
+
+    /// When a tick is due.
+    pub(super) fn wake_at(&self) -> Option<Time> {
+        let leave_at = match self.command {
+            CommandPhase::AwaitingRepair(at) | CommandPhase::Exited(at) => Some(at),
+            CommandPhase::Running | CommandPhase::Restarting => self.turn_ends_at(),
+        };
+        [self.check_at(), self.next_look_at(), leave_at].into_iter().flatten().min()
+    }
+
+    fn on_reply(&mut self, now: Time, reply: Result<StoreReply, CliError>) {
+        let requested_at = self.requested_at.take().expect("only a request gets a reply");
+        // A process that was frozen must not act on what it has learned before.
+        if now.since(requested_at) >= LOCK_TTL {
+            self.withdraw(now);
+        }
+        match reply {
+            Ok(StoreReply::View(view)) => self.on_view(now, *view),
+            Ok(StoreReply::Replaced) => self.on_replaced(now),
+            Ok(StoreReply::Conflict) => self.on_unwritten(now, Duration::ZERO),
+            Err(error) => {
+                self.note_error(&error);
+                self.open_since = None;
+                self.on_unwritten(now, RETRY_PAUSE);
+            }
+        }
+    }
+
+    fn on_replaced(&mut self, now: Time) {
+        self.unrecorded.take_if(|it| it.is_sent);
+        if let TurnPhase::Announcing(turn) = &self.phase {
+            self.begin_turn(now, turn.clone());
+        } else {
+            self.look_by(now);
+        }
+    }
+
+    fn on_unwritten(&mut self, now: Time, pause: Duration) {
+        if let Some(unrecorded) = &mut self.unrecorded {
+            unrecorded.is_sent = false;
+        }
+        // A write that seems to have failed may have left `trying`, too.
+        if matches!(self.phase, TurnPhase::Deciding { .. } | TurnPhase::Announcing(_)) {
+            self.withdraw(now);
+        }
+        self.look_at = Some(now + pause);
+    }
+
+    fn on_view(&mut self, now: Time, view: RolloutView) {
+        self.learn(now, view);
+        let wanted = bookkeeping::wanted_records(&self.view, self.facts(now));
+        if wanted != *self.view.records() {
+            if let Some(unrecorded) = &mut self.unrecorded {
+                unrecorded.is_sent = true;
+            }
+            return self.replace_records(now, wanted);
+        }
+        self.unrecorded = None;
+        self.note_wait();
+        self.plan_next_look(now);
+        if matches!(self.command, CommandPhase::AwaitingRepair(_)) {
+            return self.repair_start(now);
+        }
+        let needs_turn = self.may_take_current() && self.postponed.is_none() && self.is_running();
+        match self.phase {
+            TurnPhase::Idle if needs_turn && self.health.verdict().is_some() => {
+                self.phase = TurnPhase::Queued;
+                self.actions.push(RolloutAction::Lock);
+            }
+            TurnPhase::Deciding { was_healthy } if needs_turn => self.announce(now, was_healthy),
+            TurnPhase::Deciding { .. } => self.phase = TurnPhase::Closing,
+            TurnPhase::Idle
+            | TurnPhase::Queued
+            | TurnPhase::Checking(_)
+            | TurnPhase::Announcing(_)
+            | TurnPhase::Trying(_)
+            | TurnPhase::Closing => {}
+        }
+    }
+
+    /// Brings what this process remembers up to date with a look.
+    fn learn(&mut self, now: Time, view: RolloutView) {
+        self.last_error = None;
+        if !view.current.is_same_as(&self.view.current) || view.halt().is_some() {
+            self.open_since = None;
+        }
+        if view.halt().is_none() {
+            self.open_since.get_or_insert(now);
+        }
+        if self.own.is_same_as(&view.current) {
+            self.own = view.current.clone();
+        }
+        if view.is_good(&self.own) {
+            self.was_own_good = true;
+            self.own_turn = None;
+        }
+        let is_healthy = self.health.is_healthy();
+        self.postponed.take_if(|(turn, until)| {
+            let has_recovered = is_healthy && !turn.was_healthy;
+            has_recovered || now >= *until || !turn.state.is_same_as(&view.current)
+        });
+        self.view = view;
+    }
+
+    fn facts(&self, now: Time) -> ProcessFacts<'_> {
+        let is_current = self.own.is_same_as(&self.view.current);
+        let is_healthy = self.is_running() && self.health.is_healthy();
+        // Any good state is better than none.
+        let is_proven = self.health.verdict() == Some(&HealthVerdict::Proven)
+            || self.view.records().good.is_none();
+        let is_trying = matches!(self.phase, TurnPhase::Trying(_));
+        let have_all_queued = self.open_since.is_some_and(|it| now.since(it) >= QUEUE_TIME);
+        ProcessFacts {
+            process: &self.settings.process,
+            token: self.token,
+            unrecorded: self.unrecorded.as_ref().map(|it| (&it.turn, &it.result)),
+            objection: self.objection().filter(|_| is_healthy),
+            vouches: is_current && is_healthy && is_proven && !is_trying && have_all_queued,
+        }
+    }
+
+    /// Why the current state can't replace our own.
+    fn objection(&self) -> Option<String> {
+        let current = Some(&self.view.current).filter(|it| !it.is_same_as(&self.own))?;
+        usable(current.variables.clone()).err()
+    }
+
+    fn may_take_current(&self) -> bool {
+        !self.view.current.is_same_as(&self.own)
+            && self.objection().is_none()
+            && self.view.halt().is_none()
+    }
+
+    /// Whether the command runs, and is meant to go on.
+    fn is_running(&self) -> bool {
+        self.command == CommandPhase::Running && self.signalled_at.is_none()
+    }
+
+    /// Some of what we wait for changes no key.
+    fn plan_next_look(&mut self, now: Time) {
+        let may_become_good = self.own.is_same_as(&self.view.current)
+            && self.health.is_healthy()
+            && self.view.failed.is_none()
+            && !self.view.is_good(&self.own);
+        if may_become_good || self.view.trying.is_some() {
+            self.look_by(now + LOCK_POLL);
+        }
+        let queued_at = self.open_since.map(|it| it + QUEUE_TIME).filter(|_| may_become_good);
+        let retry_at = self.postponed.as_ref().map(|(_, at)| *at);
+        for at in [queued_at, retry_at].into_iter().flatten().filter(|at| *at > now) {
+            self.look_by(at);
+        }
+    }
+
+    fn on_granted(&mut self, now: Time, token: u64) {
+        assert!(matches!(self.phase, TurnPhase::Queued), "only a claim is granted");
+        self.token = Some(token);
+        self.phase = TurnPhase::Checking(now);
+    }
+
+    fn on_lock_lost(&mut self, now: Time, error: Option<CliError>) {
+        if let Some(error) = error {
+            self.note_error(&error);
+        }
+        self.open_since = None;
+        self.withdraw(now);
+        self.look_at = Some(now + RETRY_PAUSE);
+    }
+
+    /// Gives up a turn that has not begun.
+    fn withdraw(&mut self, now: Time) {
+        match &self.phase {
+            TurnPhase::Idle | TurnPhase::Trying(_) | TurnPhase::Closing => {}
+            TurnPhase::Announcing(turn) => self.conclude(now, turn.clone(), TurnResult::Harmless),
+            TurnPhase::Queued | TurnPhase::Checking(_) | TurnPhase::Deciding { .. } => {
+                self.unlock(now);
+            }
+        }
+    }
+
+    fn unlock(&mut self, now: Time) {
+        self.phase = TurnPhase::Idle;
+        self.actions.push(RolloutAction::Unlock);
+        if self.may_take_current() {
+            self.look_by(now + SETTLE);
+        }
+    }
+
+    fn announce(&mut self, now: Time, was_healthy: bool) {
+        let Some(token) = self.token.filter(|it| self.view.lock.token == Some(*it)) else {
+            return self.unlock(now);
+        };
+        assert!(self.unrecorded.is_none(), "a result is recorded before the next turn");
+        let turn = RolloutTurn { token, state: self.view.current.clone(), was_healthy };
+        if !was_healthy {
+            return self.begin_turn(now, turn);
+        }
+        let trying = Some(bookkeeping::marker(&turn.state, Some(token), &self.settings.process));
+        self.phase = TurnPhase::Announcing(turn);
+        self.replace_records(now, RolloutRecords { trying, ..self.view.records().clone() });
+    }
+
+    fn begin_turn(&mut self, now: Time, turn: RolloutTurn) {
+        self.command = CommandPhase::Restarting;
+        self.start_ends_at = Some(now);
+        self.actions.push(RolloutAction::Try(turn.state.clone()));
+        self.phase = TurnPhase::Trying(turn);
+    }
+
+    fn on_restarted(&mut self, now: Time) {
+        self.command = CommandPhase::Running;
+        self.health = CommandHealth::new(self.settings.limits, now);
+    }
+
+    fn on_refused(&mut self, now: Time, why: String) {
+        self.command = CommandPhase::Running;
+        self.note(format!("{why}; {KEPT}"));
+        self.fail_turn(now, why);
+    }
+
+    fn on_checked(&mut self, now: Time, outcome: Result<(), String>) {
+        let before = self.health.verdict().map(mem::discriminant);
+        self.health.on_checked(now, outcome);
+        let verdict = self.health.verdict().cloned();
+        if verdict.is_none() || verdict.as_ref().map(mem::discriminant) == before {
+            return;
+        }
+        // By then, a process that needs a turn has had the time to get one.
+        self.start_ends_at.get_or_insert(now + QUEUE_TIME);
+        if !matches!(self.phase, TurnPhase::Trying(_)) {
+            self.look_by(now);
+            if let Some(HealthVerdict::Sick(why)) = verdict {
+                self.note(format!("warning: {why}"));
+            }
+        }
+    }
+
+    /// Takes the steps that wait for a verdict on the command's health.
+    fn advance_turn(&mut self, now: Time) {
+        let has_verdict = self.health.verdict().is_some();
+        match &self.phase {
+            TurnPhase::Checking(since) if has_verdict && self.health.was_checked_since(*since) => {
+                self.phase = TurnPhase::Deciding { was_healthy: self.health.is_healthy() };
+                self.look_by(now);
+            }
+            TurnPhase::Trying(_) if self.turn_ends_at().is_some_and(|at| at <= now) => {
+                self.keep_new_state(now);
+            }
+            TurnPhase::Trying(turn) if self.is_running() => self.judge_turn(now, &turn.clone()),
+            TurnPhase::Closing => {
+                let is_restarting = self.command == CommandPhase::Restarting;
+                let is_starting = is_restarting || self.is_running() && !has_verdict;
+                if self.unrecorded.is_none() && !is_starting {
+                    self.unlock(now);
+                }
+            }
+            TurnPhase::Idle
+            | TurnPhase::Queued
+            | TurnPhase::Checking(_)
+            | TurnPhase::Deciding { .. }
+            | TurnPhase::Announcing(_)
+            | TurnPhase::Trying(_) => {}
+        }
+    }
+
+    /// After a signal, a turn waits a little for the exit code, which may show an OOM kill.
+    fn turn_ends_at(&self) -> Option<Time> {
+        let is_trying = matches!(self.phase, TurnPhase::Trying(_));
+        let is_waiting = is_trying && self.command == CommandPhase::Running;
+        self.signalled_at.filter(|_| is_waiting).map(|at| at + LEAVE_MAX)
+    }
+
+    fn judge_turn(&mut self, now: Time, turn: &RolloutTurn) {
+        // A revert does not wait for a long `--min-healthy`.
+        let is_outdated = !turn.state.is_same_as(&self.view.current);
+        match self.health.verdict().cloned() {
+            Some(HealthVerdict::Proven) => self.keep_new_state(now),
+            Some(HealthVerdict::Healthy) if is_outdated => self.keep_new_state(now),
+            Some(HealthVerdict::Sick(why)) if turn.was_healthy => self.go_back(now, why),
+            Some(HealthVerdict::Sick(_)) => {
+                self.note("the check failed before the change, too; keeping the change".to_owned());
+                self.keep_new_state(now);
+            }
+            Some(HealthVerdict::Healthy) | None => {}
+        }
+    }
+
+    fn running_turn(&self) -> RolloutTurn {
+        let TurnPhase::Trying(turn) = &self.phase else { unreachable!("only a turn ends") };
+        turn.clone()
+    }
+
+    fn keep_new_state(&mut self, now: Time) {
+        let turn = self.running_turn();
+        self.own = turn.state.clone();
+        self.was_own_good = false;
+        self.own_turn = Some(turn.clone());
+        self.conclude(now, turn, TurnResult::Harmless);
+    }
+
+    fn go_back(&mut self, now: Time, why: String) {
+        self.note(format!("{why}; returning to the previous variables"));
+        self.fail_turn(now, why);
+        self.command = CommandPhase::Restarting;
+        self.actions.push(RolloutAction::Restart(self.own.clone()));
+    }
+
+    fn fail_turn(&mut self, now: Time, why: String) {
+        let turn = self.running_turn();
+        if !turn.was_healthy || self.view.failed == Some(RecordSubject::Foreign) {
+            self.postponed = Some((turn.clone(), now + RETRY_TURN_AFTER));
+        }
+        let previous = self.was_own_good.then(|| self.own.to_record());
+        self.conclude(now, turn, TurnResult::Failed { why, previous });
+    }
+
+    fn conclude(&mut self, now: Time, turn: RolloutTurn, result: TurnResult) {
+        self.phase = TurnPhase::Closing;
+        self.record(now, turn, result);
+    }
+
+    fn record(&mut self, now: Time, turn: RolloutTurn, result: TurnResult) {
+        if turn.was_healthy {
+            self.unrecorded = Some(UnrecordedResult { turn, result, is_sent: false });
+        }
+        self.look_by(now);
+    }
+
+    fn on_signalled(&mut self, now: Time) {
+        self.signalled_at.get_or_insert(now);
+        self.withdraw(now);
+    }
+
+    fn on_exited(&mut self, now: Time, code: CliExitCode, why: String) {
+        let is_signalled = self.signalled_at.is_some();
+        // After an OOM kill, systemd stops the unit. During a restart, the kill is our own.
+        let was_killed = code == CliExitCode::of_signal(Signal::SIGKILL as i32)
+            && self.command == CommandPhase::Running;
+        let is_failure = !is_signalled || was_killed;
+        if matches!(self.phase, TurnPhase::Trying(_)) {
+            if !is_signalled {
+                return self.go_back(now, why);
+            } else if is_failure {
+                self.fail_turn(now, why);
+            } else {
+                self.conclude(now, self.running_turn(), TurnResult::Harmless);
+            }
+        } else {
+            self.withdraw(now);
+            let pending = self.unrecorded.as_ref().map(|it| it.turn.token);
+            if let Some(turn) = self.own_turn.take()
+                && is_failure
+                && pending.is_none_or(|token| token == turn.token)
+            {
+                self.record(now, turn, TurnResult::ExitedLater { why });
+            }
+        }
+        let is_at_start = self.start_ends_at.is_none_or(|at| now < at);
+        if is_at_start && !is_signalled && code != CliExitCode::DONE {
+            self.command = CommandPhase::AwaitingRepair(now + LEAVE_MAX);
+            self.look_by(now);
+            return;
+        }
+        if is_at_start && was_killed && self.may_take_current() {
+            self.actions.push(RolloutAction::RememberKill(self.own.to_record()));
+        }
+        self.command = CommandPhase::Exited(now + LEAVE_MAX);
+    }
+
+    /// Without this, no process would ever live long enough to try the repair.
+    fn repair_start(&mut self, now: Time) {
+        if !self.may_take_current() || self.signalled_at.is_some() {
+            self.command = CommandPhase::Exited(now);
+            return;
+        }
+        self.note(format!("revision {} fails here; using the current keys", self.own.revision));
+        self.own = self.view.current.clone();
+        self.was_own_good = false;
+        self.start_ends_at = Some(now);
+        self.command = CommandPhase::Restarting;
+        self.actions.push(RolloutAction::Restart(self.own.clone()));
+    }
+
+    fn advance_exit(&mut self, now: Time) {
+        if let CommandPhase::AwaitingRepair(until) = self.command
+            && (now >= until || self.signalled_at.is_some())
+        {
+            self.repair_start(now);
+        }
+        if let CommandPhase::Exited(until) = self.command
+            && (now >= until || self.unrecorded.is_none())
+        {
+            self.actions.push(RolloutAction::Exit);
+        }
+    }
+
+    fn check_at(&self) -> Option<Time> {
+        let is_trying = matches!(self.phase, TurnPhase::Trying(_));
+        let due_at = self.health.check_at(is_trying).filter(|_| self.is_running())?;
+        if let TurnPhase::Checking(since) = self.phase
+            && !self.health.was_checked_since(since)
+        {
+            return Some(since);
+        }
+        Some(due_at)
+    }
+
+    fn look_by(&mut self, at: Time) {
+        self.look_at = Some(self.look_at.map_or(at, |due| due.min(at)));
+    }
+
+    /// A process in the queue does not look, or each turn would cost the reads of all.
+    fn next_look_at(&self) -> Option<Time> {
+        let is_waiting = matches!(self.phase, TurnPhase::Queued | TurnPhase::Checking(_));
+        self.look_at.filter(|_| self.requested_at.is_none() && !is_waiting)
+    }
+
+    fn replace_records(&mut self, now: Time, wanted: RolloutRecords) {
+        self.request(now, StoreRequest::Replace(Box::new((self.view.stored.clone(), wanted))));
+    }
+
+    fn request(&mut self, now: Time, request: StoreRequest) {
+        assert!(self.requested_at.is_none(), "one request is open at a time");
+        self.requested_at = Some(now);
+        self.actions.push(RolloutAction::Request(request));
+    }
+
+    fn report(&mut self) {
+        let state = if let TurnPhase::Trying(turn) = &self.phase { &turn.state } else { &self.own };
+        let (health, why) = match self.health.verdict() {
+            None => (ReportedHealth::Starting, None),
+            Some(HealthVerdict::Sick(why)) => (ReportedHealth::Sick, Some(why.clone())),
+            Some(HealthVerdict::Healthy | HealthVerdict::Proven) => (ReportedHealth::Healthy, None),
+        };
+        let runs =
+            RolloutRecord { why, ..bookkeeping::marker(state, None, &self.settings.process) };
+        let report = ProcessReport { runs, health };
+        if self.is_running() && self.last_report.as_ref() != Some(&report) {
+            self.last_report = Some(report.clone());
+            self.actions.push(RolloutAction::Report(report));
+        }
+    }
+
+    /// Says why the current state is not rolled out.
+    fn note_wait(&mut self) {
+        let halt = self.view.halt().map(|it| it.describe_halt(&self.settings.name));
+        let note = self.objection().map(|why| format!("{why}; {KEPT}")).or(halt);
+        if let Some(note) = note.clone().filter(|_| note != self.last_note) {
+            self.note(note);
+        }
+        self.last_note = note;
+    }
+
+    fn note_error(&mut self, error: &CliError) {
+        let has_result = self.unrecorded.is_some();
+        if self.last_error.replace((error.code, has_result)) == Some((error.code, has_result)) {
+            return;
+        }
+        let what = if has_result {
+            "can't record the end of the turn".to_owned()
+        } else {
+            format!("rollout {}", self.settings.name)
+        };
+        self.note(format!("{what}: {error}; retrying"));
+    }
+
+    fn note(&mut self, message: String) {
+        self.actions.push(RolloutAction::Note(message));
+    }
+}

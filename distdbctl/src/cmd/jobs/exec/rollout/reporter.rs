@@ -1,0 +1,147 @@
+//! Keeps the key of this process below `rollout/NAME/units/`. No decision depends on it, so its
+//! failures are silent, and are repaired at the next renewal.
+
+use std::ffi::OsStr;
+use std::sync::{Arc, Condvar, Mutex};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use common::identity::LeaseId;
+use common::ops::keys::{Put, Range};
+use common::ops::locks::{LeaseGrant, NamedLease};
+use common::ops::reply::{Lease, List};
+use common::ops::request::Request;
+use common::time::millis;
+use serde::de::IgnoredAny;
+
+use crate::support::locking::unlogged::UnloggedLeaseClient;
+use crate::support::operands;
+use crate::support::rollout::records::{self, ProcessReport, RolloutRecord};
+use crate::support::rollout::{self, UNITS};
+use crate::term::arguments;
+use crate::term::client::CliNodeClient;
+use crate::term::error::CliError;
+use crate::term::output::{CliOutputStreams, StderrMessageStyle};
+
+const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
+const TTL: Duration = Duration::from_secs(15);
+
+/// So many keys of the rollout are searched for another prefix. A start must not read all.
+const SEARCHED_KEYS_MAX: u64 = 32;
+
+/// The handle of the thread.
+pub(super) struct ProcessReporter {
+    slot: Arc<(Mutex<ReportSlot>, Condvar)>,
+    thread: JoinHandle<()>,
+}
+
+#[derive(Default)]
+struct ReportSlot {
+    newest: Option<ProcessReport>,
+    is_closed: bool,
+}
+
+impl ProcessReporter {
+    pub(super) fn start(client: CliNodeClient, name: &str, style: StderrMessageStyle) -> Self {
+        let slot = Arc::<(Mutex<ReportSlot>, Condvar)>::default();
+        let key = ProcessKey {
+            client: UnloggedLeaseClient::new(client, TTL),
+            name: name.to_owned(),
+            lease: None,
+            stored: None,
+            has_searched: false,
+        };
+        let shared = Arc::clone(&slot);
+        let thread =
+            thread::spawn(move || key.follow(&shared, &CliOutputStreams::with_style(style)));
+        Self { slot, thread }
+    }
+
+    pub(super) fn report(&self, report: ProcessReport) {
+        self.slot.0.lock().expect("no holder panics").newest = Some(report);
+        self.slot.1.notify_one();
+    }
+
+    /// Returns the thread, which ends once the key is removed.
+    pub(super) fn close(self) -> JoinHandle<()> {
+        self.slot.0.lock().expect("no holder panics").is_closed = true;
+        self.slot.1.notify_one();
+        self.thread
+    }
+}
+
+struct ProcessKey {
+    client: UnloggedLeaseClient,
+    name: String,
+    lease: Option<LeaseId>,
+    stored: Option<ProcessReport>,
+    has_searched: bool,
+}
+
+impl ProcessKey {
+    fn follow(mut self, (slot, wakeup): &(Mutex<ReportSlot>, Condvar), output: &CliOutputStreams) {
+        let mut report = None;
+        loop {
+            let is_quiet = |it: &mut ReportSlot| it.newest.is_none() && !it.is_closed;
+            let slot = slot.lock().expect("no holder panics");
+            let waited = wakeup.wait_timeout_while(slot, RENEWAL_PAUSE, is_quiet);
+            let (mut slot, _) = waited.expect("no holder panics");
+            if slot.is_closed {
+                break;
+            }
+            report = slot.newest.take().or(report);
+            drop(slot);
+            if let Some(report) = &report {
+                let _ = self.keep(report).and_then(|()| self.search_once(&report.runs, output));
+            }
+        }
+        if let Some(lease) = self.lease {
+            let _ = self.client.call::<IgnoredAny>(&Request::LeaseRevoke(NamedLease { lease }));
+        }
+    }
+
+    /// Renews the lease, and puts the key if it is missing or out of date.
+    fn keep(&mut self, report: &ProcessReport) -> Result<(), CliError> {
+        let Lease { lease, keys_count, .. } =
+            match self.client.on_lease(self.lease, Request::LeaseKeepAlive)? {
+                Some(lease) => lease,
+                None => self.client.call(&Request::LeaseGrant(LeaseGrant::new(millis(TTL))))?,
+            };
+        self.lease = Some(lease);
+        if keys_count == 0 || self.stored.as_ref() != Some(report) {
+            let key = format!("{}{UNITS}{lease}", rollout::directory(&self.name));
+            let value = serde_json::to_vec(report).expect("a report serializes");
+            let put = Put::new(arguments::key(OsStr::new(&key))?, operands::checked_value(value)?);
+            self.stored = None;
+            self.client.call::<IgnoredAny>(&Request::Put(Put { lease: Some(lease), ..put }))?;
+            self.stored = Some(report.clone());
+        }
+        Ok(())
+    }
+
+    /// Warns if the rollout has another prefix, too.
+    fn search_once(
+        &mut self,
+        own: &RolloutRecord,
+        output: &CliOutputStreams,
+    ) -> Result<(), CliError> {
+        if self.has_searched {
+            return Ok(());
+        }
+        let name = &self.name;
+        let prefix = rollout::directory(name);
+        let range = Range { prefix, limit: Some(SEARCHED_KEYS_MAX), ..Range::new() };
+        let page: List = self.client.call(&Request::List(range))?;
+        self.has_searched = true;
+        let own = own.prefix.as_deref().expect("a state has a prefix");
+        let others = page.items.iter().filter_map(records::parse::<RolloutRecord>);
+        if let Some(other) = others.filter_map(|it| it.prefix).find(|it| it != own) {
+            output.note(&format!(
+                "warning: rollout {name} is also used with the prefix {other:?}, not only with \
+                 {own:?}; they share one last good revision and one halt, so give each prefix its \
+                 own --rollout NAME"
+            ));
+        }
+        Ok(())
+    }
+}

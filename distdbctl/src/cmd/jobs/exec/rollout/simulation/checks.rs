@@ -1,0 +1,217 @@
+//! Checks the properties by what can be seen from outside a machine.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use common::time::Time;
+
+use crate::cmd::jobs::exec::rollout::messages::RolloutAction;
+use crate::cmd::jobs::exec::rollout::simulation::fleet::SimulatedFleet;
+use crate::cmd::jobs::exec::rollout::simulation::store::ModelSettings;
+use crate::support::rollout::records::RolloutRecords;
+
+/// With contact, a request that had timed out is repeated within this time.
+const RECORDING_MAX: Duration = Duration::from_secs(9);
+
+#[derive(Default)]
+pub(super) struct PropertyChecker {
+    /// The states that were good, or that a process has started with for lack of one.
+    once_good: BTreeSet<ModelSettings>,
+}
+
+#[derive(Default)]
+pub(super) struct ObservedProcess {
+    has_check_passed: bool,
+    has_check_ever_passed: bool,
+    has_restarted: bool,
+    /// Its last turn: the state, and whether the check passed before.
+    turn: Option<(ModelSettings, bool)>,
+    is_in_turn: bool,
+    /// At its last request: whether it held the lock, and which state was halted.
+    held_lock: bool,
+    halted: Option<ModelSettings>,
+    /// At its last look: the state, and whether others waited for the lock.
+    saw: Option<(ModelSettings, bool)>,
+    /// A failure that has to be recorded, and since when.
+    failure: Option<(ModelSettings, Time)>,
+    /// Whether its command has exited at its first start, and was not started again.
+    is_looping: bool,
+}
+
+impl SimulatedFleet {
+    pub(super) fn on_request(&mut self, at: usize) {
+        let holder = self.store.claims.first().map(|it| it.token);
+        let halted = self.store.is_halted().then(|| self.store.current());
+        let process = self.process(at);
+        process.observed.held_lock = holder.is_some() && holder == process.claim;
+        process.observed.halted = halted;
+    }
+
+    pub(super) fn on_look(&mut self, at: usize) {
+        let do_others_wait = self.store.claims.iter().any(|it| it.machine != at);
+        self.process(at).observed.saw = Some((self.store.current(), do_others_wait));
+    }
+
+    pub(super) fn on_checked(&mut self, at: usize, passes: bool, age: Duration) {
+        let is_late = age >= self.limits.check_timeout;
+        let observed = &mut self.process(at).observed;
+        observed.has_check_passed = passes;
+        observed.has_check_ever_passed |= passes || is_late;
+    }
+
+    pub(super) fn on_command_failed(&mut self, at: usize) {
+        let now = self.now;
+        let was_good = |it| self.checker.once_good.contains(&it);
+        let process = self.machines[at].process.as_mut().unwrap();
+        let observed = &mut process.observed;
+        observed.is_looping =
+            !observed.has_restarted && !observed.has_check_ever_passed && !process.is_signalled;
+        if let Some((settings, true)) = observed.turn
+            && (observed.is_in_turn && !process.is_signalled || settings == process.settings)
+            && !was_good(settings)
+        {
+            observed.failure = Some((settings, now));
+        }
+    }
+
+    pub(super) fn check_boot(&mut self, at: usize, settings: ModelSettings, is_good_lost: bool) {
+        if is_good_lost {
+            assert_eq!(settings, self.store.current());
+            self.checker.once_good.insert(settings);
+        } else if Some(settings) != self.store.good() {
+            let killed = self.machines[at].killed.as_ref().map(|it| self.store.at(it.revision));
+            assert_eq!(killed, self.store.good(), "1: a start has not used good");
+            assert!(!self.store.is_halted(), "1: a start uses a halted state");
+        }
+    }
+
+    pub(super) fn check_action(&mut self, at: usize, action: &RolloutAction) {
+        match action {
+            RolloutAction::Try(state) => self.check_turn(at, ModelSettings::of(state)),
+            RolloutAction::Restart(_) => self.check_restart(at),
+            RolloutAction::Unlock => self.process(at).observed.is_in_turn = false,
+            RolloutAction::Exit => self.check_exit(at),
+            RolloutAction::Request(_)
+            | RolloutAction::Lock
+            | RolloutAction::Check
+            | RolloutAction::Report(_)
+            | RolloutAction::RememberKill(_)
+            | RolloutAction::Note(_) => {}
+        }
+    }
+
+    fn check_turn(&mut self, at: usize, settings: ModelSettings) {
+        for other in (0..self.machines.len()).filter(|it| *it != at) {
+            let machine = &self.machines[other];
+            let Some(observed) = machine.process.as_ref().map(|it| &it.observed) else { continue };
+            let has_had_contact = machine.cut_until + RECORDING_MAX * 4 < self.now;
+            let is_unrecorded = observed.failure.is_some_and(|it| it.0 == settings);
+            let is_overtaken = has_had_contact && observed.is_in_turn && is_unrecorded;
+            assert!(!is_overtaken, "1: the failure of {other} has not stopped {at}");
+        }
+        let observed = &mut self.process(at).observed;
+        assert!(observed.held_lock, "1: {at} takes a turn without the lock");
+        assert!(observed.halted != Some(settings), "1: {at} takes a turn for a halted state");
+        observed.turn = Some((settings, observed.has_check_passed));
+        observed.is_in_turn = true;
+        observed.has_restarted = true;
+    }
+
+    /// A restart outside a turn returns from one, or repairs a start.
+    fn check_restart(&mut self, at: usize) {
+        let now = self.now;
+        let process = self.process(at);
+        let observed = &mut process.observed;
+        match observed.turn.take().filter(|_| observed.is_in_turn) {
+            Some((settings, true)) => observed.failure = Some((settings, now)),
+            Some((_, false)) => {
+                assert!(process.run.is_none(), "3: {at} was sick, and refuses a change");
+            }
+            None => assert!(process.run.is_none(), "4: {at} restarts without its turn"),
+        }
+        observed.has_restarted = true;
+        observed.is_looping = false;
+    }
+
+    fn check_exit(&mut self, at: usize) {
+        let has_had_contact = self.machines[at].cut_until + RECORDING_MAX * 2 < self.now;
+        let process = self.process(at);
+        let observed = &process.observed;
+        if let Some((current, _)) = observed.saw.filter(|_| observed.is_looping) {
+            let has_no_repair =
+                current == process.settings || current.is_invalid || observed.halted.is_some();
+            let is_excused = has_no_repair || process.is_signalled || !has_had_contact;
+            assert!(is_excused, "4: {at} exits at its start, and has not tried the repair");
+        }
+        let is_unrecorded = observed.failure.is_some();
+        assert!(!is_unrecorded || !has_had_contact, "1: {at} exits without recording a failure");
+    }
+
+    /// `old` are the records before a write of this machine.
+    pub(super) fn check_write(&mut self, at: usize, old: &RolloutRecords) {
+        let new = self.store.stored.records.clone();
+        let observed = &self.machines[at].process.as_ref().unwrap().observed;
+        let failed = new.failed.as_ref().filter(|_| old.failed.is_none());
+        if let Some(failed) = failed.filter(|it| it.process == Some(at.to_string())) {
+            let is_orphan = old.trying.as_ref().is_some_and(|it| it.turn == failed.turn);
+            let was_sick = observed.turn == Some((self.store.at(failed.revision), false));
+            assert!(is_orphan || !was_sick, "3: {at} was sick, and halts the others");
+            assert!(self.store.is_change(failed.revision), "failed names no change: {failed:?}");
+        }
+        let before = old.good.as_ref().map(|it| self.store.at(it.revision));
+        let Some(good) = self.store.good().filter(|it| Some(*it) != before) else { return };
+        if new.failed.is_some() {
+            assert!(self.checker.once_good.contains(&good), "1: good moves back to {good:?}");
+        } else {
+            assert_eq!(observed.saw, Some((good, false)), "1: good moves early");
+        }
+        self.checker.once_good.insert(good);
+    }
+
+    /// Forgets the failures that need no record any more, and checks the age of the others.
+    pub(super) fn check_recorded(&mut self) {
+        for (at, machine) in self.machines.iter_mut().enumerate() {
+            let Some(process) = &mut machine.process else { continue };
+            let Some((settings, since)) = process.observed.failure else { continue };
+            let is_late_exit = process.run.is_none() && self.store.good() == Some(settings);
+            if self.store.is_halted() || self.store.current() != settings || is_late_exit {
+                process.observed.failure = None;
+            } else {
+                let is_due = since.max(machine.cut_until) + RECORDING_MAX < self.now;
+                assert!(!is_due, "1: the failure of {at} is not recorded");
+            }
+        }
+    }
+
+    pub(super) fn check_outcome(&mut self) {
+        if self.store.is_halted() {
+            return;
+        }
+        let current = self.store.current();
+        let mut is_anyone_healthy = false;
+        for (at, machine) in self.machines.iter().enumerate() {
+            let Some(process) = &machine.process else { continue };
+            let is_healthy =
+                self.passes_check(at, process.settings) && self.stays_up(process.settings);
+            is_anyone_healthy |= is_healthy;
+            // A sick process halts nobody, and a command that exits can't keep the state.
+            let is_excused = !is_healthy && !self.stays_up(current);
+            let may_be_restarting = !self.stays_up(process.settings);
+            let is_done = process.settings == current || is_excused || may_be_restarting;
+            assert!(is_done, "2: {at} waits in silence with {:?}", process.settings);
+        }
+        if is_anyone_healthy && self.stays_up(current) {
+            assert_eq!(self.store.good(), Some(current), "2: the rollout does not end");
+            assert_eq!(self.store.stored.records.trying, None, "2: trying stays");
+        }
+    }
+
+    pub(super) fn check_all_repaired(&mut self) {
+        let current = self.store.current();
+        assert!(!self.store.is_halted(), "3: a working change is halted");
+        for (at, machine) in self.machines.iter().enumerate().filter(|(_, it)| !it.is_retired) {
+            let runs = machine.process.as_ref().map(|it| it.settings);
+            assert_eq!(runs, Some(current), "2: the repair has not reached {at}");
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! What the operator changes, and what goes wrong.
+
+use std::time::Duration;
+
+use common::time::Time;
+use rand::RngExt;
+
+use crate::cmd::jobs::exec::rollout::messages::RolloutEvent;
+use crate::cmd::jobs::exec::rollout::simulation::fleet::{
+    KILLED, MachineOccurrence, SimulatedFleet, SimulatedMachine,
+};
+use crate::cmd::jobs::exec::rollout::simulation::store::ModelSettings;
+use crate::support::rollout::records::RolloutRecords;
+
+const MACHINES_MAX: usize = 20;
+
+/// The longest that a single fault lasts.
+const FAULT_MS_MAX: u64 = 40_000;
+
+/// What a value does to the service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ServiceBehavior {
+    Works,
+    FailsCheck,
+    /// It exits so long after its start, with this code.
+    Exits(Duration, u8),
+    FailsCheckUntil(Time),
+    ExitsUntil(Time),
+    CannotStart,
+    Invalid,
+}
+
+impl SimulatedFleet {
+    pub(super) fn play_faults(&mut self) {
+        self.machines[0].is_always_sick = self.rng.random_bool(0.2);
+        for _ in 0..self.rng.random_range(1..25) {
+            let longest = [300, 4_000, 4_000, 15_000, 60_000][self.rng.random_range(..5_usize)];
+            let pause = self.up_to(longest);
+            self.run_for(pause);
+            if self.rng.random_bool(0.5) {
+                self.operate();
+            } else {
+                self.break_something();
+            }
+        }
+    }
+
+    /// Waits until all faults that pass are over, and all have had the time for a turn.
+    pub(super) fn end_faults(&mut self) {
+        self.run_for(Duration::from_millis(FAULT_MS_MAX));
+        self.let_all_take_turns();
+    }
+
+    /// A working change reaches everybody, also while their checks fail.
+    pub(super) fn repair(&mut self) {
+        let is_incident = self.rng.random_bool(0.5);
+        if is_incident {
+            self.dependency_down_until = Time(Duration::MAX);
+            self.run_for(self.limits.check_timeout * 2 + self.limits.min_healthy);
+        }
+        self.change_to(ServiceBehavior::Works);
+        self.let_all_take_turns();
+        self.check_all_repaired();
+        self.dependency_down_until = self.now;
+        self.run_for(self.limits.min_healthy + Duration::from_secs(20));
+        self.check_outcome();
+    }
+
+    fn let_all_take_turns(&mut self) {
+        let turn = self.limits.check_timeout.max(self.limits.min_healthy) + Duration::from_secs(5);
+        let turns = u32::try_from(self.machines.len()).unwrap() + 2;
+        self.run_for(Duration::from_secs(80) + turn * turns);
+    }
+
+    fn operate(&mut self) {
+        let until = self.now + self.up_to(FAULT_MS_MAX);
+        let early = self.up_to(3_500);
+        let late = self.up_to(FAULT_MS_MAX);
+        let current = self.store.current();
+        match self.rng.random_range(0..20) {
+            0..4 => self.change_to(ServiceBehavior::Works),
+            4..6 => self.change_to(ServiceBehavior::FailsCheck),
+            6 => self.change_to(ServiceBehavior::Exits(early, 1)),
+            7..9 => self.change_to(ServiceBehavior::Exits(late, 1)),
+            9 => self.change_to(ServiceBehavior::Exits(late, KILLED)),
+            10 => self.change_to(ServiceBehavior::FailsCheckUntil(until)),
+            11 => self.change_to(ServiceBehavior::ExitsUntil(until)),
+            12 => self.change_to(ServiceBehavior::CannotStart),
+            13 => self.change_to(ServiceBehavior::Invalid),
+            14 => self.write(ModelSettings { has_extra: !current.has_extra, ..current }),
+            15..18 => {
+                let past = self.store.past();
+                let earlier = past[self.rng.random_range(past.len().saturating_sub(3)..past.len())];
+                self.write(earlier);
+            }
+            18 => {
+                self.show("the operator deletes failed");
+                let old = self.store.stored.clone();
+                self.store.replace(&old, RolloutRecords { failed: None, ..old.records.clone() });
+                self.notify();
+            }
+            _ => {
+                self.show("compaction");
+                self.store.compact();
+            }
+        }
+    }
+
+    pub(super) fn change_to(&mut self, behavior: ServiceBehavior) {
+        let value = self.behaviors.len();
+        let is_invalid = behavior == ServiceBehavior::Invalid;
+        self.behaviors.push(behavior);
+        self.write(ModelSettings { value, has_extra: false, is_invalid });
+    }
+
+    fn write(&mut self, settings: ModelSettings) {
+        self.show(("change", settings, self.behaviors[settings.value]));
+        self.store.change(settings);
+        self.notify();
+    }
+
+    fn break_something(&mut self) {
+        let duration = self.up_to(FAULT_MS_MAX);
+        let count = self.machines.len();
+        let holder = self.store.claims.first().map(|it| it.machine);
+        let any = self.rng.random_range(..count);
+        let one = holder.filter(|_| self.rng.random_bool(0.6)).unwrap_or(any);
+        let victims = if self.rng.random_bool(0.25) { 0..count } else { one..one + 1 };
+        let kind = self.rng.random_range(0..12);
+        self.show(("fault", kind, &victims, duration));
+        match kind {
+            0..2 => self.dependency_down_until = self.now + duration,
+            2 => self.add_machine(),
+            3 if one > 0 => {
+                self.machines[one].is_retired = true;
+                self.end_process(one, duration);
+            }
+            4 => {
+                self.cut(one, duration);
+                self.machines[one].frozen_until = self.machines[one].cut_until;
+            }
+            _ => {
+                for at in victims {
+                    match kind {
+                        3..7 => self.cut(at, duration),
+                        7..9 => self.end_process(at, duration),
+                        _ => self.stop_cleanly(at),
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) fn add_machine(&mut self) {
+        if self.machines.len() < MACHINES_MAX {
+            let start_time = self.up_to(2_000);
+            self.machines.push(SimulatedMachine { start_time, ..SimulatedMachine::default() });
+            let delay = self.up_to(500);
+            self.after(delay, self.machines.len() - 1, MachineOccurrence::Boot);
+        }
+    }
+
+    fn stop_cleanly(&mut self, at: usize) {
+        let machine = &mut self.machines[at];
+        let is_awake = machine.frozen_until <= self.now;
+        let Some(process) = machine.process.as_mut().filter(|it| is_awake && !it.is_signalled)
+        else {
+            return;
+        };
+        process.is_signalled = true;
+        if let Some(run) = process.run {
+            let shutdown = self.up_to(8_000);
+            self.after(shutdown, at, MachineOccurrence::Exit(run, 143));
+        }
+        self.step(at, RolloutEvent::Signalled);
+    }
+
+    pub(super) fn is_refused(&self, settings: ModelSettings) -> bool {
+        self.behaviors[settings.value] == ServiceBehavior::CannotStart
+    }
+
+    /// When and how a command that starts now exits.
+    pub(super) fn draw_crash(&mut self, settings: ModelSettings) -> Option<(Duration, u8)> {
+        match self.behaviors[settings.value] {
+            ServiceBehavior::Exits(lifetime, code) => Some((lifetime, code)),
+            ServiceBehavior::ExitsUntil(end) => (self.now < end).then(|| (self.up_to(500), 1)),
+            ServiceBehavior::CannotStart => Some((Duration::ZERO, 127)),
+            ServiceBehavior::Works
+            | ServiceBehavior::FailsCheck
+            | ServiceBehavior::FailsCheckUntil(_)
+            | ServiceBehavior::Invalid => None,
+        }
+    }
+
+    pub(super) fn passes_check(&self, at: usize, settings: ModelSettings) -> bool {
+        let works = match self.behaviors[settings.value] {
+            ServiceBehavior::FailsCheck => false,
+            ServiceBehavior::FailsCheckUntil(end) => self.now >= end,
+            ServiceBehavior::Works
+            | ServiceBehavior::Exits(..)
+            | ServiceBehavior::ExitsUntil(_)
+            | ServiceBehavior::CannotStart
+            | ServiceBehavior::Invalid => true,
+        };
+        works && self.now >= self.dependency_down_until && !self.machines[at].is_always_sick
+    }
+
+    /// Whether the command keeps running with these settings, once all that passes is over.
+    pub(super) fn stays_up(&self, settings: ModelSettings) -> bool {
+        !matches!(
+            self.behaviors[settings.value],
+            ServiceBehavior::Exits(..) | ServiceBehavior::CannotStart | ServiceBehavior::Invalid
+        )
+    }
+}

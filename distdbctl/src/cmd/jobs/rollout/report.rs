@@ -1,0 +1,250 @@
+//! Reads the state of a rollout, and puts it into words.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+
+use common::ops::failure::{ErrorCode, Failure};
+use common::ops::keys::{Range, Selection};
+use common::ops::reply::{Item, List};
+use common::ops::request::Request;
+use serde::Serialize;
+
+use crate::support::key_snapshot::LazyKeyValueSnapshot;
+use crate::support::rollout::records::{
+    self, PrefixState, ProcessReport, ReportedHealth, RolloutRecord, RolloutRecords,
+};
+use crate::support::rollout::store::RolloutStore;
+use crate::support::rollout::view::{self, RecordSubject, RolloutSource, RolloutView};
+use crate::support::rollout::{self, UNITS};
+use crate::term::client::CliNodeClient;
+use crate::term::error::{CliError, LocalErrorCode};
+use crate::term::output::CliOutputStreams;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum RolloutProgress {
+    /// `good` is the current state.
+    Complete,
+    Running,
+    Halted,
+    /// Only processes of 0.5.0 have taken part, and those don't record their prefix.
+    Unknown,
+}
+
+/// What `rollout` prints as JSON.
+#[derive(Serialize)]
+pub(super) struct RolloutReport {
+    name: String,
+    pub(super) state: RolloutProgress,
+    prefix: Option<String>,
+    /// That of the current keys.
+    revision: Option<u64>,
+    #[serde(flatten)]
+    records: RolloutRecords,
+    processes: Vec<ListedProcess>,
+    #[serde(skip)]
+    current: Option<PrefixState>,
+}
+
+#[derive(Serialize)]
+struct ListedProcess {
+    #[serde(flatten)]
+    report: ProcessReport,
+    /// Whether it runs with the current keys.
+    current: bool,
+}
+
+pub(super) struct RolloutReader {
+    name: String,
+    /// The prefixes of the processes; without any, that of the records.
+    prefixes: BTreeSet<String>,
+    /// The records when it was opened.
+    first_records: RolloutRecords,
+    /// `None` if the prefix is unknown.
+    store: Option<RolloutStore>,
+}
+
+impl RolloutReader {
+    /// Fails if nothing is stored under the name.
+    pub(super) fn open(mut client: CliNodeClient, name: &str) -> Result<Self, CliError> {
+        let hello = client.call(&Request::Hello)?;
+        let mut reader = LazyKeyValueSnapshot::new(client, &hello);
+        let directory = rollout::directory(name);
+        let (_, items) = reader.read_apart(&directory, None, None)?;
+        if items.is_empty() {
+            let failure = Failure::new(ErrorCode::NotFound, format!("there is no rollout {name}"));
+            return Err(failure.with_hint("it appears with its first exec --rollout").into());
+        }
+        let part = |it: &Item| it.key.as_str()[directory.len()..].to_owned();
+        let [good, trying, failed] = RolloutRecords::NAMES
+            .map(|name| items.iter().find(|it| part(it) == name).and_then(records::parse));
+        let first_records = RolloutRecords { good, trying, failed };
+        let processes = items.iter().filter_map(records::parse::<ProcessReport>);
+        let prefixes: BTreeSet<_> = processes.filter_map(|it| it.runs.prefix).collect();
+        let recorded = first_records.each().into_iter().rev().find_map(|it| it?.prefix.as_ref());
+        let is_in_use = |it: &&String| prefixes.is_empty() || prefixes.contains(*it);
+        let prefix = recorded.filter(is_in_use).or(prefixes.first());
+        let store = prefix.map(|it| RolloutStore::new(name, it, None, reader)).transpose()?;
+        Ok(Self { name: name.to_owned(), prefixes, first_records, store })
+    }
+
+    pub(super) fn has_prefix(&self) -> bool {
+        self.store.is_some()
+    }
+
+    pub(super) fn to_watch(&self) -> Result<Option<Vec<Selection>>, CliError> {
+        self.store.as_ref().map(RolloutStore::to_watch).transpose()
+    }
+
+    pub(super) fn warn_of_prefixes(&self, output: &CliOutputStreams) {
+        if self.prefixes.len() > 1 {
+            let prefixes: Vec<_> = self.prefixes.iter().map(|it| format!("{it:?}")).collect();
+            output.note(&format!(
+                "warning: rollout {} is used with the prefixes {}, and only one is shown; give \
+                 each its own --rollout NAME",
+                self.name,
+                prefixes.join(" and ")
+            ));
+        }
+    }
+
+    /// All but the processes.
+    pub(super) fn read(&mut self) -> Result<RolloutReport, CliError> {
+        let is_halted = self.first_records.failed.is_some();
+        let mut report = RolloutReport {
+            name: self.name.clone(),
+            state: if is_halted { RolloutProgress::Halted } else { RolloutProgress::Unknown },
+            prefix: None,
+            revision: None,
+            records: self.first_records.clone(),
+            processes: Vec::new(),
+            current: None,
+        };
+        let Some(store) = &mut self.store else { return Ok(report) };
+        let view = RolloutView::read(store, None)?;
+        let mut halt = view.halt().cloned();
+        // If no process is left, nobody records that. But the turn may also have just ended.
+        if let Some(orphan) = view.orphan().filter(|_| view.trying == Some(RecordSubject::Current))
+            && store.read_records()?.records.trying.as_ref() == Some(orphan)
+        {
+            halt.get_or_insert(orphan.clone().into_orphaned());
+        }
+        report.state = if halt.is_some() {
+            RolloutProgress::Halted
+        } else if view.is_good(&view.current) {
+            RolloutProgress::Complete
+        } else {
+            RolloutProgress::Running
+        };
+        report.records = RolloutRecords { failed: halt, ..view.records().clone() };
+        report.prefix = Some(view.current.prefix.clone());
+        report.revision = Some(view.current.revision);
+        report.current = Some(view.current);
+        Ok(report)
+    }
+
+    pub(super) fn add_processes(&mut self, report: &mut RolloutReport) -> Result<(), CliError> {
+        let (Some(store), Some(current)) = (&mut self.store, &report.current) else {
+            return Ok(());
+        };
+        let prefix = rollout::directory(&self.name) + UNITS;
+        let mut processes = Vec::<ProcessReport>::new();
+        store.client().pages(
+            Request::List(Range { prefix, ..Range::new() }),
+            |_, page: List| {
+                processes.extend(page.items.iter().filter_map(records::parse));
+                Ok(())
+            },
+        )?;
+        processes.retain(|it| !it.runs.is_foreign_to(&current.prefix));
+        processes.sort_by(|one, other| one.runs.process.cmp(&other.runs.process));
+        let mut is_current = BTreeMap::new();
+        for process in processes {
+            let revision = process.runs.revision;
+            if let Entry::Vacant(unknown) = is_current.entry(revision) {
+                let state = view::state_of(store, Some(&process.runs), current)?;
+                unknown.insert(state.is_some_and(|it| it.is_same_as(current)));
+            }
+            report
+                .processes
+                .push(ListedProcess { report: process, current: is_current[&revision] });
+        }
+        Ok(())
+    }
+}
+
+impl RolloutReport {
+    /// The state, in one line.
+    pub(super) fn summary(&self) -> String {
+        let name = &self.name;
+        let revision = self.revision.unwrap_or_default();
+        let good = match &self.records.good {
+            Some(good) => format!("the last good revision is {}", good.revision),
+            None => "no revision is good yet".to_owned(),
+        };
+        let trying = self.records.trying.as_ref().map(|it| {
+            format!("; {} is trying revision {}", it.process.as_deref().unwrap_or("?"), it.revision)
+        });
+        let trying = trying.unwrap_or_default();
+        let failure = self.records.failed.as_ref().map(RolloutRecord::describe_failure);
+        match self.state {
+            RolloutProgress::Complete => {
+                format!("rollout {name} is complete at revision {revision}")
+            }
+            RolloutProgress::Running => {
+                format!("rollout {name} is running for revision {revision}; {good}{trying}")
+            }
+            RolloutProgress::Halted => {
+                format!("rollout {name} is halted: {}; {good}", failure.unwrap_or_default())
+            }
+            RolloutProgress::Unknown => {
+                format!("rollout {name} has no process of 0.6.0 or later; {good}{trying}")
+            }
+        }
+    }
+
+    /// Who, its revision, whether that is current, its health, and why it is sick.
+    pub(super) fn process_rows(&self) -> Vec<Vec<Vec<u8>>> {
+        let row = |ListedProcess { report, current }: &ListedProcess| {
+            let health = match report.health {
+                ReportedHealth::Starting => "starting",
+                ReportedHealth::Healthy => "healthy",
+                ReportedHealth::Sick => "sick",
+            };
+            let cells = [
+                report.runs.process.clone().unwrap_or_default(),
+                report.runs.revision.to_string(),
+                if *current { "current" } else { "behind" }.to_owned(),
+                health.to_owned(),
+            ];
+            cells.into_iter().chain(report.runs.why.clone()).map(String::into_bytes).collect()
+        };
+        self.processes.iter().map(row).collect()
+    }
+
+    /// Names the processes that are sick, and after the end those that lag.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for ListedProcess { report, current } in &self.processes {
+            let process = report.runs.process.as_deref().unwrap_or("?");
+            if !current && self.state == RolloutProgress::Complete {
+                let revision = report.runs.revision;
+                warnings.push(format!("warning: {process} still runs revision {revision}"));
+            }
+            if let Some(why) = &report.runs.why {
+                warnings.push(format!("warning: {process} is sick: {why}"));
+            }
+        }
+        warnings
+    }
+
+    pub(super) fn halt_error(&self) -> Option<CliError> {
+        let failed = self.records.failed.as_ref()?;
+        Some(CliError::new(LocalErrorCode::Halted, failed.describe_halt(&self.name)))
+    }
+
+    pub(super) fn unknown_prefix_error(&self) -> CliError {
+        let failure = Failure::new(ErrorCode::Version, self.summary());
+        failure.with_hint("only those record their prefix; restart one with this version").into()
+    }
+}

@@ -1,0 +1,26 @@
+//! The keys below `rollout/NAME/`, for `exec --rollout` and for the commands that report on it.
+//! The rules by which they change are in [`exec`](crate::cmd::jobs::exec).
+//!
+//! | key | value |
+//! |---|---|
+//! | `good`, `trying`, `failed` | a [record](records::RolloutRecord); without a lease |
+//! | `units/LEASE` | a [process](records::ProcessReport); only for reports and warnings |
+//! | `units/killed/HOST` | for some minutes, the state with which a start was killed there |
+//!
+//! The lock `rollout/NAME/lock` orders the turns.
+
+pub(crate) mod halts;
+pub(crate) mod records;
+pub(crate) mod store;
+pub(crate) mod view;
+
+/// The prefix of all rollouts.
+const ROLLOUTS: &str = "rollout/";
+
+/// It sorts after the records, so that reading those does not cost more in a larger fleet.
+pub(crate) const UNITS: &str = "units/";
+
+/// `rollout/NAME/`.
+pub(crate) fn directory(name: &str) -> String {
+    format!("{ROLLOUTS}{name}/")
+}

@@ -1,0 +1,151 @@
+//! What other commands say about rollouts that are halted or unfinished.
+//!
+//! All of it is advice. So it reads the node's own copy, waits only briefly, and leaves out what it
+//! can't or may not read.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use common::ops::keys::{Moment, Range, Read};
+use common::ops::reply::List;
+use common::ops::request::{Call, Request};
+
+use crate::support::rollout::records::{self, RolloutRecord, RolloutRecords};
+use crate::support::rollout::{self, ROLLOUTS, UNITS};
+use crate::term::client::{CliNodeClient, Deadline, decode};
+use crate::term::output::CliOutputStreams;
+use crate::term::quoting::quoted;
+
+const LOOKUP_MAX: Duration = Duration::from_secs(2);
+
+/// At most so many keys of processes are read for each rollout.
+const PAGE_KEYS: u64 = 100;
+
+/// The records of a rollout that has a `trying` or a `failed`.
+#[derive(Default)]
+pub(crate) struct UnfinishedRollout {
+    pub(crate) name: String,
+    /// Unknown if all its processes are of 0.5.0.
+    prefix: Option<String>,
+    records: RolloutRecords,
+}
+
+/// The rollouts that are halted, each with its `failed`.
+pub(crate) fn halted(client: &mut CliNodeClient) -> Vec<(UnfinishedRollout, RolloutRecord)> {
+    let deadline = Deadline::after(LOOKUP_MAX);
+    let mut halted = Vec::new();
+    for rollout in unfinished(client, deadline) {
+        let Some(failed) = rollout.records.failed.clone() else { continue };
+        // While no process runs, nobody deletes the record of an earlier state.
+        if rollout.has_changed_since(&failed, None, client, deadline) != Some(true) {
+            halted.push((rollout, failed));
+        }
+    }
+    halted
+}
+
+/// Warns of each halted rollout that has any of these keys. Call it before they are changed.
+pub(crate) fn warn_of_change(client: &mut CliNodeClient, keys: &[&str], output: &CliOutputStreams) {
+    for (rollout, failed) in halted(client) {
+        let Some(prefix) = &rollout.prefix else { continue };
+        if keys.iter().any(|key| key.starts_with(prefix)) {
+            output.note(&format!(
+                "warning: rollout {} is halted: {}; this change reaches the machines only if it \
+                 also removes that cause, which distdbctl wait rollout {} shows",
+                rollout.name,
+                failed.describe_failure(),
+                quoted(rollout.name.as_ref())
+            ));
+        }
+    }
+}
+
+/// Warns of each rollout whose last good state is lost, now that history begins at `floor`.
+pub(crate) fn warn_of_lost_states(
+    client: &mut CliNodeClient,
+    floor: u64,
+    output: &CliOutputStreams,
+) {
+    let deadline = Deadline::after(LOOKUP_MAX);
+    for rollout in unfinished(client, deadline) {
+        let Some(good) = rollout.records.good.as_ref().filter(|it| it.revision < floor) else {
+            continue;
+        };
+        let at = Some(Moment::Revision(floor));
+        if rollout.has_changed_since(good, at, client, deadline) != Some(false) {
+            let state = if rollout.records.failed.is_some() { "halted" } else { "under way" };
+            output.note(&format!(
+                "warning: rollout {} is {state}, and its last good revision, {}, is compacted; a \
+                 process that starts gets the current keys, so apply working ones before a \
+                 machine restarts",
+                rollout.name, good.revision
+            ));
+        }
+    }
+}
+
+impl UnfinishedRollout {
+    /// Whether the prefix had changed since the record, if that can be read.
+    fn has_changed_since(
+        &self,
+        record: &RolloutRecord,
+        at: Option<Moment>,
+        client: &mut CliNodeClient,
+        deadline: Deadline,
+    ) -> Option<bool> {
+        let prefix = record.prefix.as_ref().or(self.prefix.as_ref())?.clone();
+        let mut range = Range { prefix, at, keys_only: true, ..Range::new() };
+        let mut keys = 0;
+        loop {
+            let page = list(client, range.clone(), deadline)?;
+            if page.items.iter().any(|it| it.mod_revision > record.revision) {
+                return Some(true);
+            }
+            keys += page.items.len();
+            let Some(next) = page.next else { break };
+            range.start = Some(next.as_str().to_owned());
+        }
+        // A list is empty for a user without the permission.
+        (keys > 0 || record.keys == 0).then_some(keys != record.keys)
+    }
+}
+
+fn unfinished(client: &mut CliNodeClient, deadline: Deadline) -> Vec<UnfinishedRollout> {
+    let mut rollouts = BTreeMap::<String, UnfinishedRollout>::new();
+    let mut range = Range { prefix: ROLLOUTS.to_owned(), limit: Some(PAGE_KEYS), ..Range::new() };
+    while let Some(page) = list(client, range.clone(), deadline) {
+        for item in &page.items {
+            let Some((name, part)) = split(item.key.as_str()) else { continue };
+            let Some(record) = records::parse::<RolloutRecord>(item) else { continue };
+            let rollout = rollouts.entry(name.to_owned()).or_default();
+            name.clone_into(&mut rollout.name);
+            // `failed` sorts first.
+            rollout.prefix = rollout.prefix.take().or(record.prefix.clone());
+            match part {
+                "good" => rollout.records.good = Some(record),
+                "trying" => rollout.records.trying = Some(record),
+                "failed" => rollout.records.failed = Some(record),
+                _ => {}
+            }
+        }
+        let Some(last) = page.items.last().filter(|_| page.items.len() as u64 == PAGE_KEYS) else {
+            break;
+        };
+        range.start = Some(match split(last.key.as_str()) {
+            Some((name, part)) if part.starts_with(UNITS) => rollout::directory(name) + "~",
+            Some(_) | None => format!("{} ", last.key.as_str()),
+        });
+    }
+    let rollouts = rollouts.into_values();
+    rollouts.filter(|it| it.records.failed.is_some() || it.records.trying.is_some()).collect()
+}
+
+/// The name of a key's rollout, and the rest of the key.
+fn split(key: &str) -> Option<(&str, &str)> {
+    key.strip_prefix(ROLLOUTS)?.split_once('/')
+}
+
+fn list(client: &mut CliNodeClient, range: Range, deadline: Deadline) -> Option<List> {
+    let call = Call::new(Request::List(Range { read: Some(Read::Stale), ..range }));
+    decode::result(&client.call_once(&call, deadline).ok()?).ok()
+}

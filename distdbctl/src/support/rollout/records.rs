@@ -1,0 +1,141 @@
+//! The values of a rollout's keys, and the states of the prefix that they name.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+use common::key::Key;
+use common::ops::reply::Item;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::support::rollout;
+use crate::term::answer;
+use crate::term::error::CliError;
+use crate::term::quoting::quoted;
+
+/// The keys of a prefix at one revision. Two states are the same if their variables are.
+#[derive(Debug, Clone)]
+pub(crate) struct PrefixState {
+    pub(crate) prefix: String,
+    /// The revision that names it: that of its last change, where that is known.
+    pub(crate) revision: u64,
+    /// The revision of the last write to any of its keys. A deletion may be later.
+    pub(crate) written_at: u64,
+    pub(crate) values: BTreeMap<Key, Vec<u8>>,
+    pub(crate) variables: Result<BTreeMap<String, OsString>, CliError>,
+}
+
+impl PrefixState {
+    pub(crate) fn is_same_as(&self, other: &Self) -> bool {
+        self.variables == other.variables
+    }
+
+    pub(crate) fn to_record(&self) -> RolloutRecord {
+        RolloutRecord {
+            revision: self.revision,
+            keys: self.values.len(),
+            prefix: Some(self.prefix.clone()),
+            ..RolloutRecord::default()
+        }
+    }
+
+    /// Needs no history: if no key was written since, only a deletion could be a change.
+    pub(crate) fn is_unchanged_since(&self, record: &RolloutRecord) -> bool {
+        !record.is_foreign_to(&self.prefix)
+            && self.written_at <= record.revision
+            && self.values.len() == record.keys
+    }
+}
+
+/// Names a state. It has no hash of the values, against which a reader could test guesses.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RolloutRecord {
+    pub(crate) revision: u64,
+    /// The number of keys.
+    pub(crate) keys: usize,
+    /// Processes of 0.5.0 don't write it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) prefix: Option<String>,
+    /// The token of the lock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) turn: Option<u64>,
+    #[serde(rename = "where", skip_serializing_if = "Option::is_none")]
+    pub(crate) process: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) why: Option<String>,
+}
+
+impl RolloutRecord {
+    pub(crate) fn is_foreign_to(&self, prefix: &str) -> bool {
+        self.prefix.as_ref().is_some_and(|it| it != prefix)
+    }
+
+    /// What a `trying` becomes once its writer has lost the lock.
+    pub(crate) fn into_orphaned(self) -> Self {
+        Self { why: Some("the process died or lost contact during its turn".to_owned()), ..self }
+    }
+
+    /// What a `failed` says.
+    pub(crate) fn describe_failure(&self) -> String {
+        let process = self.process.as_deref().unwrap_or("?");
+        let why = self.why.as_deref().unwrap_or("?");
+        format!("revision {} failed on {process} ({why})", self.revision)
+    }
+
+    /// The same, with the name of the rollout and the ways out.
+    pub(crate) fn describe_halt(&self, name: &str) -> String {
+        let failure = self.describe_failure();
+        let key = quoted(format!("{}failed", rollout::directory(name)).as_ref());
+        format!(
+            "rollout {name} is halted: {failure}; change the keys, or retry with distdbctl delete \
+             {key}"
+        )
+    }
+}
+
+/// The three records. They change only by a compare-and-swap of all.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct RolloutRecords {
+    pub(crate) good: Option<RolloutRecord>,
+    pub(crate) trying: Option<RolloutRecord>,
+    pub(crate) failed: Option<RolloutRecord>,
+}
+
+impl RolloutRecords {
+    pub(crate) const NAMES: [&str; 3] = ["good", "trying", "failed"];
+
+    /// In the order of the names.
+    pub(crate) fn each(&self) -> [Option<&RolloutRecord>; 3] {
+        [&self.good, &self.trying, &self.failed].map(Option::as_ref)
+    }
+}
+
+/// The records as they were read.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct StoredRecords {
+    pub(crate) records: RolloutRecords,
+    /// The revision of each key, in the order of the names; 0 if it is absent.
+    pub(crate) mod_revisions: [u64; 3],
+}
+
+/// What a process says about itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ProcessReport {
+    /// The state that its command runs with, and who it is. `why` says why it is sick.
+    #[serde(flatten)]
+    pub(crate) runs: RolloutRecord,
+    pub(crate) health: ReportedHealth,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ReportedHealth {
+    Starting,
+    Healthy,
+    Sick,
+}
+
+/// The value of one of these keys. One that can't be parsed counts as absent.
+pub(crate) fn parse<T: DeserializeOwned>(item: &Item) -> Option<T> {
+    serde_json::from_slice(&answer::of(item).ok()?).ok()
+}
