@@ -164,3 +164,15 @@ keep_writing() {
     ctl member remove c1
     eventually explains a1 'check the disk and the links of c2'
 }
+
+@test "a stop does not wait for a frozen observer that the zones prefer" {
+    export DISTDB_HEARTBEAT_INTERVAL=500ms DISTDB_ELECTION_TIMEOUT=5s DISTDB_SEAT_AFTER=10m
+    start_zones a1 b1 c1 c2 a2
+    eventually is_healthy a1
+    kill_node c1
+    eventually sees_down a1 c1
+    kill -STOP "${pids[c2]}"
+    stop b1
+    kill_node c2
+    ctl --node a2 put after both
+}

@@ -52,17 +52,19 @@ pub(super) fn fact(status: &Status) -> Option<Fact> {
 /// What to do if that fact is a warning although all members work.
 pub(super) fn advice(status: &Status, impaired_spares: &[&NodeName]) -> Option<String> {
     fact(status).filter(|fact| !fact.ok)?;
+    let most = status.zones.iter().map(|zone| zone.voters.len()).max()?;
+    let lacking = status.zones.iter().filter(|zone| zone.voters.len() + 2 <= most);
+    let passed_over =
+        lacking.flat_map(|zone| &zone.members).filter(|it| impaired_spares.contains(it));
+    let names: Vec<_> = passed_over.map(NodeName::as_str).collect();
     let what = match (status.zones.len(), voters(status)) {
         (..3, _) => "add a member in a third zone, since one or two zones can't be made safe",
         (_, 1 | 2 | 4) => "use 3 or 5 voters (distdbctl member seats)",
-        (_, _) if !impaired_spares.is_empty() => {
-            let names: Vec<_> = impaired_spares.iter().map(|name| name.as_str()).collect();
-            &format!(
-                "check the disk and the links of {}: an observer with a slow disk, or without a \
+        (_, _) if !names.is_empty() => &format!(
+            "check the disk and the links of {}: an observer with a slow disk, or without a \
                  link to a voter, gets no vote for its zone",
-                names.join(", ")
-            )
-        }
+            names.join(", ")
+        ),
         (_, _) => "each zone needs enough members that may vote; they are promoted within seconds",
     };
     Some(format!("to tolerate the loss of a zone, {what}"))

@@ -30,7 +30,8 @@
 //!    two. Otherwise the successor is promoted, and then the voter with the worst claim is demoted.
 //!    A leader hands over instead of demoting itself.
 //! 4. **Trial.** A vote moves only after the successor and a majority of the next voters have
-//!    stored a recent entry. An idle disk may hang unnoticed.
+//!    stored a recent entry. An idle disk may hang unnoticed. In a stop, an observer that is
+//!    slow at it is impaired.
 //! 5. **Reservations.** A seat that was freed for a namesake is kept for it, except in a stop.
 //! 6. **Removal.** A non-voter that has been down for its `--forget-after` is removed.
 //! 7. **The leader's zone.** A leader outside it hands over to a firm volunteer from there.

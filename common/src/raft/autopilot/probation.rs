@@ -145,6 +145,10 @@ impl Probations {
         }
     }
 
+    pub(in crate::raft) fn has_lost_link_within(&self, now: Time, period: Duration) -> bool {
+        self.members.values().filter_map(|it| it.unlinked_at).any(|at| now.since(at) <= period)
+    }
+
     pub(in crate::raft) fn on_link_down(&mut self, now: Time, peer: NodeId, is_cut_off: bool) {
         let history = self.members.entry(peer).or_default();
         history.fit_since = None;

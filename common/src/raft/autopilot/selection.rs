@@ -96,7 +96,8 @@ pub(super) fn rank<'f, 'a>(
 ) -> Vec<&'f MemberStatus<'a>> {
     let mut members: Vec<_> = members.map(|it| (claim(facts, it, basis), it)).collect();
     members.sort_by_key(|(claim, it)| {
-        (*claim, it.seat, it.condition, Reverse((it.has_passed_trial, it.node)))
+        let has_failed = matches!(it.reliability, Reliability::Unreliable { .. });
+        (*claim, it.seat, it.condition, has_failed, Reverse((it.has_passed_trial, it.node)))
     });
     let mut counts: BTreeMap<Option<&str>, usize> = BTreeMap::new();
     let mut keyed = Vec::with_capacity(members.len());

@@ -1,6 +1,7 @@
 //! Describes the members to the autopilot.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use crate::identity::{NodeId, NodeName};
 use crate::ops::status::MemberProgress;
@@ -14,6 +15,9 @@ use crate::time::{Time, millis};
 /// A member of a version without health reports has not caught up if it lacks more entries.
 const UNREPORTED_LAG_MAX: u64 = 1_000;
 
+/// While a stop waits, an observer that needs longer for the trial counts as impaired.
+const HURRIED_TRIAL_MAX: Duration = Duration::from_millis(300);
+
 impl Raft {
     /// The facts if the cluster had these `members`.
     pub(super) fn facts<'a>(&'a self, now: Time, members: &'a Configuration) -> Facts<'a> {
@@ -25,7 +29,13 @@ impl Raft {
         };
         let trial = steering.and_then(|it| it.trial);
         let times = self.seat_times();
-        let impaired = self.impaired_members(members);
+        let mut impaired = self.impaired_members(members);
+        if let Some((entry, since)) = trial
+            && steering.is_some_and(|it| it.is_hurried)
+            && now.since(since) >= HURRIED_TRIAL_MAX
+        {
+            impaired.extend(members.spares().filter(|node| !self.has_stored(*node, entry)));
+        }
         let statuses = members.members().map(|(node, member)| {
             let condition = self.condition_of(now, node, impaired.contains(&node));
             let reliability = self.placement.probations.reliability(now, node);

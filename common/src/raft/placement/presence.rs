@@ -114,9 +114,11 @@ impl Raft {
         let members = self.configurations.latest();
         let is_reached = |voter| voter == self.config.node || self.is_connected(voter);
         // The only voter is always a majority, and a node whose disk hangs may drop sound links.
+        let have_all_links_ended = self.peers.is_empty()
+            && self.placement.probations.has_lost_link_within(now, self.config.election_timeout);
         let is_cut_off = !members.is_majority(is_reached)
-            || self.peers.is_empty()
-            || self.has_slow_disk(self.config.node);
+            || have_all_links_ended
+            || self.progress_of(self.config.node) == MemberProgress::Stalled;
         self.placement.probations.on_link_down(now, peer, is_cut_off);
         // This node's log may not have a new member yet.
         let is_known = |node| members.get(node).is_some() || self.peers.contains_key(&node);

@@ -119,6 +119,16 @@ fn among_equal_observers_the_first_to_pass_the_trial_is_promoted() {
     }
 }
 
+#[test]
+fn a_surplus_voter_is_one_that_has_failed_recently() {
+    for failed in 1..4 {
+        let mut facts = sound(&["a"; 4], 4);
+        facts.members[failed].reliability =
+            Reliability::Unreliable { left: Duration::from_secs(9), flaps: false };
+        assert_eq!(settle(&mut facts), [Step::Demote(NodeId(failed as u64))]);
+    }
+}
+
 /// Three seats. The first members vote, and the very first leads.
 fn sound(zones: &[&'static str], voters: usize) -> Facts<'static> {
     let members = zones.iter().enumerate().map(|(number, zone)| MemberStatus {
