@@ -1,5 +1,6 @@
 //! `compact`: deletes old history.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
@@ -13,7 +14,7 @@ use crate::support::prepared_request::PreparedRequest;
 use crate::support::rollout::halts;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::arguments::duration;
-use crate::term::client::{CliNodeClient, decode};
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
@@ -46,9 +47,17 @@ pub(crate) fn run(
     args: &CompactArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let reply: Compacted = decode::result(&compact(args)?.send(client)?)?;
-    halts::warn_of_lost_states(client, reply.floor, output);
-    output.answer(&to_output(reply))
+    let floor = Arc::new(OnceLock::new());
+    let seen = Arc::clone(&floor);
+    let request = PreparedRequest::new(compact(args)?.request, move |reply: Compacted| {
+        seen.get_or_init(|| reply.floor);
+        to_output(reply)
+    });
+    let exit = request.run(client, output)?;
+    if let Some(floor) = floor.get() {
+        halts::warn_of_lost_states(client, *floor, output);
+    }
+    Ok(exit)
 }
 
 fn to_output(reply: Compacted) -> CommandOutput<Compacted> {
