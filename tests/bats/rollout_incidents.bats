@@ -285,3 +285,66 @@ complete() {
     ctl --node ci wait rollout web
     runs_with a '1 bad 1 2'
 }
+
+@test "a second prefix has a halt of its own" {
+    start_machines a
+    halt
+    ctl put staging/V 1
+    background "$bin/distdbctl" exec staging/ --restart --rollout web -- sh service s 2>s.said
+    eventually has_record good/staging/
+    ctl put staging/V crash
+    all_say 'retry with distdbctl delete rollout/web/failed/staging/' s
+    runs_with s '1 crash 1'
+    runs_with a '1 bad 1'
+    expect 7 ctl wait rollout web
+    [[ $stderr == *"revision $bad failed"* ]]
+    ctl put staging/V 2
+    eventually runs_with s '1 crash 1 2'
+    refute has_record failed/staging/
+}
+
+@test "a machine in a crash loop starts with the repair" {
+    start_machines a
+    for runs in '1 1' '1 1 2'; do
+        # After this, an exit is none at the start.
+        touch sick.a
+        eventually shows 'current.sick'
+        rm sick.a
+        eventually shows 'current.healthy'
+        kill -KILL "$(service_of a)"
+        wait "${machines[a]}" || true
+        [ "$runs" = '1 1' ] || ctl put app/V 2
+        start_machine a
+        eventually runs_with a "$runs"
+        eventually shows 'current.healthy'
+    done
+    all_say 'keeps crashing here' a
+}
+
+@test "a unit that is killed twice as a whole after its turn halts the rollout" {
+    start_machines a
+    # The test waits for the lock after each turn, like a further machine.
+    ctl put app/V 2
+    for runs in '1 2' '1 2 1 2'; do
+        eventually runs_with a "$runs"
+        background "$bin/distdbctl" lock rollout/web/lock -- tail -f /dev/null
+        holder=$helper
+        eventually eval "ctl get rollout/web/units/crashes/$HOSTNAME | grep -q ${machines[a]}"
+        kill -KILL "${machines[a]}" "$(service_of a)"
+        wait "${machines[a]}" || true
+        kill "$holder"
+        refute has_record failed
+        start_machine a
+    done
+    expect 7 ctl wait rollout web --timeout "${WAIT_SECONDS_MAX}s"
+    [[ $stderr == *'killed twice after its turn'* ]]
+}
+
+@test "compact warns of a rollout that is unfinished while no process runs" {
+    start_machines a
+    stop_machine a
+    expect 0 ctl compact "$(ctl put other 1 -v)"
+    [ -z "$stderr" ]
+    expect 0 ctl compact "$(ctl put app/V 2 -v)"
+    [[ $stderr == *'rollout web is under way'* ]]
+}

@@ -4,8 +4,9 @@
 //! | key | value |
 //! |---|---|
 //! | `good`, `trying`, `failed` | a [record](records::RolloutRecord); without a lease |
+//! | `good/PREFIX` and so on | the same, for a prefix that finds another one's record there |
 //! | `units/LEASE` | a [process](records::ProcessReport); only for reports and warnings |
-//! | `units/killed/HOST` | for some minutes, the state with which a start was killed there |
+//! | `units/crashes/HOST` | for some minutes, a [count of crashes](records::CrashCount) |
 //!
 //! The lock `rollout/NAME/lock` orders the turns.
 
@@ -23,4 +24,9 @@ pub(crate) const UNITS: &str = "units/";
 /// `rollout/NAME/`.
 pub(crate) fn directory(name: &str) -> String {
     format!("{ROLLOUTS}{name}/")
+}
+
+/// The rest of a record's key, which names the prefix if the record is set `apart` for it.
+pub(crate) fn record_name(name: &str, apart: Option<&str>) -> String {
+    apart.map_or_else(|| name.to_owned(), |prefix| format!("{name}/{prefix}"))
 }

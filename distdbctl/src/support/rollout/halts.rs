@@ -21,9 +21,9 @@ const LOOKUP_MAX: Duration = Duration::from_secs(2);
 /// At most so many keys of processes are read for each rollout.
 const PAGE_KEYS: u64 = 100;
 
-/// The records of a rollout that has a `trying` or a `failed`.
+/// The records of a rollout, or those that are set apart for one of its prefixes.
 #[derive(Default)]
-pub(crate) struct UnfinishedRollout {
+pub(crate) struct ListedRollout {
     pub(crate) name: String,
     /// Unknown if all its processes are of 0.5.0.
     prefix: Option<String>,
@@ -31,10 +31,10 @@ pub(crate) struct UnfinishedRollout {
 }
 
 /// The rollouts that are halted, each with its `failed`.
-pub(crate) fn halted(client: &mut CliNodeClient) -> Vec<(UnfinishedRollout, RolloutRecord)> {
+pub(crate) fn halted(client: &mut CliNodeClient) -> Vec<(ListedRollout, RolloutRecord)> {
     let deadline = Deadline::after(LOOKUP_MAX);
     let mut halted = Vec::new();
-    for rollout in unfinished(client, deadline) {
+    for rollout in rollouts(client, deadline) {
         let Some(failed) = rollout.records.failed.clone() else { continue };
         // While no process runs, nobody deletes the record of an earlier state.
         if rollout.has_changed_since(&failed, None, client, deadline) != Some(true) {
@@ -67,12 +67,13 @@ pub(crate) fn warn_of_lost_states(
     output: &CliOutputStreams,
 ) {
     let deadline = Deadline::after(LOOKUP_MAX);
-    for rollout in unfinished(client, deadline) {
+    for rollout in rollouts(client, deadline) {
         let Some(good) = rollout.records.good.as_ref().filter(|it| it.revision < floor) else {
             continue;
         };
         let at = Some(Moment::Revision(floor));
-        if rollout.has_changed_since(good, at, client, deadline) != Some(false) {
+        let is_open = rollout.records.failed.is_some() || rollout.records.trying.is_some();
+        if rollout.has_changed_since(good, at, client, deadline).unwrap_or(is_open) {
             let state = if rollout.records.failed.is_some() { "halted" } else { "under way" };
             output.note(&format!(
                 "warning: rollout {} is {state}, and its last good revision, {}, is compacted; a \
@@ -84,7 +85,7 @@ pub(crate) fn warn_of_lost_states(
     }
 }
 
-impl UnfinishedRollout {
+impl ListedRollout {
     /// Whether the prefix had changed since the record, if that can be read.
     fn has_changed_since(
         &self,
@@ -110,14 +111,17 @@ impl UnfinishedRollout {
     }
 }
 
-fn unfinished(client: &mut CliNodeClient, deadline: Deadline) -> Vec<UnfinishedRollout> {
-    let mut rollouts = BTreeMap::<String, UnfinishedRollout>::new();
+fn rollouts(client: &mut CliNodeClient, deadline: Deadline) -> Vec<ListedRollout> {
+    let mut rollouts = BTreeMap::<(String, String), ListedRollout>::new();
     let mut range = Range { prefix: ROLLOUTS.to_owned(), limit: Some(PAGE_KEYS), ..Range::new() };
     while let Some(page) = list(client, range.clone(), deadline) {
         for item in &page.items {
             let Some((name, part)) = split(item.key.as_str()) else { continue };
             let Some(record) = records::parse::<RolloutRecord>(item) else { continue };
-            let rollout = rollouts.entry(name.to_owned()).or_default();
+            let (part, apart) = part.split_once('/').unwrap_or((part, ""));
+            let record = RolloutRecord { is_set_apart: !apart.is_empty(), ..record };
+            let apart = if RolloutRecords::NAMES.contains(&part) { apart } else { "" };
+            let rollout = rollouts.entry((name.to_owned(), apart.to_owned())).or_default();
             name.clone_into(&mut rollout.name);
             // `failed` sorts first.
             rollout.prefix = rollout.prefix.take().or(record.prefix.clone());
@@ -136,8 +140,7 @@ fn unfinished(client: &mut CliNodeClient, deadline: Deadline) -> Vec<UnfinishedR
             Some(_) | None => format!("{} ", last.key.as_str()),
         });
     }
-    let rollouts = rollouts.into_values();
-    rollouts.filter(|it| it.records.failed.is_some() || it.records.trying.is_some()).collect()
+    rollouts.into_values().collect()
 }
 
 /// The name of a key's rollout, and the rest of the key.

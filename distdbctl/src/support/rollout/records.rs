@@ -63,6 +63,9 @@ pub(crate) struct RolloutRecord {
     pub(crate) process: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) why: Option<String>,
+    /// Whether it was read from its prefix's own key, because another prefix has the usual one.
+    #[serde(skip)]
+    pub(crate) is_set_apart: bool,
 }
 
 impl RolloutRecord {
@@ -85,7 +88,9 @@ impl RolloutRecord {
     /// The same, with the name of the rollout and the ways out.
     pub(crate) fn describe_halt(&self, name: &str) -> String {
         let failure = self.describe_failure();
-        let key = quoted(format!("{}failed", rollout::directory(name)).as_ref());
+        let apart = self.prefix.as_deref().filter(|_| self.is_set_apart);
+        let key = rollout::directory(name) + &rollout::record_name("failed", apart);
+        let key = quoted(key.as_ref());
         format!(
             "rollout {name} is halted: {failure}; change the keys, or retry with distdbctl delete \
              {key}"
@@ -116,6 +121,33 @@ pub(crate) struct StoredRecords {
     pub(crate) records: RolloutRecords,
     /// The revision of each key, in the order of the names; 0 if it is absent.
     pub(crate) mod_revisions: [u64; 3],
+    /// Whether each is at its prefix's own key.
+    pub(crate) are_set_apart: [bool; 3],
+}
+
+/// The runs of one state that have ended badly on a host. A turn that has passed counts in advance,
+/// because a kill of the whole unit leaves nobody to count it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CrashCount {
+    pub(crate) state: RolloutRecord,
+    pub(crate) crashes: u32,
+}
+
+impl CrashCount {
+    /// One crash, such as a power loss, proves nothing.
+    pub(crate) const LOOP: u32 = 2;
+
+    pub(crate) fn is_loop_of(&self, state: &PrefixState) -> bool {
+        self.crashes >= Self::LOOP && self.state == state.to_record()
+    }
+}
+
+/// The value of a host's key.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct HostCrashes {
+    #[serde(flatten)]
+    pub(crate) count: CrashCount,
+    pub(crate) pid: u32,
 }
 
 /// What a process says about itself.

@@ -1,8 +1,11 @@
 //! Reads and writes the keys of one rollout in a cluster.
 
+use std::array;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStringExt;
+use std::path::Path;
+use std::process;
 use std::time::Duration;
 
 use common::key::Key;
@@ -20,7 +23,7 @@ use crate::support::job_flags::FirstReadFlags;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::support::operands;
 use crate::support::rollout::records::{
-    self, PrefixState, RolloutRecord, RolloutRecords, StoredRecords,
+    self, CrashCount, HostCrashes, PrefixState, RolloutRecord, RolloutRecords, StoredRecords,
 };
 use crate::support::rollout::view::{LockStatus, RolloutSource};
 use crate::support::rollout::{self, UNITS};
@@ -77,11 +80,16 @@ impl RolloutStore {
         arguments::key(OsStr::new(&format!("{}{name}", self.directory)))
     }
 
+    fn record_name(&self, name: &str, is_set_apart: bool) -> String {
+        rollout::record_name(name, is_set_apart.then_some(&self.prefix))
+    }
+
     /// The prefix and the records.
     pub(crate) fn to_watch(&self) -> Result<Vec<Selection>, CliError> {
         let mut selections = vec![Selection::Prefix(self.prefix.clone())];
         for name in RolloutRecords::NAMES {
             selections.push(Selection::Key(self.key(name)?));
+            selections.push(Selection::Key(self.key(&self.record_name(name, true))?));
         }
         Ok(selections)
     }
@@ -114,16 +122,19 @@ impl RolloutStore {
         naming.variables(&self.prefix, values, output)
     }
 
-    /// The state with which the last start on this host was killed.
-    pub(crate) fn read_kill(&mut self) -> Result<Option<RolloutRecord>, CliError> {
-        let key = self.kill_key()?;
+    /// What an earlier process on this host has counted. One that still runs is another unit.
+    pub(crate) fn read_crashes(&mut self) -> Result<Option<CrashCount>, CliError> {
+        let key = self.crash_key()?;
         let (_, items) = self.reader.read_apart(key.as_str(), None, None)?;
-        Ok(items.iter().find(|it| it.key == key).and_then(records::parse))
+        let stored = items.iter().find(|it| it.key == key).and_then(records::parse::<HostCrashes>);
+        let is_running =
+            |pid: u32| pid != process::id() && Path::new(&format!("/proc/{pid}")).exists();
+        Ok(stored.filter(|it| !is_running(it.pid)).map(|it| it.count))
     }
 
-    pub(crate) fn kill_key(&self) -> Result<Key, CliError> {
+    pub(crate) fn crash_key(&self) -> Result<Key, CliError> {
         let host = nix::unistd::gethostname().unwrap_or_default();
-        self.key(&format!("{UNITS}killed/{}", host.display()))
+        self.key(&format!("{UNITS}crashes/{}", host.display()))
     }
 
     /// Writes the records that differ. Returns false if another process was faster.
@@ -134,7 +145,7 @@ impl RolloutStore {
     ) -> Result<bool, CliError> {
         let mut txn = Txn::new();
         for (at, name) in RolloutRecords::NAMES.into_iter().enumerate() {
-            let key = self.key(name)?;
+            let key = self.key(&self.record_name(name, old.are_set_apart[at]))?;
             let target = Target::Mod(old.mod_revisions[at]);
             txn.compares.push(Compare { key: key.clone(), relation: Relation::Equal, target });
             let record = new.each()[at];
@@ -156,10 +167,21 @@ impl RolloutSource for RolloutStore {
         let (_, items) = self.reader.read_apart(&self.directory, Some(&end), None)?;
         let find =
             |name: &str| items.iter().find(|it| it.key.as_str()[self.directory.len()..] == *name);
-        let items = RolloutRecords::NAMES.map(find);
-        let [good, trying, failed] = items.map(|it| it.and_then(records::parse));
+        let are_set_apart = RolloutRecords::NAMES.map(|name| {
+            let usual = find(name).and_then(records::parse::<RolloutRecord>);
+            usual.is_some_and(|it| it.is_foreign_to(&self.prefix))
+                || find(&self.record_name(name, true)).is_some()
+        });
+        let items: [_; 3] = array::from_fn(|at| {
+            find(&self.record_name(RolloutRecords::NAMES[at], are_set_apart[at]))
+        });
+        let [good, trying, failed] = array::from_fn(|at| {
+            let record = items[at].and_then(records::parse)?;
+            Some(RolloutRecord { is_set_apart: are_set_apart[at], ..record })
+        });
         let mod_revisions = items.map(|it| it.map_or(0, |it| it.mod_revision));
-        Ok(StoredRecords { records: RolloutRecords { good, trying, failed }, mod_revisions })
+        let records = RolloutRecords { good, trying, failed };
+        Ok(StoredRecords { records, mod_revisions, are_set_apart })
     }
 
     fn read_state(&mut self, at: Option<u64>) -> Result<PrefixState, CliError> {

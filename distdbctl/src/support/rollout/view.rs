@@ -35,8 +35,6 @@ pub(crate) struct LockStatus {
 pub(crate) enum RecordSubject {
     Current,
     Outdated,
-    /// A state of another prefix, whose processes use the same name.
-    Foreign,
 }
 
 /// The parts are read in the order of the fields, so no record names a later state than `current`.
@@ -100,9 +98,6 @@ fn subject_of(
     current: &PrefixState,
 ) -> Result<Option<RecordSubject>, CliError> {
     let Some(record) = record else { return Ok(None) };
-    if record.is_foreign_to(&current.prefix) {
-        return Ok(Some(RecordSubject::Foreign));
-    }
     let state = state_of(source, Some(record), current)?;
     let is_current = state.is_some_and(|it| it.is_same_as(current));
     Ok(Some(if is_current { RecordSubject::Current } else { RecordSubject::Outdated }))

@@ -7,8 +7,7 @@
 //! # Rules
 //!
 //! 1. **A start** takes no lock. It uses `good`, or without one the current state. If the command
-//!    exits at its start, it gets the current state at once, unless that is halted. After an OOM
-//!    kill, systemd stops us, too: then the next start on this host gets it.
+//!    exits at its start, it gets the current state at once, unless that is halted.
 //! 2. **A turn.** A process queues for the lock if the current state is neither its own nor halted.
 //!    With the lock, it runs its check, looks again, writes `trying`, and restarts its command. The
 //!    turn passes once the check has passed for `--min-healthy`. It fails if the command can't
@@ -22,6 +21,9 @@
 //!    writer ends its turn alone, and replaces the record with its result when it can.
 //! 6. **`good`** becomes the current state when a healthy process runs it, and nobody else wants
 //!    the lock. It moves back only if a turn fails for the state that it names.
+//! 7. **A crash loop** is two crashes with one state on a host, or an OOM kill at the start. With
+//!    `good`, the next process counts as sick, and starts with the current state unless that is
+//!    halted. With a state that has only passed its turns, it writes `failed`.
 //!
 //! ```text
 //!  process                                       cluster
@@ -45,6 +47,7 @@
 //! - An exit after a turn is recorded only if there is contact within a few seconds.
 
 mod bookkeeping;
+mod crashes;
 mod health;
 mod machine;
 mod messages;
@@ -99,7 +102,8 @@ pub(super) fn run(
     let mut store = RolloutStore::new(name, prefix, Some(args.naming.clone()), reader)?;
     let Hello { node, .. } = store.client().call(&Request::Hello)?;
     let view = RolloutView::read_for_start(&mut store)?;
-    let (own, note) = start::first_state(name, &view, store.read_kill()?.as_ref());
+    let crashes = store.read_crashes()?;
+    let (own, note) = start::first_state(name, &view, crashes.as_ref());
     if let Some(note) = note {
         output.note(&note);
     }
@@ -107,7 +111,7 @@ pub(super) fn run(
     let changes = KeyChangeWatcher::new(globals, store.to_watch()?)?;
     let variables = store.variables(&own.values, output)?;
     let lock_name = store.key("lock")?;
-    let kill_key = store.kill_key()?;
+    let crash_key = store.crash_key()?;
     let client = store.client().another();
     let bell = EventBell::new()?;
     let signals = UnixSignalReader::catch()?;
@@ -132,7 +136,8 @@ pub(super) fn run(
         bell,
         client,
         lock_name,
-        kill_key,
+        crash_key,
+        crash_writer: None,
         lock: None,
         awaited: Vec::new(),
     };
@@ -142,7 +147,7 @@ pub(super) fn run(
         process: format!("{}:{} at {node}", host.display(), std::process::id()),
         limits: HealthLimits { min_healthy: args.min_healthy, check_timeout: args.check_timeout },
     };
-    driver.drive(RolloutMachine::new(Time::default(), settings, own, view))
+    driver.drive(RolloutMachine::new(Time::default(), settings, own, view, crashes))
 }
 
 /// Turns what happens into events, and carries out the actions.
@@ -164,7 +169,8 @@ struct RolloutDriver<'a> {
     bell: EventBell,
     client: CliNodeClient,
     lock_name: Key,
-    kill_key: Key,
+    crash_key: Key,
+    crash_writer: Option<JoinHandle<()>>,
     lock: Option<LockThread>,
     /// The threads for which our exit waits, such as those of earlier claims.
     awaited: Vec<JoinHandle<()>>,
@@ -186,13 +192,12 @@ impl RolloutDriver<'_> {
                     RolloutAction::Try(state) => self.try_state(&state),
                     RolloutAction::Restart(state) => self.restart(&state),
                     RolloutAction::Report(report) => self.reporter.report(report),
-                    RolloutAction::RememberKill(record) => {
+                    RolloutAction::CountCrashes(count) => {
                         let client = self.client.another();
-                        self.awaited.push(threads::remember_kill(
-                            client,
-                            self.kill_key.clone(),
-                            record,
-                        ));
+                        let key = self.crash_key.clone();
+                        let previous = self.crash_writer.take();
+                        self.crash_writer =
+                            Some(threads::count_crashes(client, key, count, previous));
                     }
                     RolloutAction::Note(message) => self.output.note(&message),
                     RolloutAction::Exit => return self.leave(),
@@ -297,7 +302,7 @@ impl RolloutDriver<'_> {
         self.unlock();
         let began = Instant::now();
         let reporter = self.reporter.close();
-        let limits = self.awaited.iter().map(|it| (it, LEAVE_MAX));
+        let limits = self.awaited.iter().chain(&self.crash_writer).map(|it| (it, LEAVE_MAX));
         for (thread, limit) in limits.chain([(&reporter, UNLIST_MAX)]) {
             while !thread.is_finished() && began.elapsed() < limit {
                 thread::sleep(LOOK_PAUSE);

@@ -129,9 +129,12 @@ impl RolloutReader {
         {
             halt.get_or_insert(orphan.clone().into_orphaned());
         }
+        // A process of 0.5.0, which records no prefix, moves `good` after the first turn.
+        let is_early = view.records().good.as_ref().is_some_and(|it| it.prefix.is_none())
+            && view.lock.token.is_some();
         report.state = if halt.is_some() {
             RolloutProgress::Halted
-        } else if view.is_good(&view.current) {
+        } else if view.is_good(&view.current) && !is_early {
             RolloutProgress::Complete
         } else {
             RolloutProgress::Running

@@ -8,15 +8,16 @@ use nix::sys::signal::Signal;
 
 use crate::cmd::jobs::exec::command::{KEPT, usable};
 use crate::cmd::jobs::exec::rollout::bookkeeping::{self, ProcessFacts, RolloutTurn, TurnResult};
+use crate::cmd::jobs::exec::rollout::crashes::CrashCounter;
 use crate::cmd::jobs::exec::rollout::health::{CommandHealth, HealthLimits, HealthVerdict};
 use crate::cmd::jobs::exec::rollout::messages::{
     RolloutAction, RolloutEvent, StoreReply, StoreRequest,
 };
 use crate::cmd::jobs::exec::updates::{RETRY_PAUSE, SETTLE};
 use crate::support::rollout::records::{
-    PrefixState, ProcessReport, ReportedHealth, RolloutRecord, RolloutRecords,
+    CrashCount, PrefixState, ProcessReport, ReportedHealth, RolloutRecord, RolloutRecords,
 };
-use crate::support::rollout::view::{RecordSubject, RolloutView};
+use crate::support::rollout::view::RolloutView;
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 
@@ -93,6 +94,7 @@ pub(super) struct RolloutMachine {
     own_turn: Option<RolloutTurn>,
     command: CommandPhase,
     health: CommandHealth,
+    crashes: CrashCounter,
     /// An exit before this time is one at the first start. `None` until the first verdict.
     start_ends_at: Option<Time>,
     signalled_at: Option<Time>,
@@ -120,6 +122,7 @@ impl RolloutMachine {
         settings: RolloutSettings,
         own: PrefixState,
         view: RolloutView,
+        crashes: Option<CrashCount>,
     ) -> Self {
         Self {
             was_own_good: view.is_good(&own) || view.good.is_none() && view.halt().is_none(),
@@ -127,6 +130,7 @@ impl RolloutMachine {
             own_turn: None,
             command: CommandPhase::Running,
             health: CommandHealth::new(settings.limits, now),
+            crashes: CrashCounter::new(crashes, now),
             start_ends_at: None,
             signalled_at: None,
             phase: TurnPhase::Idle,
@@ -221,6 +225,7 @@ impl RolloutMachine {
 
     fn on_view(&mut self, now: Time, view: RolloutView) {
         self.learn(now, view);
+        self.blame_vanished_processes(now);
         let wanted = bookkeeping::wanted_records(&self.view, self.facts(now));
         if wanted != *self.view.records() {
             if let Some(unrecorded) = &mut self.unrecorded {
@@ -266,13 +271,40 @@ impl RolloutMachine {
         if view.is_good(&self.own) {
             self.was_own_good = true;
             self.own_turn = None;
+            self.take_back_crash();
         }
-        let is_healthy = self.health.is_healthy();
+        let is_healthy = self.is_sound(now);
         self.postponed.take_if(|(turn, until)| {
             let has_recovered = is_healthy && !turn.was_healthy;
             has_recovered || now >= *until || !turn.state.is_same_as(&view.current)
         });
         self.view = view;
+    }
+
+    /// Earlier processes here have passed the current state, and were then killed with their unit.
+    fn blame_vanished_processes(&mut self, now: Time) {
+        let state = &self.view.current;
+        if self.crashes.has_looped_with(state)
+            && !self.view.is_good(state)
+            && self.unrecorded.is_none()
+        {
+            let turn = RolloutTurn { token: 0, state: state.clone(), was_healthy: true };
+            let why = "the whole unit was killed twice after its turn".to_owned();
+            self.record(now, turn, TurnResult::ExitedLater { why });
+            self.crashes.forget();
+            self.actions.push(RolloutAction::CountCrashes(None));
+        }
+    }
+
+    fn take_back_crash(&mut self) {
+        if mem::take(&mut self.crashes.is_in_advance) {
+            self.actions.push(RolloutAction::CountCrashes(None));
+        }
+    }
+
+    /// Whether a failure in a turn would be the fault of the new state.
+    fn is_sound(&self, now: Time) -> bool {
+        self.health.is_healthy() && !self.crashes.is_looping(now, &self.own)
     }
 
     fn facts(&self, now: Time) -> ProcessFacts<'_> {
@@ -370,7 +402,12 @@ impl RolloutMachine {
         }
         let trying = Some(bookkeeping::marker(&turn.state, Some(token), &self.settings.process));
         self.phase = TurnPhase::Announcing(turn);
-        self.replace_records(now, RolloutRecords { trying, ..self.view.records().clone() });
+        let mut records = RolloutRecords { trying, ..self.view.records().clone() };
+        // The change has come before the first state was recorded, and a restart needs that.
+        if records.good.is_none() && self.was_own_good {
+            records.good = Some(self.own.to_record());
+        }
+        self.replace_records(now, records);
     }
 
     fn begin_turn(&mut self, now: Time, turn: RolloutTurn) {
@@ -413,7 +450,7 @@ impl RolloutMachine {
         let has_verdict = self.health.verdict().is_some();
         match &self.phase {
             TurnPhase::Checking(since) if has_verdict && self.health.was_checked_since(*since) => {
-                self.phase = TurnPhase::Deciding { was_healthy: self.health.is_healthy() };
+                self.phase = TurnPhase::Deciding { was_healthy: self.is_sound(now) };
                 self.look_by(now);
             }
             TurnPhase::Trying(_) if self.turn_ends_at().is_some_and(|at| at <= now) => {
@@ -468,6 +505,10 @@ impl RolloutMachine {
         self.own = turn.state.clone();
         self.was_own_good = false;
         self.own_turn = Some(turn.clone());
+        if turn.was_healthy {
+            self.crashes.is_in_advance = true;
+            self.actions.push(RolloutAction::CountCrashes(Some(self.crashes.one_more(&self.own))));
+        }
         self.conclude(now, turn, TurnResult::Harmless);
     }
 
@@ -480,7 +521,7 @@ impl RolloutMachine {
 
     fn fail_turn(&mut self, now: Time, why: String) {
         let turn = self.running_turn();
-        if !turn.was_healthy || self.view.failed == Some(RecordSubject::Foreign) {
+        if !turn.was_healthy {
             self.postponed = Some((turn.clone(), now + RETRY_TURN_AFTER));
         }
         let previous = self.was_own_good.then(|| self.own.to_record());
@@ -528,14 +569,19 @@ impl RolloutMachine {
                 self.record(now, turn, TurnResult::ExitedLater { why });
             }
         }
+        self.take_back_crash();
         let is_at_start = self.start_ends_at.is_none_or(|at| now < at);
         if is_at_start && !is_signalled && code != CliExitCode::DONE {
             self.command = CommandPhase::AwaitingRepair(now + LEAVE_MAX);
             self.look_by(now);
             return;
         }
-        if is_at_start && was_killed && self.may_take_current() {
-            self.actions.push(RolloutAction::RememberKill(self.own.to_record()));
+        if is_failure && code != CliExitCode::DONE && self.view.is_good(&self.own) {
+            let mut count = self.crashes.one_more(self.view.good.as_ref().unwrap_or(&self.own));
+            if is_at_start {
+                count.crashes = CrashCount::LOOP;
+            }
+            self.actions.push(RolloutAction::CountCrashes(Some(count)));
         }
         self.command = CommandPhase::Exited(now + LEAVE_MAX);
     }

@@ -1,7 +1,7 @@
 //! What goes into the state machine, and what comes out of it.
 
 use crate::support::rollout::records::{
-    PrefixState, ProcessReport, RolloutRecord, RolloutRecords, StoredRecords,
+    CrashCount, PrefixState, ProcessReport, RolloutRecords, StoredRecords,
 };
 use crate::support::rollout::view::RolloutView;
 use crate::term::error::CliError;
@@ -43,8 +43,8 @@ pub(super) enum RolloutAction {
     /// event.
     Restart(PrefixState),
     Report(ProcessReport),
-    /// We must exit, so the next start on this host has to avoid this state.
-    RememberKill(RolloutRecord),
+    /// Replaces or deletes the count for the next start on this host.
+    CountCrashes(Option<CrashCount>),
     Note(String),
     Exit,
 }

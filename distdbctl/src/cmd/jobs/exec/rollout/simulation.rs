@@ -36,5 +36,6 @@ fn rollouts_keep_their_properties() {
         fleet.end_faults();
         fleet.check_outcome();
         fleet.repair();
+        fleet.repair_crash_loop();
     }
 }

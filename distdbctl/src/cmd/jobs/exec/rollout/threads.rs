@@ -8,7 +8,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use common::key::Key;
-use common::ops::keys::Put;
+use common::ops::keys::{Put, Selection};
 use common::ops::locks::{LeaseGrant, Sharing};
 use common::ops::reply::Lease;
 use common::ops::request::Request;
@@ -26,7 +26,7 @@ use crate::support::locking::claim::{LockClaimOutcome, PendingLockClaim};
 use crate::support::locking::held_lease::HeldLease;
 use crate::support::locking::{self, LockSpec};
 use crate::support::operands;
-use crate::support::rollout::records::RolloutRecord;
+use crate::support::rollout::records::{CrashCount, HostCrashes, RolloutRecord};
 use crate::support::rollout::store::RolloutStore;
 use crate::support::rollout::view::RolloutView;
 use crate::term::client::CliNodeClient;
@@ -37,7 +37,7 @@ use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 const EVENTS_MAX: usize = 2;
 
 /// Longer than a supervisor usually waits before a restart.
-const KILL_MEMORY: Duration = Duration::from_secs(600);
+const CRASH_MEMORY: Duration = Duration::from_secs(600);
 
 /// Wakes the main thread for the events of all others.
 #[derive(Clone)]
@@ -117,21 +117,29 @@ pub(super) fn serve_requests(
     (sender, events)
 }
 
-/// Stores the state with which the command was killed at its start. If that fails, the next start
-/// is killed, too, and tries again.
-pub(super) fn remember_kill(
+/// Stores or deletes the count, after the `previous` such thread. If that fails, a loop is found
+/// one crash later.
+pub(super) fn count_crashes(
     mut client: CliNodeClient,
     key: Key,
-    record: RolloutRecord,
+    count: Option<CrashCount>,
+    previous: Option<JoinHandle<()>>,
 ) -> JoinHandle<()> {
-    let mut store = move || {
-        let grant = Request::LeaseGrant(LeaseGrant::new(millis(KILL_MEMORY)));
+    let store = move || {
+        let Some(count) = count else {
+            return client.call::<IgnoredAny>(&Request::delete(Selection::Key(key)));
+        };
+        let grant = Request::LeaseGrant(LeaseGrant::new(millis(CRASH_MEMORY)));
         let lease = Some(client.call::<Lease>(&grant)?.lease);
-        let value = serde_json::to_vec(&record).expect("a record serializes");
-        let put = Put::new(key.clone(), operands::checked_value(value)?);
+        let value = HostCrashes { count, pid: std::process::id() };
+        let value = serde_json::to_vec(&value).expect("a count serializes");
+        let put = Put::new(key, operands::checked_value(value)?);
         client.call::<IgnoredAny>(&Request::Put(Put { lease, ..put }))
     };
-    thread::spawn(move || drop(store()))
+    thread::spawn(move || {
+        drop(previous.map(JoinHandle::join));
+        drop(store());
+    })
 }
 
 /// One claim to the lock, which a thread makes and keeps alive.

@@ -24,6 +24,8 @@ pub(super) struct ObservedProcess {
     has_check_passed: bool,
     has_check_ever_passed: bool,
     has_restarted: bool,
+    /// Whether its host was in a crash loop. Then it may count as sick although its check passes.
+    has_looped: bool,
     /// Its last turn: the state, and whether the check passed before.
     turn: Option<(ModelSettings, bool)>,
     is_in_turn: bool,
@@ -69,8 +71,21 @@ impl SimulatedFleet {
         if let Some((settings, true)) = observed.turn
             && (observed.is_in_turn && !process.is_signalled || settings == process.settings)
             && !was_good(settings)
+            && !observed.has_looped
         {
             observed.failure = Some((settings, now));
+        }
+    }
+
+    fn looping_state(&self, at: usize) -> Option<ModelSettings> {
+        let count = self.machines[at].crashes.as_ref().filter(|it| it.crashes >= 2)?;
+        Some(self.store.at(count.state.revision))
+    }
+
+    pub(super) fn observe_start(&self, at: usize) -> ObservedProcess {
+        ObservedProcess {
+            has_looped: self.looping_state(at).is_some(),
+            ..ObservedProcess::default()
         }
     }
 
@@ -79,8 +94,7 @@ impl SimulatedFleet {
             assert_eq!(settings, self.store.current());
             self.checker.once_good.insert(settings);
         } else if Some(settings) != self.store.good() {
-            let killed = self.machines[at].killed.as_ref().map(|it| self.store.at(it.revision));
-            assert_eq!(killed, self.store.good(), "1: a start has not used good");
+            assert_eq!(self.looping_state(at), self.store.good(), "1: a start has not used good");
             assert!(!self.store.is_halted(), "1: a start uses a halted state");
         }
     }
@@ -95,7 +109,7 @@ impl SimulatedFleet {
             | RolloutAction::Lock
             | RolloutAction::Check
             | RolloutAction::Report(_)
-            | RolloutAction::RememberKill(_)
+            | RolloutAction::CountCrashes(_)
             | RolloutAction::Note(_) => {}
         }
     }
@@ -123,6 +137,7 @@ impl SimulatedFleet {
         let process = self.process(at);
         let observed = &mut process.observed;
         match observed.turn.take().filter(|_| observed.is_in_turn) {
+            Some((_, true)) if observed.has_looped => {}
             Some((settings, true)) => observed.failure = Some((settings, now)),
             Some((_, false)) => {
                 assert!(process.run.is_none(), "3: {at} was sick, and refuses a change");
@@ -158,9 +173,12 @@ impl SimulatedFleet {
             assert!(is_orphan || !was_sick, "3: {at} was sick, and halts the others");
             assert!(self.store.is_change(failed.revision), "failed names no change: {failed:?}");
         }
+        let is_first_turn = old.trying.is_none() && new.trying.is_some() && !observed.has_restarted;
+        let is_first_state = self.store.past().len() == 2;
+        assert!(!is_first_turn || !is_first_state || new.good.is_some(), "1: a turn without good");
         let before = old.good.as_ref().map(|it| self.store.at(it.revision));
         let Some(good) = self.store.good().filter(|it| Some(*it) != before) else { return };
-        if new.failed.is_some() {
+        if new.failed.is_some() || new.trying.is_some() {
             assert!(self.checker.once_good.contains(&good), "1: good moves back to {good:?}");
         } else {
             assert_eq!(observed.saw, Some((good, false)), "1: good moves early");

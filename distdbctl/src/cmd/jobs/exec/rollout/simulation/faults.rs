@@ -66,6 +66,23 @@ impl SimulatedFleet {
         self.check_outcome();
     }
 
+    /// The good state begins to exhaust a shared database, so that all commands crash while any
+    /// has that state. A working change still reaches everybody.
+    pub(super) fn repair_crash_loop(&mut self) {
+        let Some(good) = self.store.good().filter(|it| *it == self.store.current()) else { return };
+        self.exhausting = Some(good);
+        for at in 0..self.machines.len() {
+            if let Some(run) = self.machines[at].process.as_ref().and_then(|it| it.run) {
+                let delay = self.up_to(10_000);
+                self.after(delay, at, MachineOccurrence::Exit(run, 1));
+            }
+        }
+        self.run_for(Duration::from_secs(60));
+        self.change_to(ServiceBehavior::Works);
+        self.let_all_take_turns();
+        self.check_all_repaired();
+    }
+
     fn let_all_take_turns(&mut self) {
         let turn = self.limits.check_timeout.max(self.limits.min_healthy) + Duration::from_secs(5);
         let turns = u32::try_from(self.machines.len()).unwrap() + 2;
@@ -181,6 +198,10 @@ impl SimulatedFleet {
 
     /// When and how a command that starts now exits.
     pub(super) fn draw_crash(&mut self, settings: ModelSettings) -> Option<(Duration, u8)> {
+        let mut processes = self.machines.iter().filter_map(|it| it.process.as_ref());
+        if processes.any(|it| Some(it.settings) == self.exhausting) {
+            return Some((Duration::from_secs(10), 1));
+        }
         match self.behaviors[settings.value] {
             ServiceBehavior::Exits(lifetime, code) => Some((lifetime, code)),
             ServiceBehavior::ExitsUntil(end) => (self.now < end).then(|| (self.up_to(500), 1)),

@@ -17,7 +17,7 @@ use crate::cmd::jobs::exec::rollout::simulation::checks::{ObservedProcess, Prope
 use crate::cmd::jobs::exec::rollout::simulation::faults::ServiceBehavior;
 use crate::cmd::jobs::exec::rollout::simulation::store::{ModelClaim, ModelSettings, ModelStore};
 use crate::cmd::jobs::exec::rollout::start;
-use crate::support::rollout::records::RolloutRecord;
+use crate::support::rollout::records::{CrashCount, RolloutRecord};
 use crate::support::rollout::view::RolloutView;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
@@ -66,7 +66,7 @@ pub(super) struct SimulatedMachine {
     pub(super) frozen_until: Time,
     pub(super) cut_until: Time,
     pub(super) start_time: Duration,
-    pub(super) killed: Option<RolloutRecord>,
+    pub(super) crashes: Option<CrashCount>,
 }
 
 pub(super) struct SimulatedFleet {
@@ -78,6 +78,8 @@ pub(super) struct SimulatedFleet {
     /// By the value of the settings.
     pub(super) behaviors: Vec<ServiceBehavior>,
     pub(super) dependency_down_until: Time,
+    /// While any machine has these settings, all commands crash.
+    pub(super) exhausting: Option<ModelSettings>,
     pub(super) checker: PropertyChecker,
     agenda: BTreeMap<(Time, u64), (usize, MachineOccurrence)>,
     /// When the claims end that nobody renews.
@@ -101,6 +103,7 @@ impl SimulatedFleet {
             machines: Vec::new(),
             behaviors: Vec::new(),
             dependency_down_until: Time::default(),
+            exhausting: None,
             checker: PropertyChecker::default(),
             agenda: BTreeMap::new(),
             lapses: BTreeMap::new(),
@@ -214,18 +217,20 @@ impl SimulatedFleet {
 
     fn boot(&mut self, at: usize) {
         let view = RolloutView::read_for_start(&mut self.store).unwrap();
-        let (own, _) = start::first_state("web", &view, self.machines[at].killed.as_ref());
+        let crashes = self.machines[at].crashes.clone();
+        let (own, _) = start::first_state("web", &view, crashes.as_ref());
         if own.variables.is_err() {
             return self.after(RESTART_PAUSE, at, MachineOccurrence::Boot);
         }
         let settings = ModelSettings::of(&own);
         self.show(("boot", at, settings));
         self.check_boot(at, settings, view.good.is_none());
+        let observed = self.observe_start(at);
         let name = "web".to_owned();
         let options = RolloutSettings { name, process: at.to_string(), limits: self.limits };
         self.machines[at].process = Some(SimulatedProcess {
-            machine: RolloutMachine::new(self.now, options, own, view),
-            observed: ObservedProcess::default(),
+            machine: RolloutMachine::new(self.now, options, own, view, crashes),
+            observed,
             known: None,
             claim: None,
             run: None,
@@ -276,10 +281,12 @@ impl SimulatedFleet {
                     self.start_command(at, ModelSettings::of(&state));
                     outcome = Some(RolloutEvent::Restarted);
                 }
-                RolloutAction::RememberKill(record) => {
-                    self.machines[at].killed = Some(record).filter(|_| self.has_contact(at));
+                RolloutAction::CountCrashes(count) if self.has_contact(at) => {
+                    self.machines[at].crashes = count;
                 }
-                RolloutAction::Report(_) | RolloutAction::Note(_) => {}
+                RolloutAction::CountCrashes(_)
+                | RolloutAction::Report(_)
+                | RolloutAction::Note(_) => {}
                 RolloutAction::Exit => {
                     self.release(at);
                     return self.end_process(at, RESTART_PAUSE);
