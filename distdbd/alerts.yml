@@ -48,7 +48,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} agents are away. See distdbctl member agents, and start or revoke them."
+          summary: "{{ $value }} agents are away. See distdbctl member agents and distdbctl explain, and start or revoke them."
 
       - alert: DistdbPeerBehind
         expr: distdb_peer_lag_writes > 10000

@@ -7,7 +7,8 @@
 //! and its [`timeline`] says what it can restore. The [`builder`] makes a backup from data that
 //! comes from elsewhere.
 //!
-//! A backup contains no private keys, members or invitations.
+//! A backup contains no private keys, members or invitations. Of the agents, it has only the names
+//! and the roles.
 //!
 //! # Invariants
 //!
@@ -26,6 +27,7 @@ pub mod directory;
 pub mod follow;
 pub mod format;
 mod restore;
+mod retention;
 mod section;
 mod seek;
 #[cfg(test)]
@@ -48,6 +50,7 @@ use crate::backup::format::{
 };
 use crate::identity::{ClusterId, NodeName};
 use crate::key::Key;
+use crate::kv::agents::BackedUpAgent;
 use crate::kv::journal;
 use crate::kv::state::State;
 use crate::kv::state::part::Part;
@@ -55,6 +58,7 @@ use crate::modes::Mode;
 use crate::ops::backup::Backup;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::raft_mode::compacted;
+use crate::term::Stamp;
 use crate::{broadcast, causal};
 
 /// All that a node holds at one moment. It shares its data with the node.
@@ -77,6 +81,10 @@ impl Contents {
     /// Equal for equal keys, values, leases, locks, modes and rules, in whichever cluster.
     pub fn hash(&self) -> u64 {
         hash_of(self.tables_hash(), self.state.store.hash(), self.other_hashes())
+    }
+
+    fn agents(&self) -> Vec<BackedUpAgent> {
+        self.state.agents.backed_up(Stamp { log_ms: self.state.log_ms, unix_ms: self.unix_ms })
     }
 
     fn tables_hash(&self) -> u64 {
@@ -127,7 +135,8 @@ impl Contents {
             head.history.0 = head.revision + 1;
             head.counts.changes = 0;
         }
-        let mut writer = BackupSectionWriter::begin(&head, detail, out)?;
+        let agents = Some(self.agents()).filter(|it| !it.is_empty());
+        let mut writer = BackupSectionWriter::begin(&head, detail, agents.as_deref(), out)?;
         let keys = self.state.store.iter().map(|(key, item)| Part::Key(key.clone(), item.clone()));
         let history = has_history.then(|| self.state.history.kept().map(Part::Change));
         writer.add(keys.chain(history.into_iter().flatten()).map(BackupSectionItem::Part))?;

@@ -14,6 +14,7 @@ mod member_search;
 pub(crate) mod member_side;
 mod stream;
 mod tunnel;
+mod turned_away;
 mod uplink;
 #[cfg(test)]
 mod wire_tests;

@@ -16,6 +16,7 @@ use std::time::Duration;
 use clap::{FromArgMatches, Parser, ValueEnum};
 use common::config::{Keeping, Policy, Profile, Seating, VotingSettings};
 use common::identity::NodeName;
+use common::kv::revision_jump::REVISION_ABOVE_MAX;
 use common::modes::Mode;
 use common::ops::keys::Moment;
 use common::ops::placement::read_zone;
@@ -109,6 +110,11 @@ pub(crate) struct DaemonArgs {
     /// 2026-01-31T12:00:00Z or @SECONDS; without a zone, UTC [default: the newest]
     #[arg(long, env = "DISTDB_AT", value_name = "MOMENT", allow_hyphen_values = true, value_parser = moment)]
     pub(crate) at: Option<Moment>,
+
+    /// With --restore or recover: continue above this revision, the highest that clients have seen
+    #[arg(long, env = "DISTDB_REVISION_ABOVE", value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u64).range(..=REVISION_ABOVE_MAX))]
+    pub(crate) revision_above: Option<u64>,
 
     /// Exit after restoring and verifying the backup
     #[arg(long, env = "DISTDB_RESTORE_ONLY", value_parser = switch)]

@@ -6,6 +6,7 @@
 pub(crate) mod check_config;
 pub(crate) mod recover;
 pub(crate) mod restore;
+mod seed_check;
 
 use std::fs::File;
 use std::path::Path;
@@ -14,7 +15,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context, anyhow};
 use common::config::{Config, Keeping, Profile};
 use common::identity::ClusterId;
-use common::kv::revision_jump::RESTORE_PAUSE;
+use common::kv::revision_jump::{RESTORE_PAUSE, wait_for_gap};
 use common::node::files::{RECORD, Scanned, Storage};
 use common::node::{Identity, Node, ReplayError};
 use common::sizes::{LOG_KEPT_BYTES, SEGMENT_BYTES_MIN};
@@ -47,9 +48,13 @@ fn unix_us() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, micros)
 }
 
-/// The time for a revision that is to be used.
-fn unix_us_after_pause() -> u64 {
-    std::thread::sleep(RESTORE_PAUSE);
+/// The time for a revision that is to be used, and that leaves a gap after `reached`.
+fn unix_us_after_pause(reached: u64) -> u64 {
+    let wait = wait_for_gap(reached, unix_us());
+    if wait > RESTORE_PAUSE {
+        tracing::info!("waiting {} s, as the revision has only just jumped", wait.as_secs() + 1);
+    }
+    std::thread::sleep(wait + RESTORE_PAUSE);
     unix_us()
 }
 

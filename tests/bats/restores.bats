@@ -1,6 +1,6 @@
 #!/usr/bin/env bats
 # Revisions, fencing tokens and lease ids never repeat, through any restores and recoveries. The
-# revisions then have 16 digits.
+# revisions then have 14 digits, unless they had more.
 
 load common
 load etcd
@@ -63,7 +63,7 @@ is_followed() {
         use later
         is_lost "$seen"
         [ "$(ctl get k --rev "$(head -n 1 revisions)")" = monday ]
-        (($(revision) < ${EPOCHREALTIME/[.,]/}))
+        (($(revision) < 10 ** 13 + (${EPOCHREALTIME/[.,]/} - 1767225600 * 10 ** 6) / 10))
     done
     refute grep clock node1.log
 }
@@ -147,7 +147,7 @@ is_followed() {
 @test "a revision of 16 digits is never read as a time, or rounded" {
     start_single
     ctl backup empty
-    restore empty
+    restore empty --revision-above $((10 ** 15))
     ctl put k old
     old=$(revision)
     ctl put k new
@@ -175,6 +175,53 @@ is_followed() {
     ctl compact "$new"
     expect 10 ctl get k --rev "$old"
     [[ $stderr == *"$new"* ]]
+}
+
+# Whether a client whose JSON has 14 significant digits, like Lua's, can swap and watch a key.
+serves_lua() {
+    local seen
+    ctl put k old
+    seen=$(revision)
+    [ ${#seen} = 14 ]
+    seen=$(printf %.13e "$seen")
+    answers_with '*"succeeded":true*' post kv/txn "{\"compare\":[{\"key\":\"aw==\",\"target\":\"MOD\",
+        \"mod_revision\":$seen}],\"success\":[{\"request_put\":{\"key\":\"aw==\",\"value\":\"bmV3\"}}]}"
+    follow events watch "{\"create_request\":{\"key\":\"aw==\",\"start_revision\":$seen}}"
+    eventually grep -qz 'b2xk.*bmV3' events
+}
+
+@test "revisions fit into 14 digits after a restore, a recovery and a migration" {
+    export LC_NUMERIC=C
+    start_single
+    start_gateway
+    ctl put k v
+    env --unset=ETCDCTL_{CACERT,CERT,KEY,USER} "$bin/distdb-etcd" migrate --from "$url" migrated
+    ctl backup saved
+    for jump in recover 'restore saved' 'restore migrated'; do
+        $jump
+        eventually fetch readyz --fail
+        serves_lua
+    done
+}
+
+@test "--revision-above continues above the 16 digits of an earlier release" {
+    start_single
+    ctl backup saved
+    above=${EPOCHREALTIME/[.,]/}
+    restore saved --revision-above "$above"
+    (($(revision) > above))
+    ctl backup long
+    restore long
+    (($(revision) > above))
+    restore saved
+    kill_node node1
+    "$bin/distdbd" recover --apply --force --node node1 --data-dir data-node1 --revision-above "$above" 2>>node1.log
+    refused --node node1 --listen 127.0.0.1:0 --data-dir data-node1 --revision-above 7
+    start_node node1
+    wait_for node1 leader
+    (($(revision) > above))
+    is_lost "$above"
+    refute grep clock node1.log
 }
 
 @test "the gateway cancels a watch from a cluster that a second restore has discarded" {

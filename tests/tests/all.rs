@@ -16,6 +16,7 @@ mod cluster_partitions;
 mod cluster_raft;
 mod cluster_replication;
 mod cluster_sessions;
+mod enrolment;
 mod failure_detection;
 mod forming;
 mod in_memory;

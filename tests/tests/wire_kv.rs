@@ -272,8 +272,14 @@ fn agents_keep_their_bytes_in_the_log_and_in_snapshots() {
         "role": "r", "key": key, "index": 9, "secrets": [secret, AgentSharedSecret([0; 32])],
         "invitation": invitation, "renewed": { "log_ms": 3, "unix_ms": 4 }, "absence_ms": 300,
     });
-    let agent =
-        agents::Row::Agent(name("a"), serde_json::from_value(enrolment).expect("all its fields"));
+    let enrolment: Box<agents::AgentEnrolment> =
+        serde_json::from_value(enrolment).expect("all its fields");
+    let former = agents::Row::Former(name("a"), enrolment.clone());
+    let agent = agents::Row::Agent(name("a"), enrolment);
+    let awaited = serde_json::json!({
+        "role": "r", "since_ms": 3, "absence_ms": 300, "leases": [common::identity::LeaseId(7)],
+    });
+    let awaited = serde_json::from_value(awaited).expect("all its fields");
     for (row, expected) in [
         (
             agents::Row::Invitation(made, name("r")),
@@ -281,6 +287,8 @@ fn agents_keep_their_bytes_in_the_log_and_in_snapshots() {
         ),
         (agent, format!("0c01 0161 0172 {ones} 09 {twos}{zeros} 07 0304 ac02")),
         (agents::Row::Revocations(5), "0c02 05".to_owned()),
+        (former, format!("0c03 0161 0172 {ones} 09 {twos}{zeros} 07 0304 ac02")),
+        (agents::Row::Awaited(name("a"), awaited), "0c04 0161 0172 03 ac02 0107".to_owned()),
     ] {
         assert_eq!(hex(&Part::Agent(row)), expected.replace(' ', ""));
     }

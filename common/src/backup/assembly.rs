@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Read;
+use std::sync::Arc;
 
 use crate::backup::format::{
     BackedUpKeyChange, BackupError, BackupSectionItem, Head, Reader, Summary,
@@ -11,6 +12,7 @@ use crate::backup::seek::Doubt;
 use crate::backup::{Contents, hash_of, id_of};
 use crate::identity::LeaseId;
 use crate::key::Key;
+use crate::kv::agents::Agents;
 use crate::kv::history::{History, Kept};
 use crate::kv::state::part::{Assembly, Part};
 use crate::kv::store::Store;
@@ -114,7 +116,8 @@ impl RestoreAssembler {
         }
         self.summary.head.causal = summary.head.causal.clone();
         if !self.is_partial {
-            self.summary = summary;
+            let agents = summary.agents.clone().or(self.summary.agents.take());
+            self.summary = Summary { agents, ..summary };
             return self.check();
         }
         let why = || format!("modes were changed twice at that time; try revision {before}");
@@ -220,10 +223,13 @@ impl RestoreAssembler {
         for row in leases.into_values().map(Part::Lease).chain(rows) {
             assembly.add(row);
         }
-        let Self { summary: Summary { head, .. }, store, history, causal, broadcast, .. } = self;
+        let Self {
+            summary: Summary { head, agents, .. }, store, history, causal, broadcast, ..
+        } = self;
         let mut state = assembly.around(store, history).filter(|_| self.is_sound).ok_or(MISFIT)?;
         state.revision = head.revision;
         state.log_ms = head.log_ms;
+        state.agents = Arc::new(Agents::awaiting(&agents.unwrap_or_default(), head.log_ms));
         let Head { cluster, node, mode, unix_ms, index, causal: (clock, lamport, time), .. } = head;
         if state.revision.max(index) >= NUMBER_MAX / 2 {
             return Err(MISFIT);

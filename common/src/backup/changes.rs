@@ -83,7 +83,9 @@ pub(super) fn write(
     let (origin, steps) = journal.map(|journal| journal.newest(is_new)).unzip();
     let steps = steps.unwrap_or_default();
     let head = now.head(Some(since), then.is_none());
-    if head.revision == since && steps.is_empty() && then.is_some_and(|it| it.hash() == head.hash) {
+    let agents = Some(now.agents()).filter(|agents| then.is_none_or(|it| it.agents() != *agents));
+    let is_idle = head.revision == since && steps.is_empty() && agents.is_none();
+    if is_idle && then.is_some_and(|it| it.hash() == head.hash) {
         return Ok(());
     }
     let first = first_rows(now, &steps, then);
@@ -94,7 +96,7 @@ pub(super) fn write(
         marks: origin.into_iter().chain(steps.iter().map(|step| step.mark)).collect(),
         ..detail
     };
-    let mut writer = BackupSectionWriter::begin(&head, &detail, out)?;
+    let mut writer = BackupSectionWriter::begin(&head, &detail, agents.as_deref(), out)?;
     writer.add(first.into_iter())?;
     let mut changes = changes_after(now, journal, since).peekable();
     for JournalRowDelta { mark, removed, added } in steps {

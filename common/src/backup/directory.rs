@@ -8,6 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use crate::backup::format::BackupError;
+use crate::backup::retention::{self, ClockReadings};
 use crate::backup::timeline::Damage;
 use crate::backup::{RestoreError, Restored, restore_moment};
 use crate::ops::keys::Moment;
@@ -107,6 +108,9 @@ pub(super) struct BackupChainProgress {
     pub(super) until_ms: u64,
     /// Whether the cluster was put back to an older copy after this chain.
     pub(super) is_replaced: bool,
+    /// When the chain began by the follower's clock, if that was not the leader's time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) own_ms: Option<u64>,
 }
 
 /// A longer file is not a note.
@@ -181,21 +185,14 @@ impl Keep {
 
     /// What is too much, the oldest first. A chain ends where the next begins, so the newest stays.
     pub fn surplus(&self, chains: &[Chain], now_ms: u64) -> Vec<(Chain, Surplus)> {
-        let pairs = chains.iter().zip(chains.iter().skip(1));
-        let surplus =
-            pairs.filter(|(chain, next)| !self.needs(chain.unix_ms, next.unix_ms, now_ms));
-        surplus.map(|(chain, _)| (*chain, Surplus::All)).collect()
+        let starts: Vec<_> = chains.iter().map(|it| ClockReadings::new(it.unix_ms, None)).collect();
+        let surplus = retention::surplus(self, &starts, ClockReadings::new(now_ms, None));
+        surplus.into_iter().map(|at| (chains[at], Surplus::All)).collect()
     }
 
-    /// Whether the chain that has the states from one time to just before another is needed.
-    fn needs(&self, from_ms: u64, to_ms: u64, now_ms: u64) -> bool {
-        let age = Duration::from_millis(now_ms.saturating_sub(to_ms));
-        // Steps are counted from 1970. If a clock was set back, any of them may be in the chain.
-        let has_step = |step: Duration| {
-            to_ms < from_ms || from_ms.div_ceil(millis(step)) < to_ms.div_ceil(millis(step))
-        };
-        let mut spans = self.0.iter().enumerate();
-        spans.any(|(at, (age_max, step))| age <= *age_max && (at == 0 || has_step(*step)))
+    /// The age and the step of each span.
+    pub(super) fn spans(&self) -> &[(Duration, Duration)] {
+        &self.0
     }
 }
 

@@ -7,11 +7,14 @@
 //! alone does not prove that: a node that was rolled back to an older copy reuses revisions.
 
 use std::io::{self, Read};
+use std::time::Duration;
 
 use crate::backup::directory::{BackupChainProgress, Chain, Keep};
 use crate::backup::format::{BackupError, Reader, Summary};
 use crate::backup::restore::{may_succeed, restore};
+use crate::backup::retention::{self, ClockReadings};
 use crate::backup::timeline::{Damage, Scan, survey};
+use crate::kv::history::SET_BACK_MS_MAX;
 use crate::ops::backup::{Backup, BackupMore, BackupPiece};
 use crate::ops::request::Request;
 use crate::time::{Time, millis};
@@ -20,7 +23,7 @@ use crate::time::{Time, millis};
 const UNFINISHED: &str = "full.next.unfinished";
 const UNFINISHED_NOTE: &str = "full.note.unfinished";
 
-/// The most chains that are deleted for each new one. If the clock jumps ahead, all look old.
+/// The most chains that are deleted for each new one. If both clocks jump ahead, all look old.
 const THINNED_MAX: usize = 3;
 
 /// The files of a directory. All errors are those of the disk.
@@ -71,6 +74,13 @@ pub enum Notice {
     Replaced(u64),
     #[error("the backups of revisions that the cluster has lost were moved to {0}")]
     Moved(String),
+    /// By how many milliseconds.
+    #[error(
+        "warning: the clocks of this machine and of the leader differ by {}; backups are kept \
+         longer, and the times for --at are the leader's",
+        humantime::format_duration(Duration::from_secs(.0 / 1_000))
+    )]
+    Clocks(u64),
 }
 
 /// Why a step has failed. It may be repeated, on a new connection.
@@ -106,8 +116,10 @@ pub struct Follower<F> {
     is_replaced: bool,
     /// The cluster's time in the last section, and when that was asked for.
     clock: Option<(Time, u64)>,
-    /// This machine's time at the start, and when the first step was.
-    started: (u64, Option<Time>),
+    /// This machine's time when it was last read, and when the next step was.
+    own_clock: (u64, Option<Time>),
+    /// Whether old backups were deleted since the start.
+    has_thinned: bool,
     notices: Vec<Notice>,
 }
 
@@ -115,14 +127,16 @@ pub struct Follower<F> {
 struct BackupChainEnd {
     chain: Chain,
     began_ms: u64,
+    /// As in its note.
+    own_ms: Option<u64>,
     last: Summary,
     /// The length of its changes.
     bytes: u64,
 }
 
 impl<F: Folder> Follower<F> {
-    /// Continues a directory. It first deletes old backups, since a full disk may have ended the
-    /// last run.
+    /// Continues a directory, at a time of this machine's clock. A full disk may have ended the
+    /// last run, so old backups are deleted before the first write, once the leader's time is known.
     ///
     /// # Errors
     ///
@@ -135,20 +149,27 @@ impl<F: Folder> Follower<F> {
             end: None,
             is_replaced: false,
             clock: None,
-            started: (unix_ms, None),
+            own_clock: (unix_ms, None),
+            has_thinned: false,
             notices: Vec::new(),
         };
         match follower.scan_newest()? {
             Some(Scan { damage: Some(damage), .. }) => {
                 follower.notices.push(Notice::Damaged(damage));
             }
-            Some(Scan { chain, ends: Some((first, last)), bytes, .. }) => {
-                follower.end =
-                    Some(BackupChainEnd { chain, began_ms: first.head.unix_ms, last, bytes });
+            Some(Scan { chain, ends: Some((first, last)), bytes, note, .. }) => {
+                let began_ms = first.head.unix_ms;
+                let own_ms = note.own_ms;
+                follower.end = Some(BackupChainEnd { chain, began_ms, own_ms, last, bytes });
             }
             Some(_) | None => {}
         }
-        follower.thin(unix_ms).map(|()| follower)
+        Ok(follower)
+    }
+
+    /// Gives it the time of this machine for the next step. A clock may have been corrected.
+    pub fn set_clock(&mut self, unix_ms: u64) {
+        self.own_clock = (unix_ms, None);
     }
 
     /// Takes what has to be reported.
@@ -162,7 +183,7 @@ impl<F: Folder> Follower<F> {
     ///
     /// [`FollowError`]
     pub fn step<E>(&mut self, now: Time, send: Ask<'_, E>) -> Result<(), FollowError<E>> {
-        self.started.1.get_or_insert(now);
+        self.own_clock.1.get_or_insert(now);
         let is_gone = |end: &mut BackupChainEnd| self.folder.open(&end.chain.full()).is_err();
         self.end.take_if(is_gone);
         if let Some(notice) = self.add_changes(now, send)? {
@@ -188,8 +209,8 @@ impl<F: Folder> Follower<F> {
     ///
     /// Those of the disk.
     pub fn confirm(&mut self, until_ms: u64) -> io::Result<()> {
-        let Some(BackupChainEnd { chain, bytes, .. }) = self.end else { return Ok(()) };
-        self.write_note(chain, BackupChainProgress { bytes, until_ms, is_replaced: false })
+        let Some(BackupChainEnd { chain, bytes, own_ms, .. }) = self.end else { return Ok(()) };
+        self.write_note(chain, BackupChainProgress { bytes, until_ms, is_replaced: false, own_ms })
     }
 
     /// Returns why the chain can't be continued, if so.
@@ -198,7 +219,7 @@ impl<F: Folder> Follower<F> {
         now: Time,
         send: Ask<'_, E>,
     ) -> Result<Option<Notice>, FollowError<E>> {
-        let Self { folder, end: Some(end), .. } = self else { return Ok(None) };
+        let Some(end) = &self.end else { return Ok(None) };
         let revision = end.last.head.revision;
         let cluster = Some(end.last.head.cluster);
         let options = Backup { since: Some(revision), cluster, ..self.options.clone() };
@@ -209,6 +230,10 @@ impl<F: Folder> Follower<F> {
             Answer::Behind => return Ok(Some(Notice::Replaced(revision))),
         };
         let summary = pieces.summary()?;
+        self.thin_once(now, summary.head.unix_ms)?;
+        let Self { folder, end: Some(end), .. } = self else {
+            unreachable!("the newest chain stays")
+        };
         let is_continued = match summary.continues(&end.last) {
             Some(is_continued) => is_continued,
             None => pieces.read_all().and_then(|()| Ok(restores(folder, end, &pieces.bytes)?))?,
@@ -230,6 +255,7 @@ impl<F: Folder> Follower<F> {
         send: Ask<'_, E>,
     ) -> Result<(), FollowError<E>> {
         let mut pieces = BackupSectionDownload::new(piece(send, request)?, send);
+        self.thin_once(now, pieces.summary()?.head.unix_ms)?;
         let stored = pieces.store(&mut self.folder, UNFINISHED, 0);
         // It must not keep a full disk full.
         stored.inspect_err(|_| drop(self.folder.remove(UNFINISHED)))?;
@@ -242,13 +268,28 @@ impl<F: Folder> Follower<F> {
         let chain = Chain { revision, unix_ms: began_ms.max(equal.map_or(0, |it| it.unix_ms + 1)) };
         let moved = self.move_newer_chains_aside(chain, &last);
         moved.inspect_err(|_| drop(self.folder.remove(UNFINISHED)))?;
+        let own_ms = self.own_ms_unless_near(now, began_ms);
+        if own_ms.is_some() {
+            self.write_note(
+                chain,
+                BackupChainProgress { own_ms, ..BackupChainProgress::default() },
+            )?;
+        }
         self.folder.rename(UNFINISHED, &chain.full())?;
-        self.end = Some(BackupChainEnd { chain, began_ms, last, bytes: 0 });
+        self.end = Some(BackupChainEnd { chain, began_ms, own_ms, last, bytes: 0 });
         self.clock = Some((now, began_ms));
         self.is_replaced = false;
-        // One clock that jumps ahead must not make backups look old.
-        let own_ms = self.started.0 + millis(now.since(self.started.1.unwrap_or(now)));
-        Ok(self.thin(began_ms.min(own_ms))?)
+        self.notices.extend(own_ms.map(|it| Notice::Clocks(it.abs_diff(began_ms))));
+        Ok(self.thin(now, began_ms)?)
+    }
+
+    fn own_ms(&self, now: Time) -> u64 {
+        let (unix_ms, read_at) = self.own_clock;
+        unix_ms + millis(now.since(read_at.unwrap_or(now)))
+    }
+
+    fn own_ms_unless_near(&self, now: Time, leader_ms: u64) -> Option<u64> {
+        Some(self.own_ms(now)).filter(|it| it.abs_diff(leader_ms) > SET_BACK_MS_MAX)
     }
 
     /// Checks that the directory belongs to this cluster, and moves chains out of the way that
@@ -295,7 +336,7 @@ impl<F: Folder> Follower<F> {
         let until_ms = if scan.leads_to(next) { next.head.unix_ms } else { until_ms };
         self.write_note(
             scan.chain,
-            BackupChainProgress { bytes: scan.bytes, until_ms, is_replaced },
+            BackupChainProgress { bytes: scan.bytes, until_ms, is_replaced, ..scan.note },
         )
     }
 
@@ -305,7 +346,12 @@ impl<F: Folder> Follower<F> {
         self.folder.rename(UNFINISHED_NOTE, &chain.note())
     }
 
-    fn thin(&mut self, unix_ms: u64) -> io::Result<()> {
+    fn thin_once(&mut self, now: Time, leader_ms: u64) -> io::Result<()> {
+        if self.has_thinned { Ok(()) } else { self.thin(now, leader_ms) }
+    }
+
+    fn thin(&mut self, now: Time, leader_ms: u64) -> io::Result<()> {
+        self.has_thinned = true;
         let names = self.folder.names()?;
         let chains = Chain::traces_among(&names);
         // Version 0.2.0 deletes chains without their notes.
@@ -314,9 +360,13 @@ impl<F: Folder> Follower<F> {
         for chain in noted {
             self.folder.remove(&chain.note())?;
         }
-        let surplus = self.keep.surplus(&chains, unix_ms).into_iter().take(THINNED_MAX);
-        let mut files =
-            surplus.flat_map(|(chain, _)| chain.files()).filter(|it| names.contains(it));
+        let open = |name: &str| self.folder.open(name);
+        let start =
+            |it: &Chain| ClockReadings::new(it.unix_ms, BackupChainProgress::of(*it, &open).own_ms);
+        let starts: Vec<_> = chains.iter().map(start).collect();
+        let now = ClockReadings::new(leader_ms, Some(self.own_ms(now)));
+        let surplus = retention::surplus(&self.keep, &starts, now).into_iter().take(THINNED_MAX);
+        let mut files = surplus.flat_map(|at| chains[at].files()).filter(|it| names.contains(it));
         files.try_for_each(|file| self.folder.remove(&file))
     }
 

@@ -10,12 +10,14 @@
 //! The length has its own check, because a damaged length must not look like a file that is still
 //! growing.
 //!
-//! In its frame, the head is followed by details. Version 0.2.0 wrote none, and ignores them.
+//! In its frame, the head is followed by details. Version 0.2.0 wrote none, and ignores them. The
+//! agents may follow, which versions before 0.6.0 ignore.
 //!
 //! In a file from `etcdctl snapshot save`, the section is followed by zeros up to a multiple of 512
 //! bytes, and the SHA-256 of all that. The hash is for etcd's tools; a reader relies on the CRCs.
 
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +27,7 @@ use crate::causal::version::Version;
 use crate::clock::VectorClock;
 use crate::identity::{ClusterId, NodeName};
 use crate::key::Key;
+use crate::kv::agents::BackedUpAgent;
 use crate::kv::history::{Author, Event};
 use crate::kv::journal::{JournalEntryPosition, STEPS_MAX};
 use crate::kv::state::part::Part;
@@ -115,6 +118,8 @@ pub struct Head {
 pub struct Summary {
     pub head: Head,
     pub(super) detail: Option<BackupSectionMetadata>,
+    /// The agents at the end of the section; `None` if they are those of the section before.
+    pub(super) agents: Option<Arc<[BackedUpAgent]>>,
 }
 
 /// What follows a head. Add fields only behind it, in the same way.
@@ -222,11 +227,15 @@ impl<W: Write> BackupSectionWriter<W> {
     pub(super) fn begin(
         head: &Head,
         detail: &BackupSectionMetadata,
+        agents: Option<&[BackedUpAgent]>,
         mut out: W,
     ) -> io::Result<Self> {
         out.write_all(MAGIC)?;
         out.write_all(&FORMAT.to_le_bytes())?;
-        let chunk = postcard::to_stdvec(&(head, detail)).expect("a head has no unsized part");
+        let mut chunk = postcard::to_stdvec(&(head, detail)).expect("a head has no unsized part");
+        if let Some(agents) = agents {
+            append_agents(agents, &mut chunk);
+        }
         let mut writer = Self { out, chunk, crc: 0 };
         writer.flush()?;
         Ok(writer)
@@ -265,6 +274,17 @@ impl<W: Write> BackupSectionWriter<W> {
     }
 }
 
+/// Adds as many as fit into the frame of a head. That is all, unless most names are very long.
+fn append_agents(mut agents: &[BackedUpAgent], chunk: &mut Vec<u8>) {
+    loop {
+        let bytes = postcard::to_stdvec(agents).expect("an agent has no unsized part");
+        if chunk.len() + bytes.len() <= PLAIN_BYTES_MAX || agents.is_empty() {
+            return chunk.extend(bytes);
+        }
+        agents = &agents[..agents.len() * 7 / 8];
+    }
+}
+
 /// Reads sections, one after the other.
 #[derive(Debug)]
 pub struct Reader<R> {
@@ -294,6 +314,16 @@ impl<R: Read> Reader<R> {
     /// [`BackupError`]
     pub fn skim(&mut self) -> Result<Option<Head>, BackupError> {
         Ok(self.skim_summary()?.map(|summary| summary.head))
+    }
+
+    /// Reads only the head of the next section; `None` at the end of the file.
+    ///
+    /// # Errors
+    ///
+    /// [`BackupError`]
+    #[doc(hidden)]
+    pub fn head(mut self) -> Result<Option<Head>, BackupError> {
+        Ok(self.summary()?.map(|summary| summary.head))
     }
 
     /// Checks the frames of a file with a single section.
@@ -376,7 +406,9 @@ impl<R: Read> Reader<R> {
         let chunk = self.chunk()?.unwrap_or_default();
         let (head, rest) = postcard::take_from_bytes(&chunk)
             .map_err(|_| BackupError::Damaged("its header can't be read"))?;
-        Ok(Some(Summary { head, detail: postcard::from_bytes(rest).ok() }))
+        let (detail, rest) = postcard::take_from_bytes(rest).ok().unzip();
+        let agents = rest.and_then(|it| postcard::from_bytes::<Vec<_>>(it).ok()).map(Arc::from);
+        Ok(Some(Summary { head, detail, agents }))
     }
 
     /// Reads the items after a head. After an error they must not be used.

@@ -8,7 +8,9 @@ use crate::backup::format::BackupError;
 use crate::backup::time_spans::is_leap;
 use crate::backup::timeline::{Cover, Point, RestorePoint};
 use crate::key::Key;
+use crate::kv::history::set_back_between;
 use crate::ops::keys::Moment;
+use crate::ops::status::ClockSetBack;
 use crate::time::show_unix_ms;
 
 /// Why restored contents may differ from those at the moment that was asked for. Times are in
@@ -61,6 +63,8 @@ pub enum Doubt {
         "{0} is shorter than when backup --follow last wrote it; the newest changes are missing"
     )]
     Short(String),
+    #[error("{0}")]
+    Clock(ClockSetBack),
 }
 
 /// The search for a moment.
@@ -79,6 +83,9 @@ pub(super) struct RestorePointSearch {
     /// The time of the last complete section up to `found`.
     copied_ms: u64,
     entry_ms: u64,
+    /// The time of the last stop, and the last time that a clock was set back far.
+    last_ms: u64,
+    set_back: Option<ClockSetBack>,
     /// The result in a history that the cluster has left, if that has the revision.
     abandoned: Option<Box<Self>>,
 }
@@ -95,12 +102,17 @@ impl RestorePointSearch {
             has_passed_entry: false,
             copied_ms: 0,
             entry_ms: 0,
+            last_ms: 0,
+            set_back: None,
             abandoned: None,
         }
     }
 
     pub(super) fn add(&mut self, stop: RestorePoint) {
         self.first.get_or_insert(stop.point);
+        let Point { revision, unix_ms } = stop.point;
+        self.set_back = set_back_between(self.last_ms, unix_ms, revision).or(self.set_back);
+        self.last_ms = unix_ms;
         let is_reached = match self.until {
             Moment::Revision(last) => stop.point.revision <= last,
             Moment::UnixMs(last) => stop.point.unix_ms <= last,
@@ -206,6 +218,10 @@ impl RestorePointSearch {
         let is_stale = self.next.unwrap_or(found).is_stale && !self.has_passed_entry;
         if is_stale && matches!(self.until, Moment::UnixMs(_)) {
             warnings.push(Doubt::Stale(self.entry_ms));
+        }
+        // Nothing shows for how long the clock was wrong, before or after its step.
+        if matches!(self.until, Moment::UnixMs(_)) {
+            warnings.extend(self.set_back.map(Doubt::Clock));
         }
         Ok((found, warnings))
     }

@@ -3,6 +3,7 @@
 mod fixture;
 mod following;
 mod random_histories;
+mod wrong_clocks;
 
 use std::time::Duration;
 

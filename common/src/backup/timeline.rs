@@ -146,7 +146,7 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
 
     /// Reports the end of a section. If it is far before the last entry, the leader's clock was set
     /// back; but version 0.2.0 dated it by another clock.
-    fn end(&mut self, Summary { head, detail }: &Summary, cover: Cover) {
+    fn end(&mut self, Summary { head, detail, .. }: &Summary, cover: Cover) {
         let is_leaders = |it: &BackupSectionMetadata| head.since.is_none() || !it.marks.is_empty();
         let went_back = detail.as_ref().is_some_and(is_leaders)
             && head.unix_ms < self.entry_ms.saturating_sub(SKEW_MS_MAX);

@@ -52,6 +52,7 @@ impl BroadcastReplica {
             zone: None,
             zones: Vec::new(),
             agents: None,
+            clock_set_back: None,
         }
     }
 

@@ -81,6 +81,15 @@ pub struct DiscoveryNodeInfo {
     has_other_data: bool,
 }
 
+impl DiscoveryNodeInfo {
+    /// The cluster of the node, if it has one.
+    #[doc(hidden)]
+    pub fn cluster(&self) -> Option<ClusterId> {
+        let ClusterFormationPhase::Member(cluster, _) = self.standing else { return None };
+        Some(cluster)
+    }
+}
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum ClusterFormationPhase {

@@ -3,8 +3,25 @@
 //!
 //! An enrolment expires by the log's clock, unless the agent's member renews it. So neither an
 //! outage of the cluster nor a jump of a wall clock locks a fleet out.
+//!
+//! # Rules
+//!
+//! 1. A new key enrols with an open token, and takes one of its uses.
+//! 2. If its name is taken, a token with that name replaces the namesake at once. Any other token
+//!    of the same role does so once the namesake has been away for long enough.
+//! 3. From cluster version 5, a key that has expired, or was replaced without a name, is *former*.
+//!    It returns with the token that enrolled it, while that would admit a new key. It takes no
+//!    use, and replaces a namesake only as a token without a name does.
+//! 4. A revocation, and a token with a name, bar all earlier keys of that name.
+//!
+//! `tests/tests/enrolment.rs` states the properties of these rules, and checks them.
 
-use std::collections::BTreeMap;
+mod awaited;
+
+pub(crate) use awaited::BackedUpAgent;
+pub use awaited::{AwaitedAgent, SERVICE_HOLD};
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -100,18 +117,115 @@ pub enum Row {
     Invitation(Invitation, NodeName),
     Agent(NodeName, Box<AgentEnrolment>),
     Revocations(u64),
+    /// From cluster version 5 on.
+    Former(NodeName, Box<AgentEnrolment>),
+    /// From cluster version 5 on.
+    Awaited(NodeName, AwaitedAgent),
 }
 
-/// All agents, by name. Invariant: `roles` has exactly the ids of `invitations`.
+/// What a member answers an agent.
+#[derive(Debug)]
+#[doc(hidden)]
+pub enum AgentVerdict<'a> {
+    Enrolled(&'a AgentEnrolment),
+    /// The member proposes the request, and the agent asks again until its namesake is replaced.
+    AwaitsName {
+        is_returning: bool,
+    },
+    /// The member proposes the request, and waits for that entry.
+    MayEnrol,
+    Refused(AgentEnrolRejection),
+}
+
+/// The log has it, so it is no part of the state.
+#[derive(Debug, Clone, Copy, Default)]
+struct KnownClusterVersion(u32);
+
+impl PartialEq for KnownClusterVersion {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for KnownClusterVersion {}
+
+/// All agents, by name.
+///
+/// Invariants: `roles` has exactly the ids of `invitations`. No key is both enrolled and former
+/// under one name. `former` is empty before cluster version 5.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Agents {
     enrolled: OrdMap<NodeName, AgentEnrolment>,
     invitations: Invitations,
     roles: BTreeMap<InvitationId, NodeName>,
     revocations: u64,
+    /// An expired key stays in `enrolled` until its place is needed.
+    former: OrdMap<(NodeName, PublicKey), AgentEnrolment>,
+    awaited: OrdMap<NodeName, AwaitedAgent>,
+    version: KnownClusterVersion,
 }
 
 impl Agents {
+    pub(super) fn cluster_version(&self) -> u32 {
+        self.version.0
+    }
+
+    pub(super) fn set_cluster_version(&mut self, version: u32) {
+        self.version = KnownClusterVersion(version);
+    }
+
+    fn lets_return(&self) -> bool {
+        self.version.0 >= 5
+    }
+
+    /// Whether a key has taken a use of an invitation.
+    pub fn has_used(&self, key: PublicKey, invitation: InvitationId) -> bool {
+        self.invitations.get(invitation).is_some_and(|it| it.used_by.contains(&user_of(key)))
+    }
+
+    /// Whether a key has enrolled with any invitation that is still kept.
+    pub fn has_known(&self, key: PublicKey) -> bool {
+        self.invitations.iter().any(|it| it.used_by.contains(&user_of(key)))
+    }
+
+    /// Decides on an agent that was last enrolled by the entry at `enrolled`. `logged` is the time
+    /// of the last applied entry, which `now` may be ahead of.
+    pub fn judge(
+        &self,
+        request: &AgentEnrolRequest,
+        enrolled: Option<u64>,
+        now: Stamp,
+        logged: Stamp,
+    ) -> AgentVerdict<'_> {
+        let known = self.get(&request.name, request.key, now);
+        if let Some(known) = known.filter(|it| Some(it.index) >= enrolled) {
+            return AgentVerdict::Enrolled(known);
+        }
+        // If it only seems to have expired, the entry of its renewal decides.
+        if self.get(&request.name, request.key, logged).is_some() {
+            return AgentVerdict::MayEnrol;
+        }
+        let is_returning = self.returning(request, now).is_some();
+        match self.check(request, now) {
+            Ok(_) => AgentVerdict::MayEnrol,
+            Err(AgentEnrolRejection::Name(_))
+                if is_returning || self.replaceable(request, now).is_some() =>
+            {
+                AgentVerdict::AwaitsName { is_returning }
+            }
+            Err(rejection) => AgentVerdict::Refused(rejection),
+        }
+    }
+
+    /// The former enrolment of a key that shows the token of that enrolment.
+    fn returning(&self, request: &AgentEnrolRequest, now: Stamp) -> Option<&AgentEnrolment> {
+        let AgentEnrolRequest { name, key, invitation, .. } = request;
+        let expired =
+            self.enrolled.get(name).filter(|it| it.key == *key && it.remaining_ms(now) == 0);
+        let former = expired.or_else(|| self.former.get(&(name.clone(), *key)));
+        former.filter(|it| self.lets_return() && Some(it.invitation) == *invitation)
+    }
+
     /// The enrolment of the agent with this name and key, unless it has expired.
     pub fn get(&self, name: &NodeName, key: PublicKey, now: Stamp) -> Option<&AgentEnrolment> {
         self.named(name, now).filter(|it| it.key == key)
@@ -144,7 +258,7 @@ impl Agents {
         self.revocations
     }
 
-    /// Checks that a request would enrol a new agent. Returns its invitation.
+    /// Checks that a request would enrol a new or a former key. Returns its invitation.
     pub fn check(
         &self,
         enrol_request: &AgentEnrolRequest,
@@ -153,17 +267,23 @@ impl Agents {
         let AgentEnrolRequest { name, key, invitation, .. } = enrol_request;
         let id = invitation.ok_or(AgentEnrolRejection::Revoked)?;
         let invitation = self.invitations.get(id).ok_or(Denial::Unknown)?;
-        // The token is still in the settings of a revoked agent.
-        if invitation.used_by.contains(&user_of(*key)) {
-            return Err(AgentEnrolRejection::Revoked);
+        let is_returning =
+            self.returning(enrol_request, now).is_some() && invitation.closed(now, None).is_none();
+        if !is_returning {
+            // The token is still in the settings of a revoked agent.
+            if self.has_used(*key, id) {
+                return Err(AgentEnrolRejection::Revoked);
+            }
+            invitation.check(now, user_of(*key), name, false)?;
         }
-        invitation.check(now, user_of(*key), name, false)?;
         let is_full = || {
             self.enrolled.len() >= AGENTS_MAX
                 && self.enrolled.values().all(|it| it.remaining_ms(now) > 0)
         };
         match self.named(name, now) {
-            Some(_) if invitation.name.is_none() => Err(AgentEnrolRejection::Name(name.clone())),
+            Some(_) if is_returning || invitation.name.is_none() => {
+                Err(AgentEnrolRejection::Name(name.clone()))
+            }
             None if is_full() => Err(AgentEnrolRejection::Full),
             Some(_) | None => Ok(id),
         }
@@ -185,7 +305,8 @@ impl Agents {
         now: Stamp,
     ) {
         if self.replaceable(request, now).is_some_and(|it| it.index == replaced) {
-            self.revoke(&request.name, now);
+            self.revocations += 1;
+            self.make_former(&request.name);
             self.on_enrol_request(request, index, now);
         }
     }
@@ -207,22 +328,57 @@ impl Agents {
                 self.enrolled.insert(name.clone(), next);
             }
         } else if let Ok(invitation) = self.check(enrol_request, now) {
+            // A returning agent knows only its old secrets.
+            let kept_secrets = self.returning(enrol_request, now).map(|it| it.secrets);
             if self.enrolled.len().is_multiple_of(SWEEP_EVERY) {
                 self.drop_expired(now);
             }
+            self.revocations += u64::from(self.make_former(name));
+            self.former.remove(&(name.clone(), key));
+            let is_named = self.invitations.get(invitation).is_some_and(|it| it.name.is_some());
+            if is_named && kept_secrets.is_none() {
+                self.bar_former(name);
+            }
             self.invitations.redeem(invitation, user_of(key));
             let role = self.roles[&invitation].clone();
-            let secrets = [secret; 2];
+            let secrets = kept_secrets.unwrap_or([secret; 2]);
             let new = AgentEnrolment { role, key, index, secrets, invitation, renewed, absence_ms };
-            self.revocations += u64::from(self.enrolled.insert(name.clone(), new).is_some());
+            self.enrolled.insert(name.clone(), new);
         }
+    }
+
+    /// Ends the enrolment of a name. Returns whether it had one, even an expired one.
+    fn make_former(&mut self, name: &NodeName) -> bool {
+        let Some(ended) = self.enrolled.remove(name) else { return false };
+        if self.lets_return() && self.former.len() < AGENTS_MAX {
+            self.former.insert((name.clone(), ended.key), ended);
+        }
+        true
+    }
+
+    /// Returns one of the enrolments, if the name had any.
+    fn bar_former(&mut self, name: &NodeName) -> Option<AgentEnrolment> {
+        let [first, last] = [u8::MIN, u8::MAX].map(|it| (name.clone(), PublicKey([it; 32])));
+        let keys: Vec<_> = self.former.range(first..=last).map(|(key, _)| key.clone()).collect();
+        keys.iter().fold(None, |_, key| self.former.remove(key))
     }
 
     fn drop_expired(&mut self, now: Stamp) {
         let expired = self.enrolled.iter().filter(|(_, it)| it.remaining_ms(now) == 0);
         for name in expired.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            self.enrolled.remove(&name);
+            self.make_former(&name);
         }
+        self.drop_needless(now);
+    }
+
+    /// Drops the keys that can't return any more, and the awaited agents whose time is over.
+    fn drop_needless(&mut self, now: Stamp) {
+        let open = self.invitations.iter().filter(|it| it.closed(now, None).is_none());
+        let open: BTreeSet<_> = open.map(|it| it.verifier.id()).collect();
+        let former = std::mem::take(&mut self.former).into_iter();
+        self.former = former.filter(|(_, it)| open.contains(&it.invitation)).collect();
+        let awaited = std::mem::take(&mut self.awaited).into_iter();
+        self.awaited = awaited.filter(|(_, it)| it.is_needed(now)).collect();
     }
 
     pub(super) fn invite(
@@ -235,6 +391,7 @@ impl Agents {
             return Err(Refused::Trust(Distrust::TooManyInvitations));
         }
         self.roles.retain(|id, _| self.invitations.get(*id).is_some());
+        self.drop_needless(now);
         self.load(Row::Invitation(invite.terms().made(index, now), invite.role.clone()));
         Ok(Outcome::Invited(invite.verifier.id(), index))
     }
@@ -246,14 +403,19 @@ impl Agents {
     pub(crate) fn forget_invitations(&mut self) {
         self.invitations = Invitations::default();
         self.roles = BTreeMap::new();
+        self.former = OrdMap::new();
     }
 
     pub(super) fn revoke(&mut self, name: &NodeName, now: Stamp) -> Outcome {
-        let revoked = self.enrolled.remove(name).filter(|it| it.remaining_ms(now) > 0);
+        let is_known = |it: &AgentEnrolment| self.version.0 >= 5 || it.remaining_ms(now) > 0;
+        let revoked = self.enrolled.remove(name).filter(is_known);
         self.revocations += u64::from(revoked.is_some());
+        let former = self.bar_former(name);
+        let revoked = revoked.or(former);
+        let was_awaited = self.awaited.contains_key(name);
         let invitation = revoked.as_ref().and_then(|it| self.invitations.get(it.invitation));
         let open = invitation.filter(|it| it.closed(now, None).is_none());
-        Outcome::AgentRevoked(revoked.is_some(), open.map(|it| it.verifier.id()))
+        Outcome::AgentRevoked(revoked.is_some() || was_awaited, open.map(|it| it.verifier.id()))
     }
 
     pub(crate) fn page(&self, start: Option<&NodeName>, now: Stamp) -> AgentPage {
@@ -272,7 +434,7 @@ impl Agents {
 
     /// The approximate size; 0 if there never were agents.
     pub(super) fn bytes(&self) -> usize {
-        self.enrolled.len() * AGENT_BYTES_MAX
+        (self.enrolled.len() + self.former.len() + self.awaited.len()) * AGENT_BYTES_MAX
             + self.roles.len() * (INVITATION_BYTES_MAX + NAME_BYTES_MAX)
     }
 
@@ -282,6 +444,12 @@ impl Agents {
         (invitations.map(|(invitation, role)| Row::Invitation(invitation, role)))
             .chain(agents.map(|(name, it)| Row::Agent(name.clone(), Box::new(it.clone()))))
             .chain((self.revocations > 0).then_some(Row::Revocations(self.revocations)))
+            .chain(
+                self.former
+                    .iter()
+                    .map(|(it, was)| Row::Former(it.0.clone(), Box::new(was.clone()))),
+            )
+            .chain(self.awaited.iter().map(|(name, it)| Row::Awaited(name.clone(), it.clone())))
     }
 
     /// Returns whether the row fits those before it.
@@ -295,6 +463,8 @@ impl Agents {
                 it.absence_ms <= ABSENCE_MS_MAX && self.enrolled.insert(name, *it).is_none()
             }
             Row::Revocations(count) => std::mem::replace(&mut self.revocations, count) == 0,
+            Row::Former(name, it) => self.former.insert((name, it.key), *it).is_none(),
+            Row::Awaited(name, it) => self.awaited.insert(name, it).is_none(),
         }
     }
 }

@@ -35,12 +35,16 @@ use crate::key_map::{KeyMap, KeyMapSubtreeSummary, SummarizedMapValue};
 use crate::kv::history::index::{
     HistoryChangeLocation, HistoryKeyIndex, SEARCHED_MAX, is_landmark,
 };
-use crate::kv::revision_jump;
+use crate::kv::revision_jump::UnchangedRun;
 use crate::kv::store::{Item, Store};
+use crate::ops::status::ClockSetBack;
 use crate::ops::watching::EventKind;
 
 /// The approximate size of a change beyond the value that it replaced, in bytes.
 const CHANGE_BYTES: u64 = 256;
+
+/// Clocks that differ by more are wrong. Less is the ordinary difference between two leaders.
+pub(crate) const SET_BACK_MS_MAX: u64 = 10_000;
 
 /// The user and the time of a change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,6 +103,9 @@ pub struct History {
     unsaved_bytes: u64,
     /// A hash of all changes that ever were, in order.
     digest: u64,
+    set_back: Option<ClockSetBack>,
+    /// Not part of the state: the log has it.
+    cluster_version: u32,
 }
 
 /// `previous` does not count: that change may have been removed already.
@@ -124,6 +131,8 @@ impl Default for History {
             bytes: 0,
             unsaved_bytes: 0,
             digest: 0,
+            set_back: None,
+            cluster_version: 0,
         }
     }
 }
@@ -150,6 +159,9 @@ impl History {
             self.set_deleted(&key, Some(revision));
         }
         let last = self.events.back();
+        let set_back =
+            last.and_then(|it| set_back_between(it.author.unix_ms, author.unix_ms, revision));
+        self.set_back = set_back.or(self.set_back);
         // Unless the time has advanced, the note of this change would replace that of the last.
         let is_later =
             |last: &&Event| last.revision < revision && last.author.unix_ms < author.unix_ms;
@@ -203,9 +215,26 @@ impl History {
     /// changes that are lost. The gap begins after the last change of a key in the backup. Its
     /// length identifies it, so it also shows in backups of earlier versions.
     pub(crate) fn end_of_gap(&self, revision: u64, latest: u64) -> Option<u64> {
-        let is_far = |next: &u64| revision_jump::is_gap(revision, *next);
-        let latest = Some(latest).filter(is_far)?;
-        Some(self.since(revision).next().map_or(latest, |event| event.revision)).filter(is_far)
+        let is_gap =
+            |previous, next| UnchangedRun { previous, revision, next }.is_gap(self.cluster_version);
+        // Most reads need no search.
+        if !is_gap(self.floor, latest) {
+            return None;
+        }
+        let at = self.position(revision);
+        let change = |at| self.events.get(at).map(|event| event.revision);
+        let previous = at.checked_sub(1).and_then(change).unwrap_or(0).max(self.floor);
+        let next = change(at).unwrap_or(latest);
+        is_gap(previous, next).then_some(next)
+    }
+
+    pub(super) fn set_cluster_version(&mut self, version: u32) {
+        self.cluster_version = version;
+    }
+
+    /// The last time that the leader's clock was set back, if history has the change after it.
+    pub(crate) fn set_back(&self) -> Option<ClockSetBack> {
+        self.set_back.filter(|it| it.revision >= self.floor)
     }
 
     /// Moves the floor. Old values that its own changes have replaced are kept for watches that are
@@ -468,6 +497,17 @@ impl Event {
             + actor
             + self.before.as_ref().map_or(0, |item| item.bytes().len() as u64)
     }
+}
+
+/// Whether a clock was set back between two times that follow each other. `revision` is that of the
+/// second.
+pub(crate) fn set_back_between(
+    first_ms: u64,
+    second_ms: u64,
+    revision: u64,
+) -> Option<ClockSetBack> {
+    let by_ms = first_ms.saturating_sub(second_ms);
+    (by_ms > SET_BACK_MS_MAX).then(|| ClockSetBack::from_fields(revision, by_ms))
 }
 
 /// If the clock was set back, earlier records with later times are useless, and removed.

@@ -189,9 +189,9 @@ impl Leases {
         self.set_end(id, |_| NEVER_MS.saturating_add(index))
     }
 
-    /// Lets a lease be due at any time of the log's clock.
-    pub(crate) fn make_due(&mut self, id: LeaseId) {
-        self.set_end(id, |_| 0);
+    /// Lets a lease end at a time of the log's clock. It is logged from then on.
+    pub(crate) fn end_at(&mut self, id: LeaseId, ends_ms: u64) {
+        self.set_end(id, |_| ends_ms);
     }
 
     fn set_end(&mut self, id: LeaseId, end_by_ttl: impl FnOnce(u64) -> u64) -> Option<u64> {

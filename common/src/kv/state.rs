@@ -9,6 +9,7 @@
 //! there is no leader, and never goes back. `unix_ms` is the wall clock of the leader, and may go
 //! back. It is used for look-ups by time, and for the expiry of invitations.
 
+mod agents;
 mod authorize;
 mod cost;
 mod leases;
@@ -74,7 +75,7 @@ pub struct State {
     #[doc(hidden)]
     pub accounts: Accounts,
     pub invitations: Invitations,
-    /// Like the members, they are not in backups.
+    /// A backup has only their names and roles.
     #[doc(hidden)]
     pub agents: Arc<Agents>,
     /// The latest revision. A new cluster begins at 1, so that 0 always means none.
@@ -127,6 +128,15 @@ impl State {
             log_ms: 0,
             backup_ms: None,
             client_urls: OrdMap::new(),
+        }
+    }
+
+    /// Some entries have another effect from version 5 on. The log has the version, so the node
+    /// sets it for each state, and after each change of the configuration.
+    pub(crate) fn set_cluster_version(&mut self, version: u32) {
+        self.history.set_cluster_version(version);
+        if self.agents.cluster_version() != version {
+            Arc::make_mut(&mut self.agents).set_cluster_version(version);
         }
     }
 
@@ -305,15 +315,9 @@ impl State {
                 Ok(Outcome::Ticked)
             }
             Command::AdoptSecret(secret) => self.adopt_secret(*secret, step),
-            Command::Enrol(enrol_request) => {
-                let now = self.stamp(step);
-                Arc::make_mut(&mut self.agents).on_enrol_request(enrol_request, step.index, now);
-                Ok(Outcome::Ticked)
-            }
+            Command::Enrol(request) => Ok(self.enrol_agent(request, None, step)),
             Command::ReplaceAgent(request, replaced) => {
-                let now = self.stamp(step);
-                Arc::make_mut(&mut self.agents).replace(request, *replaced, step.index, now);
-                Ok(Outcome::Ticked)
+                Ok(self.enrol_agent(request, Some(*replaced), step))
             }
             Command::Agreed { change } => {
                 self.revision += u64::from(self.modes.finish(*change));

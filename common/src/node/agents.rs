@@ -2,18 +2,39 @@
 
 use std::sync::Arc;
 
+use crate::access::ROLE;
 use crate::identity::NodeId;
 use crate::kv::agents::{AgentEnrolRequest, Agents};
 use crate::node::{HostFacts, Node};
+use crate::ops::cluster::Fact;
 use crate::protocol::Effects;
 use crate::term::Stamp;
 use crate::time::{Time, millis};
+
+/// The most agents that `explain` names.
+const NAMED_MAX: usize = 100;
 
 impl Node {
     /// The agents, and the time by which they expire; `None` without a log.
     #[doc(hidden)]
     pub fn agents(&self) -> Option<(&Arc<Agents>, Stamp)> {
         self.raft_mode.as_ref().map(|it| (&it.state().agents, it.read_stamp()))
+    }
+
+    /// The fact for `explain`, if agents have not enrolled since a restore.
+    pub(super) fn awaited_agents(&self) -> Option<Fact> {
+        let (agents, now) = self.agents()?;
+        let mut awaited = agents.awaited(now);
+        let named =
+            awaited.by_ref().take(NAMED_MAX).map(|(name, role)| format!("{name} ({ROLE}{role})"));
+        let named = Some(named.collect::<Vec<_>>()).filter(|it| !it.is_empty())?.join(", ");
+        let more = Some(awaited.count()).filter(|it| *it > 0).map(|it| format!(" and {it} more"));
+        let is = format!(
+            "not enrolled since the restore: {named}{}; restart each with a new token from \
+             distdbctl member invite --agent ROLE, or run distdbctl member revoke NAME",
+            more.unwrap_or_default()
+        );
+        Some(Fact { what: "agents".to_owned(), is, ok: false })
     }
 
     /// Whether this node is ready, and hears from a leader.

@@ -36,7 +36,7 @@ impl Node {
         let subject = key.map_or(what.to_owned(), |key| format!("{what} of {key}"));
         let mode = key.map_or(Ok(self.config.mode), |key| self.mode_to_write(key));
         let status = self.status(now);
-        let Explain { ok, verdict, facts, mut next } = match (mode, &self.raft_mode) {
+        let Explain { ok, verdict, mut facts, mut next } = match (mode, &self.raft_mode) {
             // Before it joins, its own mode is only that of a cluster it would found.
             _ if self.cluster().is_none() => Explain {
                 ok: false,
@@ -66,6 +66,7 @@ impl Node {
                 next: failure.hint.map(String::from),
             },
         };
+        facts.extend(self.awaited_agents());
         let has_leader = status.leader.is_some();
         if ok || !has_leader && self.raft_mode.as_ref().is_none_or(RaftMode::is_in_good_standing) {
             next = advice.about_refusals(next, has_leader);

@@ -55,7 +55,7 @@ impl Node {
         self.into_survivor_at(survey, 0)
     }
 
-    /// [`Self::into_survivor_of`], whose revision is the Unix time in microseconds, if that can be
+    /// [`Self::into_survivor_of`], whose revision follows from the Unix time, if that can be
     /// right. So it is above those of earlier recoveries and restores.
     #[doc(hidden)]
     pub fn into_survivor_at(self, survey: &Survey, unix_us: u64) -> Option<Snapshot> {

@@ -178,6 +178,11 @@ impl Raft {
         self.configurations.at(self.commit_index).version()
     }
 
+    /// The cluster's version at the last applied entry.
+    pub(crate) fn applied_version(&self) -> u32 {
+        self.configurations.at(Index(self.applied_index())).version()
+    }
+
     /// Whether the cluster has gone on to a version that this node does not know.
     pub fn is_outdated(&self) -> bool {
         self.version() > PROTOCOL

@@ -177,8 +177,9 @@ impl AgentPresenceView<'_> {
         let linked: BTreeSet<_> = self.presence.own.keys().chain(reported).collect();
         let (connected, away): (Vec<_>, Vec<_>) =
             self.agents.unexpired(self.stamp).partition(|it| linked.contains(&it.index));
-        (self.presence.is_complete() && connected.len() + away.len() > 0)
-            .then(|| AgentCounts::from_fields(connected.len() as u64, away.len() as u64))
+        let away = away.len() + self.agents.awaited(self.stamp).count();
+        (self.presence.is_complete() && connected.len() + away > 0)
+            .then(|| AgentCounts::from_fields(connected.len() as u64, away as u64))
     }
 
     /// Adds to a page where its agents are.

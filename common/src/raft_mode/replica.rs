@@ -81,7 +81,8 @@ const UNAPPLIED_BYTES_MAX: u64 = 4 * UNCOMMITTED_BYTES_MAX as u64;
 
 impl Replica {
     /// `state` is the result of the entries that `raft` has applied.
-    pub(super) fn new(config: Config, raft: Raft, state: State) -> Self {
+    pub(super) fn new(config: Config, raft: Raft, mut state: State) -> Self {
+        state.set_cluster_version(raft.applied_version());
         let journal = Journal::new(raft.applied_index(), &state);
         let rules = (Arc::clone(&state.rules), state.rules.digest());
         Self {
@@ -399,6 +400,9 @@ impl Replica {
         self.reserve_seat(index, payload);
         self.forget_urls(payload);
         self.raft.on_applied(|| self.state.hash());
+        if let Payload::Configuration(members) = payload {
+            self.state.set_cluster_version(members.version());
+        }
     }
 
     /// Only members have client URLs.
@@ -467,7 +471,8 @@ impl Replica {
 
     /// Replaces the state by a snapshot that is on the disk. Returns whether consensus accepted it.
     pub(super) fn install(&mut self, now: Time, snapshot: Snapshot, effects: &mut Effects) -> bool {
-        let Snapshot { last, configuration, state } = snapshot;
+        let Snapshot { last, configuration, mut state } = snapshot;
+        state.set_cluster_version(configuration.version());
         if !self.with_raft(effects, |raft, inner| raft.install(now, last, configuration, inner)) {
             return false;
         }

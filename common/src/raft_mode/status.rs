@@ -71,6 +71,7 @@ impl RaftMode {
         status.log_bytes = raft.log().bytes();
         status.disk_full = raft.free_space() != FreeSpace::Free;
         status.agents = self.replica.presence().count();
+        status.clock_set_back = state.history.set_back();
         let held_back_by = self.replica.upgrade().held_back_by;
         status.raft = Some(RaftStatus {
             floor: state.history.floor(),

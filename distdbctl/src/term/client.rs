@@ -5,6 +5,7 @@
 //! commands drive a state machine of `common::client` with [`CliNodeClient::turn`], or send and receive
 //! themselves.
 
+mod clock_warning;
 pub(crate) mod connection;
 pub(crate) mod decode;
 mod route;
@@ -183,6 +184,9 @@ impl CliNodeClient {
             let seen = seen.map_err(CliError::from);
             let noted = seen.and_then(|seen| file.add(&seen.with_cluster_of(&before)));
             noted.map_err(|error| unnoted(error, request))?;
+        }
+        if clock_warning::names_time(request) {
+            clock_warning::warn_once(self);
         }
         Ok(outcome?.1)
     }

@@ -33,6 +33,10 @@ pub(super) const OTHER_CLUSTER: &str =
 pub(super) const NAME_TAKEN: &str =
     "another agent has this name, and is replaced only after it has been away for --replace-after";
 
+/// The same for an agent that has had the name before.
+pub(super) const NAME_LOST: &str = "this agent was replaced or has expired, and another one has \
+    its name; it returns once that one has been away for --replace-after";
+
 /// The agent's first frame.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AgentHello {
@@ -40,13 +44,16 @@ pub(crate) struct AgentHello {
     /// The agent's cluster, and the log entry that enrolled it.
     pub(super) enrolled: Option<(ClusterId, u64)>,
     pub(super) claim: Option<AgentTokenClaim>,
+    /// Instead of that, of the token that it has used or ignored. It lets a former key return.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) used_claim: Option<AgentTokenClaim>,
     pub(super) absence_ms: u64,
     /// How many clients would come with it from its present member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) clients: Option<usize>,
 }
 
-/// What the agent shows of a token that it has not used yet.
+/// What the agent shows of its token.
 #[derive(Serialize, Deserialize)]
 pub(super) struct AgentTokenClaim {
     pub(super) cluster: ClusterId,
@@ -117,15 +124,19 @@ impl AgentCredentials {
         let enrolled = self.enrolled.as_ref();
         let used = enrolled.and_then(|it| it.invitation);
         let token = self.token.as_ref().filter(|token| used != Some(token.invitation));
-        let application = AgentHello {
-            name: self.name.clone(),
-            enrolled: enrolled.map(|it| (it.cluster, it.index)),
-            claim: token.map(|&Token { secret, cluster, invitation, index, .. }| AgentTokenClaim {
+        let used_token = self.token.as_ref().filter(|_| token.is_none());
+        let claim_of =
+            |&Token { secret, cluster, invitation, index, .. }: &Token| AgentTokenClaim {
                 cluster,
                 invitation,
                 index,
                 proof: proof::of_newcomer(&secret, &binding),
-            }),
+            };
+        let application = AgentHello {
+            name: self.name.clone(),
+            enrolled: enrolled.map(|it| (it.cluster, it.index)),
+            claim: token.map(claim_of),
+            used_claim: used_token.map(claim_of),
             absence_ms: self.absence_ms,
             clients: self.clients,
         };

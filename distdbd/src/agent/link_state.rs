@@ -16,7 +16,9 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::agent::handshake::{AgentCredentials, AgentWelcome, NAME_TAKEN, OTHER_CLUSTER};
+use crate::agent::handshake::{
+    AgentCredentials, AgentWelcome, NAME_LOST, NAME_TAKEN, OTHER_CLUSTER,
+};
 use crate::agent::member_search::UplinkErrorsByAddress;
 use crate::control::limits::memory_budget::ConnectionPermit;
 
@@ -189,7 +191,7 @@ impl UplinkState {
                 "belongs to another cluster than the members, probably from before a restore",
                 "restart it with a new token from distdbctl member invite --agent ROLE",
             ),
-            None if has_refusal(NAME_TAKEN) => (
+            None if has_refusal(NAME_TAKEN) || has_refusal(NAME_LOST) => (
                 "waits for its name, which another agent has",
                 "if distdbctl member agents shows that one as connected, choose another --node; \
                  if it is gone for good, distdbctl member revoke ends the wait",

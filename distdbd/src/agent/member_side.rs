@@ -17,9 +17,10 @@ use common::cluster::members::Member;
 use common::identity::InvitationId;
 use common::invitation::Denial;
 use common::kv::agents::{
-    AgentEnrolRejection, AgentEnrolRequest, AgentEnrolment, AgentSharedSecret, Agents,
+    AgentEnrolRejection, AgentEnrolRequest, AgentEnrolment, AgentSharedSecret, AgentVerdict, Agents,
 };
 use common::node::Node;
+use common::ops::cluster::Fact;
 use common::peer::frame::Kind;
 use common::raft::Raft;
 use common::term::Stamp;
@@ -29,11 +30,12 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::agent::handshake::{
-    AgentAdmission, AgentHello, AgentTokenClaim, AgentWelcome, DECISION_TIME_MAX, NAME_TAKEN,
-    OTHER_CLUSTER,
+    AgentAdmission, AgentHello, AgentTokenClaim, AgentWelcome, DECISION_TIME_MAX, NAME_LOST,
+    NAME_TAKEN, OTHER_CLUSTER,
 };
 use crate::agent::stream::TunnelSide;
 use crate::agent::tunnel::{AgentTunnel, BEAT_INTERVAL, TunnelControl};
+use crate::agent::turned_away::TurnedAwayAgents;
 use crate::control::agent_clients::{AgentClientAcceptor, ConnectedAgent};
 use crate::join::proof;
 use crate::peers::handshake::{HandshakeError, TlsChannel};
@@ -63,9 +65,15 @@ pub(crate) struct AgentRegistry {
     /// then, their handshakes would delay the election, and the renewals of leases after it.
     keeps_agents: bool,
     is_leaving: bool,
+    turned_away: TurnedAwayAgents,
 }
 
 impl AgentRegistry {
+    /// A fact for each agent that waits for its name, or is refused.
+    pub(crate) fn turned_away(&self) -> Vec<Fact> {
+        self.turned_away.facts(|name, key| self.agents.get(name, key, self.now).is_some())
+    }
+
     /// Whether the node's agents have changed since the last update.
     pub(crate) fn is_behind(&self, node: &Node) -> bool {
         node.agents().is_some_and(|(agents, _)| !Arc::ptr_eq(agents, &self.agents))
@@ -126,18 +134,20 @@ impl MemberSideAgentServer {
     pub(crate) async fn receive(
         self,
         mut channel: TlsChannel,
-        AgentHello { name, enrolled, claim, absence_ms, clients }: AgentHello,
+        AgentHello { name, enrolled, claim, used_claim, absence_ms, clients }: AgentHello,
     ) -> Result<(), HandshakeError> {
         let ours = self.shared.view.borrow().hello.cluster;
         let Some(cluster) = ours else { return channel.refuse(HelloError::NoCluster).await };
         let claim = claim.filter(|it| it.cluster == cluster);
+        let used_claim = used_claim.filter(|it| it.cluster == cluster);
         let enrolled = enrolled.filter(|(its, _)| *its == cluster).map(|(_, index)| index);
         let key = channel.peer;
         let binding = channel.tls.binding(channel.peer)?;
         let secret = AgentSharedSecret(rand::random());
         let request =
             AgentEnrolRequest { name: name.clone(), key, invitation: None, secret, absence_ms };
-        let admitted = self.admit(&request, enrolled, claim.as_ref(), &binding).await;
+        let admitted =
+            self.admit(&request, enrolled, claim.as_ref(), used_claim.as_ref(), &binding).await;
         let admitted = admitted.and_then(|it| {
             let role = it.role.clone();
             let agent = Arc::new(ConnectedAgent {
@@ -199,6 +209,7 @@ impl MemberSideAgentServer {
         request: &AgentEnrolRequest,
         enrolled: Option<u64>,
         claim: Option<&AgentTokenClaim>,
+        used_claim: Option<&AgentTokenClaim>,
         binding: &[u8; 32],
     ) -> Result<AgentEnrolment, Refusal> {
         let needed = enrolled.max(claim.map(|it| it.index));
@@ -206,29 +217,24 @@ impl MemberSideAgentServer {
         let begun = Instant::now();
         let mut is_proposed = false;
         while begun.elapsed() < DECISION_TIME_MAX {
-            let invitation = claim.and_then(|it| self.prove(it, binding).map(|_| it.invitation));
-            let request = AgentEnrolRequest { invitation, ..request.clone() };
             {
                 let registry = self.registry.borrow();
+                let AgentRegistry { ref agents, now, logged, .. } = *registry;
                 if registry.is_leaving {
                     return Err(Refusal::for_now("it is stopping, or has left its cluster"));
                 }
-                let known = registry.agents.get(&request.name, request.key, registry.now);
-                if let Some(known) = known.filter(|it| Some(it.index) >= enrolled) {
+                // A token that the agent has ignored must not undo its revocation.
+                let used = used_claim.filter(|it| agents.has_used(request.key, it.invitation));
+                let proven = claim.or(used).filter(|it| self.prove(it, binding).is_some());
+                let invitation = proven.map(|it| it.invitation);
+                let request = AgentEnrolRequest { invitation, ..request.clone() };
+                let verdict = agents.judge(&request, enrolled, now, logged);
+                if let AgentVerdict::Enrolled(known) = verdict {
                     return Ok(known.clone());
                 }
                 if registry.applied_index >= needed {
-                    if registry.agents.replaceable(&request, registry.now).is_some() {
-                        // The wait is long, so it takes no handshake: the agent asks again.
-                        self.propose(request);
-                        let reason = if registry.version < 4 { NOT_FINALIZED } else { NAME_TAKEN };
-                        return Err(Refusal::for_now(reason));
-                    }
-                    // If it only seems to have expired, the entry of its renewal decides.
-                    if registry.agents.get(&request.name, request.key, registry.logged).is_none() {
-                        let checked = self.check_new(&registry, &request, claim);
-                        checked
-                            .map_err(|reason| Refusal { reason, is_final: registry.is_fresh })?;
+                    if let Some(refusal) = self.refusal(&registry, &request, verdict, claim) {
+                        return Err(refusal);
                     }
                     is_proposed = is_proposed || registry.is_fresh && self.propose(request);
                 }
@@ -238,23 +244,46 @@ impl MemberSideAgentServer {
         Err(Refusal::for_now("it lags, or can't reach a majority; run distdbctl explain there"))
     }
 
-    fn check_new(
+    /// Why an agent that is not enrolled can't be enrolled now.
+    fn refusal(
         &self,
         registry: &AgentRegistry,
         request: &AgentEnrolRequest,
+        verdict: AgentVerdict<'_>,
         claim: Option<&AgentTokenClaim>,
-    ) -> Result<(), String> {
-        if let Some(claim) = claim.filter(|_| request.invitation.is_none()) {
-            return Err(match self.shared.view.borrow().invitations.get(claim.invitation) {
-                Some(_) => FOR_MEMBER.to_owned(),
-                None => AgentEnrolRejection::from(Denial::Unknown).to_string(),
-            });
+    ) -> Option<Refusal> {
+        let AgentEnrolRequest { name, key, invitation, .. } = request;
+        let (reason, is_final) = match verdict {
+            AgentVerdict::AwaitsName { is_returning } => {
+                // The wait is long, so it takes no handshake: the agent asks again.
+                if registry.agents.replaceable(request, registry.now).is_some() {
+                    self.propose(request.clone());
+                }
+                let reason = if registry.version < 4 { NOT_FINALIZED } else { NAME_TAKEN };
+                (if is_returning { NAME_LOST } else { reason }.to_owned(), false)
+            }
+            AgentVerdict::Refused(rejection) => {
+                let unproven = claim.filter(|_| invitation.is_none());
+                (unproven.map_or(rejection.to_string(), |it| self.describe_unknown(it)), true)
+            }
+            AgentVerdict::Enrolled(_) | AgentVerdict::MayEnrol => {
+                registry.members.iter().find(|member| member.name == *name)?;
+                (format!("a member is named {name}; choose another --node"), true)
+            }
+        };
+        let refusal = Refusal { reason, is_final: is_final && registry.is_fresh };
+        // Anybody can send a name.
+        if registry.is_fresh && (invitation.is_some() || registry.agents.has_known(*key)) {
+            registry.turned_away.note(name, *key, &refusal);
         }
-        registry.agents.check(request, registry.now).map_err(|it| it.to_string())?;
-        if registry.members.iter().any(|member| member.name == request.name) {
-            return Err(format!("a member is named {}; choose another --node", request.name));
+        Some(refusal)
+    }
+
+    fn describe_unknown(&self, claim: &AgentTokenClaim) -> String {
+        match self.shared.view.borrow().invitations.get(claim.invitation) {
+            Some(_) => FOR_MEMBER.to_owned(),
+            None => AgentEnrolRejection::from(Denial::Unknown).to_string(),
         }
-        Ok(())
     }
 
     /// Returns whether the driver had space for it.

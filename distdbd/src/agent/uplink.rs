@@ -18,6 +18,7 @@ use crate::agent::handshake::{AgentCredentials, AgentWelcome, StoredAgentEnrolme
 use crate::agent::link_state::{ClientAwaitingUplink, UplinkState};
 use crate::agent::member_search::{AgentToMemberLink, UplinkErrorsByAddress, search};
 use crate::agent::tunnel::{BEAT_INTERVAL, TunnelControl};
+use crate::agent::turned_away::REMINDER_PAUSE;
 use crate::disk::agent_dir::AgentDir;
 use crate::process::DaemonError;
 
@@ -77,12 +78,22 @@ impl AgentUplink {
                 Some(reason) if self.applicant.enrolled.is_none() => {
                     return DaemonError::Configuration(anyhow!("can't enrol: {reason}"));
                 }
-                // Asking again could only find a member that has missed the revocation.
-                Some(_) => return std::future::pending().await,
+                Some(_) => return self.remind_members().await,
                 None => (state.since.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX),
             };
             sleep(jittered(pause)).await;
             found = search(self.applicant.clone(), self.addresses(None)).await;
+        }
+    }
+
+    /// Lets the `explain` of each member name this agent, for as long as it runs. A welcome is not
+    /// used: it could only be from a member that has missed the revocation.
+    async fn remind_members(&self) -> DaemonError {
+        loop {
+            for address in self.addresses(None) {
+                let _ = self.applicant.apply(&address).await;
+            }
+            sleep(jittered(REMINDER_PAUSE)).await;
         }
     }
 

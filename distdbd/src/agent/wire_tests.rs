@@ -47,6 +47,10 @@ fn the_handshake_and_the_enrolment_file_keep_their_fields() {
         "name": "a", "enrolled": [id, 3], "absence_ms": 300,
         "claim": { "cluster": id, "invitation": id, "index": 2, "proof": bytes },
     }));
+    assert_kept::<AgentHello>(&json!({
+        "name": "a", "enrolled": [id, 3], "absence_ms": 300, "claim": null,
+        "used_claim": { "cluster": id, "invitation": id, "index": 2, "proof": bytes },
+    }));
     let welcome = json!({ "Ok": {
         "member": "n", "is_fresh": true, "role": "r", "cluster": id, "index": 3, "secret": bytes,
     }});

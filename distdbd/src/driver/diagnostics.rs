@@ -67,14 +67,18 @@ impl Driver {
         self.node.ready(self.now(), &self.host_facts())
     }
 
-    /// The core's answer, unless a twin of another member runs, or an address can't be reached.
+    /// The core's answer, unless a twin or a second cluster runs, or an address can't be reached.
     pub(super) fn health(&self) -> Health {
         let health = self.node.health_with(self.now(), &self.host_facts());
-        self.twins().chain(self.address_faults()).fold(health, |health, fault| Health {
-            ok: false,
-            reason: format!("{fault}; {}", health.reason),
-            ..health
-        })
+        let second_clusters = self.peers.shared().formation.proven_foreign.current();
+        self.twins().chain(second_clusters).chain(self.address_faults()).fold(
+            health,
+            |health, fault| Health {
+                ok: false,
+                reason: format!("{fault}; {}", health.reason),
+                ..health
+            },
+        )
     }
 
     /// A sentence for each advertised address that can't be reached, or is in doubt.
@@ -122,6 +126,7 @@ impl Driver {
         facts.extend(self.twins().map(|is| fact("twin", is)));
         facts.extend(self.address_faults().map(|is| fact("address", is)));
         facts.extend(self.forming_facts());
+        facts.extend(self.registry.borrow().turned_away());
         facts.extend(MemoryShortage::current().map(|it| low_memory(&own, it)));
         facts.extend(slow_disk(&own, self.node.sync_time(self.now())));
         for MemberTimingMeasurements { name, timing, has_fallen_back } in self.measured() {

@@ -74,7 +74,9 @@ impl Driver {
                 u8::from(differs || !raft_mode.is_in_good_standing()),
             );
         }
-        if !self.peers.shared().formation.foreign.current().is_empty() {
+        let formation = &self.peers.shared().formation;
+        if [&formation.foreign, &formation.proven_foreign].iter().any(|it| !it.current().is_empty())
+        {
             let help = "1 if a second cluster was detected. If present, run distdbctl explain.";
             page.gauge("distdb_second_cluster", help, 1);
         }

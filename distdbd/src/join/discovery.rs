@@ -65,8 +65,8 @@ pub(crate) fn start(
     tokio::spawn(async move {
         let cluster = if seeks { discovery.seek().await } else { joined(&discovery.shared).await };
         discovery.report(cluster, false);
-        let ClusterDiscovery { seeds, shared, queue, .. } = &mut discovery;
-        let watching = foreign_cluster::watch_seeds(seeds, shared);
+        let ClusterDiscovery { seeds, secret, shared, queue, .. } = &mut discovery;
+        let watching = foreign_cluster::watch_seeds(seeds, *secret, shared);
         tokio::join!(offer_secret(shared), watching, report_all(queue, cluster));
     });
     seeks.then_some(sender)

@@ -3,17 +3,20 @@
 use std::time::Duration;
 
 use common::cluster::capacity::MEMBERS_MAX;
-use common::cluster::forming::{BootstrapContact, DiscoveryNodeInfo, DiscoveryProbeResult};
+use common::cluster::forming::{
+    BootstrapContact, BootstrapIntent, ClusterFormation, DiscoveryNodeInfo, DiscoveryProbeResult,
+};
 use common::cluster::greeting::DaemonIncarnationId;
 use common::cluster::hello::{ADDRESS_BYTES_MAX, Hello, HelloError, Purpose};
-use common::identity::InvitationId;
+use common::identity::{ClusterId, InvitationId};
 use common::invitation::secret::ClusterSecret;
 use common::peer::frame::Kind;
 use serde::{Deserialize, Serialize};
 
 use crate::join::proof;
 use crate::peers::handshake::{HandshakeError, TlsChannel};
-use crate::peers::{SharedPeerState, twin_detection};
+use crate::peers::{SharedPeerState, address, foreign_cluster, twin_detection};
+use crate::tls::NodeTlsIdentity;
 
 /// Enough for the most contacts with the longest addresses.
 const ANSWER_BYTES_MAX: usize = 2 * MEMBERS_MAX * ADDRESS_BYTES_MAX;
@@ -46,7 +49,8 @@ pub(super) async fn query(
     shared: &SharedPeerState,
 ) -> DiscoveryProbeResult {
     let own = info.node;
-    match exchange(address, info, secret, shared).await {
+    let ours = shared.view().with_purpose(Purpose::Join);
+    match exchange(address, ours.hello, &ours.key, info, secret).await {
         Ok(answer) if answer.process == *twin_detection::PROCESS => DiscoveryProbeResult::Itself,
         Ok(answer) if answer.card.node == own => DiscoveryProbeResult::Unreachable(
             "it has this node's key, so empty the data directory that was copied".to_owned(),
@@ -62,22 +66,32 @@ pub(super) async fn query(
     }
 }
 
+/// The cluster of the node at an address, if it has one and proves the secret.
+pub(crate) async fn cluster_at(
+    address: &str,
+    hello: Hello,
+    key: &NodeTlsIdentity,
+    secret: ClusterSecret,
+) -> Option<ClusterId> {
+    // As neither a candidate nor an initial member, it leaves no trace at an empty node.
+    let round = ClusterFormation::default().begin(&hello, BootstrapIntent::Unattended);
+    exchange(address, hello, key, round.card().clone(), secret).await.ok()?.card.cluster()
+}
+
 async fn exchange(
     address: &str,
+    hello: Hello,
+    key: &NodeTlsIdentity,
     info: DiscoveryNodeInfo,
     ClusterSecret(secret): ClusterSecret,
-    shared: &SharedPeerState,
 ) -> Result<NodeInfoReply, HandshakeError> {
-    let ours = shared.view().with_purpose(Purpose::Join);
-    let mut channel = TlsChannel::connect(address, &ours).await?;
-    let binding = channel.tls.binding(ours.key.public)?;
+    let stream = address::connect(&address::seen_from(&hello.address, address)).await?;
+    let mut channel = TlsChannel::open(stream, key.dial()?).await?;
+    let binding = channel.tls.binding(key.public)?;
     let id = proof::verifier(&secret).id();
     let proof = proof::of_newcomer(&secret, &binding);
     channel
-        .say(
-            Kind::Application,
-            &NodeInfoRequest { hello: ours.hello, card: info, secret: id, proof },
-        )
+        .say(Kind::Application, &NodeInfoRequest { hello, card: info, secret: id, proof })
         .await?;
     let hearing = channel.hear_up_to(ANSWER_BYTES_MAX, |frame| frame.json_of(Kind::Decision));
     let heard = tokio::time::timeout(ANSWER_TIME_MAX, hearing).await;
@@ -102,6 +116,10 @@ pub(crate) async fn answer(
         let error = ours.hello.cluster.map_or(HelloError::NoCluster, |_| HelloError::Stranger);
         return channel.refuse(error).await.or(Err(HandshakeError::OtherSecret(hello.name)));
     };
+    let is_second = ours.hello.cluster.zip(hello.cluster).is_some_and(|(ours, its)| ours != its);
+    if is_second && !stored.is_some_and(|it| it.is_withdrawn) {
+        foreign_cluster::note_caller(channel.stream.peer_addr()?.ip(), shared);
+    }
     let answer = shared.formation.lock().answer(&ours.hello, stored, &card);
     let Some((card, contacts)) = answer else { return Ok(()) };
     channel

@@ -2,18 +2,23 @@
 //! if this node's own cluster continues at a seed without it.
 //!
 //! The two sides share no key, so they compare hashes that are valid on one connection. Anybody can
-//! claim to have another cluster, so a finding is only reported, and never acted on.
+//! claim to have another cluster, so a finding is only reported. It fails `health` only if the other
+//! side also proves the cluster's secret.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use common::identity::{NodeName, PublicKey};
+use common::invitation::secret::ClusterSecret;
 use common::peer::frame::Kind;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
+use crate::join::{node_inquiry, proof};
 use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::{PeerLinkClusterView, SharedPeerState, address};
 
@@ -22,6 +27,9 @@ const FINDINGS_MAX: usize = 4;
 
 /// A finding that is not repeated within this time is dropped. Members dial more often.
 const KEPT_FOR: Duration = Duration::from_secs(60);
+
+/// Enough for a caller with five seeds.
+const CALLER_KEPT_FOR: Duration = Duration::from_secs(30);
 
 /// A member checks one seed in this time, however many there are.
 const SEED_PAUSE: Duration = Duration::from_secs(5);
@@ -117,7 +125,7 @@ pub(crate) async fn answer(
 }
 
 /// Checks the seeds that are not connected members, until the process ends.
-pub(crate) async fn watch_seeds(seeds: &[String], shared: &SharedPeerState) {
+pub(crate) async fn watch_seeds(seeds: &[String], secret: ClusterSecret, shared: &SharedPeerState) {
     while !seeds.is_empty() {
         let mut addresses = Vec::new();
         let ours = shared.view();
@@ -132,22 +140,51 @@ pub(crate) async fn watch_seeds(seeds: &[String], shared: &SharedPeerState) {
                 Ok(channel) => Some(channel.peer).zip(is_foreign(channel, &ours, None).await),
                 Err(_) => None,
             };
-            let mut unknown = shared.formation.unknown.lock();
-            unknown.take_if(|(at, _)| *at == address);
+            shared.formation.unknown.lock().take_if(|(at, _)| *at == address);
             if let Some((key, false)) = answer
                 && !is_known(key, &ours)
             {
-                *unknown = Some((address, key));
+                *shared.formation.unknown.lock() = Some((address, key));
             } else if let Some((_, true)) = answer {
-                let finding = format!(
-                    "{address}, an address of --join, belongs to a second cluster; see distdbctl \
-                     help cluster"
-                );
-                shared.formation.foreign.note(finding, 2 * pause);
+                note_seed(&address, secret, 2 * pause, shared).await;
             }
         }
         sleep(pause).await;
     }
+}
+
+/// A seed says that it has another cluster.
+async fn note_seed(
+    address: &str,
+    secret: ClusterSecret,
+    kept_for: Duration,
+    shared: &SharedPeerState,
+) {
+    let finding = format!(
+        "{address}, an address of --join, belongs to a second cluster; see distdbctl help cluster"
+    );
+    shared.formation.foreign.note(finding, kept_for);
+    let ours = shared.view();
+    let stored = ours.invitations.get(proof::verifier(&secret.0).id());
+    if stored.is_some_and(|it| it.is_withdrawn) {
+        return;
+    }
+    let its = node_inquiry::cluster_at(address, ours.hello.clone(), &ours.key, secret).await;
+    if its.is_some() && its != ours.hello.cluster {
+        shared.formation.proven_foreign.note(proven_finding(address), kept_for);
+    }
+}
+
+/// A member of another cluster has proved the secret. It repeats that while this node is its seed.
+pub(crate) fn note_caller(from: IpAddr, shared: &SharedPeerState) {
+    shared.formation.proven_foreign.note(proven_finding(from), CALLER_KEPT_FOR);
+}
+
+fn proven_finding(at: impl Display) -> String {
+    format!(
+        "a second cluster with the same secret runs at {at}, and grants the same locks; stop one \
+         of the two"
+    )
 }
 
 fn hash(value: &impl ToString, binding: &[u8; 32]) -> Vec<u8> {

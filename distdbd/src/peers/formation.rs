@@ -23,6 +23,8 @@ pub(crate) struct ClusterFormationState {
     /// Otherwise it is only a warning: what this node found beside its empty directory at its start.
     pub(crate) other_data: Option<String>,
     pub(crate) foreign: ForeignClusterWarnings,
+    /// Those that have proved the secret.
+    pub(crate) proven_foreign: ForeignClusterWarnings,
     pub(crate) unknown: UnrecognizedSeedMember,
     forming: Arc<Mutex<ClusterFormation>>,
 }
@@ -39,6 +41,7 @@ impl ClusterFormationState {
             other_data: empty.and_then(|directory| other_data::describe(directory, &args.node)),
             creating_flag: restore.or(args.bootstrap.then_some("--bootstrap")),
             foreign: ForeignClusterWarnings::default(),
+            proven_foreign: ForeignClusterWarnings::default(),
             unknown: UnrecognizedSeedMember::default(),
             forming: Arc::new(Mutex::new(forming)),
         }

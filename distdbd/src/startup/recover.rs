@@ -10,11 +10,14 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::{ArgGroup, Parser};
+use common::backup::REVISION_GAP;
 use common::cluster::recovery::{LogSummary, Objection, Plan};
 use common::cluster::survey::{Knowledge, Response, Survey};
+use common::kv::revision_jump::{clock_reading, revision_after};
 use common::modes::Mode;
 use common::node::Node;
 use common::node::files::{RECORD, Storage};
+use common::raft_mode::snapshot::Snapshot;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -97,8 +100,7 @@ impl RecoverArgs {
         let mut own = node.knowledge();
         let history = node.configuration_history();
         let mut survey = self.survey(&surveyor, &own)?;
-        let unix_us = if self.apply { startup::unix_us_after_pause() } else { startup::unix_us() };
-        let snapshot = node.into_survivor_at(&survey, unix_us).expect("it is a member");
+        let (snapshot, is_by_clock) = self.survivor(node, &survey);
         // Only the snapshot has the end of the log applied.
         own.lacks_causal_mode = !snapshot.state.modes.has(Mode::Causal);
         let mut plan = Plan::with_history(&own, &history, &survey, &self.summaries);
@@ -129,11 +131,27 @@ impl RecoverArgs {
                 plan.left_behind(&args.node)
             ));
             note(&format!("causal writes lost: {}", plan.causal_losses(&args.node)));
-            if snapshot.state.revision != unix_us {
+            if !is_by_clock {
                 note(&format!("warning: {}", startup::WRONG_CLOCK));
             }
         }
         Ok(())
+    }
+
+    /// The survivor's snapshot, and whether its revision follows from the clock.
+    fn survivor(&self, node: Node, survey: &Survey) -> (Snapshot, bool) {
+        let above = self.args.revision_above.unwrap_or(0);
+        let reached = node.raft_mode().map_or(0, |it| it.state().revision).max(above);
+        let unix_us =
+            if self.apply { startup::unix_us_after_pause(reached) } else { startup::unix_us() };
+        let mut snapshot = node.into_survivor_at(survey, unix_us).expect("it is a member");
+        let state = &mut snapshot.state;
+        if let Some(above) = self.args.revision_above {
+            state.revision = state.revision.max(revision_after(above, REVISION_GAP, unix_us));
+            state.history.compact(state.revision);
+        }
+        let is_by_clock = clock_reading(state.revision, unix_us) == Some(state.revision);
+        (snapshot, is_by_clock)
     }
 
     fn print(&self, summary: &LogSummary, plan: &Plan) {

@@ -7,7 +7,8 @@ use std::path::Path;
 use anyhow::{Context, anyhow};
 use common::backup::directory::Chain;
 use common::backup::{Contents, Doubt, REVISION_GAP, Restored, restore, restore_moment, successor};
-use common::kv::revision_jump::{index_from, revision_after};
+use common::kv::agents::SERVICE_HOLD;
+use common::kv::revision_jump::{clock_reading, index_from, revision_after};
 use common::node::files::RECORD;
 use common::node::{Identity, Record};
 use common::ops::keys::Moment;
@@ -23,7 +24,7 @@ use crate::disk::keyring::Keyring;
 use crate::disk::{self, snapshot_file};
 use crate::join::seeds::JoinSeeds;
 use crate::process::DaemonError;
-use crate::startup::{self, OpenedDataDir};
+use crate::startup::{self, OpenedDataDir, seed_check};
 
 /// Opens the data directory. If it is empty and there is a backup to restore, fills it first.
 pub(crate) fn open(
@@ -31,11 +32,18 @@ pub(crate) fn open(
     path: &Path,
     seeds: &JoinSeeds,
 ) -> Result<OpenedDataDir, DaemonError> {
-    let Some((Restored { contents, reached, .. }, warnings)) = wanted(args, path)? else {
+    let Some((Restored { mut contents, reached, .. }, warnings)) = wanted(args, path)? else {
         return open_existing(args, path, seeds);
     };
+    if !args.restore_only {
+        seed_check::refuse_live_cluster(args, seeds)?;
+    }
+    let shown_hash = format!("{:016x}", contents.hash());
+    let held = contents.state.hold_services_of_agents();
+    let awaited = contents.state.agents.awaited_count();
     let hash = contents.hash();
     let revision = contents.state.revision;
+    let reached = reached.max(args.revision_above.unwrap_or(0));
     let mut contents = write(args, path, contents, reached)?;
     // What counts is what the files hold.
     let mut start = startup::open(args, path, seeds)?;
@@ -49,12 +57,21 @@ pub(crate) fn open(
         return Err(DaemonError::Broken(anyhow!("the restored data differs from the backup")));
     }
     let time = show_unix_ms(contents.unix_ms);
-    let hash = format!("{hash:016x}");
-    tracing::info!(revision, %time, %hash, "restored a backup, and created a new cluster");
+    tracing::info!(revision, %time, hash = %shown_hash, "restored a backup, and created a new cluster");
     tracing::info!(
         "agents need new tokens, and member seats and leader-zone must be set again; see \
          distdbctl help restore"
     );
+    if awaited > 0 {
+        tracing::warn!("{awaited} agents wait for a new token; distdbctl explain names them");
+    }
+    if held > 0 {
+        let minutes = SERVICE_HOLD.as_secs() / 60;
+        tracing::warn!(
+            "{held} leases of agents' services last {minutes} minutes, or until one TTL after their \
+             agent has enrolled; dead services stay listed meanwhile"
+        );
+    }
     for warning in &warnings {
         tracing::warn!("{warning}");
     }
@@ -83,8 +100,10 @@ fn open_existing(
     if !start.storage.is_log_empty().map_err(|it| disk::failure(path, &args.node, it))? {
         return Ok(start);
     }
-    let unix_us = startup::unix_us_after_pause();
-    snapshot.state.revision = revision_after(snapshot.state.revision, 0, unix_us);
+    // The restore has left the gap.
+    let unix_us = startup::unix_us_after_pause(0);
+    let revision = snapshot.state.revision;
+    snapshot.state.revision = clock_reading(revision, unix_us).unwrap_or(0).max(revision);
     snapshot.last.index = Index(index_from(snapshot.last.index.0 + 1, unix_us));
     let written = snapshot_file::write(path, owner, &*snapshot, args.fsync == FsyncMode::Always);
     written.map_err(DaemonError::of_write)?;
@@ -103,7 +122,10 @@ pub(crate) fn check(args: &DaemonArgs, path: &Path) -> Result<(), DaemonError> {
 
 /// Reads the backup, if there is one and the data directory is empty.
 fn wanted(args: &DaemonArgs, path: &Path) -> Result<Option<(Restored, Vec<Doubt>)>, DaemonError> {
-    let Some(backup) = &args.restore else { return Ok(None) };
+    let Some(backup) = &args.restore else {
+        let misused = anyhow!("--revision-above needs --restore PATH, or distdbd recover");
+        return args.revision_above.map_or(Ok(None), |_| Err(DaemonError::Configuration(misused)));
+    };
     if path.join(RECORD).exists() {
         old_format::check(path)?;
         let why = format!("{} is not empty, so the backup is not restored", path.display());
@@ -152,9 +174,9 @@ fn write(
     if contents.mode.has_log() {
         let empty = common::kv::state::State::new(contents.mode);
         let mut state = std::mem::replace(&mut contents.state, empty);
-        let unix_us = startup::unix_us_after_pause();
+        let unix_us = startup::unix_us_after_pause(reached);
         state.revision = revision_after(reached, REVISION_GAP, unix_us);
-        let is_by_clock = state.revision == unix_us;
+        let is_by_clock = clock_reading(reached, unix_us) == Some(state.revision);
         if !is_by_clock || unix_us / 1_000 < contents.unix_ms {
             tracing::warn!("{}", startup::WRONG_CLOCK);
         }

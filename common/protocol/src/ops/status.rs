@@ -131,6 +131,32 @@ pub struct Status {
     /// The agents, if there are any, and all connected members run version 0.5.0 or later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agents: Option<AgentCounts>,
+    /// The last time that the times in history go backwards by more than 10 s, if they do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock_set_back: Option<ClockSetBack>,
+}
+
+/// A step backwards in the recorded times. A clock was wrong before it, or after it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClockSetBack {
+    /// The first revision after it.
+    pub revision: u64,
+    /// Its size.
+    pub by_ms: u64,
+}
+
+/// The warning for somebody who has given a time.
+impl std::fmt::Display for ClockSetBack {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let by = humantime::format_duration(std::time::Duration::from_secs(self.by_ms / 1_000));
+        write!(
+            f,
+            "a clock was wrong: the recorded times go back by {by} at revision {}, so a time may \
+             select the wrong state; check the result, or give a revision",
+            self.revision
+        )
+    }
 }
 
 impl Status {

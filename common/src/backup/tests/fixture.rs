@@ -157,6 +157,8 @@ pub(super) struct BackupFixture {
     /// The true time, and how far the leader's clock is ahead of it.
     pub(super) now_ms: u64,
     pub(super) offset_ms: i64,
+    /// The same of the follower's clock.
+    pub(super) own_offset_ms: i64,
     pub(super) node: FakeBackupSourceNode,
     pub(super) directory: MemoryFolder,
     /// What the follower asks for.
@@ -174,6 +176,7 @@ impl BackupFixture {
         Self {
             now_ms: 1_800_000_000_000,
             offset_ms: 0,
+            own_offset_ms: 0,
             node: FakeBackupSourceNode {
                 state,
                 causal: Default::default(),
@@ -229,17 +232,14 @@ impl BackupFixture {
     /// whether it has survived.
     pub(super) fn follow(&mut self, confirms: bool) -> bool {
         self.now_ms += 1;
+        let own_ms = self.now_ms.saturating_add_signed(self.own_offset_ms);
         let open = || {
-            Follower::open(
-                self.directory.clone(),
-                self.options.clone(),
-                self.keep.clone(),
-                self.now_ms,
-            )
+            Follower::open(self.directory.clone(), self.options.clone(), self.keep.clone(), own_ms)
         };
         let follower = self.follower.take().or_else(|| open().ok());
         self.follower = follower.and_then(|mut follower| {
             let now = Time(Duration::from_millis(self.now_ms));
+            follower.set_clock(own_ms);
             let stepped = follower.step(now, &mut |request| Ok::<_, ()>(self.answer(request)));
             assert!(matches!(stepped, Ok(()) | Err(FollowError::Disk(_))), "{stepped:?}");
             let is_alive =

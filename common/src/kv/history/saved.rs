@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Author, Event, History, HistoryChangeLocation, note};
+use super::{Author, Event, History, HistoryChangeLocation, note, set_back_between};
 use crate::key::Key;
 use crate::kv::store::{Item, Store};
 use crate::ops::watching::EventKind;
@@ -78,8 +78,12 @@ impl History {
             history.bytes += event.weight();
             history.events.push_front(event);
         }
+        let mut last_ms = 0;
         for event in &history.events {
             note(&mut history.times, event);
+            let set_back = set_back_between(last_ms, event.author.unix_ms, event.revision);
+            history.set_back = set_back.or(history.set_back);
+            last_ms = event.author.unix_ms;
         }
         history
     }

@@ -127,7 +127,7 @@ impl State {
     ) -> Outcome {
         for (id, logged_at) in leases {
             if self.leases.get(*id).and_then(Lease::logged_at) == Some(*logged_at) {
-                self.leases.make_due(*id);
+                self.leases.end_at(*id, 0);
             }
         }
         self.expire(&step.author, step.turns);

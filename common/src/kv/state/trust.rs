@@ -1,15 +1,14 @@
-//! Commands about invitations, agents, access rules and the URLs of members.
+//! Commands about invitations, access rules and the URLs of members.
 
 use std::sync::Arc;
 
 use crate::access::{Actor, RULES_MAX, Rules, WHO_BYTES_MAX};
-use crate::identity::{InvitationId, LeaseId, NodeName};
+use crate::identity::{InvitationId, LeaseId};
 use crate::invitation::{INVITATION_BYTES_MAX, Invitation, Verifier};
 use crate::kv::outcome::{Distrust, Outcome, Refused};
 use crate::kv::secrets;
 use crate::kv::state::{EntryApplyContext, State};
 use crate::ops::access::{Allow, Disallow};
-use crate::ops::agents::AgentInvite;
 use crate::ops::forming::Secrets;
 use crate::ops::request::Request;
 use crate::ops::trust::Invite;
@@ -68,24 +67,6 @@ impl State {
         (is_token && self.invitations.withdraw(id) || Arc::make_mut(&mut self.agents).withdraw(id))
             .then_some(Outcome::Withdrawn(id))
             .ok_or(Refused::Trust(Distrust::NoInvitation))
-    }
-
-    pub(super) fn invite_agents(
-        &mut self,
-        invite: &AgentInvite,
-        step: &EntryApplyContext<'_>,
-    ) -> Result<Outcome, Refused> {
-        let now = self.stamp(step);
-        Arc::make_mut(&mut self.agents).invite(invite, step.index, now)
-    }
-
-    pub(super) fn revoke_agent(
-        &mut self,
-        name: &NodeName,
-        step: &EntryApplyContext<'_>,
-    ) -> Outcome {
-        let now = self.stamp(step);
-        Arc::make_mut(&mut self.agents).revoke(name, now)
     }
 
     pub(super) fn stamp(&self, step: &EntryApplyContext<'_>) -> Stamp {

@@ -8,7 +8,7 @@ use crate::cli::args::translation::command_line::RewritableCommandLine;
 use crate::cli::command_table::Command;
 use crate::cli::usage_warnings::{UsageWarning, UsageWarningCondition, UsageWarningTiming};
 use crate::cmd::cluster::access::AccessCommand;
-use crate::cmd::cluster::backup::flags::{BACKUP_VERBS, BackupArgs};
+use crate::cmd::cluster::backup::flags::{BACKUP_VERBS, BackupArgs, is_question};
 use crate::cmd::cluster::mode::ModeCommand;
 use crate::cmd::cluster::sync::SyncArgs;
 use crate::cmd::config::diff::DiffArgs;
@@ -336,9 +336,12 @@ fn transaction(text: &OsStr) -> Option<UsageWarning> {
 fn verb(backup: &BackupArgs) -> Option<UsageWarning> {
     let file = backup.file.as_deref()?.to_str()?;
     let message = || {
+        let uncounted =
+            if is_question(file.as_ref()) { ", which health does not count" } else { "" };
+        let help = if file == "restore" { "help restore" } else { "backup -h" };
         format!(
-            "backup has no command {file}, and has written a backup to ./{file}; see distdbctl \
-             backup -h"
+            "backup has no command {file}, and has written a backup to ./{file}{uncounted}; see \
+             distdbctl {help}"
         )
     };
     BACKUP_VERBS

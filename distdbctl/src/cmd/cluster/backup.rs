@@ -7,15 +7,13 @@ mod follow;
 mod format2;
 mod inspect;
 mod pieces;
+mod replacing;
 mod spans;
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, IsTerminal, Read};
-use std::os::unix::fs::PermissionsExt;
+use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::time::Duration;
 
-use common::backup::format::MAGIC;
 use common::client::retry::Awaits;
 use common::key::Key;
 use common::ops::backup::{self, BackedUp, BackupMore, BackupPiece};
@@ -27,8 +25,7 @@ use crate::cmd::cluster::backup::flags::{BackupArgs, BackupCommand};
 use crate::cmd::cluster::backup::format2::MigratedBackup;
 use crate::cmd::cluster::backup::pieces::PieceRequester;
 use crate::support::operands;
-use crate::term::atomic_file::destination::WriteDestinationKind;
-use crate::term::atomic_file::{AtomicFile, unwritable};
+use crate::term::atomic_file::AtomicFile;
 use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
@@ -81,7 +78,7 @@ fn once(
             "a backup is binary data; give a file name, or redirect stdout",
         ));
     }
-    let mut file = path.map(replacement).transpose()?;
+    let mut file = path.map(replacing::begin).transpose()?;
     // Ctrl-C must not leave half a file behind.
     client.connect(Awaits::Known, client.deadline())?.interrupt_by(interrupt::catch);
     let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
@@ -103,8 +100,14 @@ fn once(
         }
         fetched => fetched?,
     };
-    file.map_or_else(|| output.flush(), AtomicFile::finish)?;
-    report(client, spec);
+    match file {
+        Some(file) => replacing::finish(file, output)?,
+        None => output.flush()?,
+    }
+    // Whoever has typed `backup status` must not end the alert for an overdue backup.
+    if !path.is_some_and(flags::is_question) {
+        report(client, spec);
+    }
     if output.is_verbose() {
         output.note(&format!("{} bytes, as of revision {revision}", bar.position()));
     }
@@ -120,7 +123,7 @@ fn store(
     let mut bytes = Vec::new();
     contents.write(true, &mut bytes).expect("memory takes every write");
     match file {
-        Some(mut file) => file.write(&bytes).and_then(|()| file.finish())?,
+        Some(mut file) => file.write(&bytes).and_then(|()| replacing::finish(file, output))?,
         None => output.bytes(&bytes).and_then(|()| output.flush())?,
     }
     for note in &notes {
@@ -132,31 +135,6 @@ fn store(
         output.note(&format!("{bytes} bytes, as of revision {revision}, from data format 2"));
     }
     Ok(())
-}
-
-/// Only an older backup is replaced, and only by a whole one.
-fn replacement(path: &Path) -> Result<AtomicFile, CliError> {
-    if path.is_file() {
-        let mut begin = Vec::new();
-        let read =
-            File::open(path).and_then(|it| it.take(MAGIC.len() as u64).read_to_end(&mut begin));
-        read.map_err(|error| unwritable(path, &error))?;
-        if !MAGIC.starts_with(&begin) {
-            return Err(unwritable(path, &"it exists, and is not a backup"));
-        }
-        // An open descriptor is written where it stands.
-        if !matches!(WriteDestinationKind::of(path), Ok(WriteDestinationKind::File(_))) {
-            if !begin.is_empty() {
-                return Err(unwritable(
-                    path,
-                    &"this file descriptor refers to a non-empty file; give its name instead",
-                ));
-            }
-            // The file may belong to whoever has opened it for us.
-            let _ = fs::set_permissions(path, Permissions::from_mode(0o600));
-        }
-    }
-    AtomicFile::begin(path)
 }
 
 /// Requests a section, and passes its bytes on. Returns its revision.

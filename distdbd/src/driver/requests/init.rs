@@ -64,7 +64,9 @@ impl Driver {
 
     pub(crate) fn forming_facts(&self) -> impl Iterator<Item = Fact> {
         let fact = |what: &str, is| Fact { what: what.to_owned(), is, ok: false };
-        let foreign = self.peers.shared().formation.foreign.current().into_iter();
+        let formation = &self.peers.shared().formation;
+        let foreign =
+            formation.proven_foreign.current().into_iter().chain(formation.foreign.current());
         let secret = self.secret_trouble().map(|is| fact("secret", is));
         let other = self.peers.shared().formation.other_data.clone();
         let other =

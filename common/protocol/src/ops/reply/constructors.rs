@@ -8,6 +8,7 @@ use crate::ops::item::Item;
 use crate::ops::placement::{PreferredZone, Pruned, ZoneStatus};
 use crate::ops::range_watch::{KeyMeta, Progressed};
 use crate::ops::scan::{Page, RangeDeleted};
+use crate::ops::status::ClockSetBack;
 use crate::ops::status::MemberStatus;
 use crate::ops::transaction::{StepDone, Transacted};
 use crate::ops::trust::OpenInvitation;
@@ -29,6 +30,7 @@ macro_rules! from_fields {
 
 from_fields! {
     AgentCounts(connected: u64, away: u64);
+    ClockSetBack(revision: u64, by_ms: u64);
     AgentPage(agents: Vec<ListedAgent>, next: Option<NodeName>);
     AgentRevoked(changed: bool, open_invitation: Option<InvitationId>);
     ListedAgent(name: NodeName, role: NodeName, key: String, seen_ms: u64, expires_ms: u64,

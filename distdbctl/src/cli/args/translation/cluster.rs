@@ -206,7 +206,8 @@ pub(super) fn backup(line: &mut RewritableCommandLine) -> CliTranslationResult {
 }
 
 pub(super) fn restore(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    let [file] = line.operands.clone().try_into().map_err(|_| CliTranslationError::Unknown)?;
+    // The usual advice for wrong arguments would name `backup`, which overwrites the file.
+    let file = if let [file] = line.operands.as_slice() { file.clone() } else { "FILE".into() };
     let node = line.value(&["--name", "--node"]).map_or("NAME".to_owned(), |it| quoted(&it));
     let address = line.value(&["--initial-advertise-peer-urls"]).map_or("HOST:PORT".into(), |it| {
         let first = it.to_string_lossy().split(',').next().unwrap_or_default().to_owned();

@@ -1,7 +1,7 @@
 //! The flags of `backup`.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args as ClapArgs, Subcommand};
 use common::backup::directory::Keep;
@@ -35,6 +35,11 @@ pub(crate) struct BackupArgs {
 
 /// What people try behind `backup`, which takes it for the name of the file.
 pub(crate) const BACKUP_VERBS: &str = "list ls status restore save create now start help";
+
+/// Whether a file is one of those verbs with which nobody asks for a backup.
+pub(crate) fn is_question(file: &Path) -> bool {
+    ["list", "ls", "status", "restore", "help"].iter().any(|it| file.as_os_str() == *it)
+}
 
 /// A number alone is refused: backups would be deleted after as many seconds.
 fn keep(text: &str) -> Result<Keep, String> {

@@ -58,15 +58,16 @@ pub(super) fn follow(
     let client = CliNodeClient::lasting(globals)?;
     let mut node = FollowedNode { client, pieces: PieceRequester::default(), timeout_factor: 1 };
     let failed = |error| unwritable(directory, &error);
-    let unix_ms = millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    let unix_ms = || millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
     let mut follower =
-        Follower::open(folder, spec.clone(), keep.clone(), unix_ms).map_err(failed)?;
+        Follower::open(folder, spec.clone(), keep.clone(), unix_ms()).map_err(failed)?;
     let origin = Instant::now();
     let mut reported = None::<Instant>;
     let mut last_error_code = None;
     let mut failing_since = None;
     loop {
         let begun = Instant::now();
+        follower.set_clock(unix_ms());
         let stepped = follower.step(Time(begun - origin), &mut |it| node.call(spec, it));
         for notice in follower.notices() {
             output.note(&notice.to_string());

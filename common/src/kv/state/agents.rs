@@ -1,0 +1,94 @@
+//! Commands about agents, and the leases that a restore holds for them.
+
+use std::sync::Arc;
+
+use crate::access::{Actor, ROLE};
+use crate::identity::NodeName;
+use crate::kv::agents::{AgentEnrolRequest, SERVICE_HOLD};
+use crate::kv::lease::Lease;
+use crate::kv::outcome::{Outcome, Refused};
+use crate::kv::state::{EntryApplyContext, State};
+use crate::ops::agents::AgentInvite;
+use crate::time::millis;
+
+/// The prefix of `register`.
+const SERVICES: &str = "services/";
+
+impl State {
+    pub(super) fn invite_agents(
+        &mut self,
+        invite: &AgentInvite,
+        step: &EntryApplyContext<'_>,
+    ) -> Result<Outcome, Refused> {
+        let now = self.stamp(step);
+        Arc::make_mut(&mut self.agents).invite(invite, step.index, now)
+    }
+
+    /// `replaced` is the entry that has enrolled the namesake, which has been away for long.
+    pub(super) fn enrol_agent(
+        &mut self,
+        request: &AgentEnrolRequest,
+        replaced: Option<u64>,
+        step: &EntryApplyContext<'_>,
+    ) -> Outcome {
+        let now = self.stamp(step);
+        let agents = Arc::make_mut(&mut self.agents);
+        match replaced {
+            Some(replaced) => agents.replace(request, replaced, step.index, now),
+            None => agents.on_enrol_request(request, step.index, now),
+        }
+        if agents.get(&request.name, request.key, now).is_some() {
+            self.release_services(&request.name);
+        }
+        Outcome::Ticked
+    }
+
+    pub(super) fn revoke_agent(
+        &mut self,
+        name: &NodeName,
+        step: &EntryApplyContext<'_>,
+    ) -> Outcome {
+        let now = self.stamp(step);
+        let outcome = Arc::make_mut(&mut self.agents).revoke(name, now);
+        self.release_services(name);
+        outcome
+    }
+
+    /// For a state that was just restored: prolongs the leases of agents' services, which nobody
+    /// can renew until the agent has a new token. Returns their number. A lock is not worth the
+    /// wait: others need it.
+    #[doc(hidden)]
+    pub fn hold_services_of_agents(&mut self) -> usize {
+        let hold_ms = millis(SERVICE_HOLD);
+        let is_held = |it: &Lease| {
+            it.has_key_below(SERVICES)
+                && it.locks.is_empty()
+                && it.remaining_ms(self.log_ms) < hold_ms
+        };
+        let leases = self.leases.iter().filter(|(_, it)| is_held(it));
+        let leases = leases.filter_map(|(id, it)| Some((id, agent_of(it.owner.as_ref()?)?)));
+        let mut count = 0;
+        for (lease, agent) in leases.collect::<Vec<_>>() {
+            if Arc::make_mut(&mut self.agents).hold_lease(agent, lease, self.log_ms) {
+                self.leases.end_at(lease, self.log_ms.saturating_add(hold_ms));
+                count += 1;
+            }
+        }
+        count
+    }
+
+    /// The agent is not awaited any more, so its services get one TTL for their renewal.
+    fn release_services(&mut self, name: &NodeName) {
+        for id in Arc::make_mut(&mut self.agents).stop_awaiting(name) {
+            if self.leases.get(id).is_some_and(|it| it.remaining_ms(self.log_ms) > it.ttl_ms) {
+                self.leases.keep_alive(id, self.log_ms);
+            }
+        }
+    }
+}
+
+/// The name and the role of the agent whose client this is.
+fn agent_of(actor: &Actor) -> Option<(NodeName, NodeName)> {
+    let (_, user, node) = actor.parts()?;
+    Some((node.parse().ok()?, user.strip_prefix(ROLE)?.parse().ok()?))
+}

@@ -1,0 +1,78 @@
+//! Replaces the file of an earlier backup.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind, Read};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use common::backup::format::{MAGIC, Reader};
+use common::identity::ClusterId;
+
+use crate::term::atomic_file::destination::WriteDestinationKind;
+use crate::term::atomic_file::{AtomicFile, unwritable};
+use crate::term::error::CliError;
+use crate::term::output::CliOutputStreams;
+
+/// The most backups of one cluster that are kept beside a file.
+const KEPT_MAX: usize = 1_000;
+
+/// Only an older backup is replaced, and only by a whole one.
+pub(super) fn begin(path: &Path) -> Result<AtomicFile, CliError> {
+    if path.is_file() {
+        let mut begin = Vec::new();
+        let read =
+            File::open(path).and_then(|it| it.take(MAGIC.len() as u64).read_to_end(&mut begin));
+        read.map_err(|error| unwritable(path, &error))?;
+        if !MAGIC.starts_with(&begin) {
+            return Err(unwritable(path, &"it exists, and is not a backup"));
+        }
+        // An open descriptor is written where it stands.
+        if !matches!(WriteDestinationKind::of(path), Ok(WriteDestinationKind::File(_))) {
+            if !begin.is_empty() {
+                return Err(unwritable(
+                    path,
+                    &"this file descriptor refers to a non-empty file; give its name instead",
+                ));
+            }
+            // The file may belong to whoever has opened it for us.
+            let _ = fs::set_permissions(path, Permissions::from_mode(0o600));
+        }
+    }
+    AtomicFile::begin(path)
+}
+
+/// Gives the new backup its name. The backup of another cluster is kept: after a rebuild, it may be
+/// the only copy of the data.
+pub(super) fn finish(file: AtomicFile, output: &CliOutputStreams) -> Result<(), CliError> {
+    if let Some(unfinished) = &file.unfinished
+        && let Some(old) = cluster_of(&file.path)
+        && cluster_of(unfinished) != Some(old)
+    {
+        let kept = keep(&file.path, old).map_err(|error| unwritable(&file.path, &error))?;
+        output.note(&format!(
+            "warning: {} was a backup of another cluster, and is kept as {}; if this cluster was \
+             rebuilt without its data, see distdbctl help restore",
+            file.path.display(),
+            kept.display()
+        ));
+    }
+    file.finish()
+}
+
+fn cluster_of(path: &Path) -> Option<ClusterId> {
+    Some(Reader::new(File::open(path).ok()?).head().ok()??.cluster)
+}
+
+/// Gives a file the name FILE.ID, or else FILE.ID.N, without replacing anything.
+fn keep(path: &Path, cluster: ClusterId) -> io::Result<PathBuf> {
+    let name = |number: usize| {
+        let mut name = path.as_os_str().to_owned();
+        name.push(if number == 1 { format!(".{cluster}") } else { format!(".{cluster}.{number}") });
+        PathBuf::from(name)
+    };
+    let kept = (1..=KEPT_MAX).map(name).find(|it| it.symlink_metadata().is_err());
+    let kept = kept.ok_or(ErrorKind::AlreadyExists)?;
+    // With a link, there is a file of the old name at all times. Not every file system has them.
+    fs::hard_link(path, &kept).or_else(|_| fs::rename(path, &kept))?;
+    Ok(kept)
+}

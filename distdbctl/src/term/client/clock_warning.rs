@@ -1,0 +1,34 @@
+//! Warns a user who has given a time, if the times in history can't be trusted.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use common::ops::keys::Moment;
+use common::ops::request::{Call, Request};
+use common::ops::status::Status;
+
+use crate::term::client::{CliNodeClient, decode};
+use crate::term::output::CliOutputStreams;
+
+/// One command may read at a time again and again.
+static HAS_ASKED: AtomicBool = AtomicBool::new(false);
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others take no time")]
+pub(super) fn names_time(request: &Request) -> bool {
+    match request {
+        Request::Get(get) => matches!(get.at, Some(Moment::UnixMs(_))),
+        Request::List(range) => matches!(range.at, Some(Moment::UnixMs(_))),
+        Request::Scan(scan) => scan.at_ms.is_some(),
+        _ => false,
+    }
+}
+
+pub(super) fn warn_once(client: &mut CliNodeClient) {
+    if HAS_ASKED.swap(true, Ordering::Relaxed) {
+        return;
+    }
+    let line = client.call_once(&Call::new(Request::Status), client.deadline());
+    let status = line.and_then(|line| decode::result::<Status>(&line));
+    if let Some(set_back) = status.ok().and_then(|it| it.clock_set_back) {
+        CliOutputStreams::new(&client.globals).note(&format!("warning: {set_back}"));
+    }
+}

@@ -1,0 +1,57 @@
+//! The agents that this member has lately turned away, for `explain`.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use common::cluster::joining::Refusal;
+use common::identity::{NodeName, PublicKey};
+use common::ops::cluster::Fact;
+use tokio::time::Instant;
+
+/// How often an agent that is refused for good shows that it still runs.
+pub(super) const REMINDER_PAUSE: Duration = Duration::from_secs(30);
+
+/// An agent that has not asked again within this time is gone. One that waits asks more often.
+const REFUSAL_KEPT_FOR: Duration = REMINDER_PAUSE.saturating_mul(2);
+const WAIT_KEPT_FOR: Duration = Duration::from_secs(15);
+
+/// More would fill the screen, and say nothing new.
+const AGENTS_MAX: usize = 32;
+
+/// What to say of each, and until when.
+#[derive(Debug, Default)]
+pub(super) struct TurnedAwayAgents(Mutex<BTreeMap<(NodeName, PublicKey), (String, Instant)>>);
+
+impl TurnedAwayAgents {
+    pub(super) fn note(&self, name: &NodeName, key: PublicKey, refusal: &Refusal) {
+        let (verb, kept_for) = if refusal.is_final {
+            ("is refused", REFUSAL_KEPT_FOR)
+        } else {
+            ("waits", WAIT_KEPT_FOR)
+        };
+        let mut all = self.lock();
+        let agent = (name.clone(), key);
+        if all.len() < AGENTS_MAX || all.contains_key(&agent) {
+            all.insert(agent, (format!("{verb}: {}", refusal.reason), Instant::now() + kept_for));
+        }
+    }
+
+    /// Leaves out those that another member has admitted since.
+    pub(super) fn facts(&self, is_enrolled: impl Fn(&NodeName, PublicKey) -> bool) -> Vec<Fact> {
+        let mut all = self.lock();
+        all.retain(|(name, key), _| !is_enrolled(name, *key));
+        let fact = |((name, _), (is, _)): (&(NodeName, _), &(String, _))| Fact {
+            what: format!("agent {name}"),
+            is: is.clone(),
+            ok: false,
+        };
+        all.iter().map(fact).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(NodeName, PublicKey), (String, Instant)>> {
+        let mut all = self.0.lock().expect("no holder panics");
+        all.retain(|_, (_, until)| Instant::now() < *until);
+        all
+    }
+}
