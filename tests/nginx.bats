@@ -138,9 +138,15 @@ END
     all_serve 1
 }
 
+# several_serve COUNT VALUE
+several_serve() {
+    (($(grep -sx "web. $2" answers | sort -u | wc -l) >= $1))
+}
+
+# They take their turns in any order, and each turn gets its own time.
 all_serve() {
     for i in {1..5}; do
-        eventually grep -qsx "web$i $1" answers
+        eventually several_serve "$i" "$1"
     done
 }
 

@@ -303,22 +303,42 @@ complete() {
     refute has_record failed/staging/
 }
 
-@test "a machine in a crash loop starts with the repair" {
+# Kills the service of a, and waits until exec has exited.
+crash_late() {
+    # After this, an exit is none at the start.
+    touch sick.a
+    eventually shows 'current.sick'
+    rm sick.a
+    eventually shows 'current.healthy'
+    kill -KILL "$(service_of a)"
+    wait "${machines[a]}" || true
+}
+
+crash_twice() {
     start_machines a
-    for runs in '1 1' '1 1 2'; do
-        # After this, an exit is none at the start.
-        touch sick.a
-        eventually shows 'current.sick'
-        rm sick.a
-        eventually shows 'current.healthy'
-        kill -KILL "$(service_of a)"
-        wait "${machines[a]}" || true
-        [ "$runs" = '1 1' ] || ctl put app/V 2
-        start_machine a
-        eventually runs_with a "$runs"
-        eventually shows 'current.healthy'
-    done
+    crash_late
+    start_machine a
+    eventually shows 'current.healthy'
+    crash_late
+}
+
+@test "a machine in a crash loop starts with the repair, and returns if that fails at once" {
+    crash_twice
+    ctl put app/V crash
+    start_machine a
     all_say 'keeps crashing here' a
+    wait "${machines[a]}" || true
+    start_machine a
+    eventually runs_with a '1 1 crash 1 crash 1'
+    eventually has_record failed
+}
+
+@test "a failing check halts the rollout, although the machine was in a crash loop" {
+    crash_twice
+    start_machine a
+    eventually shows 'current.healthy'
+    halt
+    eventually runs_with a '1 1 1 bad 1'
 }
 
 @test "a unit that is killed twice as a whole after its turn halts the rollout" {

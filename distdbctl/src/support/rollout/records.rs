@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::path::Path;
+use std::{fs, process};
 
 use common::key::Key;
 use common::ops::reply::Item;
@@ -134,7 +136,7 @@ pub(crate) struct CrashCount {
 }
 
 impl CrashCount {
-    /// One crash, such as a power loss, proves nothing.
+    /// One crash proves nothing.
     pub(crate) const LOOP: u32 = 2;
 
     pub(crate) fn is_loop_of(&self, state: &PrefixState) -> bool {
@@ -148,6 +150,25 @@ pub(crate) struct HostCrashes {
     #[serde(flatten)]
     pub(crate) count: CrashCount,
     pub(crate) pid: u32,
+    /// The boot and the namespace in which that pid is valid.
+    pub(crate) scope: String,
+}
+
+impl HostCrashes {
+    pub(crate) fn of_this_process(count: CrashCount) -> Self {
+        Self { count, pid: process::id(), scope: pid_scope() }
+    }
+
+    /// Otherwise it is of another unit, or of another machine with the same name.
+    pub(crate) fn is_of_ended_process(&self) -> bool {
+        self.scope == pid_scope() && !Path::new(&format!("/proc/{}", self.pid)).exists()
+    }
+}
+
+fn pid_scope() -> String {
+    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    let namespace = fs::read_link("/proc/self/ns/pid").unwrap_or_default();
+    format!("{} {}", boot.trim(), namespace.display())
 }
 
 /// What a process says about itself.

@@ -4,8 +4,6 @@ use std::array;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStringExt;
-use std::path::Path;
-use std::process;
 use std::time::Duration;
 
 use common::key::Key;
@@ -122,14 +120,12 @@ impl RolloutStore {
         naming.variables(&self.prefix, values, output)
     }
 
-    /// What an earlier process on this host has counted. One that still runs is another unit.
+    /// What an earlier process on this host has counted.
     pub(crate) fn read_crashes(&mut self) -> Result<Option<CrashCount>, CliError> {
         let key = self.crash_key()?;
         let (_, items) = self.reader.read_apart(key.as_str(), None, None)?;
         let stored = items.iter().find(|it| it.key == key).and_then(records::parse::<HostCrashes>);
-        let is_running =
-            |pid: u32| pid != process::id() && Path::new(&format!("/proc/{pid}")).exists();
-        Ok(stored.filter(|it| !is_running(it.pid)).map(|it| it.count))
+        Ok(stored.filter(HostCrashes::is_of_ended_process).map(|it| it.count))
     }
 
     pub(crate) fn crash_key(&self) -> Result<Key, CliError> {

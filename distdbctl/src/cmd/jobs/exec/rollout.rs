@@ -22,8 +22,9 @@
 //! 6. **`good`** becomes the current state when a healthy process runs it, and nobody else wants
 //!    the lock. It moves back only if a turn fails for the state that it names.
 //! 7. **A crash loop** is two crashes with one state on a host, or an OOM kill at the start. With
-//!    `good`, the next process counts as sick, and starts with the current state unless that is
-//!    halted. With a state that has only passed its turns, it writes `failed`.
+//!    `good`, the next process starts with the current state unless that is halted, and for a
+//!    minute its exits halt nothing. With a state that has only passed its turns, it writes
+//!    `failed`. A clean stop, or a minute without a crash, ends the count.
 //!
 //! ```text
 //!  process                                       cluster

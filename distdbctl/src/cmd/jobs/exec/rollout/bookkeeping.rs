@@ -10,6 +10,8 @@ pub(super) struct RolloutTurn {
     pub(super) state: PrefixState,
     /// Whether the check passed just before. Only then does the turn have records.
     pub(super) was_healthy: bool,
+    /// Whether the command kept crashing before. Then its exit says nothing about the state.
+    pub(super) was_looping: bool,
 }
 
 /// What came of a turn.

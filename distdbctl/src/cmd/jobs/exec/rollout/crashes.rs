@@ -9,14 +9,14 @@ use crate::support::rollout::records::{CrashCount, PrefixState};
 /// A command that has run this long is in no crash loop.
 const LOOP_PERIOD_MAX: Duration = Duration::from_secs(60);
 
-/// The count of this host. The methods return the next one, to be stored.
+/// The count of this host.
 #[derive(Debug)]
 pub(super) struct CrashCounter {
     /// The count that the previous process has left.
     inherited: Option<CrashCount>,
     started_at: Time,
     /// Whether the stored count includes a run that has not crashed.
-    pub(super) is_in_advance: bool,
+    is_in_advance: bool,
 }
 
 impl CrashCounter {
@@ -39,8 +39,25 @@ impl CrashCounter {
         CrashCount { crashes: before.map_or(1, |it| it.crashes.saturating_add(1)), state }
     }
 
-    /// The count has led to a halt, so a retry begins anew.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn in_advance(&mut self, state: &PrefixState) -> CrashCount {
+        self.is_in_advance = true;
+        self.one_more(state)
+    }
+
+    pub(super) fn is_in_advance(&self) -> bool {
+        self.is_in_advance
+    }
+
+    /// Whether the command has run for so long that the inherited count is wrong.
+    pub(super) fn is_outlived(&self, now: Time) -> bool {
+        !self.is_in_advance && now.since(self.started_at) >= LOOP_PERIOD_MAX
+    }
+
+    /// Returns whether there was a count, which must be deleted.
+    pub(super) fn reset(&mut self) -> bool {
+        let had_count = self.inherited.is_some() || self.is_in_advance;
         self.inherited = None;
+        self.is_in_advance = false;
+        had_count
     }
 }

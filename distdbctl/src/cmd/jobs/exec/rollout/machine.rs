@@ -1,5 +1,7 @@
 //! The decisions of one process: events in, actions out. It follows the [rules](super).
 
+mod notes;
+
 use std::mem;
 use std::time::Duration;
 
@@ -14,9 +16,7 @@ use crate::cmd::jobs::exec::rollout::messages::{
     RolloutAction, RolloutEvent, StoreReply, StoreRequest,
 };
 use crate::cmd::jobs::exec::updates::{RETRY_PAUSE, SETTLE};
-use crate::support::rollout::records::{
-    CrashCount, PrefixState, ProcessReport, ReportedHealth, RolloutRecord, RolloutRecords,
-};
+use crate::support::rollout::records::{CrashCount, PrefixState, ProcessReport, RolloutRecords};
 use crate::support::rollout::view::RolloutView;
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
@@ -271,9 +271,11 @@ impl RolloutMachine {
         if view.is_good(&self.own) {
             self.was_own_good = true;
             self.own_turn = None;
-            self.take_back_crash();
+            if self.crashes.is_in_advance() {
+                self.reset_crashes();
+            }
         }
-        let is_healthy = self.is_sound(now);
+        let is_healthy = self.health.is_healthy();
         self.postponed.take_if(|(turn, until)| {
             let has_recovered = is_healthy && !turn.was_healthy;
             has_recovered || now >= *until || !turn.state.is_same_as(&view.current)
@@ -288,23 +290,22 @@ impl RolloutMachine {
             && !self.view.is_good(state)
             && self.unrecorded.is_none()
         {
-            let turn = RolloutTurn { token: 0, state: state.clone(), was_healthy: true };
+            let turn = RolloutTurn {
+                token: 0,
+                state: state.clone(),
+                was_healthy: true,
+                was_looping: false,
+            };
             let why = "the whole unit was killed twice after its turn".to_owned();
             self.record(now, turn, TurnResult::ExitedLater { why });
-            self.crashes.forget();
-            self.actions.push(RolloutAction::CountCrashes(None));
+            self.reset_crashes();
         }
     }
 
-    fn take_back_crash(&mut self) {
-        if mem::take(&mut self.crashes.is_in_advance) {
+    fn reset_crashes(&mut self) {
+        if self.crashes.reset() {
             self.actions.push(RolloutAction::CountCrashes(None));
         }
-    }
-
-    /// Whether a failure in a turn would be the fault of the new state.
-    fn is_sound(&self, now: Time) -> bool {
-        self.health.is_healthy() && !self.crashes.is_looping(now, &self.own)
     }
 
     fn facts(&self, now: Time) -> ProcessFacts<'_> {
@@ -396,7 +397,9 @@ impl RolloutMachine {
             return self.unlock(now);
         };
         assert!(self.unrecorded.is_none(), "a result is recorded before the next turn");
-        let turn = RolloutTurn { token, state: self.view.current.clone(), was_healthy };
+        let was_looping = self.crashes.is_looping(now, &self.own);
+        let turn =
+            RolloutTurn { token, state: self.view.current.clone(), was_healthy, was_looping };
         if !was_healthy {
             return self.begin_turn(now, turn);
         }
@@ -431,6 +434,9 @@ impl RolloutMachine {
     fn on_checked(&mut self, now: Time, outcome: Result<(), String>) {
         let before = self.health.verdict().map(mem::discriminant);
         self.health.on_checked(now, outcome);
+        if self.crashes.is_outlived(now) {
+            self.reset_crashes();
+        }
         let verdict = self.health.verdict().cloned();
         if verdict.is_none() || verdict.as_ref().map(mem::discriminant) == before {
             return;
@@ -450,7 +456,7 @@ impl RolloutMachine {
         let has_verdict = self.health.verdict().is_some();
         match &self.phase {
             TurnPhase::Checking(since) if has_verdict && self.health.was_checked_since(*since) => {
-                self.phase = TurnPhase::Deciding { was_healthy: self.is_sound(now) };
+                self.phase = TurnPhase::Deciding { was_healthy: self.health.is_healthy() };
                 self.look_by(now);
             }
             TurnPhase::Trying(_) if self.turn_ends_at().is_some_and(|at| at <= now) => {
@@ -505,9 +511,9 @@ impl RolloutMachine {
         self.own = turn.state.clone();
         self.was_own_good = false;
         self.own_turn = Some(turn.clone());
-        if turn.was_healthy {
-            self.crashes.is_in_advance = true;
-            self.actions.push(RolloutAction::CountCrashes(Some(self.crashes.one_more(&self.own))));
+        if turn.was_healthy && !turn.was_looping {
+            let count = self.crashes.in_advance(&self.own);
+            self.actions.push(RolloutAction::CountCrashes(Some(count)));
         }
         self.conclude(now, turn, TurnResult::Harmless);
     }
@@ -521,8 +527,10 @@ impl RolloutMachine {
 
     fn fail_turn(&mut self, now: Time, why: String) {
         let turn = self.running_turn();
-        if !turn.was_healthy {
+        let is_check = matches!(self.health.verdict(), Some(HealthVerdict::Sick(_)));
+        if !turn.was_healthy || turn.was_looping && !is_check {
             self.postponed = Some((turn.clone(), now + RETRY_TURN_AFTER));
+            return self.conclude(now, turn, TurnResult::Harmless);
         }
         let previous = self.was_own_good.then(|| self.own.to_record());
         self.conclude(now, turn, TurnResult::Failed { why, previous });
@@ -564,13 +572,18 @@ impl RolloutMachine {
             let pending = self.unrecorded.as_ref().map(|it| it.turn.token);
             if let Some(turn) = self.own_turn.take()
                 && is_failure
+                && !turn.was_looping
                 && pending.is_none_or(|token| token == turn.token)
             {
                 self.record(now, turn, TurnResult::ExitedLater { why });
             }
         }
-        self.take_back_crash();
         let is_at_start = self.start_ends_at.is_none_or(|at| now < at);
+        // A state that was to end a loop, and fails at once, gives way to `good` again.
+        let is_no_repair = is_at_start && !self.view.is_good(&self.own);
+        if self.crashes.is_in_advance() || !is_failure || is_no_repair {
+            self.reset_crashes();
+        }
         if is_at_start && !is_signalled && code != CliExitCode::DONE {
             self.command = CommandPhase::AwaitingRepair(now + LEAVE_MAX);
             self.look_by(now);
@@ -642,48 +655,5 @@ impl RolloutMachine {
         assert!(self.requested_at.is_none(), "one request is open at a time");
         self.requested_at = Some(now);
         self.actions.push(RolloutAction::Request(request));
-    }
-
-    fn report(&mut self) {
-        let state = if let TurnPhase::Trying(turn) = &self.phase { &turn.state } else { &self.own };
-        let (health, why) = match self.health.verdict() {
-            None => (ReportedHealth::Starting, None),
-            Some(HealthVerdict::Sick(why)) => (ReportedHealth::Sick, Some(why.clone())),
-            Some(HealthVerdict::Healthy | HealthVerdict::Proven) => (ReportedHealth::Healthy, None),
-        };
-        let runs =
-            RolloutRecord { why, ..bookkeeping::marker(state, None, &self.settings.process) };
-        let report = ProcessReport { runs, health };
-        if self.is_running() && self.last_report.as_ref() != Some(&report) {
-            self.last_report = Some(report.clone());
-            self.actions.push(RolloutAction::Report(report));
-        }
-    }
-
-    /// Says why the current state is not rolled out.
-    fn note_wait(&mut self) {
-        let halt = self.view.halt().map(|it| it.describe_halt(&self.settings.name));
-        let note = self.objection().map(|why| format!("{why}; {KEPT}")).or(halt);
-        if let Some(note) = note.clone().filter(|_| note != self.last_note) {
-            self.note(note);
-        }
-        self.last_note = note;
-    }
-
-    fn note_error(&mut self, error: &CliError) {
-        let has_result = self.unrecorded.is_some();
-        if self.last_error.replace((error.code, has_result)) == Some((error.code, has_result)) {
-            return;
-        }
-        let what = if has_result {
-            "can't record the end of the turn".to_owned()
-        } else {
-            format!("rollout {}", self.settings.name)
-        };
-        self.note(format!("{what}: {error}; retrying"));
-    }
-
-    fn note(&mut self, message: String) {
-        self.actions.push(RolloutAction::Note(message));
     }
 }

@@ -138,8 +138,8 @@ impl ProcessKey {
         if let Some(other) = others.filter_map(|it| it.prefix).find(|it| it != own) {
             output.note(&format!(
                 "warning: rollout {name} is also used with the prefix {other:?}, not only with \
-                 {own:?}; they share one last good revision and one halt, so give each prefix its \
-                 own --rollout NAME"
+                 {own:?}; they share one lock, and wait rollout follows only one, so give each \
+                 prefix its own --rollout NAME"
             ));
         }
         Ok(())

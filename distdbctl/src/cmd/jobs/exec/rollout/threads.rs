@@ -131,7 +131,7 @@ pub(super) fn count_crashes(
         };
         let grant = Request::LeaseGrant(LeaseGrant::new(millis(CRASH_MEMORY)));
         let lease = Some(client.call::<Lease>(&grant)?.lease);
-        let value = HostCrashes { count, pid: std::process::id() };
+        let value = HostCrashes::of_this_process(count);
         let value = serde_json::to_vec(&value).expect("a count serializes");
         let put = Put::new(key, operands::checked_value(value)?);
         client.call::<IgnoredAny>(&Request::Put(Put { lease, ..put }))
