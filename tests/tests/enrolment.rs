@@ -34,6 +34,7 @@ const OUTAGE_MAX: usize = 600;
 const DECISION_MAX: usize = 20;
 
 #[test]
+#[expect(clippy::print_stdout, reason = "it names the seed that fails")]
 fn agents_return_unless_they_are_barred() {
     let mut returns = 0;
     let seeds = tests::seeds(30);
