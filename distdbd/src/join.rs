@@ -13,6 +13,7 @@ pub(crate) mod discovery;
 pub(crate) mod node_inquiry;
 pub(crate) mod own_address;
 pub(crate) mod proof;
+mod seed_watch;
 pub(crate) mod seeds;
 
 use std::net::SocketAddr;

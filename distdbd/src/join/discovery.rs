@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::disk::other_data;
 use crate::join::seeds::JoinSeeds;
-use crate::join::{self, node_inquiry, proof};
-use crate::peers::{PeerInput, PeerLinkClusterView, SharedPeerState, address, foreign_cluster};
+use crate::join::{self, node_inquiry, proof, seed_watch};
+use crate::peers::{PeerInput, PeerLinkClusterView, SharedPeerState, address};
 
 /// The most `init` requests in the queue, and the most that a round serves.
 const REQUESTS_MAX: usize = 64;
@@ -66,7 +66,7 @@ pub(crate) fn start(
         let cluster = if seeks { discovery.seek().await } else { joined(&discovery.shared).await };
         discovery.report(cluster, false);
         let ClusterDiscovery { seeds, secret, shared, queue, .. } = &mut discovery;
-        let watching = foreign_cluster::watch_seeds(seeds, *secret, shared);
+        let watching = seed_watch::watch_seeds(seeds, *secret, shared);
         tokio::join!(offer_secret(shared), watching, report_all(queue, cluster));
     });
     seeks.then_some(sender)

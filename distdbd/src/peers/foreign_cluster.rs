@@ -12,15 +12,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use common::identity::{NodeName, PublicKey};
-use common::invitation::secret::ClusterSecret;
 use common::peer::frame::Kind;
 use ring::hmac;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use crate::join::{node_inquiry, proof};
 use crate::peers::handshake::{HandshakeError, TlsChannel};
-use crate::peers::{PeerLinkClusterView, SharedPeerState, address};
+use crate::peers::{PeerLinkClusterView, SharedPeerState};
 
 /// One finding is enough to alert the operator; a few show the extent.
 const FINDINGS_MAX: usize = 4;
@@ -31,9 +29,6 @@ const KEPT_FOR: Duration = Duration::from_secs(60);
 /// Enough for a caller with five seeds.
 const CALLER_KEPT_FOR: Duration = Duration::from_secs(30);
 
-/// A member checks one seed in this time, however many there are.
-const SEED_PAUSE: Duration = Duration::from_secs(5);
-
 /// The sentences for `explain`, each with the time at which it lapses.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ForeignClusterWarnings(Arc<Mutex<BTreeMap<String, Instant>>>);
@@ -43,7 +38,7 @@ impl ForeignClusterWarnings {
         self.lock().keys().cloned().collect()
     }
 
-    fn note(&self, finding: String, kept_for: Duration) {
+    pub(crate) fn note(&self, finding: String, kept_for: Duration) {
         let mut all = self.lock();
         if !all.contains_key(&finding) {
             if all.len() >= FINDINGS_MAX {
@@ -72,12 +67,12 @@ impl UnrecognizedSeedMember {
         self.lock().clone().filter(|(_, key)| !is_known(*key, ours)).map(|(address, _)| address)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<(String, PublicKey)>> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Option<(String, PublicKey)>> {
         self.0.lock().expect("no holder panics")
     }
 }
 
-fn is_known(key: PublicKey, ours: &PeerLinkClusterView) -> bool {
+pub(crate) fn is_known(key: PublicKey, ours: &PeerLinkClusterView) -> bool {
     key == ours.key.public || ours.relations.values().any(|relation| relation.has_key(key))
 }
 
@@ -91,7 +86,7 @@ pub(crate) struct SameClusterQuery {
 
 /// Whether the other end says that it is in another cluster, and has this name if one is given.
 /// `None` if it has no cluster, or does not answer.
-pub(super) async fn is_foreign(
+pub(crate) async fn is_foreign(
     mut channel: TlsChannel,
     ours: &PeerLinkClusterView,
     name: Option<&NodeName>,
@@ -124,63 +119,12 @@ pub(crate) async fn answer(
     channel.say(Kind::Decision, &own.cluster.map(|_| is_foreign)).await
 }
 
-/// Checks the seeds that are not connected members, until the process ends.
-pub(crate) async fn watch_seeds(seeds: &[String], secret: ClusterSecret, shared: &SharedPeerState) {
-    while !seeds.is_empty() {
-        let mut addresses = Vec::new();
-        let ours = shared.view();
-        for seed in seeds.iter().filter(|seed| !ours.is_linked_at(seed)) {
-            let found = address::each_of(&ours.hello.address, seed).await;
-            addresses.extend(found.into_iter().flatten().filter(|it| !ours.is_linked_at(it)));
-        }
-        shared.formation.unknown.lock().take_if(|(at, _)| !addresses.contains(at));
-        let pause = SEED_PAUSE * u32::try_from(addresses.len().max(1)).unwrap_or(1);
-        for address in addresses {
-            let answer = match TlsChannel::connect(&address, &ours).await {
-                Ok(channel) => Some(channel.peer).zip(is_foreign(channel, &ours, None).await),
-                Err(_) => None,
-            };
-            shared.formation.unknown.lock().take_if(|(at, _)| *at == address);
-            if let Some((key, false)) = answer
-                && !is_known(key, &ours)
-            {
-                *shared.formation.unknown.lock() = Some((address, key));
-            } else if let Some((_, true)) = answer {
-                note_seed(&address, secret, 2 * pause, shared).await;
-            }
-        }
-        sleep(pause).await;
-    }
-}
-
-/// A seed says that it has another cluster.
-async fn note_seed(
-    address: &str,
-    secret: ClusterSecret,
-    kept_for: Duration,
-    shared: &SharedPeerState,
-) {
-    let finding = format!(
-        "{address}, an address of --join, belongs to a second cluster; see distdbctl help cluster"
-    );
-    shared.formation.foreign.note(finding, kept_for);
-    let ours = shared.view();
-    let stored = ours.invitations.get(proof::verifier(&secret.0).id());
-    if stored.is_some_and(|it| it.is_withdrawn) {
-        return;
-    }
-    let its = node_inquiry::cluster_at(address, ours.hello.clone(), &ours.key, secret).await;
-    if its.is_some() && its != ours.hello.cluster {
-        shared.formation.proven_foreign.note(proven_finding(address), kept_for);
-    }
-}
-
 /// A member of another cluster has proved the secret. It repeats that while this node is its seed.
 pub(crate) fn note_caller(from: IpAddr, shared: &SharedPeerState) {
     shared.formation.proven_foreign.note(proven_finding(from), CALLER_KEPT_FOR);
 }
 
-fn proven_finding(at: impl Display) -> String {
+pub(crate) fn proven_finding(at: impl Display) -> String {
     format!(
         "a second cluster with the same secret runs at {at}, and grants the same locks; stop one \
          of the two"
