@@ -105,7 +105,7 @@ fn a_clock_that_was_ahead_hides_no_gap_and_ages_no_backup() {
     world.compact();
     world.idle(1);
     let (_, warnings) = world.directory.restore(Some(Moment::UnixMs(missed))).unwrap();
-    assert!(matches!(*warnings, [Doubt::Gap(_)]), "{warnings:?}");
+    assert!(matches!(*warnings, [Doubt::Gap(_), Doubt::Clock(_)]), "{warnings:?}");
     let has_it = |it: &Span| (it.from.unix_ms..it.to.unix_ms).contains(&missed);
     assert!(world.directory.survey().1.iter().any(|it| it.cover == Cover::Gap && has_it(it)));
     assert!(world.directory.removed.borrow().is_empty());

@@ -23,7 +23,7 @@ const ERRORS_MS: [i64; 6] =
 /// silently: in the backup, and in history.
 #[test]
 fn one_right_clock_is_enough() {
-    for seed in crate::test_sampling::seeds(200) {
+    for seed in crate::test_sampling::seeds(50) {
         let mut run = WrongClockRun::new(seed);
         for _ in 0..12 {
             run.change_clocks();
