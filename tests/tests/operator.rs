@@ -20,7 +20,6 @@ mod faults;
 mod scenes;
 
 use std::collections::BTreeMap;
-use std::panic::catch_unwind;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -85,16 +84,11 @@ fn writes_survive_each_step_that_health_allows() {
     let first = std::env::var("FIRST_SEED").map_or(1, |it| it.parse().expect("a number"));
     let mut scenes = 0;
     let mut applied = 0;
-    let mut failed = Vec::new();
     for seed in tests::seeds(100).map(|seed| seed + first - 1) {
         println!("seed {seed}");
         scenes += SCENES;
-        match catch_unwind(|| OperatedFleet::draw(seed).play()) {
-            Ok(count) => applied += count,
-            Err(_) => failed.push(seed),
-        }
+        applied += OperatedFleet::draw(seed).play();
     }
-    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
     println!("{scenes} scenes, of which {applied} had something to check");
     assert!(applied >= scenes / 8, "the properties hardly ever applied");
 }
