@@ -179,7 +179,7 @@ outwait() {
 }
 
 @test "--restore is refused beside the live cluster, which otherwise fails health on both sides" {
-    ctl secret >secret
+    ctl secret | tee secret >/dev/null
     ctl secret >other
     start_single --secret-file secret
     ctl backup saved
