@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use common::config::Seating;
+use common::ops::placement::LeaderZone;
+use common::ops::request::Request;
 use tests::host::HeartbeatTiming;
 
 use super::faults::FaultKind;
-use super::{NEVER, OperatedFleet, beats, profile};
+use super::{NEVER, OperatedFleet, RECOVERY_MAX, beats, profile};
 use crate::in_memory::{Fleet, StopKind};
 
 fn healthy(seats: usize, seat_after: usize, zones: &[&str]) -> OperatedFleet {
@@ -114,4 +116,55 @@ fn a_successor_that_is_told_to_stop_at_its_promotion_gives_the_vote_back() {
     run.switch_off(&BTreeSet::from([0]), StopKind::Clean);
     assert_eq!(run.fleet.running().len(), 1);
     assert!(run.takes_write(), "writes have stopped");
+}
+
+/// The disk is idle, so only the trial shows that it hangs.
+#[test]
+fn a_stop_does_not_wait_for_a_hung_observer_that_the_zones_prefer() {
+    let mut run = healthy(3, NEVER, &["a", "b", "c"]);
+    run.join(profile(Some("c"), false));
+    run.join(profile(Some("a"), false));
+    run.await_rest();
+    run.inject(2, FaultKind::Crash, false);
+    run.pass(2);
+    run.inject(3, FaultKind::HungDisk, false);
+    let began = run.beat;
+    run.switch_off(&BTreeSet::from([1]), StopKind::Clean);
+    let waited = run.beat - began;
+    assert!(waited < 8, "the stop has waited for {waited} heartbeats");
+    assert!(run.takes_write(), "writes have stopped");
+}
+
+/// A slow disk does not explain a lost link.
+#[test]
+fn a_voter_that_flaps_loses_its_vote_although_all_disks_are_slow() {
+    let mut run = healthy(3, NEVER, &["a"; 4]);
+    run.is_loaded = true;
+    for machine in run.machines() {
+        run.fleet.slow_down_disk(machine, beats(11));
+    }
+    run.pass(40);
+    let flapping = run.voters()[2];
+    run.inject(flapping, FaultKind::Isolation, true);
+    run.pass_flapping(240);
+    assert!(!run.voters().contains(&flapping));
+}
+
+/// The only voter loses all of its links each time, but that is not its own fault.
+#[test]
+fn the_only_peer_gets_no_vote_while_it_flaps() {
+    let mut run = healthy(1, NEVER, &["a", "b"]);
+    for _ in 0..4 {
+        run.inject(1, FaultKind::Isolation, false);
+        run.pass(8);
+        run.repair();
+        run.pass(8);
+    }
+    let mut preference = LeaderZone::new();
+    preference.zone = Some("b".to_owned());
+    run.fleet.ask(0, Request::LeaderZone(preference));
+    run.pass(30);
+    assert_eq!(run.voters(), [0]);
+    run.pass(RECOVERY_MAX);
+    assert_eq!(run.voters(), [1]);
 }

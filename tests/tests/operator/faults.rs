@@ -47,8 +47,14 @@ impl FaultKind {
 }
 
 impl OperatedFleet {
-    /// Gives one or two machines a fault.
+    /// Gives one or two machines a fault. Sometimes, the disks of all others are slow.
     pub(super) fn break_machines(&mut self) {
+        if self.fleet.dice.chance(0.05) {
+            let sync_time = self.fleet.dice.pick(&[2, 6, 12]);
+            for machine in self.machines() {
+                self.inject(machine, FaultKind::SlowDisk(sync_time), false);
+            }
+        }
         for _ in 0..self.fleet.dice.pick(&[1, 1, 2]) {
             let machine = self.fleet.dice.below(self.fleet.hosts.len());
             self.break_machine(machine);
