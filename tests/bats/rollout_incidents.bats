@@ -303,6 +303,17 @@ complete() {
     refute has_record failed/staging/
 }
 
+@test "wait rollout succeeds only when both prefixes of a name are complete" {
+    start_machines a
+    ctl put staging/V 1
+    background "$bin/distdbctl" exec staging/ --restart --rollout web -- sh service s 2>s.said
+    eventually has_record good/staging/
+    complete
+    ctl put staging/V crash
+    expect 7 ctl wait rollout web --timeout "${WAIT_SECONDS_MAX}s"
+    [[ $stderr == *'rollout web is halted: '*'exited'* ]]
+}
+
 # Kills the service of a, and waits until exec has exited.
 crash_late() {
     # After this, an exit is none at the start.

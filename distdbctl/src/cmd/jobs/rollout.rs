@@ -57,11 +57,11 @@ pub(crate) fn wait(
     let name = self::name(name).map_err(|why| CliError::usage(format!("{name:?}: {why}")))?;
     let mut reader = await_appearance(globals, &name, began + globals.timeout, output)?;
     reader.warn_of_prefixes(output);
-    let Some(selections) = reader.to_watch()? else {
+    if !reader.has_prefix() {
         let report = reader.read()?;
         return Err(report.halt_error().unwrap_or_else(|| report.unknown_prefix_error()));
-    };
-    let mut changes = KeyChangeWatcher::new(globals, selections)?;
+    }
+    let mut changes = KeyChangeWatcher::new(globals, reader.to_watch()?)?;
     let signals = UnixSignalReader::catch()?;
     let mut is_stalled = false;
     let mut named = Vec::new();

@@ -20,13 +20,14 @@ use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::output::CliOutputStreams;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+/// The least advanced comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum RolloutProgress {
+    Halted,
+    Running,
     /// `good` is the current state.
     Complete,
-    Running,
-    Halted,
     /// Only processes of 0.5.0 have taken part, and those don't record their prefix.
     Unknown,
 }
@@ -56,21 +57,19 @@ struct ListedProcess {
 
 pub(super) struct RolloutReader {
     name: String,
-    /// The prefixes of the processes; without any, that of the records.
-    prefixes: BTreeSet<String>,
     /// The records when it was opened.
     first_records: RolloutRecords,
-    /// `None` if the prefix is unknown.
-    store: Option<RolloutStore>,
+    /// By the prefixes of the processes; without any, by that of the records, if they have one.
+    stores: BTreeMap<String, RolloutStore>,
 }
 
 impl RolloutReader {
     /// Fails if nothing is stored under the name.
     pub(super) fn open(mut client: CliNodeClient, name: &str) -> Result<Self, CliError> {
         let hello = client.call(&Request::Hello)?;
-        let mut reader = LazyKeyValueSnapshot::new(client, &hello);
+        let new_reader = || LazyKeyValueSnapshot::new(client.another(), &hello);
         let directory = rollout::directory(name);
-        let (_, items) = reader.read_apart(&directory, None, None)?;
+        let (_, items) = new_reader().read_apart(&directory, None, None)?;
         if items.is_empty() {
             let failure = Failure::new(ErrorCode::NotFound, format!("there is no rollout {name}"));
             return Err(failure.with_hint("it appears with its first exec --rollout").into());
@@ -80,38 +79,54 @@ impl RolloutReader {
             .map(|name| items.iter().find(|it| part(it) == name).and_then(records::parse));
         let first_records = RolloutRecords { good, trying, failed };
         let processes = items.iter().filter_map(records::parse::<ProcessReport>);
-        let prefixes: BTreeSet<_> = processes.filter_map(|it| it.runs.prefix).collect();
-        let recorded = first_records.each().into_iter().rev().find_map(|it| it?.prefix.as_ref());
-        let is_in_use = |it: &&String| prefixes.is_empty() || prefixes.contains(*it);
-        let prefix = recorded.filter(is_in_use).or(prefixes.first());
-        let store = prefix.map(|it| RolloutStore::new(name, it, None, reader)).transpose()?;
-        Ok(Self { name: name.to_owned(), prefixes, first_records, store })
+        let mut prefixes: BTreeSet<_> = processes.filter_map(|it| it.runs.prefix).collect();
+        if prefixes.is_empty() {
+            prefixes
+                .extend(first_records.each().into_iter().rev().find_map(|it| it?.prefix.clone()));
+        }
+        let mut stores = BTreeMap::new();
+        for prefix in prefixes {
+            let store = RolloutStore::new(name, &prefix, None, new_reader())?;
+            stores.insert(prefix, store);
+        }
+        Ok(Self { name: name.to_owned(), first_records, stores })
     }
 
     pub(super) fn has_prefix(&self) -> bool {
-        self.store.is_some()
+        !self.stores.is_empty()
     }
 
-    pub(super) fn to_watch(&self) -> Result<Option<Vec<Selection>>, CliError> {
-        self.store.as_ref().map(RolloutStore::to_watch).transpose()
+    pub(super) fn to_watch(&self) -> Result<Vec<Selection>, CliError> {
+        let mut selections = Vec::new();
+        for store in self.stores.values() {
+            selections.extend(store.to_watch()?);
+        }
+        Ok(selections)
     }
 
     pub(super) fn warn_of_prefixes(&self, output: &CliOutputStreams) {
-        if self.prefixes.len() > 1 {
-            let prefixes: Vec<_> = self.prefixes.iter().map(|it| format!("{it:?}")).collect();
+        if self.stores.len() > 1 {
+            let prefixes: Vec<_> = self.stores.keys().map(|it| format!("{it:?}")).collect();
             output.note(&format!(
-                "warning: rollout {} is used with the prefixes {}, and only one is shown; give \
-                 each its own --rollout NAME",
+                "warning: rollout {} is used with the prefixes {}, and the least advanced one is \
+                 shown; give each its own --rollout NAME",
                 self.name,
                 prefixes.join(" and ")
             ));
         }
     }
 
-    /// All but the processes.
+    /// All but the processes. Of several prefixes, it is about the least advanced one.
     pub(super) fn read(&mut self) -> Result<RolloutReport, CliError> {
+        let mut reports = Vec::new();
+        for store in self.stores.values_mut() {
+            reports.push(Self::read_prefix(&self.name, store)?);
+        }
+        if let Some(report) = reports.into_iter().min_by_key(|it| it.state) {
+            return Ok(report);
+        }
         let is_halted = self.first_records.failed.is_some();
-        let mut report = RolloutReport {
+        Ok(RolloutReport {
             name: self.name.clone(),
             state: if is_halted { RolloutProgress::Halted } else { RolloutProgress::Unknown },
             prefix: None,
@@ -119,8 +134,10 @@ impl RolloutReader {
             records: self.first_records.clone(),
             processes: Vec::new(),
             current: None,
-        };
-        let Some(store) = &mut self.store else { return Ok(report) };
+        })
+    }
+
+    fn read_prefix(name: &str, store: &mut RolloutStore) -> Result<RolloutReport, CliError> {
         let view = RolloutView::read(store, None)?;
         let mut halt = view.halt().cloned();
         // If no process is left, nobody records that. But the turn may also have just ended.
@@ -132,24 +149,27 @@ impl RolloutReader {
         // A process of 0.5.0, which records no prefix, moves `good` after the first turn.
         let is_early = view.records().good.as_ref().is_some_and(|it| it.prefix.is_none())
             && view.lock.token.is_some();
-        report.state = if halt.is_some() {
+        let state = if halt.is_some() {
             RolloutProgress::Halted
         } else if view.is_good(&view.current) && !is_early {
             RolloutProgress::Complete
         } else {
             RolloutProgress::Running
         };
-        report.records = RolloutRecords { failed: halt, ..view.records().clone() };
-        report.prefix = Some(view.current.prefix.clone());
-        report.revision = Some(view.current.revision);
-        report.current = Some(view.current);
-        Ok(report)
+        Ok(RolloutReport {
+            name: name.to_owned(),
+            state,
+            prefix: Some(view.current.prefix.clone()),
+            revision: Some(view.current.revision),
+            records: RolloutRecords { failed: halt, ..view.records().clone() },
+            processes: Vec::new(),
+            current: Some(view.current),
+        })
     }
 
     pub(super) fn add_processes(&mut self, report: &mut RolloutReport) -> Result<(), CliError> {
-        let (Some(store), Some(current)) = (&mut self.store, &report.current) else {
-            return Ok(());
-        };
+        let Some(current) = &report.current else { return Ok(()) };
+        let store = self.stores.get_mut(&current.prefix).expect("the report was read from one");
         let prefix = rollout::directory(&self.name) + UNITS;
         let mut processes = Vec::<ProcessReport>::new();
         store.client().pages(
