@@ -127,8 +127,7 @@ pub(crate) struct StoredRecords {
     pub(crate) are_set_apart: [bool; 3],
 }
 
-/// The runs of one state that have ended badly on a host. A turn that has passed counts in advance,
-/// because a kill of the whole unit leaves nobody to count it.
+/// The runs of one state that have ended badly on a host, and perhaps one that still may.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CrashCount {
     pub(crate) state: RolloutRecord,

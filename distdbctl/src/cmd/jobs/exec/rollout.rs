@@ -24,7 +24,9 @@
 //! 7. **A crash loop** is two crashes with one state on a host, or an OOM kill at the start. With
 //!    `good`, the next process starts with the current state unless that is halted, and for a
 //!    minute its exits halt nothing. With a state that has only passed its turns, it writes
-//!    `failed`. A clean stop, or a minute without a crash, ends the count.
+//!    `failed`. During a rollout, each run counts in advance, because a kill of the whole unit
+//!    leaves nobody to count it. A clean stop ends the count, and so does a minute without a crash,
+//!    except for the state that is being rolled out.
 //!
 //! ```text
 //!  process                                       cluster

@@ -14,6 +14,13 @@ pub(super) struct RolloutTurn {
     pub(super) was_looping: bool,
 }
 
+impl RolloutTurn {
+    /// Whether a later crash is blamed on its state.
+    pub(super) fn is_counted(&self) -> bool {
+        self.was_healthy && !self.was_looping
+    }
+}
+
 /// What came of a turn.
 #[derive(Debug, Clone)]
 pub(super) enum TurnResult {

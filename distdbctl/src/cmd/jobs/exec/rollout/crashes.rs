@@ -15,13 +15,13 @@ pub(super) struct CrashCounter {
     /// The count that the previous process has left.
     inherited: Option<CrashCount>,
     started_at: Time,
-    /// Whether the stored count includes a run that has not crashed.
-    is_in_advance: bool,
+    /// The count that this process has stored for a run that has not crashed.
+    in_advance: Option<CrashCount>,
 }
 
 impl CrashCounter {
     pub(super) fn new(inherited: Option<CrashCount>, started_at: Time) -> Self {
-        Self { inherited, started_at, is_in_advance: false }
+        Self { inherited, started_at, in_advance: None }
     }
 
     pub(super) fn has_looped_with(&self, state: &PrefixState) -> bool {
@@ -39,25 +39,32 @@ impl CrashCounter {
         CrashCount { crashes: before.map_or(1, |it| it.crashes.saturating_add(1)), state }
     }
 
-    pub(super) fn in_advance(&mut self, state: &PrefixState) -> CrashCount {
-        self.is_in_advance = true;
-        self.one_more(state)
+    pub(super) fn count_in_advance(&mut self, state: &PrefixState) -> CrashCount {
+        let count = self.one_more(state);
+        self.in_advance = Some(count.clone());
+        count
     }
 
-    pub(super) fn is_in_advance(&self) -> bool {
-        self.is_in_advance
+    /// Whether the stored count is about the current keys.
+    pub(super) fn counts(&self, current: &PrefixState) -> bool {
+        let stored = self.in_advance.as_ref().or(self.inherited.as_ref());
+        stored.is_some_and(|it| current.is_unchanged_since(&it.state))
     }
 
-    /// Whether the command has run for so long that the inherited count is wrong.
+    pub(super) fn has_counted_in_advance(&self, state: &PrefixState) -> bool {
+        self.in_advance.as_ref().is_some_and(|it| state.is_unchanged_since(&it.state))
+    }
+
+    /// Whether this process has run for so long that it is in no loop.
     pub(super) fn is_outlived(&self, now: Time) -> bool {
-        !self.is_in_advance && now.since(self.started_at) >= LOOP_PERIOD_MAX
+        now.since(self.started_at) >= LOOP_PERIOD_MAX
     }
 
     /// Returns whether there was a count, which must be deleted.
     pub(super) fn reset(&mut self) -> bool {
-        let had_count = self.inherited.is_some() || self.is_in_advance;
+        let had_count = self.inherited.is_some() || self.in_advance.is_some();
         self.inherited = None;
-        self.is_in_advance = false;
+        self.in_advance = None;
         had_count
     }
 }

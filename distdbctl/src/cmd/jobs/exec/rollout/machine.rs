@@ -124,7 +124,7 @@ impl RolloutMachine {
         view: RolloutView,
         crashes: Option<CrashCount>,
     ) -> Self {
-        Self {
+        let mut machine = Self {
             was_own_good: view.is_good(&own) || view.good.is_none() && view.halt().is_none(),
             own,
             own_turn: None,
@@ -146,7 +146,21 @@ impl RolloutMachine {
             last_report: None,
             actions: Vec::new(),
             settings,
+        };
+        machine.count_start();
+        machine
+    }
+
+    /// A unit that is killed before each of its turns must still get the repair.
+    fn count_start(&mut self) {
+        if self.may_take_current() && !self.crashes.counts(&self.view.current) {
+            self.count_in_advance();
         }
+    }
+
+    fn count_in_advance(&mut self) {
+        let count = self.crashes.count_in_advance(&self.own);
+        self.actions.push(RolloutAction::CountCrashes(Some(count)));
     }
 
     pub(super) fn step(&mut self, now: Time, event: RolloutEvent) -> Vec<RolloutAction> {
@@ -271,7 +285,7 @@ impl RolloutMachine {
         if view.is_good(&self.own) {
             self.was_own_good = true;
             self.own_turn = None;
-            if self.crashes.is_in_advance() {
+            if self.crashes.has_counted_in_advance(&view.current) {
                 self.reset_crashes();
             }
         }
@@ -434,7 +448,10 @@ impl RolloutMachine {
     fn on_checked(&mut self, now: Time, outcome: Result<(), String>) {
         let before = self.health.verdict().map(mem::discriminant);
         self.health.on_checked(now, outcome);
-        if self.crashes.is_outlived(now) {
+        // A count of the state that is being rolled out must outlast the wait for the next turn.
+        let current = &self.view.current;
+        let awaits_turn = self.crashes.counts(current) && !self.view.is_good(current);
+        if self.crashes.is_outlived(now) && !awaits_turn {
             self.reset_crashes();
         }
         let verdict = self.health.verdict().cloned();
@@ -511,9 +528,8 @@ impl RolloutMachine {
         self.own = turn.state.clone();
         self.was_own_good = false;
         self.own_turn = Some(turn.clone());
-        if turn.was_healthy && !turn.was_looping {
-            let count = self.crashes.in_advance(&self.own);
-            self.actions.push(RolloutAction::CountCrashes(Some(count)));
+        if turn.is_counted() {
+            self.count_in_advance();
         }
         self.conclude(now, turn, TurnResult::Harmless);
     }
@@ -559,6 +575,7 @@ impl RolloutMachine {
         let was_killed = code == CliExitCode::of_signal(Signal::SIGKILL as i32)
             && self.command == CommandPhase::Running;
         let is_failure = !is_signalled || was_killed;
+        let has_passed_turn = self.own_turn.as_ref().is_some_and(|it| it.is_counted());
         if matches!(self.phase, TurnPhase::Trying(_)) {
             if !is_signalled {
                 return self.go_back(now, why);
@@ -581,7 +598,8 @@ impl RolloutMachine {
         let is_at_start = self.start_ends_at.is_none_or(|at| now < at);
         // A state that was to end a loop, and fails at once, gives way to `good` again.
         let is_no_repair = is_at_start && !self.view.is_good(&self.own);
-        if self.crashes.is_in_advance() || !is_failure || is_no_repair {
+        let has_crashed = is_failure && code != CliExitCode::DONE;
+        if has_passed_turn || !has_crashed || is_no_repair {
             self.reset_crashes();
         }
         if is_at_start && !is_signalled && code != CliExitCode::DONE {
@@ -589,7 +607,7 @@ impl RolloutMachine {
             self.look_by(now);
             return;
         }
-        if is_failure && code != CliExitCode::DONE && self.view.is_good(&self.own) {
+        if has_crashed && self.view.is_good(&self.own) {
             let mut count = self.crashes.one_more(self.view.good.as_ref().unwrap_or(&self.own));
             if is_at_start {
                 count.crashes = CrashCount::LOOP;

@@ -37,5 +37,6 @@ fn rollouts_keep_their_properties() {
         fleet.check_outcome();
         fleet.repair();
         fleet.repair_crash_loop();
+        fleet.kill_units();
     }
 }

@@ -224,6 +224,12 @@ impl SimulatedFleet {
         }
     }
 
+    pub(super) fn check_no_circling(&self) {
+        let can_judge = self.machines.iter().any(|it| !it.is_retired && !it.is_always_sick);
+        let has_ended = self.store.is_halted() || self.store.good() == Some(self.store.current());
+        assert!(has_ended || !can_judge, "2: a change that kills its units circles for ever");
+    }
+
     pub(super) fn check_all_repaired(&mut self) {
         let current = self.store.current();
         assert!(!self.store.is_halted(), "3: a working change is halted");

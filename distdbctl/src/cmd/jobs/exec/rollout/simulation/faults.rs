@@ -7,7 +7,7 @@ use rand::RngExt;
 
 use crate::cmd::jobs::exec::rollout::messages::RolloutEvent;
 use crate::cmd::jobs::exec::rollout::simulation::fleet::{
-    KILLED, MachineOccurrence, SimulatedFleet, SimulatedMachine,
+    KILLED, MachineOccurrence, SimulatedFleet, SimulatedMachine, UNIT_KILLED,
 };
 use crate::cmd::jobs::exec::rollout::simulation::store::ModelSettings;
 use crate::support::rollout::records::RolloutRecords;
@@ -24,6 +24,8 @@ pub(super) enum ServiceBehavior {
     FailsCheck,
     /// It exits so long after its start, with this code.
     Exits(Duration, u8),
+    /// So long after its start, the whole unit is killed, and `exec` with it.
+    KillsUnit(Duration),
     FailsCheckUntil(Time),
     ExitsUntil(Time),
     CannotStart,
@@ -66,6 +68,16 @@ impl SimulatedFleet {
         self.check_outcome();
     }
 
+    /// A change that kills each unit some time after its turn must not circle for ever.
+    pub(super) fn kill_units(&mut self) {
+        let lifetime = self.up_to(FAULT_MS_MAX);
+        self.change_to(ServiceBehavior::KillsUnit(lifetime));
+        for _ in 0..3 {
+            self.let_all_take_turns();
+        }
+        self.check_no_circling();
+    }
+
     /// The good state begins to exhaust a shared database, so that all commands crash while any
     /// has that state. A working change still reaches everybody.
     pub(super) fn repair_crash_loop(&mut self) {
@@ -94,7 +106,7 @@ impl SimulatedFleet {
         let early = self.up_to(3_500);
         let late = self.up_to(FAULT_MS_MAX);
         let current = self.store.current();
-        match self.rng.random_range(0..20) {
+        match self.rng.random_range(0..21) {
             0..4 => self.change_to(ServiceBehavior::Works),
             4..6 => self.change_to(ServiceBehavior::FailsCheck),
             6 => self.change_to(ServiceBehavior::Exits(early, 1)),
@@ -116,6 +128,7 @@ impl SimulatedFleet {
                 self.store.replace(&old, RolloutRecords { failed: None, ..old.records.clone() });
                 self.notify();
             }
+            19 => self.change_to(ServiceBehavior::KillsUnit(late)),
             _ => {
                 self.show("compaction");
                 self.store.compact();
@@ -204,6 +217,7 @@ impl SimulatedFleet {
         }
         match self.behaviors[settings.value] {
             ServiceBehavior::Exits(lifetime, code) => Some((lifetime, code)),
+            ServiceBehavior::KillsUnit(lifetime) => Some((lifetime, UNIT_KILLED)),
             ServiceBehavior::ExitsUntil(end) => (self.now < end).then(|| (self.up_to(500), 1)),
             ServiceBehavior::CannotStart => Some((Duration::ZERO, 127)),
             ServiceBehavior::Works
@@ -219,6 +233,7 @@ impl SimulatedFleet {
             ServiceBehavior::FailsCheckUntil(end) => self.now >= end,
             ServiceBehavior::Works
             | ServiceBehavior::Exits(..)
+            | ServiceBehavior::KillsUnit(_)
             | ServiceBehavior::ExitsUntil(_)
             | ServiceBehavior::CannotStart
             | ServiceBehavior::Invalid => true,
@@ -230,7 +245,10 @@ impl SimulatedFleet {
     pub(super) fn stays_up(&self, settings: ModelSettings) -> bool {
         !matches!(
             self.behaviors[settings.value],
-            ServiceBehavior::Exits(..) | ServiceBehavior::CannotStart | ServiceBehavior::Invalid
+            ServiceBehavior::Exits(..)
+                | ServiceBehavior::KillsUnit(_)
+                | ServiceBehavior::CannotStart
+                | ServiceBehavior::Invalid
         )
     }
 }

@@ -27,6 +27,8 @@ const RESTART_PAUSE: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const KILLED: u8 = 137;
+/// Stands for an end that `exec` does not live to see.
+pub(super) const UNIT_KILLED: u8 = u8::MAX;
 
 /// Something that happens at a machine.
 #[derive(Debug)]
@@ -312,6 +314,9 @@ impl SimulatedFleet {
     }
 
     fn exit(&mut self, at: usize, code: u8) {
+        if code == UNIT_KILLED {
+            return self.end_process(at, RESTART_PAUSE);
+        }
         // After an OOM kill, systemd stops the unit.
         if code == KILLED && !self.process(at).is_signalled {
             self.process(at).is_signalled = true;
