@@ -187,6 +187,22 @@ write() {
     refute inside 'systemctl start distdb-backup-check@node1'
 }
 
+@test "all units work with the system call filter of systemd 239, as on RHEL 8" {
+    inside <<'END'
+for unit in /usr/lib/systemd/system/distdb*.service; do
+    printf '[Service]\nSystemCallFilter=~clone3 rseq\n' |
+        install -Dm 0644 /dev/stdin "/etc/systemd/system/${unit##*/}.d/239.conf"
+done
+END
+    one_member
+    ctl put services/web/a 192.0.2.1:80
+    inside 'systemctl start distdb-{etcd,dns,backup}@node1'
+    eventually put_through_gateway filtered
+    eventually resolves
+    eventually ctl health --backup-within 1m
+    inside 'systemctl start distdb-backup-check@node1'
+}
+
 @test "a node that doesn't come back ends the restarts, but not the upgrade" {
     three_members
     pid=$(pid_of distdbd@node2)
@@ -206,7 +222,7 @@ write() {
     [ -z "$(inside 'systemctl list-units --state=active --type=service,timer --no-legend "distdb*"')" ]
     inside 'apt install -y ./distdb_*.deb && systemctl start distdbd@node{1,2,3}'
     holds node2 a 1
-    inside 'apt purge -y distdb'
+    inside 'touch /etc/distdb.secret /etc/distdb.token; apt purge -y distdb'
     inside '[ -n "$(ls /var/lib/distdb/node1)" ]'
     [ -z "$(inside 'find /etc /usr -name "*distdb*"')" ]
 }

@@ -115,6 +115,15 @@ maintain() {
     refute grep ^PrivateUsers distdbd@.service
 }
 
+@test "a system call that a unit filters fails with ENOSYS, so that glibc falls back to an older one" {
+    mapfile -t units < <(grep -rl '^ *SystemCallFilter=' "$tree/usr" "$root"/distdbd/{systemd,ansible} \
+        "$root/distdbctl/manual" "$root/README.md")
+    [ ${#units[@]} -ge 10 ]
+    for unit in "${units[@]}"; do
+        [ "$(grep -o 'SystemCallErrorNumber=.*' "$unit" | sort -u)" = SystemCallErrorNumber=ENOSYS ]
+    done
+}
+
 @test "installing makes the user, the directories and settings to edit, and starts nothing" {
     maintain postinst configure ''
     diff - calls <<'END'
@@ -199,4 +208,15 @@ END
     [ -e machine/var/lib/distdb/a ]
     answer=true maintain postrm purge
     [ ! -e machine/var/lib/distdb ]
+}
+
+@test "a purge deletes each credential that the manual or the playbook writes, and a removal none" {
+    mapfile -t credentials < <(grep -rhoE '/etc/distdb[a-z/]*\.(secret|token)' "$root/README.md" \
+        "$root/distdbctl/manual" "$root"/distdbd/{ansible,systemd} | sort -u | sed 's/^/machine/')
+    [[ ${credentials[*]} == *distdb.secret*distdb.token* ]]
+    touch "${credentials[@]}"
+    maintain postrm remove
+    ls "${credentials[@]}"
+    answer=false maintain postrm purge
+    [ -z "$(find machine/etc -name '*distdb*')" ]
 }
