@@ -40,6 +40,40 @@ prepare() {
     inside '[ ! -e /usr/local/bin/distdbd ]'
 }
 
+@test "uninstall stops the units and keeps the data, which a new installation serves" {
+    [ -n "$archive" ] || skip 'ARCHIVE is not set'
+    inside 'tar -xz' <"$archive"
+    inside './distdb-*/install; touch /etc/distdb.secret /etc/distdb.token'
+    one_member
+    ctl put k kept
+    inside 'systemctl enable --now distdb-{etcd,dns,backup}@node1 distdb-backup-check@node1.timer'
+    # Neither another installation nor another user may touch them.
+    inside 'PREFIX=/opt/db ./distdb-*/install; PREFIX=/opt/db ./distdb-*/uninstall
+        DESTDIR=staged ./distdb-*/install; DESTDIR=staged ./distdb-*/uninstall'
+    expect 77 inside 'cd /; runuser -u nobody sh <"$(echo /root/distdb-*/uninstall)"'
+    inside 'systemctl is-active distdbd@node1 && systemctl is-enabled distdbd@node1'
+    expect 0 inside './distdb-*/uninstall'
+    [[ $stderr == *stopped*distdbd@node1*kept* && $stderr != *warning* ]]
+    resume=$(grep -o 'systemctl enable .*' <<<"$stderr")
+    [ -z "$(inside 'systemctl list-units --all --type=service,timer --no-legend "distdb*"')" ]
+    [ -z "$(inside 'find /usr /etc/systemd -name "*distdb*"')" ]
+    inside './distdb-*/uninstall; ls /etc/distdb.{secret,token} /etc/distdb/node1.env'
+    inside "./distdb-*/install; $resume"
+    holds node1 k kept
+    inside 'systemctl is-active distdb-backup-check@node1.timer'
+}
+
+@test "uninstall leaves the package's files and units alone" {
+    [ -n "$archive" ] || skip 'ARCHIVE is not set'
+    inside 'tar -xz' <"$archive"
+    install_package
+    one_member
+    inside 'install -D /usr/bin/distdbd /usr/local/bin/distdbd; ./distdb-*/uninstall'
+    expect 78 inside 'PREFIX=/usr ./distdb-*/uninstall'
+    inside '[ ! -e /usr/local/bin/distdbd ] && [ -e /usr/bin/distdbd ]'
+    inside 'systemctl is-active distdbd@node1 && systemctl is-enabled distdbd@node1'
+}
+
 @test "a member of the group needs no variable, under cron and su" {
     install_package
     one_member

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Packs what `make install` installs, and an installer, as FOLDER/distdb-VERSION-linux-ARCH.tar.gz.
+# Packs what `make install` installs, with `install` and `uninstall`, as
+# FOLDER/distdb-VERSION-linux-ARCH.tar.gz.
 #   distdbd/dist/archive.sh PROGRAMS FOLDER    PROGRAMS is a directory as `make static` writes it
 set -euo pipefail
 shopt -s inherit_errexit
@@ -16,7 +17,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 install_tree "$programs" /usr/local "$work/root"
 mv "$work/root/usr/local" "$work/$name"
-install "$checkout/distdbd/dist/install" "$work/$name"
+install "$checkout"/distdbd/dist/{install,uninstall} "$work/$name"
 # These also cover the glibc in static programs.
 for file in "$programs"/{LICENSE-*,NOTICE}; do
     [ ! -e "$file" ] || install -m 0644 "$file" "$work/$name/share/doc/distdb"
