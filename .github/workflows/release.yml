@@ -8,6 +8,9 @@ permissions:
   contents: read
 
 jobs:
+  check:
+    uses: ./.github/workflows/ci.yml
+
   build:
     runs-on: ubuntu-latest
     timeout-minutes: 180
@@ -21,6 +24,7 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # This includes the source of the glibc in the static programs.
       - run: .ci/release "$GITHUB_REF_NAME"
       - uses: actions/upload-artifact@v4
         with:
@@ -29,7 +33,7 @@ jobs:
 
   # Only this job may write to the repository, and it runs no code of the dependencies.
   publish:
-    needs: build
+    needs: [check, build]
     runs-on: ubuntu-latest
     permissions:
       contents: write
@@ -40,5 +44,7 @@ jobs:
       - uses: actions/download-artifact@v4
         with:
           name: dist
-      - run: gh release view "$GITHUB_REF_NAME" || gh release create "$GITHUB_REF_NAME" --verify-tag --notes ''
+      # It stays a draft until all files are there, so no program is published without that source.
+      - run: gh release view "$GITHUB_REF_NAME" || gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes ''
       - run: gh release upload "$GITHUB_REF_NAME" --clobber ./*
+      - run: gh release edit "$GITHUB_REF_NAME" --draft=false
