@@ -54,7 +54,8 @@ BUILD_KIT := $(if $(filter dev,$(PROFILE)),$(BUILD_DEV),cargo build --locked --p
 AS_CLIPPY := RUSTC_WORKSPACE_WRAPPER="$$(rustup which clippy-driver 2>/dev/null)" \
     CLIPPY_ARGS=-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
 BUILD_DOCS := $(AS_CLIPPY) RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps --quiet
-SCRIPTS := .ci/run .ci/tools .ci/advisories .ci/release $(wildcard tests/*.sh tests/bench/*sh spec/*.sh tests/bats/*.bash) \
+SCRIPTS := .ci/run .ci/tools .ci/advisories .ci/release .ci/requirements.bash \
+    $(wildcard tests/*.sh tests/bench/*sh spec/*.sh tests/bats/*.bash) \
     tests/jinja/judge.sh \
     $(wildcard tests/compat/*.sh tests/compat/*.bash distdbd/*.sh distdbd/debian/*.sh) \
     $(wildcard tests/etcd-clients/*.sh tests/etcd-clients/*/*.sh tests/etcd-clients/*.bash tests/etcd-clients/scenarios/*) \
@@ -73,9 +74,13 @@ COMMA := ,
 PACKAGE = $(abspath $(or $(DEB),$(shell ls -t $(BUILT)/distdb_*.deb | head -n 1)))
 CHECKED_ARCHIVE = $(abspath $(or $(ARCHIVE),$(if $(DEB),,$(shell ls -t $(BUILT)/distdb-*.tar.gz | head -n 1))))
 UNITS := lib/systemd/system
+# A test that lacks one of these is skipped, because not every distribution has them.
+OPTIONAL_TOOLS = @.ci/tools dpkg-shlibdeps lintian systemd-analyze promtool ansible-playbook strace zsh \
+    mount umount losetup chattr btrfs mkfs.btrfs mkfs.ext4 mkfs.xfs || \
+    echo 'warning: the tests that need these tools are skipped' >&2
 
 .PHONY: bench-limits build build-quick test cluster cluster-stop verify fix public-items spec spec-quick spec-full sim sim-fleet sim-operator sim-rollout trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade nginx haproxy resolvers bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-queue bench-agents bench-members measure install deb deb-check rehearsal static image archive dist arm64-check manual clean help
+    check-all compat soak upgrade nginx haproxy resolvers bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-queue bench-agents bench-members measure install uninstall deb deb-check rehearsal static image archive dist arm64-check manual clean help
 
 ##@ Everyday
 
@@ -85,7 +90,8 @@ build: ## build the fully optimized binaries in target/release (the default)
 	@distdbd/licenses.sh "$(RELEASE)"
 
 test: ## run the Rust tests and the shell tests; PART=all runs every seed of the long random ones
-	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age rclone dig
+	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age age-keygen rclone dig ip ss ps pgrep kill readelf
+	$(OPTIONAL_TOOLS)
 	$(BUILD_COMMON)
 	$(BUILD_DEV) --tests
 	@$(WRAPPED) DISTDB_BIN="$(BUILT)/debug" $(if $(PART),TEST_PART=$(PART)) \
@@ -121,7 +127,11 @@ verify: ## check format, lints, docs, public items, licences, shell scripts and 
 	else \
 	    echo 'warning: ansible-lint is missing; the playbook was not checked' >&2; \
 	fi
-	@! command -v actionlint >/dev/null || actionlint .github/workflows/*.yml
+	@if command -v actionlint >/dev/null; then \
+	    actionlint .github/workflows/*.yml; \
+	else \
+	    echo 'warning: actionlint is missing; the workflows were not checked' >&2; \
+	fi
 	tests/tidy.sh
 
 # With sudo, cargo is often out of reach: then what `make build` has built before is installed.
@@ -160,6 +170,10 @@ install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
 	$(EMULATOR) $(INSTALLED)/distdbctl completion fish \
 	    >$(DESTDIR)$(PREFIX)/share/fish/vendor_completions.d/distdbctl.fish
 	$(EMULATOR) $(INSTALLED)/distdbctl man $(DESTDIR)$(PREFIX)/share/man
+
+# The slash keeps an empty PREFIX from meaning the default. In `install`, the shell expands the tilde.
+uninstall: ## stop the units, and remove what `make install` put below DESTDIR and PREFIX; keeps data, settings and secrets
+	@PREFIX="$(patsubst ~/%,$(HOME)/%,$(PREFIX)/)" DESTDIR="$(patsubst ~/%,$(HOME)/%,$(DESTDIR))" distdbd/dist/uninstall
 
 ##@ Development
 
@@ -217,7 +231,7 @@ sim-rollout: ## run SEEDS=200 simulated fleets of `exec --rollout` through bad c
 
 trace-check: ## validate traces of real clusters, and of SEEDS=200 simulated ones, against the specifications of LAB=all
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip
-	@.ci/tools cargo cc bats parallel socat jq script
+	@.ci/tools cargo cc bats parallel socat jq script kill
 	$(BUILD_DEV)
 	rm -rf $(BUILT)/traces
 	@for lab in $(if $(filter all,$(LAB)),broadcast causal raft,$(LAB)); do \
@@ -244,6 +258,7 @@ fuzz-quick: ## fuzz each for a few seconds, from the inputs in tests/fuzz/corpus
 	@$(MAKE) --no-print-directory fuzz TIME=6 QUICK=1
 
 mutants: ## plant bugs one by one, and see that the checks named for each catch it (two hours); or SAMPLE=2, chosen by SEED
+	@.ci/tools cargo cc git
 	$(BUILD_DEV) --quiet
 	$(if $(SAMPLE),$(WRAPPED)) $(BUILT)/debug/mutants $(if $(SAMPLE),--sample $(SAMPLE) $(SEED),$(MUTANTS))
 
@@ -251,18 +266,21 @@ mutants: ## plant bugs one by one, and see that the checks named for each catch 
 
 soak: ## run real clusters under faults of all kinds for MINUTES=30, chosen by SEED, and check the results; ONLY=storm
 	@.ci/tools cargo cc
+	@.ci/tools mount umount losetup mkfs.ext4 || echo 'warning: the faults of disks are skipped' >&2
 	cargo build --release --locked $(PROGRAMS)
 	cargo run --release --locked --quiet -p tests --bin soak -- --minutes $(MINUTES) \
 	    $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
 
 compat: ## check this tree against the released commits: their tests, clients, data and interface; or STEPS=...
+	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age age-keygen rclone dig ip ss ps pgrep kill readelf
+	$(OPTIONAL_TOOLS)
 	tests/compat/run.sh $(STEPS)
 
-check-all: ## run in full all that .ci/run only samples, and `make compat`; hours
+check-all: ## run in full every check that this machine can, and name the others with the reason; hours
 	.ci/run --all
 
 upgrade: ## upgrade three nodes to a patched next version and back, under load
-	@.ci/tools cargo cc bats socat jq
+	@.ci/tools cargo cc bats socat jq git patch
 	$(BUILD_DEV)
 	rm -rf $(BUILT)/next/tree && mkdir -p $(BUILT)/next/tree
 	git ls-files | xargs cp --parents -pt $(BUILT)/next/tree
@@ -271,22 +289,22 @@ upgrade: ## upgrade three nodes to a patched next version and back, under load
 	DISTDB_BIN=$(BUILT)/debug DISTDB_NEXT=$(BUILT)/next/debug bats tests/upgrade.bats
 
 client-check: ## build a program outside the checkout against distdb-client, from git and from its package, and let it survive the leader
-	@.ci/tools cargo cc jq
+	@.ci/tools cargo cc jq git kill
 	$(if $(DISTDB_BIN),,$(BUILD_DEV))
 	DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" tests/outside.sh
 
 nginx: ## let a real nginx, configured by register and render, serve through restarts and rollouts of its backends
-	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats curl nginx
+	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats curl jq nginx
 	$(if $(DISTDB_BIN),,$(BUILD_DEV))
 	PATH="$$PATH:/usr/sbin" DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" bats tests/nginx.bats
 
 haproxy: ## let real dig, dnsmasq and HAProxy follow a restart of backends through distdb-dns; as root, also 100 instances
-	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats curl dig dnsmasq haproxy ip
+	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats curl jq dig dnsmasq haproxy ip
 	$(if $(DISTDB_BIN),,$(BUILD_DEV))
 	PATH="$$PATH:/usr/sbin" DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" bats tests/haproxy.bats
 
 resolvers: ## look up services through real glibc, musl, dnsmasq, systemd-resolved and BIND; as root, on Debian
-	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats curl dig dnsmasq ip musl-gcc systemd-analyze
+	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats curl jq dig dnsmasq ip mount musl-gcc systemd-analyze
 	$(if $(DISTDB_BIN),,$(BUILD_DEV))
 	PATH="$$PATH:/usr/sbin" DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" bats tests/resolvers.bats
 
@@ -307,7 +325,7 @@ endif
 ##@ Benchmarks
 
 bench: build ## measure a cluster of three on this machine, compared with etcd if it is installed, or the binaries in BASE=DIR; PASSWORDS=1 enables etcd's authentication; 4 minutes
-	@.ci/tools jq
+	@.ci/tools jq curl
 	@# It needs no crate, and cargo would first build the whole test kit.
 	rustc --edition 2024 -O -o $(RELEASE)/etcd_load tests/src/bin/etcd_load/main.rs
 	cargo build --release --locked $(PROGRAMS) -p distdb-client --example throughput
@@ -319,7 +337,8 @@ bench-load: $(if $(DISTDB_BIN),,build) ## measure production workloads through t
 	@PATH="$(RELEASE):$$PATH" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/load.sh $(ONLY)
 
 bench-slow: $(if $(DISTDB_BIN),,build) ## measure slow disks, and as root thin and lossy links, compared with etcd if it is installed; 4 minutes; ONLY=link
-	@.ci/tools jq socat strace
+	@.ci/tools jq socat strace pgrep
+	@.ci/tools ip tc || true
 	@mkdir -p $(RELEASE) && rustc --edition 2024 -O -o $(RELEASE)/etcd_load tests/src/bin/etcd_load/main.rs
 	@rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/far_link.rs
 	@PATH="$(RELEASE):$$PATH" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/slow.sh $(if $(ONLY),"$(ONLY)")
@@ -358,18 +377,19 @@ deb: ## build the Debian package, target/distdb_VERSION_ARCH.deb, or pack the pr
 	distdbd/debian/build.sh $(BUILT) "$(DYNAMIC_BIN)"
 
 deb-check: $(if $(DEB),,deb $(if $(ARCHIVE),,archive)) ## as root: install, upgrade and purge it, and install the archive, in a booted Debian container; DEB=FILE ARCHIVE=FILE
-	@.ci/tools bats curl dig ip jq debootstrap systemd-nspawn
+	@.ci/tools bats curl dig ip jq pgrep debootstrap systemd-nspawn
 	mkdir -p $(BUILT)
 	DISTDB_DEB=$(PACKAGE) DISTDB_ARCHIVE=$(CHECKED_ARCHIVE) DISTDB_BIN=$(BUILT) \
 	    bats tests/package.bats tests/installed.bats
 
 arm64-check: ## run a sample of the shell tests on the arm64 programs under emulation, and mix them with this machine's; ARM64_BIN=DIR DISTDB_BIN=DIR ONLY=data,txn
-	@.ci/tools bats jq socat curl dig openssl
+	@.ci/tools bats jq socat curl dig openssl readelf
 	$(if $(ARM64_BIN),,distdbd/dist/compile.sh static "$(BUILT)" "$(BUILT)/static-arm64" arm64)
 	$(if $(DISTDB_BIN),,$(BUILD_DEV))
 	@DISTDB_BIN="$(abspath $(or $(DISTDB_BIN),$(BUILT)/debug))" tests/emulated.sh "$(or $(ARM64_BIN),$(BUILT)/static-arm64)" "$(ONLY)"
 
 rehearsal: $(if $(DEB),,deb) ## as root: upgrade, restart and break a packaged cluster under Kubernetes and Patroni; 30 minutes; ONLY=STEP,... DEB=FILE OLD_DEB=FILE IMAGE=FILE
+	@.ci/tools git ps pgrep kill mount losetup
 	@tests/rehearsal/run.sh "$(PACKAGE)" "$(ONLY)"
 
 static: ## build the programs in target/static, where they need no library
