@@ -62,8 +62,9 @@ pub(super) struct HealthMonitor {
     is_applying: bool,
     blocker: Option<WriteStallCause>,
     impairments: Impairments,
-    /// The configuration for which the missing links were listed, unless links have changed since.
-    links_listed_for: Option<EntryId>,
+    /// The configuration for which the missing links were listed, and whether this node led then,
+    /// unless links have changed since.
+    links_listed_for: Option<(EntryId, bool)>,
 }
 
 impl HealthMonitor {

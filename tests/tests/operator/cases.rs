@@ -168,3 +168,34 @@ fn the_only_peer_gets_no_vote_while_it_flaps() {
     run.pass(RECOVERY_MAX);
     assert_eq!(run.voters(), [1]);
 }
+
+/// A leader does not report its missing links, so it must begin to when it steps down.
+#[test]
+fn health_fails_beside_a_former_leader_that_lacks_a_link_to_its_successor() {
+    for seed in tests::seeds(20) {
+        println!("seed {seed}");
+        let mut run = OperatedFleet::new(seed, 3, NEVER, vec![profile(None, false); 3]);
+        run.await_rest();
+        run.fleet.cut_link(0, 1, false);
+        run.inject(0, FaultKind::Isolation, false);
+        run.pass(1);
+        run.repair();
+        for _ in 0..10 {
+            run.pass(1);
+            assert!(!run.health(2).ok, "the other two could elect no leader");
+        }
+    }
+}
+
+/// Its idle disk hangs unnoticed by the others, and so its links end.
+#[test]
+fn a_voter_whose_disk_hangs_blames_no_observer() {
+    let mut run = healthy(3, 8, &["a"; 6]);
+    run.inject(run.voters()[2], FaultKind::HungDisk, false);
+    run.switch_off(&BTreeSet::from([run.voters()[1]]), StopKind::Clean);
+    let stopped = run.machines().find(|it| run.fleet.hosts[*it].node().is_none());
+    run.fleet.start(stopped.expect("one has stopped"));
+    run.pass(120);
+    run.check_blame();
+    assert!(run.takes_write(), "writes have stopped");
+}

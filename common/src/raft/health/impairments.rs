@@ -8,8 +8,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::identity::NodeId;
+use crate::ops::status::MemberProgress;
 use crate::raft::Raft;
 use crate::raft::configuration::Configuration;
+use crate::raft::health::catch_up::HANG_TIME;
 use crate::raft::message::Impairments;
 use crate::time::Time;
 
@@ -51,6 +53,12 @@ impl Raft {
         self.impairments_of(member).is_some_and(|it| it.is_disk_slow)
     }
 
+    /// Whether this node is stalled, or half way there. Its links end at about that time.
+    pub(in crate::raft) fn may_hang(&self, now: Time) -> bool {
+        self.health.gauge.progress() == MemberProgress::Stalled
+            || self.health.gauge.sync_time(now) >= HANG_TIME / 2
+    }
+
     fn impairments_of(&self, member: NodeId) -> Option<&Impairments> {
         if member == self.config.node {
             Some(&self.health.impairments)
@@ -67,8 +75,8 @@ impl Raft {
     pub(super) fn review_impairments(&mut self, now: Time) {
         let is_disk_slow = self.health.gauge.sync_time(now) > SYNC_TIME_MAX;
         self.health.impairments.is_disk_slow = is_disk_slow;
-        let configuration = Some(self.configuration_id());
-        if std::mem::replace(&mut self.health.links_listed_for, configuration) != configuration {
+        let position = Some((self.configuration_id(), self.leads()));
+        if std::mem::replace(&mut self.health.links_listed_for, position) != position {
             self.health.impairments.unreached = self.unreached_members();
         }
     }

@@ -116,9 +116,8 @@ impl Raft {
         // The only voter is always a majority, and a node whose disk hangs may drop sound links.
         let have_all_links_ended = self.peers.is_empty()
             && self.placement.probations.has_lost_link_within(now, self.config.election_timeout);
-        let is_cut_off = !members.is_majority(is_reached)
-            || have_all_links_ended
-            || self.progress_of(self.config.node) == MemberProgress::Stalled;
+        let is_cut_off =
+            !members.is_majority(is_reached) || have_all_links_ended || self.may_hang(now);
         self.placement.probations.on_link_down(now, peer, is_cut_off);
         // This node's log may not have a new member yet.
         let is_known = |node| members.get(node).is_some() || self.peers.contains_key(&node);
