@@ -281,11 +281,12 @@ impl EnrolledFleet {
     }
 
     fn apply(&mut self, at: usize, member: usize) {
-        let ModelAgent { key, token, enrolled, barred_at, .. } = self.agents[at];
+        let ModelAgent { token, enrolled, barred_at, .. } = self.agents[at];
         let (agents, now, logged) = self.table(member);
         let is_new = enrolled.is_none_or(|it| it.1 != token.invitation);
-        let is_shown = is_new || agents.has_used(key, token.invitation);
-        let request = self.request(at, is_shown.then_some(token.invitation));
+        let returns_with =
+            agents.invitation_for_return(&self.request(at, None), token.invitation, now);
+        let request = self.request(at, if is_new { Some(token.invitation) } else { returns_with });
         let enrolled = enrolled.map(|it| it.0);
         let applied = self.applied_index(member);
         let is_fresh = self.members.node(member).is_fresh(self.members.now);

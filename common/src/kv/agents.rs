@@ -217,13 +217,30 @@ impl Agents {
         }
     }
 
-    /// The former enrolment of a key that shows the token of that enrolment.
+    /// The invitation that has enrolled a former key, if that key has `shown` one of the same role.
+    /// The token in its settings may have been renewed since.
+    #[doc(hidden)]
+    pub fn invitation_for_return(
+        &self,
+        request: &AgentEnrolRequest,
+        shown: InvitationId,
+        now: Stamp,
+    ) -> Option<InvitationId> {
+        let former = self.former_of(request, now)?;
+        (self.role_of(shown) == Some(&former.role)).then_some(former.invitation)
+    }
+
+    /// The former enrolment of a key that asks with the invitation of that enrolment.
     fn returning(&self, request: &AgentEnrolRequest, now: Stamp) -> Option<&AgentEnrolment> {
-        let AgentEnrolRequest { name, key, invitation, .. } = request;
+        self.former_of(request, now).filter(|it| Some(it.invitation) == request.invitation)
+    }
+
+    fn former_of(&self, request: &AgentEnrolRequest, now: Stamp) -> Option<&AgentEnrolment> {
+        let AgentEnrolRequest { name, key, .. } = request;
         let expired =
             self.enrolled.get(name).filter(|it| it.key == *key && it.remaining_ms(now) == 0);
         let former = expired.or_else(|| self.former.get(&(name.clone(), *key)));
-        former.filter(|it| self.lets_return() && Some(it.invitation) == *invitation)
+        former.filter(|_| self.lets_return())
     }
 
     /// The enrolment of the agent with this name and key, unless it has expired.

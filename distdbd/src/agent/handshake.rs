@@ -35,7 +35,8 @@ pub(super) const NAME_TAKEN: &str =
 
 /// The same for an agent that has had the name before.
 pub(super) const NAME_LOST: &str = "this agent was replaced or has expired, and another one has \
-    its name; it returns once that one has been away for --replace-after";
+    its name; it returns once that one has been away for --replace-after, or with another role, \
+    has expired";
 
 /// The agent's first frame.
 #[derive(Serialize, Deserialize)]
@@ -92,6 +93,9 @@ pub(crate) struct StoredAgentEnrolment {
     pub(crate) invitation: Option<InvitationId>,
     pub(crate) secret: AgentSharedSecret,
     pub(crate) members: Arc<[Member]>,
+    /// Whether the cluster has refused it for good. Only a new token enrols it again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_refused: bool,
 }
 
 /// An agent, as it presents itself.
@@ -124,7 +128,8 @@ impl AgentCredentials {
         let enrolled = self.enrolled.as_ref();
         let used = enrolled.and_then(|it| it.invitation);
         let token = self.token.as_ref().filter(|token| used != Some(token.invitation));
-        let used_token = self.token.as_ref().filter(|_| token.is_none());
+        let may_return = enrolled.is_some_and(|it| !it.is_refused);
+        let used_token = self.token.as_ref().filter(|_| token.is_none() && may_return);
         let claim_of =
             |&Token { secret, cluster, invitation, index, .. }: &Token| AgentTokenClaim {
                 cluster,

@@ -191,7 +191,12 @@ impl UplinkState {
                 "belongs to another cluster than the members, probably from before a restore",
                 "restart it with a new token from distdbctl member invite --agent ROLE",
             ),
-            None if has_refusal(NAME_TAKEN) || has_refusal(NAME_LOST) => (
+            None if has_refusal(NAME_LOST) => (
+                "waits for its name, which another agent has",
+                "stop that one, or restart this one with a token from distdbctl member invite \
+                 --agent ROLE --name NAME; member revoke would bar both",
+            ),
+            None if has_refusal(NAME_TAKEN) => (
                 "waits for its name, which another agent has",
                 "if distdbctl member agents shows that one as connected, choose another --node; \
                  if it is gone for good, distdbctl member revoke ends the wait",

@@ -224,9 +224,12 @@ impl MemberSideAgentServer {
                     return Err(Refusal::for_now("it is stopping, or has left its cluster"));
                 }
                 // A token that the agent has ignored must not undo its revocation.
-                let used = used_claim.filter(|it| agents.has_used(request.key, it.invitation));
-                let proven = claim.or(used).filter(|it| self.prove(it, binding).is_some());
-                let invitation = proven.map(|it| it.invitation);
+                let proven = |it: &AgentTokenClaim| self.prove(it, binding).map(|_| it.invitation);
+                let returns_with = |shown| agents.invitation_for_return(request, shown, now);
+                let invitation = match claim {
+                    Some(claim) => proven(claim),
+                    None => used_claim.and_then(proven).and_then(returns_with),
+                };
                 let request = AgentEnrolRequest { invitation, ..request.clone() };
                 let verdict = agents.judge(&request, enrolled, now, logged);
                 if let AgentVerdict::Enrolled(known) = verdict {

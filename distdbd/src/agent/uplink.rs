@@ -78,7 +78,10 @@ impl AgentUplink {
                 Some(reason) if self.applicant.enrolled.is_none() => {
                     return DaemonError::Configuration(anyhow!("can't enrol: {reason}"));
                 }
-                Some(_) => return self.remind_members().await,
+                Some(_) => {
+                    found = Ok(self.remind_members().await);
+                    continue;
+                }
                 None => (state.since.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX),
             };
             sleep(jittered(pause)).await;
@@ -86,12 +89,19 @@ impl AgentUplink {
         }
     }
 
-    /// Lets the `explain` of each member name this agent, for as long as it runs. A welcome is not
-    /// used: it could only be from a member that has missed the revocation.
-    async fn remind_members(&self) -> DaemonError {
+    /// Lets the `explain` of each member name this agent, until a token that it has not used enrols
+    /// it. Any other welcome could only be from a member that has missed the revocation.
+    async fn remind_members(&mut self) -> AgentToMemberLink {
+        let known = self.applicant.enrolled.clone().expect("a new agent exits instead");
+        let refused = (known.cluster, known.index);
+        self.remember(Some(StoredAgentEnrolment { is_refused: true, ..known }));
         loop {
             for address in self.addresses(None) {
-                let _ = self.applicant.apply(&address).await;
+                if let Ok((tunnel, welcome)) = self.applicant.apply(&address).await
+                    && (welcome.cluster != refused.0 || welcome.index > refused.1)
+                {
+                    return AgentToMemberLink { tunnel, welcome, address };
+                }
             }
             sleep(jittered(REMINDER_PAUSE)).await;
         }
@@ -207,6 +217,7 @@ impl AgentUplink {
                 invitation,
                 secret,
                 members: Arc::default(),
+                is_refused: false,
             },
             Some(known) => known,
         };

@@ -87,8 +87,11 @@ impl Agents {
         self.awaited.len()
     }
 
-    /// Notes a lease of an agent, whom a backup of an earlier release does not name. Returns
-    /// whether there was space for it.
+    pub(in crate::kv) fn is_awaited(&self, name: &NodeName) -> bool {
+        self.awaited.contains_key(name)
+    }
+
+    /// Notes a lease of an agent, and awaits that agent. Returns whether there was space for it.
     pub(in crate::kv) fn hold_lease(
         &mut self,
         (name, role): (NodeName, NodeName),

@@ -67,6 +67,9 @@ impl State {
         };
         let leases = self.leases.iter().filter(|(_, it)| is_held(it));
         let leases = leases.filter_map(|(id, it)| Some((id, agent_of(it.owner.as_ref()?)?)));
+        // A backup of an earlier release names no agent. Otherwise, one that it omits was revoked.
+        let names_none = self.agents.awaited_count() == 0;
+        let leases = leases.filter(|(_, (name, _))| names_none || self.agents.is_awaited(name));
         let mut count = 0;
         for (lease, agent) in leases.collect::<Vec<_>>() {
             if Arc::make_mut(&mut self.agents).hold_lease(agent, lease, self.log_ms) {
