@@ -109,6 +109,48 @@ outwait() {
     [ "$(ctl member invitations -o json | jq .uses_left)" = 1 ]
 }
 
+@test "an expired agent also returns after the token in its settings was renewed" {
+    start_single
+    start_agent web1 --join "$(invite node1 --agent web --uses 2)"
+    kill_node web1
+    start_agent web1 --join "$(invite node1 --agent web --uses 2)" --forget-after 1s
+    outwait web1
+    kill -CONT "${pids[web1]}"
+    eventually refute is_forgotten
+    wait_for web1 synced
+}
+
+@test "a refused agent with an unused token is served once its name is free" {
+    start_single
+    start_agent web1 --join "$(invite node1 --agent web)"
+    kill_node web1
+    ctl member revoke web1
+    DISTDB_RUNTIME_DIR=$DISTDB_RUNTIME_DIR/other background "$bin/distdbd" --agent --node web1 \
+        --data-dir namesake --join "$(invite node1 --agent db)" 2>>namesake.log
+    DISTDB_RUNTIME_DIR=$DISTDB_RUNTIME_DIR/other wait_for web1 synced
+    spawn_agent web1 --join "$(invite node1 --agent web)"
+    eventually expect 77 ctl --node web1 get k
+    kill "$helper"
+    ctl member revoke web1
+    WAIT_SECONDS_MAX=$((WAIT_SECONDS_MAX + 30)) eventually ctl --node web1 ready
+}
+
+@test "a restore awaits no agent that was revoked, and a leftover --revision-above stops no start" {
+    start_single
+    ctl access allow role:web read,write
+    token=$(invite node1 --agent web --uses 2)
+    for name in good bad; do start_agent $name --join "$token"; done
+    ctl --node bad put services/web/bad address --ttl 10m
+    ctl member revoke bad
+    ctl backup saved
+    restore saved --revision-above 5
+    explains 'since the restore: good (role:web);'
+    (($(remaining services/web/bad) <= 10 * 60000))
+    kill_node node1
+    start_node node1 --revision-above 5
+    grep 'revision-above.*is ignored' node1.log
+}
+
 @test "an expired agent stays out after a revocation, or once its token is closed" {
     start_single
     for bar in 'revoke web1' withdraw; do
@@ -137,7 +179,7 @@ outwait() {
     DISTDB_RUNTIME_DIR=$DISTDB_RUNTIME_DIR/other wait_for ubuntu synced
     spawn_agent ubuntu --join "$token"
     eventually explains 'agent ubuntu*waits: this agent was replaced'
-    explains 'waits for its name' ubuntu
+    explains 'waits for its name*member revoke would bar both' ubuntu
     kill "$helper"
     wait_for ubuntu synced
     refute explains 'agent ubuntu'
@@ -160,6 +202,9 @@ outwait() {
     cp "nightly.$old" nightly
     ctl backup nightly
     cmp "nightly.$old" "nightly.$old.2"
+    printf '\377\377' | dd of=nightly bs=1 seek=30 conv=notrunc
+    expect 0 ctl backup nightly
+    [[ $stderr == *nightly.unreadable* && -s nightly.unreadable ]]
 }
 
 @test "backup status does not count as a backup, and restore does not advise one" {
@@ -220,5 +265,10 @@ outwait() {
     done
     is_warned() { ctl backup export follow --at "@$((EPOCHSECONDS + 60))" 2>&1 | grep -q 'clock was'; }
     eventually is_warned
+    expect 0 ctl batch <<<"get k --at @$((EPOCHSECONDS + 60))"
+    [[ $stderr == *'a clock was wrong'* ]]
+    ctl backup later
+    expect 0 ctl backup export later --at "@$((EPOCHSECONDS + 60))"
+    [[ $stderr == *'a clock was wrong'* ]]
     eventually grep -q 'clocks of this machine and of the leader differ' follow.log
 }

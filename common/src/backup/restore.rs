@@ -30,6 +30,15 @@ pub struct Restored {
     pub is_before_gap: bool,
 }
 
+impl Restored {
+    /// The warning for a time, if the history shows that a clock was wrong before the backup.
+    #[doc(hidden)]
+    pub fn clock_doubt(&self, until: Option<Moment>) -> Option<Doubt> {
+        let set_back = self.contents.state.history.set_back();
+        set_back.filter(|_| matches!(until, Some(Moment::UnixMs(_)))).map(Doubt::Clock)
+    }
+}
+
 /// Reads a full section and its `changes`, up to a moment or to their end. A torn last section of
 /// changes does not count: it was being written.
 ///
@@ -127,6 +136,9 @@ fn seek_and_replay<R: Read>(
     }
     let (mut restored, more) = replay_chain(chain, Some((stop.count, until)), open)?;
     warnings.extend(more.into_iter().chain(reused));
+    if !warnings.iter().any(|warning| matches!(warning, Doubt::Clock(_))) {
+        warnings.extend(restored.clock_doubt(Some(until)));
+    }
     if matches!(until, Moment::Revision(_)) && scans[stop.chain..].iter().any(is_replaced) {
         warnings.push(Doubt::Replaced);
     }

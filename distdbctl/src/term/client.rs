@@ -5,7 +5,7 @@
 //! commands drive a state machine of `common::client` with [`CliNodeClient::turn`], or send and receive
 //! themselves.
 
-mod clock_warning;
+pub(crate) mod clock_warning;
 pub(crate) mod connection;
 pub(crate) mod decode;
 mod route;

@@ -123,8 +123,16 @@ pub(crate) fn check(args: &DaemonArgs, path: &Path) -> Result<(), DaemonError> {
 /// Reads the backup, if there is one and the data directory is empty.
 fn wanted(args: &DaemonArgs, path: &Path) -> Result<Option<(Restored, Vec<Doubt>)>, DaemonError> {
     let Some(backup) = &args.restore else {
-        let misused = anyhow!("--revision-above needs --restore PATH, or distdbd recover");
-        return args.revision_above.map_or(Ok(None), |_| Err(DaemonError::Configuration(misused)));
+        if args.revision_above.is_none() {
+            return Ok(None);
+        }
+        let misused = "--revision-above needs --restore PATH, or distdbd recover";
+        if !path.join(RECORD).exists() {
+            return Err(DaemonError::Configuration(anyhow!(misused)));
+        }
+        // It is left over from one of these, and must not keep the node down.
+        tracing::warn!("{misused}, and is ignored; remove it");
+        return Ok(None);
     };
     if path.join(RECORD).exists() {
         old_format::check(path)?;
@@ -146,7 +154,9 @@ fn wanted(args: &DaemonArgs, path: &Path) -> Result<Option<(Restored, Vec<Doubt>
 fn read(path: &Path, until: Option<Moment>) -> anyhow::Result<(Restored, Vec<Doubt>)> {
     let file = input_file::open(path)?;
     if !path.is_dir() {
-        return Ok((restore(BufReader::new(file), io::empty(), until)?, Vec::new()));
+        let restored = restore(BufReader::new(file), io::empty(), until)?;
+        let warnings = Vec::from_iter(restored.clock_doubt(until));
+        return Ok((restored, warnings));
     }
     let names = Chain::list(|subdirectory| {
         let entries = fs::read_dir(path.join(subdirectory))?;

@@ -1,9 +1,11 @@
-//! Gives the lines of a batch the warnings of [`prefix_warnings`].
+//! Gives the lines of a batch the warnings of [`prefix_warnings`] and [`clock_warning`].
 
 use crate::cli::command_table::Command;
 use crate::cmd::data::conflicts::ConflictsCommand;
+use crate::cmd::data::get::GetArgs;
+use crate::cmd::data::list::ListArgs;
 use crate::support::{operands, prefix_warnings};
-use crate::term::client::CliNodeClient;
+use crate::term::client::{CliNodeClient, clock_warning};
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// A look-up stalls the pipeline, and a batch may delete thousands of prefixes.
@@ -25,6 +27,11 @@ impl BatchPrefixChecker {
     pub(super) fn check(&mut self, command: &Command) {
         let output = || CliOutputStreams::with_style(self.style);
         let read = match command {
+            Command::Get(GetArgs { when, .. }) | Command::List(ListArgs { when, .. })
+                if when.at.is_some() =>
+            {
+                return clock_warning::warn_once(&mut self.client);
+            }
             Command::Diff(diff) => &diff.prefix,
             Command::Conflicts(ConflictsCommand::List { prefix }) => prefix,
             Command::Delete(delete) if self.deletes_left > 0 => {

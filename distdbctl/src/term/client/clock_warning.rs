@@ -22,7 +22,7 @@ pub(super) fn names_time(request: &Request) -> bool {
     }
 }
 
-pub(super) fn warn_once(client: &mut CliNodeClient) {
+pub(crate) fn warn_once(client: &mut CliNodeClient) {
     if HAS_ASKED.swap(true, Ordering::Relaxed) {
         return;
     }

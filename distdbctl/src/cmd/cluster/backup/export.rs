@@ -62,7 +62,11 @@ pub(super) fn export(
 fn read(path: &Path, at: Option<Moment>, output: &CliOutputStreams) -> Result<Contents, CliError> {
     if !path.is_dir() {
         let restored = open(path).map_err(Into::into).and_then(|it| restore(it, io::empty(), at));
-        return Ok(restored.map_err(|error| unreadable(path, &error))?.contents);
+        let restored = restored.map_err(|error| unreadable(path, &error))?;
+        if let Some(doubt) = restored.clock_doubt(at) {
+            output.note(&format!("warning: {doubt}"));
+        }
+        return Ok(restored.contents);
     }
     let names = names(path).map_err(|error| unreadable(path, &error.into()))?;
     let restored = restore_moment(&Chain::traces_among(&names), at, |file| open(&path.join(file)));

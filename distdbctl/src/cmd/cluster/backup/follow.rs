@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use common::backup::directory::Keep;
-use common::backup::follow::{Answer, FollowError, Follower};
+use common::backup::follow::{Answer, FollowError, Follower, Notice};
 use common::client::Patience;
 use common::client::retry::Awaits;
 use common::ops::backup::Backup;
@@ -69,7 +69,11 @@ pub(super) fn follow(
         let begun = Instant::now();
         follower.set_clock(unix_ms());
         let stepped = follower.step(Time(begun - origin), &mut |it| node.call(spec, it));
-        for notice in follower.notices() {
+        // A node that has stalled reads its clock much later than we have.
+        let took = begun.elapsed();
+        let is_due_to_wait =
+            |it: &Notice| matches!(it, Notice::Clocks(ms) if Duration::from_millis(*ms) <= took);
+        for notice in follower.notices().filter(|it| !is_due_to_wait(it)) {
             output.note(&notice.to_string());
         }
         match stepped.map_err(|error| explain(error, directory)) {

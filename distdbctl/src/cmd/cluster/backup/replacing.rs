@@ -16,6 +16,9 @@ use crate::term::output::CliOutputStreams;
 /// The most backups of one cluster that are kept beside a file.
 const KEPT_MAX: usize = 1_000;
 
+/// A shorter file has no more than a header.
+const CONTENTS_BYTES_MIN: u64 = 100;
+
 /// Only an older backup is replaced, and only by a whole one.
 pub(super) fn begin(path: &Path) -> Result<AtomicFile, CliError> {
     if path.is_file() {
@@ -44,18 +47,22 @@ pub(super) fn begin(path: &Path) -> Result<AtomicFile, CliError> {
 /// Gives the new backup its name. The backup of another cluster is kept: after a rebuild, it may be
 /// the only copy of the data.
 pub(super) fn finish(file: AtomicFile, output: &CliOutputStreams) -> Result<(), CliError> {
-    if let Some(unfinished) = &file.unfinished
-        && let Some(old) = cluster_of(&file.path)
-        && cluster_of(unfinished) != Some(old)
-    {
-        let kept = keep(&file.path, old).map_err(|error| unwritable(&file.path, &error))?;
-        output.note(&format!(
-            "warning: {} was a backup of another cluster, and is kept as {}; if this cluster was \
-             rebuilt without its data, see distdbctl help restore",
-            file.path.display(),
-            kept.display()
-        ));
-    }
+    let Some(unfinished) = &file.unfinished else { return file.finish() };
+    let has_contents = file.path.metadata().is_ok_and(|it| it.len() > CONTENTS_BYTES_MIN);
+    let (ending, what) = match cluster_of(&file.path) {
+        Some(old) if cluster_of(unfinished) != Some(old) => {
+            (old.to_string(), "a backup of another cluster")
+        }
+        None if has_contents => ("unreadable".to_owned(), "a backup that can't be read"),
+        Some(_) | None => return file.finish(),
+    };
+    let kept = keep(&file.path, &ending).map_err(|error| unwritable(&file.path, &error))?;
+    output.note(&format!(
+        "warning: {} was {what}, and is kept as {}; if this cluster was rebuilt without its data, \
+         see distdbctl help restore",
+        file.path.display(),
+        kept.display()
+    ));
     file.finish()
 }
 
@@ -63,11 +70,11 @@ fn cluster_of(path: &Path) -> Option<ClusterId> {
     Some(Reader::new(File::open(path).ok()?).head().ok()??.cluster)
 }
 
-/// Gives a file the name FILE.ID, or else FILE.ID.N, without replacing anything.
-fn keep(path: &Path, cluster: ClusterId) -> io::Result<PathBuf> {
+/// Gives a file the name FILE.ENDING, or else FILE.ENDING.N, without replacing anything.
+fn keep(path: &Path, ending: &str) -> io::Result<PathBuf> {
     let name = |number: usize| {
         let mut name = path.as_os_str().to_owned();
-        name.push(if number == 1 { format!(".{cluster}") } else { format!(".{cluster}.{number}") });
+        name.push(if number == 1 { format!(".{ending}") } else { format!(".{ending}.{number}") });
         PathBuf::from(name)
     };
     let kept = (1..=KEPT_MAX).map(name).find(|it| it.symlink_metadata().is_err());
