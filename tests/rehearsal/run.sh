@@ -13,7 +13,7 @@ source "$here/../container.bash"
 STEPS=(upgrade finalize passwords agent restart certificates killed-leader hung-disk slow-restart
     many-objects zone-reboot replace)
 # These build clusters of their own.
-STEPS+=(ansible containers restores)
+STEPS+=(ansible containers restores fleet-restore)
 # The start or a step that takes this much longer than STEP_SECONDS hangs.
 OVERTIME_SECONDS_MAX=600
 
@@ -55,6 +55,9 @@ bootstrap_debian "$debian"
 if [[ " ${steps[*]} " == *' ansible '* ]]; then
     "$root/.ci/tools" ansible-playbook ssh
     bootstrap_debian "$debian-ansible" openssh-server,python3-apt,xz-utils
+fi
+if [[ " ${steps[*]} " == *' fleet-restore '* ]]; then
+    bootstrap_debian "$debian-fleet" socat,haproxy
 fi
 if [[ " ${steps[*]} " == *' containers '* ]]; then
     [ -n "${IMAGE:-}" ] || IMAGE=$(make --no-print-directory -C "$root" image | tail -n 1)
