@@ -82,21 +82,20 @@ load resolver
     [ "$(moves 1)" = 1 ]
 }
 
-@test "an address that goes is replaced without losing a link, and is not taken back" {
+@test "an address that goes is replaced without losing a link, and a worse one is not taken back" {
     form
     read -r n _ < <(by_id)
-    for m in 1 2 3; do add_address $m "$OTHER.$m"; done
-    halt "$n"
-    boot "$n" --advertise "$OTHER.$n:7101"
-    halt "$n"
-    boot "$n"
+    for m in 1 2 3; do
+        add_address $m "$OTHER.$m"
+        [ $m = "$n" ] || block $m "$PRIVATE.$n"
+    done
     addresses=("$PRIVATE".{1,2,3})
     addresses[n - 1]=$OTHER.$n
     settles_at "${addresses[@]}"
-    [ "$(moves "$n")" = 0 ]
 
-    lost_links=$(cat node*.log | grep -c 'peer disconnected')
+    lost_links=$(cat node*.log | grep -c 'peer disconnected' || true)
     remove_address "$n" "$OTHER.$n"
+    for m in 1 2 3; do [ $m = "$n" ] || unblock $m "$PRIVATE.$n"; done
     settles_at "$PRIVATE".{1,2,3}
     [ "$(cat node*.log | grep -c 'peer disconnected')" = "$lost_links" ]
     # Each report takes a new connection, whose hello has another address than the link began with.
@@ -108,7 +107,7 @@ load resolver
     halt "$n"
     boot "$n"
     settles_at "$PRIVATE".{1,2,3}
-    [ "$(moves "$n")" = 1 ]
+    [ "$(moves "$n")" = 2 ]
 }
 
 @test "a node takes the address that all peers reach, even if it is the source of no route" {
@@ -231,6 +230,8 @@ load resolver
 }
 
 @test "members whose links outlive their network find new addresses through the seeds" {
+    # Both networks are listed, so that neither is better.
+    seeds+=,$OTHER.1,$OTHER.2,$OTHER.3
     new_machines 1 2 3
     for n in 1 2 3; do
         add_address $n "$PRIVATE.$n"

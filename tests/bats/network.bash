@@ -73,6 +73,10 @@ block() {
     done
 }
 
+unblock() {
+    on "$1" ip rule delete to "$2" ipproto tcp dport 7101 prohibit
+}
+
 # boot N [FLAG...]
 boot() {
     nsenter --net --target "${namespaces[$1]}" "${daemon:-$bin/distdbd}" --node "node$1" \

@@ -41,6 +41,8 @@ impl Driver {
         host.lacks_space_for_snapshot = shared.lacks_space.load(Ordering::Relaxed);
         host.warnings = self.findings();
         host.warnings.extend(self.forgotten_flag());
+        let better = shared.addresses.better();
+        host.warnings.extend(better.map(|it| Fact { ok: true, ..fact("address", it.obstacle) }));
         let is_stopping = self.shutdown.is_some();
         host.out_of_service =
             is_stopping.then(|| shutdown::refusal().message).or_else(|| self.fencing.reason());

@@ -191,7 +191,9 @@ impl Driver {
         let Delegated { request, header, facts, .. } = delegated;
         let outcome = match facts {
             ReplyFacts::Invited { invitation, index } => {
-                Ok(invite::reply(invitation, index, *self.secrets.get(&request)?, &self.node))
+                let secret = *self.secrets.get(&request)?;
+                let better = self.peers.shared().addresses.better().map(|it| it.address);
+                Ok(invite::reply(invitation, index, secret, &self.node, better))
             }
             ReplyFacts::BackupAllowed(params) => Err(self.begin_backup(request, params).err()?),
         };

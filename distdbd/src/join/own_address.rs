@@ -78,7 +78,7 @@ fn detect(former: Option<&String>, targets: &[&String], needs_ipv4: bool) -> Opt
     let is_shared = |it: &SocketAddr| fits(it) && !it.ip().is_loopback();
     let sources = || targets.iter().flat_map(|it| resolve(it)).filter_map(source_for);
     let kept = former.and_then(|it| it.parse().ok()).filter(is_shared).filter(is_own);
-    if let Some(found) = kept.or_else(|| sources().find(is_shared)) {
+    if let Some(found) = kept.or_else(|| sources().find(is_shared).map(prefer_stable)) {
         return Some(host_of(&found.to_string()));
     }
     // Debian resolves a machine's own name to 127.0.1.1, but the others find it by that name.
@@ -90,6 +90,12 @@ fn detect(former: Option<&String>, targets: &[&String], needs_ipv4: bool) -> Opt
     let by_name = || resolve(&format!("{name}:0")).filter(is_shared).find(is_own);
     let found = sources().find(fits).or_else(by_name).map(|it| host_of(&it.to_string()));
     found.or_else(|| former.map(|it| host_of(it))).or(targets.is_empty().then_some(name))
+}
+
+fn prefer_stable(source: SocketAddr) -> SocketAddr {
+    let interfaces = ipv6_interfaces();
+    let stable = stable_instead_of(source.ip(), &interfaces).next();
+    stable.map_or(source, |ip| SocketAddr::new(ip, source.port()))
 }
 
 /// Whether this machine has the address. That it can be bound proves nothing: with
@@ -125,8 +131,6 @@ pub(crate) fn routing_to(targets: impl Iterator<Item = SocketAddr>) -> Vec<Socke
 /// The addresses of this machine, except for loopback and link-local ones.
 pub(crate) fn of_interfaces() -> Vec<SocketAddr> {
     let routes = system_facts::read("/proc/self/net/fib_trie").unwrap_or_default();
-    let interfaces = system_facts::read_if_present("/proc/self/net/if_inet6".as_ref());
-    let interfaces = interfaces.unwrap_or_default();
     let mut all = Vec::new();
     // A line with an address is followed by one line for each of its routes.
     let mut last = None;
@@ -139,9 +143,55 @@ pub(crate) fn of_interfaces() -> Vec<SocketAddr> {
             None => {}
         }
     }
-    let ipv6 = interfaces.lines().filter_map(|it| u128::from_str_radix(it.get(..32)?, 16).ok());
-    all.extend(ipv6.map(Ipv6Addr::from).filter(|it| !it.is_unicast_link_local()).map(IpAddr::from));
+    let ipv6 = ipv6_interfaces().into_iter().map(|it| it.address);
+    all.extend(ipv6.filter(|it| !it.is_unicast_link_local()).map(IpAddr::from));
     all.into_iter().filter(|it| !it.is_loopback()).map(|it| SocketAddr::new(it, 0)).collect()
+}
+
+/// An IPv6 address of this machine.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Ipv6Interface {
+    pub(crate) address: Ipv6Addr,
+    pub(crate) index: u32,
+    pub(crate) prefix_length: u32,
+    /// Such an address is replaced about once a day (RFC 8981).
+    pub(crate) is_temporary: bool,
+}
+
+pub(crate) fn ipv6_interfaces() -> Vec<Ipv6Interface> {
+    let lines = system_facts::read_if_present("/proc/self/net/if_inet6".as_ref());
+    lines.unwrap_or_default().lines().filter_map(parse_interface).collect()
+}
+
+/// The fields are the address, the interface, the length of the prefix, the scope and the flags.
+fn parse_interface(line: &str) -> Option<Ipv6Interface> {
+    const IFA_F_TEMPORARY: u32 = 1;
+    let mut fields = line.split_whitespace();
+    let address = u128::from_str_radix(fields.next()?, 16).ok()?.into();
+    let mut numbers = fields.map_while(|it| u32::from_str_radix(it, 16).ok());
+    let index = numbers.next()?;
+    let prefix_length = numbers.next()?;
+    let is_temporary = numbers.nth(1)? & IFA_F_TEMPORARY != 0;
+    Some(Ipv6Interface { address, index, prefix_length, is_temporary })
+}
+
+/// If `source` is temporary, the stable addresses of its network. Routes prefer temporary ones.
+pub(crate) fn stable_instead_of(
+    source: IpAddr,
+    interfaces: &[Ipv6Interface],
+) -> impl Iterator<Item = IpAddr> {
+    let temporary = interfaces.iter().find(|it| it.is_temporary && it.address == source);
+    let shares_network = move |it: &&Ipv6Interface| {
+        temporary.is_some_and(|source| {
+            let shared_bits = (source.address.to_bits() ^ it.address.to_bits()).leading_zeros();
+            it.index == source.index && shared_bits >= source.prefix_length
+        })
+    };
+    interfaces
+        .iter()
+        .filter(|it| !it.is_temporary)
+        .filter(shares_network)
+        .map(|it| it.address.into())
 }
 
 /// Listens at the port of `address`, on all addresses of its IP version only.

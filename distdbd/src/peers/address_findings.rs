@@ -23,7 +23,16 @@ pub(crate) struct AddressFindings(Arc<Mutex<Findings>>);
 struct Findings {
     own: Option<String>,
     unchecked: Option<IpAddr>,
+    better: Option<BetterAddress>,
     members: BTreeMap<NodeId, FailedAddress>,
+}
+
+/// An address that this node would advertise if all members reached it.
+#[derive(Debug, Clone)]
+pub(crate) struct BetterAddress {
+    pub(crate) address: String,
+    /// Why it does not, as a sentence.
+    pub(crate) obstacle: String,
 }
 
 /// An address at which this node has failed to reach a member that runs.
@@ -56,6 +65,14 @@ impl AddressFindings {
 
     pub(crate) fn set_unchecked(&self, address: Option<IpAddr>) {
         self.lock().unchecked = address;
+    }
+
+    pub(crate) fn better(&self) -> Option<BetterAddress> {
+        self.lock().better.clone()
+    }
+
+    pub(crate) fn set_better(&self, better: Option<BetterAddress>) {
+        self.lock().better = better;
     }
 
     pub(crate) fn on_reached(&self, node: NodeId, address: &str) {

@@ -15,10 +15,10 @@
 //!
 //! `sim N PROPERTY` runs up to N seeds of raft mode in the simulator, and `causal` and `broadcast`
 //! do so for the other modes; one seed must violate the property. `test NAME` runs the unit test
-//! with that name in `common`, or here if it names a module; `cli NAME` runs one of `distdbctl`,
-//! and `real FILE::NAME` runs a test with real daemons. `live FLAGS` starts three real daemons, and
-//! `distdbctl check FLAGS` must fail in one of a few runs. `trace LAB N` validates the traces of N
-//! seeds with TLC; it may also be given as an additional line.
+//! with that name in `common`, or here if it names a module; `cli NAME` and `daemon NAME` run one
+//! of those programs, and `real FILE::NAME` runs a test with real daemons. `live FLAGS` starts
+//! three real daemons, and `distdbctl check FLAGS` must fail in one of a few runs. `trace LAB N`
+//! validates the traces of N seeds with TLC; it may also be given as an additional line.
 //!
 //! First, all checks must pass without a bug. `--sample N [SEED]` skips that step, because the tree
 //! has just been tested, and takes N of the bugs, chosen by the seed or else by the date. The tree
@@ -47,7 +47,7 @@ struct Mutant {
 enum MutantCheck {
     Simulation { lab: &'static str, seeds: u64, property: String },
     Test(String),
-    CliTest(String),
+    ProgramTest { program: &'static str, name: String },
     Real { file: String, name: String },
     Trace { lab: String, seeds: u64 },
     Live(String),
@@ -221,7 +221,12 @@ fn parse_check(text: &str) -> Option<MutantCheck> {
         "causal" => "causal",
         "broadcast" => "broadcast",
         "test" => return Some(MutantCheck::Test(rest.to_owned())),
-        "cli" => return Some(MutantCheck::CliTest(rest.to_owned())),
+        "cli" => {
+            return Some(MutantCheck::ProgramTest { program: "distdbctl", name: rest.to_owned() });
+        }
+        "daemon" => {
+            return Some(MutantCheck::ProgramTest { program: "distdbd", name: rest.to_owned() });
+        }
         "live" => return Some(MutantCheck::Live(rest.to_owned())),
         "real" => {
             let (file, name) = rest.split_once("::")?;
@@ -269,7 +274,9 @@ impl MutantCheck {
                 test(tree, &["-p", "tests", "--test", "all"], name)
             }
             Self::Test(name) => test(tree, &["-p", "common", "--lib"], name),
-            Self::CliTest(name) => test(tree, &["-p", "distdbctl", "--bin", "distdbctl"], name),
+            Self::ProgramTest { program, name } => {
+                test(tree, &["-p", program, "--bin", program], name)
+            }
             Self::Real { file, name } => {
                 cargo(tree, &["build", "-p", "distdbd"])?;
                 test(tree, &["-p", "tests", "--test", "all"], &format!("{file}::{name}"))

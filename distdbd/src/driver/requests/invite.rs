@@ -30,14 +30,22 @@ pub(crate) fn draw_secret(call: &mut Call) -> Option<[u8; 32]> {
     Some(secret)
 }
 
-/// The reply for an invitation that the core has stored at the log index `index`.
-pub(crate) fn reply(invitation: InvitationId, index: u64, secret: [u8; 32], node: &Node) -> Reply {
+/// The reply for an invitation that the core has stored at the log index `index`. Some
+/// machines may reach this node only at its `better_address`.
+pub(crate) fn reply(
+    invitation: InvitationId,
+    index: u64,
+    secret: [u8; 32],
+    node: &Node,
+    better_address: Option<String>,
+) -> Reply {
     let hello = node.hello();
     let cluster = hello.cluster.expect("only members invite");
     let mut others: Vec<_> = node.other_members().collect();
     others.sort_by_key(|member| !node.is_connected(member.id));
     let others = others.into_iter().map(|member| member.address.clone());
-    let addresses = [hello.address].into_iter().chain(others).take(ADDRESSES_MAX).collect();
+    let own = [hello.address].into_iter().chain(better_address);
+    let addresses = own.chain(others).take(ADDRESSES_MAX).collect();
     let token = Token { secret, cluster, invitation, index, addresses }.to_string();
     Reply::Invited(Invited { token, invitation, index })
 }
