@@ -15,3 +15,4 @@ pub(crate) mod prepared_request;
 pub(crate) mod printing;
 pub(crate) mod ranges;
 pub(crate) mod rollout;
+pub(crate) mod undo_warning;

@@ -53,6 +53,7 @@ impl BroadcastReplica {
             zones: Vec::new(),
             agents: None,
             clock_set_back: None,
+            history_limits: None,
         }
     }
 

@@ -217,6 +217,14 @@ impl Replica {
         }
     }
 
+    /// The configured size, unless the quota allows less: a tenth, or what keys leave of nine tenths.
+    pub(super) fn history_bytes_max(&self) -> u64 {
+        let keeping = &self.config.keeping;
+        let left_of =
+            |quota: u64| (quota / 10 * 9).saturating_sub(self.stored_of(quota)).max(quota / 10);
+        keeping.quota_bytes.map_or(keeping.bytes, left_of).min(keeping.bytes)
+    }
+
     /// The time for a read at any node: an estimate of the log's clock.
     pub(super) fn read_stamp(&self) -> Stamp {
         Stamp { log_ms: self.state.log_ms.saturating_add(self.clock.led_ms()), ..self.stamp() }

@@ -7,7 +7,7 @@ use crate::identity::NodeId;
 use crate::modes::{Mode, ModeRow};
 use crate::ops::failure::Failure;
 use crate::ops::reply::{Header, Served};
-use crate::ops::status::{RaftStatus, Status};
+use crate::ops::status::{HistoryLimits, RaftStatus, Status};
 use crate::raft::message::WriteStallCause;
 use crate::raft::{ApplyStatus, Standing};
 use crate::raft_mode::RaftMode;
@@ -72,6 +72,8 @@ impl RaftMode {
         status.disk_full = raft.free_space() != FreeSpace::Free;
         status.agents = self.replica.presence().count();
         status.clock_set_back = state.history.set_back();
+        let events = self.replica.config().keeping.events;
+        status.history_limits = Some(HistoryLimits::new(events, self.replica.history_bytes_max()));
         let held_back_by = self.replica.upgrade().held_back_by;
         status.raft = Some(RaftStatus {
             floor: state.history.floor(),

@@ -16,6 +16,7 @@ use crate::support::binary_keys::BinaryKeysFlag;
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::items::{self, cells};
 use crate::support::printing::truncation;
+use crate::support::undo_warning;
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
@@ -158,6 +159,7 @@ pub(crate) fn delete_and_list(
             output.note(&error.to_string());
         }
     }
+    undo_warning::if_beyond_history(client, done.deleted, done.revision, output);
     output.answer(&deleted(done)?)
 }
 

@@ -134,6 +134,27 @@ pub struct Status {
     /// The last time that the times in history go backwards by more than 10 s, if they do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_set_back: Option<ClockSetBack>,
+    /// How much history is kept while this node leads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history_limits: Option<HistoryLimits>,
+}
+
+/// Older changes are compacted when the history exceeds either limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HistoryLimits {
+    /// The number of changes.
+    pub events: u64,
+    /// Their size, which the quota may lower.
+    pub bytes: u64,
+}
+
+impl HistoryLimits {
+    /// For the daemon.
+    #[doc(hidden)]
+    pub fn new(events: u64, bytes: u64) -> Self {
+        Self { events, bytes }
+    }
 }
 
 /// A step backwards in the recorded times. A clock was wrong before it, or after it.

@@ -12,13 +12,14 @@ use crate::raft_mode::replica::Replica;
 use crate::term::Index;
 use crate::time::{Time, millis};
 
-/// How often the time is written while a lease is about to end. It may end this much too late.
+/// The pause between entries that end leases, and the delay of a term's first tick.
 const TICK: Duration = Duration::from_millis(250);
 
-/// How often the time is written while all ends are far off. A restart of all members loses the
-/// time since the last tick: at most this much, and at most one of `TICKS_TO_END` parts of a
-/// lease's remaining time.
-const TICK_MAX: Duration = Duration::from_secs(10);
+/// How long the log may go without the time while leases run: one of `TICKS_TO_END` parts of the
+/// time until the first end, within these bounds. A restart of all members loses that much. A
+/// failover loses nothing, because the followers time the gap.
+const QUIET_MIN: Duration = Duration::from_secs(2);
+const QUIET_MAX: Duration = Duration::from_secs(10);
 const TICKS_TO_END: u32 = 100;
 
 /// How often the time is written while a disk is full and no lease is about to end: each tick takes
@@ -79,15 +80,19 @@ impl LeaderMaintenanceTimes {
         self.proposed = index;
     }
 
-    /// How often the time is written, if anything depends on it.
+    /// The least pause between ticks, if something depends on the time, and no entry has it.
     fn clock_interval(&self, replica: &Replica) -> Option<Duration> {
         if replica.state().modes.open_change().is_some() {
             return Some(TICK);
         }
-        let left_ms = replica.state().leases.ends_at()?.saturating_sub(replica.stamp().log_ms);
+        let now_ms = replica.stamp().log_ms;
+        let left = Duration::from_millis(replica.state().leases.ends_at()?.saturating_sub(now_ms));
         // A successor of an earlier version would continue the clock from the last entry.
-        let max = if self.has_ticked && replica.raft().version() >= 3 { TICK_MAX } else { TICK };
-        Some((Duration::from_millis(left_ms) / TICKS_TO_END).clamp(TICK, max))
+        if !self.has_ticked || replica.raft().version() < 3 {
+            return Some(TICK);
+        }
+        let quiet = Duration::from_millis(now_ms.saturating_sub(replica.state().log_ms));
+        (quiet >= (left / TICKS_TO_END).clamp(QUIET_MIN, QUIET_MAX)).then_some(TICK)
     }
 }
 
@@ -115,12 +120,8 @@ fn are_answers_large(replica: &Replica) -> bool {
     sessions.has_values() && (sessions.outcome_bytes() > answers_max(quota) || holds_up())
 }
 
-/// Whether history exceeds its limit: a tenth of the quota, or what keys leave of nine tenths.
 fn is_history_long(replica: &Replica) -> bool {
-    let Keeping { bytes, quota_bytes, .. } = &replica.config().keeping;
-    let left_of =
-        |quota: u64| (quota / 10 * 9).saturating_sub(replica.stored_of(quota)).max(quota / 10);
-    replica.state().history.bytes() > quota_bytes.map_or(*bytes, left_of).min(*bytes)
+    replica.state().history.bytes() > replica.history_bytes_max()
 }
 
 /// The revision at which history should begin, if that is later than now.

@@ -30,7 +30,7 @@ fn the_time_is_told_only_while_leases_run() {
     grant(&mut cluster, Duration::from_secs(1));
     cluster.pass(Duration::from_secs(3));
     let after = length(&cluster);
-    assert!((before + 4..=before + 7).contains(&after), "{before} entries, then {after}");
+    assert!((before + 2..=before + 3).contains(&after), "{before} entries, then {after}");
     cluster.pass(Duration::from_secs(3));
     assert_eq!(length(&cluster), after);
 }
@@ -42,6 +42,39 @@ fn a_distant_end_needs_few_ticks() {
     let before = cluster.log(1).len();
     cluster.pass(Duration::from_secs(35));
     assert_eq!(cluster.log(1).len(), before + 4);
+}
+
+/// As `lock` renews it. At 8 KB for each synced entry, that is 420 MB a day.
+#[test]
+fn a_lease_that_is_renewed_needs_one_tick_for_each_renewal() {
+    let mut cluster = Cluster::led(3);
+    grant(&mut cluster, Duration::from_secs(10));
+    cluster.pass(Duration::from_secs(1));
+    let before = cluster.log(1).len();
+    for _ in 0..30 {
+        cluster.request_kv(1, Request::LeaseKeepAlive(NamedLease::new(LEASE)), None);
+        cluster.pass(Duration::from_millis(3_300));
+    }
+    assert_eq!(cluster.log(1).len() - before, 60);
+}
+
+#[test]
+fn a_lease_ends_on_time_whenever_its_leader_fails() {
+    let ttl = Duration::from_secs(10);
+    for tenths in (5..95).step_by(6) {
+        let mut cluster = Cluster::led(3);
+        grant(&mut cluster, ttl);
+        let granted = cluster.now;
+        cluster.pass(Duration::from_millis(100 * tenths));
+        let failed = cluster.now;
+        cluster.elect_among(2, &[2, 3]);
+        let outage = cluster.now.since(failed);
+        while has_lease(&cluster, 2) {
+            cluster.pass_among(&[2, 3], HEARTBEAT);
+        }
+        let lasted = cluster.now.since(granted);
+        assert!((ttl..=ttl + outage + TICK + HEARTBEAT).contains(&lasted), "{tenths}: {lasted:?}");
+    }
 }
 
 /// The time since the last tick is neither hidden from clients, nor lost with the leader.

@@ -17,8 +17,9 @@ use crate::support::operands::prefix;
 use crate::support::prefix_warnings;
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::ranges::{self, RangeFlags};
+use crate::support::undo_warning;
 use crate::term::answer::{self, CommandOutput, TextOutput};
-use crate::term::client::CliNodeClient;
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
@@ -125,7 +126,15 @@ pub(crate) fn delete_any(
             let reply = delete_of_modes(client, &prepared.request, error, output)?;
             output.answer(&deleted(reply, false)?)
         }
-        line => output.answer(&*(prepared.view)(&line?)?),
+        line => {
+            let line = line?;
+            let reply::Delete { deleted, written, .. } = decode::result(&line)?;
+            // The other modes have no history.
+            if written.sent_to.is_none() && written.context.is_none() {
+                undo_warning::if_beyond_history(client, deleted, written.revision, output);
+            }
+            output.answer(&*(prepared.view)(&line)?)
+        }
     }
 }
 
