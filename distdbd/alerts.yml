@@ -215,3 +215,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A certificate in --{{ $labels.flag }} of {{ $labels.instance }} has expired, or will within 14 days. Replace the file."
+
+      # From distdb-dns, in any job.
+      - alert: DistdbDnsStale
+        expr: distdb_dns_current == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "distdb-dns on {{ $labels.instance }} may serve withdrawn addresses. Its log says whether it lacks its daemon, a majority or the permission."

@@ -301,3 +301,32 @@ END
     kill "$helper" && wait "$helper"
     [ "$(grep -c "static distdbd can't query ldap" node1.log)" = $expected ]
 }
+
+@test "the first rule names the connected users of all members, with rules that keep them working" {
+    start_cluster 3
+    ln "$bin/distdb-dns" bin 2>/dev/null || cp "$bin/distdb-dns" bin
+    ctl put services/web/a 192.0.2.1:80
+    background setpriv --reuid $deploy --regid 70000 --clear-groups \
+        distdb-dns --node node2 --listen 127.0.0.1:0 2>dns.log
+    background setpriv --reuid $other --regid 70000 --clear-groups distdbctl watch k
+    names_both() {
+        expect 3 ctl access allow nobody read config/ &&
+            [[ $stderr == *"$deploy is connected to node2"*"allow $deploy read services/ --yes"* ]] &&
+            [[ $stderr == *"$other is connected to node1"*"allow $other admin --yes"* ]]
+    }
+    eventually names_both
+    expect 0 ctl access allow $deploy read services/ --yes
+    [[ $stderr == *"user $other"* && $stderr != *"user $deploy"* ]]
+    expect 0 ctl access allow nobody read config/
+    [ -z "$stderr" ]
+}
+
+@test "a rule whose prefix also covers a neighbour gets a warning" {
+    start_single
+    ctl put config/web/port 80
+    expect 0 ctl access allow role:ci read,write config/web
+    [ -z "$stderr" ]
+    ctl put config/web-admin/password secret
+    expect 0 ctl access allow role:ci read,write config/web
+    [[ $stderr == *'also matches keys outside config/web/, such as config/web-admin/password'* ]]
+}

@@ -293,3 +293,17 @@ only() {
     eventually shows 'distdb_backup_age_seconds 17.*'
     only DistdbBackupOld
 }
+
+@test "a DNS server is not current" {
+    begin 1
+    background "$bin/distdb-dns" --node node1 --listen 127.0.0.1:0 --metrics 0 2>dns.log
+    eventually grep -q 'serving DNS' dns.log
+    port=$(grep -oP 'metrics=\S+:\K\d+' dns.log)
+    eventually shows 'distdb_dns_current 1'
+    scrape >before
+    only ''
+    rm after
+    kill_node node1
+    eventually shows 'distdb_dns_current 0'
+    only DistdbDnsStale
+}

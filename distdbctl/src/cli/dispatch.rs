@@ -7,7 +7,7 @@ use crate::cmd::cluster::debug_bundle::{self, DebugCommand};
 use crate::cmd::cluster::member::flags::MemberCommand;
 use crate::cmd::cluster::member::{self, agents, credentials, placement};
 use crate::cmd::cluster::status::{self, StatusArgs};
-use crate::cmd::cluster::{backup, bridge, explain, init, secret, wait};
+use crate::cmd::cluster::{access, backup, bridge, explain, init, secret, wait};
 use crate::cmd::config::{apply, compact, diff, edit, history, revert};
 use crate::cmd::data::lease::{self, LeaseCommand};
 use crate::cmd::data::{add_remove, call, conflicts, delete, export, import, list, watch};
@@ -91,6 +91,7 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
             credentials::rotate_keys(&mut client()?, member, all, output)
         }
         Command::Member(MemberCommand::Remove(it)) => member::remove(&mut client()?, it, output),
+        Command::Access(it) => access::run(&mut client()?, it, output),
         Command::Init(it) => init::run(&mut client()?, &it, output),
         Command::Member(MemberCommand::Agents) => agents::list(&mut client()?, output),
         Command::Debug(DebugCommand::Bundle { file, keys }) => {

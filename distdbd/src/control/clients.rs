@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use common::access::User;
 use common::kv::watch::newest::UNREAD_LINES_MAX;
 use common::ops::Id;
 use common::ops::failure::{Applied, ErrorCode, Failure};
@@ -57,6 +58,7 @@ pub(crate) struct ClientConnection {
     outlet: ReplySender,
     flow: Arc<ClientFlowControl>,
     credentials: Option<PeerCredentials>,
+    user: Option<Arc<User>>,
     /// Lines that were not sent yet.
     lines: VecDeque<OutgoingReplyLine>,
     /// The approximate size of `lines`.
@@ -201,6 +203,12 @@ impl ConnectedClients {
     /// Who is at the other end of a connection, as the kernel has reported.
     pub(crate) fn credentials(&self, connection: u64) -> Option<PeerCredentials> {
         self.clients.get(&connection)?.credentials
+    }
+
+    /// The connected users for whom access rules would apply, once for each connection.
+    pub(crate) fn unprivileged_users(&self) -> impl Iterator<Item = (&User, PeerCredentials)> {
+        let peers = self.clients.values().filter_map(|it| it.user.as_deref().zip(it.credentials));
+        peers.filter(|(user, _)| !user.is_privileged && !user.is_role())
     }
 
     /// Whether this is a change that waits for its answer.
@@ -447,12 +455,14 @@ impl ClientConnection {
     pub(super) fn new(
         outlet: ReplySender,
         flow: Arc<ClientFlowControl>,
-        credentials: Option<PeerCredentials>,
+        peer: Option<(PeerCredentials, Arc<User>)>,
     ) -> Self {
+        let (credentials, user) = peer.unzip();
         Self {
             outlet,
             flow,
             credentials,
+            user,
             lines: VecDeque::new(),
             bytes: 0,
             waiting: BTreeMap::new(),

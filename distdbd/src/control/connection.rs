@@ -57,7 +57,8 @@ pub(super) fn serve(
             Some(agent) => agent.user(peer.credentials.uid),
             None => flow.share.names.of_client(peer, node.clone()).await,
         };
-        let client = ClientConnection::new(outlet.clone(), Arc::clone(&flow), credentials);
+        let known = credentials.map(|it| (it, Arc::clone(&user)));
+        let client = ClientConnection::new(outlet.clone(), Arc::clone(&flow), known);
         if inputs.send(ClientInput::Opened { connection, client }).await.is_err() {
             return; // The process ends.
         }

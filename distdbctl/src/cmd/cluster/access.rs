@@ -1,16 +1,21 @@
 //! `access`: manages the access rules.
 
+mod locked_out;
+
 use clap::Subcommand;
 use common::access::Right;
 use common::ops::access::{AccessRules, Allow, Disallow, Inquiry, Verdict};
 use common::ops::request::Request;
 
 use crate::support::changed_field::IfExistsFlag;
+use crate::support::prefix_warnings;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
+use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::flags::words;
+use crate::term::output::CliOutputStreams;
 
 /// `access`.
 #[derive(Debug, Subcommand)]
@@ -72,6 +77,22 @@ words! {
         /// Everything, including members, modes and these rules
         Admin,
     }
+}
+
+/// Outside a batch, a new rule gets warnings about whom and what it affects.
+pub(crate) fn run(
+    client: &mut CliNodeClient,
+    command: AccessCommand,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    let prepared = access(command)?;
+    if let Request::AccessAllow(Allow { who, prefix, .. }) = &prepared.request {
+        prefix_warnings::if_ambiguous_at_node(client, prefix, output);
+        for warning in locked_out::warnings(client, who) {
+            output.note(&warning);
+        }
+    }
+    prepared.run(client, output)
 }
 
 pub(crate) fn access(access: AccessCommand) -> Result<PreparedRequest, CliError> {

@@ -1,9 +1,10 @@
 //! The data that a node provides for a bug report, to a client or to another member.
 
-use std::collections::VecDeque;
-use std::io;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Mutex;
+use std::{fs, io};
 
+use common::access::User;
 use common::cluster::hello::Purpose;
 use common::ops::admin::{Inspect, Recent};
 use common::ops::cluster::Report;
@@ -22,6 +23,10 @@ const LINES_MAX: usize = 200;
 
 /// The most events about links, roles and members that `top` gets.
 const STATE_CHANGES_MAX: usize = 32;
+
+/// The most connected users in a report, and the most processes of each that are looked at.
+const USERS_MAX: usize = 50;
+const PROCESSES_MAX: usize = 20;
 
 /// A longer line of the log is cut.
 const LINE_BYTES_MAX: usize = 1_024;
@@ -101,6 +106,7 @@ impl Driver {
             json!({
                 "version": env!("CARGO_PKG_VERSION"),
                 "settings": self.settings,
+                "users": self.connected_users(),
                 "trace": self.event_sink.recent(self.origin.elapsed(), recent),
                 "log": *LOG_END.lock().expect("no holder panics"),
             })
@@ -111,6 +117,23 @@ impl Driver {
             report[name] = outcome.map_or_else(|failure| json!(failure), |reply| json!(reply));
         }
         Report { report }
+    }
+
+    /// Those whom a first access rule would lock out, with the names of their programs. Under
+    /// systemd, those are hidden from us.
+    fn connected_users(&self) -> Vec<Value> {
+        let mut users = BTreeMap::new();
+        for (user, peer) in self.clients.unprivileged_users() {
+            let (_, pids) = users.entry(peer.uid).or_insert_with(|| (user, BTreeSet::new()));
+            pids.insert(peer.pid);
+        }
+        let describe = |(user, pids): (&User, BTreeSet<_>)| {
+            let program = |pid| fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+            let programs = pids.into_iter().take(PROCESSES_MAX).map(program);
+            let programs: BTreeSet<_> = programs.map(|it| it.trim_end().to_owned()).collect();
+            json!({ "user": user.actor.user(), "names": user.names, "programs": programs })
+        };
+        users.into_values().take(USERS_MAX).map(describe).collect()
     }
 }
 
