@@ -141,3 +141,25 @@ varies() {
     has_metric "skipped_keys ${#values[@]}"
     responds NXDOMAIN db.service.distdb SRV
 }
+
+@test "clients on loopback get another part of a large service on each host" {
+    unshare --uts true 2>/dev/null || skip 'only root can change the host name'
+    serve_many 100
+    part +noedns $WEB >here
+    dns=(unshare --uts sh -c 'echo elsewhere >/proc/sys/kernel/hostname && exec "$@"' - "${dns[@]}")
+    restart_dns
+    [ "$(changes_of here +noedns $WEB)" -gt 10 ]
+}
+
+@test "it listens on all addresses of both IP versions at one port" {
+    isolate
+    "${inside[@]}" ip address show dev lo | grep -q ::1 || skip 'it needs IPv6'
+    start_single
+    ctl put services/web/a 192.0.2.1:80
+    background "${inside[@]}" "${dns[@]}" --socket "$(socket node1)" --listen '0.0.0.0:53,[::]:53'
+    resolves() { [ "$("${inside[@]}" dig +short +tries=1 "$@" $WEB)" = 192.0.2.1 ]; }
+    for server in 127.0.0.1 ::1; do
+        eventually resolves "@$server"
+        resolves "@$server" +tcp
+    done
+}

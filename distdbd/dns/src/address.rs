@@ -41,12 +41,16 @@ impl InstanceAddress {
 
     /// Its position in one client's order of all addresses (rendezvous hashing). It is the same on
     /// every server and after a restart, and does not depend on the other instances.
-    pub(crate) fn rank_for(&self, client: IpAddr) -> u64 {
+    /// All machines have the same loopback addresses, so there the `host_name` tells them apart.
+    pub(crate) fn rank_for(&self, client: IpAddr, host_name: &[u8]) -> u64 {
         let hash_ip = |ip, seed| match ip {
             IpAddr::V4(ip) => xxh3_64_with_seed(&ip.octets(), seed),
             IpAddr::V6(ip) => xxh3_64_with_seed(&ip.octets(), seed),
         };
-        let seed = hash_ip(client, self.port.into());
+        let mut seed = hash_ip(client, self.port.into());
+        if client.is_loopback() {
+            seed = xxh3_64_with_seed(host_name, seed);
+        }
         match &self.host {
             InstanceHost::Ip(ip) => hash_ip(*ip, seed),
             InstanceHost::Name(name) => xxh3_64_with_seed(name.as_slice(), seed),

@@ -2,8 +2,10 @@
 //!
 //! Not done: recursion, zone transfers, DNSSEC, and EDNS options, which are ignored.
 
+use std::ffi::OsString;
 use std::net::IpAddr;
-use std::sync::Once;
+use std::os::unix::ffi::OsStrExt;
+use std::sync::{LazyLock, Once};
 
 use bytes::BytesMut;
 use domain::base::iana::{Class, Opcode, OptRcode, Rcode};
@@ -17,6 +19,7 @@ use domain::base::{
     Message, MessageBuilder, Name, ParsedName, Rtype, Serial, StaticCompressor, ToName, Ttl,
 };
 use domain::rdata::{A, Aaaa, Cname, Ns, Soa, Srv};
+use nix::unistd::gethostname;
 use rand::seq::{IndexedRandom, SliceRandom};
 
 use crate::address::{InstanceAddress, InstanceHost};
@@ -74,6 +77,9 @@ pub(crate) fn respond(server: &DnsServer, query: &[u8], route: DnsRoute) -> Opti
 }
 
 /// musl before 1.2.4 has neither EDNS nor TCP, and dnsmasq empties a truncated response.
+/// It is read once, so that a client keeps its part of an answer.
+static HOST_NAME: LazyLock<OsString> = LazyLock::new(|| gethostname().unwrap_or_default());
+
 fn warn_of_truncation(client: IpAddr) {
     static WARNED: Once = Once::new();
     WARNED.call_once(|| {
@@ -210,7 +216,8 @@ impl<'a> ZoneLookup<'a> {
         self.addresses.shuffle(&mut rand::rng());
         let written = self.write_first(answer, self.records_max);
         if written.is_err() {
-            self.addresses.sort_by_cached_key(|it| it.rank_for(self.route.client));
+            self.addresses
+                .sort_by_cached_key(|it| it.rank_for(self.route.client, HOST_NAME.as_bytes()));
             let _ = self.write_first(answer, self.records_max);
             let fitting = usize::from(answer.counts().ancount());
             self.addresses[..fitting].shuffle(&mut rand::rng());

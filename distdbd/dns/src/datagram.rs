@@ -17,9 +17,8 @@ use nix::sys::socket::{
 use crate::route::{DnsRoute, DnsTransport};
 
 /// Makes the kernel report each datagram's destination. An IPv6 socket also does so for IPv4.
-pub(crate) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = UdpSocket::bind(address)?;
-    match address {
+pub(crate) fn prepare(socket: UdpSocket) -> io::Result<UdpSocket> {
+    match socket.local_addr()? {
         SocketAddr::V4(_) => setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?,
         SocketAddr::V6(_) => setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?,
     }

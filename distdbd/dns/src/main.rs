@@ -19,6 +19,7 @@ mod zone;
 
 use std::future::ready;
 use std::io;
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -93,7 +94,9 @@ async fn serve(args: &DnsArgs) -> anyhow::Result<()> {
         tasks.spawn(probes::serve(listener, SCRAPES_MAX, move |it| ready(server.probe(it))));
     }
     for address in &args.listen {
-        let bound = transport::listen(*address, &server, &mut tasks).await;
+        let shares_port = |it: &SocketAddr| it.is_ipv4() && it.port() == address.port();
+        let is_ipv6_only = address.ip().is_unspecified() && args.listen.iter().any(shares_port);
+        let bound = transport::listen(*address, is_ipv6_only, &server, &mut tasks);
         let bound = bound.with_context(|| format!("can't listen on {address}"))?;
         tracing::info!(listen = %bound, "serving DNS");
         if !bound.ip().to_canonical().is_loopback() {

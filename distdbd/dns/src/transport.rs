@@ -2,10 +2,14 @@
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::time::Duration;
 
 use distdb_process::tcp;
+use nix::sys::socket::{
+    self, AddressFamily, Backlog, SockFlag, SockType, SockaddrStorage, sockopt,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -23,13 +27,15 @@ const EXCHANGE_TIME_MAX: Duration = Duration::from_secs(5);
 /// A free TCP port may be taken for UDP.
 const FREE_PORT_TRIES: usize = 16;
 
-/// Adds the tasks for one address, and returns it with its actual port.
-pub(crate) async fn listen(
+/// Adds the tasks for one address, and returns it with its actual port. If `is_ipv6_only`, an IPv6
+/// socket leaves IPv4 to another.
+pub(crate) fn listen(
     address: SocketAddr,
+    is_ipv6_only: bool,
     server: &Arc<DnsServer>,
     tasks: &mut JoinSet<()>,
 ) -> io::Result<SocketAddr> {
-    let (listener, socket) = bind(address).await?;
+    let (listener, socket) = bind(address, is_ipv6_only)?;
     let bound = socket.local_addr()?;
     let of_udp = Arc::clone(server);
     let of_tcp = Arc::clone(server);
@@ -39,15 +45,33 @@ pub(crate) async fn listen(
     Ok(bound)
 }
 
-async fn bind(address: SocketAddr) -> io::Result<(TcpListener, UdpSocket)> {
+fn bind(address: SocketAddr, is_ipv6_only: bool) -> io::Result<(TcpListener, UdpSocket)> {
     let mut tries = 1..FREE_PORT_TRIES;
     loop {
-        let listener = TcpListener::bind(address).await?;
-        match datagram::bind(listener.local_addr()?) {
+        let socket = bound_socket(address, SockType::Stream, is_ipv6_only)?;
+        socket::listen(&socket, Backlog::MAXCONN)?;
+        let listener = std::net::TcpListener::from(socket);
+        listener.set_nonblocking(true)?;
+        let listener = TcpListener::from_std(listener)?;
+        let socket = bound_socket(listener.local_addr()?, SockType::Datagram, is_ipv6_only);
+        match socket.and_then(|it| datagram::prepare(it.into())) {
             Err(_) if address.port() == 0 && tries.next().is_some() => {}
             socket => return Ok((listener, socket?)),
         }
     }
+}
+
+fn bound_socket(address: SocketAddr, kind: SockType, is_ipv6_only: bool) -> io::Result<OwnedFd> {
+    let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    let socket = socket::socket(family, kind, SockFlag::SOCK_CLOEXEC, None)?;
+    if kind == SockType::Stream {
+        socket::setsockopt(&socket, sockopt::ReuseAddr, &true)?;
+    }
+    if address.is_ipv6() && is_ipv6_only {
+        socket::setsockopt(&socket, sockopt::Ipv6V6Only, &true)?;
+    }
+    socket::bind(socket.as_raw_fd(), &SockaddrStorage::from(address))?;
+    Ok(socket)
 }
 
 /// With a blocking socket, a query takes only two system calls.
