@@ -355,3 +355,23 @@ try() {
     for path in auth/{disable,user/list}; do as root denied "$path" '{}'; done
     expect 77 "${gateway[@]}" passwd root <<<new
 }
+
+@test "setting a password again refuses no login that is under way" {
+    start_with_users
+    salt() { ctl call etcd_auth '{"ask":{"salt":"ann"}}' | jq -er .result.salt; }
+    before=$(salt)
+    keep_logging_in() { until [ -e enough ]; do log_in ann || return; done; }
+    keep_logging_in &
+    logins=$!
+    for _ in 1 2 3; do
+        as root works auth/user/changepw '{"name":"ann","password":"ann-password"}'
+        "${gateway[@]}" passwd ann <<<ann-password
+    done
+    touch enough
+    wait $logins
+    [ "$(salt)" = "$before" ]
+    as root works auth/user/changepw '{"name":"ann","password":"new"}'
+    [ "$(salt)" != "$before" ]
+    refute log_in ann
+    log_in ann new
+}

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use common::client::Error;
 use common::identity::NodeName;
-use common::ops::etcd_auth::{AuthChange, AuthChanged};
+use common::ops::etcd_auth::{AuthChange, AuthChanged, AuthFacts, AuthQuery, AuthQuestion};
 use common::ops::failure::{Applied, ErrorCode};
 use common::ops::request::{Call, Request};
 use distdb_client::tokio::Client;
@@ -53,12 +53,27 @@ impl PasswdArgs {
         let client = Client::new(args.config()?);
         let password = if stdin().is_terminal() { prompt_twice()? } else { prompt::read_line()? };
         ensure!(!password.is_empty(), "the password is empty");
-        let hash = password::hash(&password)?;
+        let stored = stored_hash(&client, &user, &password).await;
+        let hash = stored.map_or_else(|| password::hash(&password), Ok)?;
         let failed = format!("can't set the password of {user}");
         let change = AuthChange::SetPassword { user, hash: Some(hash), force: true };
         let call = Call::new(Request::EtcdAuthChange(change));
         client.request::<AuthChanged>(call).await.map(drop).context(failed)
     }
+}
+
+/// The user's hash, if it is of this password. A new salt would fail the logins that are under way.
+async fn stored_hash(client: &Client, user: &str, password: &str) -> Option<String> {
+    let ask = async |question| {
+        let call = Call::new(Request::EtcdAuth(AuthQuery::new(question)));
+        client.request::<AuthFacts>(call).await.ok()?.0.result
+    };
+    let salt = ask(AuthQuestion::Salt(user.to_owned())).await?.salt?;
+    let hash = password::hash_again(password, &salt)?;
+    ask(AuthQuestion::Login { user: user.to_owned(), hash: hash.clone() })
+        .await?
+        .login
+        .map(|_| hash)
 }
 
 /// From the table in the manual. Without an error of the daemon, the input was wrong.

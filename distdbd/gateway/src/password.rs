@@ -24,6 +24,11 @@ pub(crate) fn hash(password: &str) -> Result<String, Status> {
     Ok(hash_like(password, None))
 }
 
+/// The hash that a password has with this salt, if it is short enough to be set.
+pub(crate) fn hash_again(password: &str, salt: &str) -> Option<String> {
+    (password.len() <= BYTES_MAX).then(|| hash_like(password, Some(salt)))
+}
+
 /// The hash with the cost and salt that `start` has. Without those, it takes as long as usual, so
 /// that the time of a login does not tell which users exist.
 pub(crate) fn hash_like(password: &str, start: Option<&str>) -> String {

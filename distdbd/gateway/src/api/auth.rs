@@ -138,9 +138,22 @@ pub(crate) async fn set_password(
             let hash = STANDARD.decode(hashed).ok().and_then(|it| password::adopt(&it));
             Some(hash.ok_or_else(|| Status::own(Code::InvalidArgument, message))?)
         }
-        _ => Some(hash(request.password).await?),
+        _ => match stored_hash(&context, &request.name, &request.password).await {
+            Some(stored) => Some(stored),
+            None => Some(hash(request.password).await?),
+        },
     };
     change(context, AuthChange::SetPassword { user: request.name, hash, force: false }).await
+}
+
+/// The user's hash, if it is of this password. A new salt would fail the logins that are under way.
+async fn stored_hash(context: &CallContext, user: &str, password: &str) -> Option<String> {
+    let own = context.as_gateway();
+    let salt = query(&own, AuthQuestion::Salt(user.to_owned())).await.ok()?.salt?;
+    let password = password.to_owned();
+    let hash = off_the_loop(move || password::hash_again(&password, &salt)).await.ok()??;
+    let login = AuthQuestion::Login { user: user.to_owned(), hash: hash.clone() };
+    query_locally(&own, login).await.ok()?.login.map(|_| hash)
 }
 
 pub(crate) async fn grant_role(

@@ -39,6 +39,24 @@ pub(crate) async fn authenticate(
     for text in [&mut name, &mut password] {
         *text = text.chars().take(NAME_BYTES_MAX + 1).collect();
     }
+    for _ in 0..ATTEMPTS_MAX {
+        if let Some(token) = attempt(&context, client, name.clone(), password.clone()).await? {
+            return Ok(AuthenticateResponse { header: context.node.latest_header(), token });
+        }
+    }
+    Err(Status::own(Code::Unavailable, "the password keeps being set; try again"))
+}
+
+/// So often a login begins again, because the password was set meanwhile, perhaps to the same.
+const ATTEMPTS_MAX: usize = 4;
+
+/// Returns the token, or `None` if the salt has changed meanwhile.
+async fn attempt(
+    context: &CallContext,
+    client: IpAddr,
+    name: String,
+    password: String,
+) -> Result<Option<String>, Status> {
     let own = context.as_gateway();
     let facts = query(&own, AuthQuestion::Salt(name.clone())).await?;
     let digests = LoginDigests::new(client, &name, &password, &facts);
@@ -50,8 +68,7 @@ pub(crate) async fn authenticate(
     let login = AdmittedLogin { client, user: name, password, salt: facts.salt, digests, attempt };
     // It goes on if the client leaves, so that a right password is not counted as a guess.
     let token = context.until_deadline(tokio::spawn(login.check(own))).await?;
-    let token = token.map_err(|error| Status::own(Code::Internal, error))??;
-    Ok(AuthenticateResponse { header: context.node.latest_header(), token })
+    token.map_err(|error| Status::own(Code::Internal, error))?
 }
 
 /// Runs bcrypt on another thread.
@@ -72,9 +89,10 @@ struct AdmittedLogin {
 }
 
 impl AdmittedLogin {
-    /// Returns the token.
-    async fn check(self, context: CallContext) -> Result<String, Status> {
+    /// Returns the token, or `None` if the salt has changed.
+    async fn check(self, context: CallContext) -> Result<Option<String>, Status> {
         let Self { client, user, password, salt, digests, attempt } = self;
+        let used_salt = salt.clone();
         let (hash, digests) = match digests.hash() {
             Some(hash) => (hash, digests),
             // Another client's login may have been accepted while this one waited for a thread.
@@ -89,9 +107,14 @@ impl AdmittedLogin {
             Ok(login) => {
                 digests.on_accepted(hash);
                 attempt.forgive();
-                Ok(login.token)
+                Ok(Some(login.token))
             }
             Err(error) => {
+                let now = query_locally(&context, AuthQuestion::Salt(user.clone())).await;
+                if now.is_ok_and(|it| it.salt != used_salt) {
+                    attempt.forgive();
+                    return Ok(None);
+                }
                 tracing::warn!(%client, ?user, %error, "a login has failed");
                 // Several clients may have tried it side by side.
                 if error == AuthRefusal::WrongPassword.into() && !digests.on_refused() {
