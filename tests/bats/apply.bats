@@ -200,3 +200,15 @@ END
     expect 65 ctl import <<<$'{\n// note\n"a": 1}'
     [[ $stderr == *'line 2: '*'no comments'* ]]
 }
+
+@test "a Java properties file is not mistaken for an env file in silence" {
+    printf '%s\n' 'db.url=jdbc\:postgresql\://db1' 'slogan=We are #1' >shop.properties
+    expect 2 ctl apply shop.properties --prefix p/
+    [[ $stderr == *'Java properties'* && $stderr != *env* ]]
+    for command in 'apply --from env' 'import --from env --on-conflict skip' 'import --on-conflict skip'; do
+        # shellcheck disable=SC2086  # They are several words.
+        expect 0 ctl $command shop.properties --prefix p/
+        [[ $stderr == *'Java reads it differently'* ]]
+    done
+    [ "$(ctl get p/slogan)" = 'We are' ]
+}

@@ -4,6 +4,8 @@
 //! line for which they would give different values. Nothing is expanded. (`dotenvy` always
 //! expands.)
 
+use std::path::Path;
+
 use common::backup::format::MAGIC;
 use common::text::{self, CONVERT_HINT};
 
@@ -16,6 +18,24 @@ use crate::term::error::CliError;
 type DotenvError = (&'static str, &'static str);
 
 const SINGLE_QUOTES: &str = "put the exact value in single quotes";
+
+/// Whether the name is that of a Java properties file, which only looks like this format.
+pub(crate) fn is_properties(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name.split('.').skip(1).any(|ending| ending.eq_ignore_ascii_case("properties"))
+}
+
+/// The warning for such a file.
+pub(crate) fn properties_warning(path: &Path) -> Option<String> {
+    is_properties(path).then(|| {
+        format!(
+            "warning: {} is read as an env file, but Java reads it differently: escapes such as \
+             \\: and \\u00e9 are not decoded, quotes are removed, and \" #\" begins a comment; check \
+             the values",
+            path.display()
+        )
+    })
+}
 
 pub(crate) fn read(document: &ImportDocument, entries: &mut ImportEntries) -> Result<(), CliError> {
     let text = with_newlines(&document.text);

@@ -26,6 +26,7 @@ use crate::cmd::data::import::documents::{DocumentSplitOutcome, ImportDocumentSp
 use crate::cmd::data::import::flags::{ImportArgs, ImportConflictPolicy, ImportFormat};
 use crate::cmd::data::import::reader::ImportDocumentReader;
 use crate::cmd::data::import::target::{ImportTarget, InFlightImportKey};
+use crate::formats::dotenv;
 use crate::formats::entries::ImportEntries;
 use crate::formats::import_warnings::{ImportWarning, ImportWarnings};
 use crate::support::operands;
@@ -77,6 +78,11 @@ pub(crate) fn import(
     entries.takes_binary = target.takes_binary;
     let documents =
         ImportDocumentSplitter::new(pipeline::open(file)?, import.from == Some(ImportFormat::Env));
+    if let Some(warning) = file.and_then(dotenv::properties_warning)
+        && matches!(import.from, None | Some(ImportFormat::Env))
+    {
+        output.note(&warning);
+    }
     let bytes = file.and_then(|path| fs::metadata(path).ok()).map(|data| data.len());
     let bar = progress(bytes, output);
     let shared = Arc::new(Mutex::new((ImportDocumentReader::new(import.from, entries), target)));

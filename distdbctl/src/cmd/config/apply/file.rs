@@ -43,9 +43,19 @@ pub(super) fn read(
 ) -> Result<BTreeMap<Key, Value>, CliError> {
     let input = pipeline::open(Some(path))?;
     let format = format.or_else(|| ConfigFileFormat::of(path)).ok_or_else(|| {
+        if dotenv::is_properties(path) {
+            let message =
+                format!("{} is a Java properties file, which can't be read", path.display());
+            return CliError::usage(message).with_hint("convert it to JSON or YAML");
+        }
         CliError::usage(format!("the name {} does not tell the format", path.display()))
             .with_hint("add --from yaml, toml, json or env")
     })?;
+    if let Some(warning) = dotenv::properties_warning(path)
+        && matches!(format, ConfigFileFormat::Env)
+    {
+        output.note(&warning);
+    }
     let mut entries = ImportEntries::new(prefix.to_owned(), false);
     let mut values = BTreeMap::new();
     parse(input, format, &mut entries).map_err(|error| in_file(path, error))?;
