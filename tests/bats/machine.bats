@@ -61,7 +61,7 @@ read_limits() {
     limit slice/unit/memory.max max
     limit slice/memory.max $((100 << 20))
     read_limits
-    [ "$memory $history" = "$((100 << 20)) $((256 << 20))" ]
+    [ "$memory $history" = "$((100 << 20)) $((100 << 17))" ]
     limit slice/unit/memory.high $((90 << 20))
     read_limits
     [ "$memory" = $((90 << 20)) ]
@@ -205,4 +205,38 @@ EOF
     [[ $output == '"Connected"' && $stderr == *'own daemon is down'* ]]
     expect 0 as_user HOME="$dir/home" distdbctl --runtime-dir /run/distdb bridge </dev/null
     [[ $output == '"Connected"' && -z $stderr ]]
+}
+
+@test "a node that the system lacks is awaited in the user's directory, too" {
+    start_system_daemon
+    ln "$bin/distdbd" . 2>/dev/null || cp "$bin/distdbd" .
+    chown 70001 home system/user/70001
+    variables=(HOME="$dir/home" XDG_RUNTIME_DIR=/run/user/70001)
+    as_user "${variables[@]}" distdbctl --node test put k own --timeout 1m 2>said &
+    client=$!
+    eventually grep -q 'waiting for it' said
+    background unshare --mount sh -ec 'mount --bind system /run; exec "$@"' - \
+        setpriv --reuid 70001 --regid 70001 --clear-groups env -i "${variables[@]}" \
+        ./distdbd --node test --bootstrap --listen 127.0.0.1:0
+    wait $client
+    [ "$(as_user "${variables[@]}" distdbctl get k)" = own ]
+    [ "$(ctl get k)" = system ]
+    expect 68 as_user "${variables[@]}" distdbctl --node node1 get k
+}
+
+@test "a delete that exceeds the history warns that it can't be undone" {
+    start_single --history-events 100 --history-size 2M
+    for form in '--prefix k/' '--start k/ --end k0'; do
+        seq -f 'put k/%g v' 50 | ctl batch >/dev/null
+        # shellcheck disable=SC2086  # They are several words.
+        expect 0 ctl delete $form
+        [ -z "$stderr" ]
+        seq -f 'put k/%g v' 150 | ctl batch >/dev/null
+        # shellcheck disable=SC2086  # They are several words.
+        expect 0 ctl delete $form
+        [[ $output == 150 && $stderr == *"can't be undone"* ]]
+    done
+    for key in large/{1..5}; do head -c 900000 /dev/urandom | ctl put "$key"; done
+    expect 0 ctl delete --prefix large/
+    [[ $stderr == *"can't be undone"* ]]
 }

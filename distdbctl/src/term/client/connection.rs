@@ -6,7 +6,9 @@ pub(crate) mod remote;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use common::client::{Error, ErrorKind};
@@ -45,6 +47,7 @@ impl NodeConnection {
         let (inner, ssh) = if let Some(host) = &globals.host {
             remote::open(host, globals, deadline).map(|(inner, ssh)| (inner, Some(ssh)))?
         } else {
+            let path = &locate(globals, path, deadline);
             let stream = raw::open(path, globals.daemon_user.as_deref(), deadline);
             (raw::Connection::new(stream.map_err(|it| not_open(it, path, globals))?, path), None)
         };
@@ -153,6 +156,27 @@ impl Channel for NodeConnection {
     }
 }
 
+/// A daemon that was started just before us has created its directory within this time.
+const START_MAX: Duration = Duration::from_millis(500);
+const START_POLL: Duration = Duration::from_millis(10);
+
+/// Where the socket is by now. A name without a directory may be that of a daemon that is starting.
+fn locate(globals: &GlobalFlags, path: &Path, deadline: Instant) -> PathBuf {
+    static FIRST_ATTEMPT: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let has_directory = |socket: &Path| socket.parent().is_some_and(Path::exists);
+    if let Some(private) = sockets::private_instead_of(globals, path) {
+        return if has_directory(&private) { private } else { path.to_owned() };
+    }
+    if globals.node.len() == 1 && sockets::node_of(globals, path).is_some() {
+        let until = deadline.min(*FIRST_ATTEMPT + START_MAX);
+        let is_unknown = || !has_directory(path) && !sockets::neighbours(path).is_empty();
+        while is_unknown() && Instant::now() + START_POLL < until {
+            thread::sleep(START_POLL);
+        }
+    }
+    path.to_owned()
+}
+
 /// Adds the flags and the other nodes that may have been meant.
 fn not_open(error: SocketOpenError, path: &Path, globals: &GlobalFlags) -> CliError {
     match &error {
@@ -168,7 +192,8 @@ fn not_open(error: SocketOpenError, path: &Path, globals: &GlobalFlags) -> CliEr
 fn absent(error: CliError, path: &Path, globals: &GlobalFlags) -> CliError {
     let neighbours = sockets::neighbours(path);
     let has_directory = path.parent().is_some_and(Path::exists);
-    let is_known = has_directory || neighbours.is_empty();
+    let may_be_private = sockets::private_instead_of(globals, path).is_some();
+    let is_known = has_directory || neighbours.is_empty() || may_be_private;
     let code = CliErrorCode::Own(if is_known {
         LocalErrorCode::NoDaemon
     } else {

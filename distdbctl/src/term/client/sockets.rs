@@ -89,6 +89,17 @@ pub(crate) fn node_of<'a>(globals: &'a GlobalFlags, socket: &Path) -> Option<&'a
     globals.node.iter().map(String::as_str).find(|node| by_name && name == *node)
 }
 
+/// For a `--node` that the system lacks: where the user's first daemon would create its socket.
+pub(crate) fn private_instead_of(globals: &GlobalFlags, socket: &Path) -> Option<PathBuf> {
+    let node = node_of(globals, socket).filter(|_| socket.starts_with(SYSTEM))?;
+    let is_given = globals.runtime_dir.as_ref().is_some_and(|dir| !dir.is_empty());
+    if is_given || geteuid().is_root() || socket.parent()?.exists() {
+        return None;
+    }
+    let own = discovery::runtime_dir(None, false, env::var_os("XDG_RUNTIME_DIR"))?;
+    Some(own.join(node).join(SOCKET))
+}
+
 /// The hint for a `--node` that may be another machine.
 pub(crate) fn elsewhere(host: &str) -> String {
     let host = quoted(host.as_ref());
