@@ -11,6 +11,9 @@ use super::{OperatedFleet, PROBATION_MAX, RECOVERY_MAX, REPLACEMENT_MAX, SYNCS_M
 /// The votes must rest for longer than the shortest probation.
 const REST: usize = 24;
 
+/// A slow disk shows after one second, and one that hangs after five.
+const HANG_DETECTION: usize = 40;
+
 /// Five seconds, and a sync.
 const RETEST: usize = 56;
 
@@ -53,7 +56,15 @@ impl OperatedFleet {
             && let Some((spare, ready_since)) = watch.ready_since.iter().min_by_key(|it| it.1)
         {
             let due = (dead_since + self.seat_after).max(*ready_since);
-            let latest = due + REPLACEMENT_MAX + watch.slowest_sync * SYNCS_MAX;
+            let mut latest = due + REPLACEMENT_MAX + watch.slowest_sync * SYNCS_MAX;
+            // A disk that hangs seems only slow at first, and that is better than a recent failure.
+            let has_failed =
+                |spare| self.failed_at.get(spare).is_some_and(|at| at + PROBATION_MAX > self.beat);
+            if watch.ready_since.keys().all(has_failed)
+                && self.spares().iter().any(|it| self.is_hung(*it))
+            {
+                latest += HANG_DETECTION;
+            }
             assert!(
                 self.beat <= latest,
                 "a dead voter is not replaced, although n{spare} is ready"
