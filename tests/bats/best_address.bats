@@ -27,6 +27,9 @@ add_off_site_member() {
     background on 5 "$bin/distdbd" --agent --node app --data-dir app \
         --join "$(invite node1 --agent web)" 2>app.log
     eventually ctl --node app ready
+    halt 1
+    eventually ctl --node app ready
+    boot 1
 
     kill_node node4
     eventually explains 2 "instead of $PRIVATE.2:7101, which can't be tested without node4"
@@ -74,4 +77,38 @@ add_off_site_member() {
     remove_address 2 "$IPV6:2"
     settles_at "[$IPV6:"{1,12}"]"
     [ "$(moves 2)" = 1 ]
+}
+
+@test "members without seeds return to the addresses that they have left" {
+    form
+    for n in 1 2 3; do
+        halt $n
+        seeds='' boot $n
+    done
+    settles_at "$PRIVATE".{1,2,3}
+    add_off_site_member
+    kill_node node4
+    eventually ctl --node node1 member remove node4
+    eventually advertises 1 "$PRIVATE.1"
+    settles_at "$PRIVATE".{1,2,3}
+}
+
+@test "neither a retired seed nor a floating one draws a member from its address" {
+    form
+    for n in 1 2 3; do
+        add_address $n "$OTHER.$n"
+        on $n ip route replace default via "$OTHER.254" dev private
+    done
+    on 2 ip address add "$PRIVATE.100/32" dev private
+    halt 1
+    seeds=$PUBLIC.99 boot 1
+    halt 2
+    seeds=$PRIVATE.1,$PRIVATE.100 boot 2
+    settles_at "$PRIVATE".{1,2,3}
+    # The third leaves and returns, which takes longer than the others would.
+    block 1 "$PRIVATE.3"
+    eventually advertises 3 "$OTHER.3"
+    unblock 1 "$PRIVATE.3"
+    settles_at "$PRIVATE".{1,2,3}
+    [ "$(moves 1) $(moves 2)" = '0 0' ]
 }

@@ -2,8 +2,9 @@
 //!
 //! # The rules
 //!
-//! 1. The node asks a few peers to [dial it back](dial_back): at its first link, then in rotation.
-//!    Without a link or an answer, it also asks the seeds, since all stored addresses may be wrong.
+//! 1. The node asks a few peers to [dial it back](crate::join::dial_back): at its first link, then
+//!    in rotation. Without a link or an answer, it also asks the seeds, since all stored addresses
+//!    may be wrong.
 //! 2. If one fails, it asks all members, and repeats that until none fails. Both sides report a
 //!    failure only the second time.
 //! 3. After each check of a detected address, [`choice`] says which others to test, and whether to

@@ -192,8 +192,8 @@ impl Driver {
         let outcome = match facts {
             ReplyFacts::Invited { invitation, index } => {
                 let secret = *self.secrets.get(&request)?;
-                let better = self.peers.shared().addresses.better().map(|it| it.address);
-                Ok(invite::reply(invitation, index, secret, &self.node, better))
+                let better = self.peers.shared().addresses.better().map(|it| it.addresses);
+                Ok(invite::reply(invitation, index, secret, &self.node, better.unwrap_or_default()))
             }
             ReplyFacts::BackupAllowed(params) => Err(self.begin_backup(request, params).err()?),
         };

@@ -128,6 +128,13 @@ pub(crate) fn routing_to(targets: impl Iterator<Item = SocketAddr>) -> Vec<Socke
     targets.filter_map(source_for).filter(|it| !it.ip().is_loopback()).collect()
 }
 
+/// The addresses from which its default routes lead. They are found with targets that no network has.
+pub(crate) fn of_default_routes() -> Vec<IpAddr> {
+    let nowhere = [IpAddr::from([240, 0, 0, 1]), IpAddr::from([0x100, 0, 0, 0, 0, 0, 0, 1])];
+    let sources = routing_to(nowhere.into_iter().map(|ip| SocketAddr::new(ip, DEFAULT_PORT)));
+    sources.iter().map(SocketAddr::ip).collect()
+}
+
 /// The addresses of this machine, except for loopback and link-local ones.
 pub(crate) fn of_interfaces() -> Vec<SocketAddr> {
     let routes = system_facts::read("/proc/self/net/fib_trie").unwrap_or_default();

@@ -30,7 +30,8 @@ struct Findings {
 /// An address that this node would advertise if all members reached it.
 #[derive(Debug, Clone)]
 pub(crate) struct BetterAddress {
-    pub(crate) address: String,
+    /// That address, and then the seeds, which are probably in its network.
+    pub(crate) addresses: Vec<String>,
     /// Why it does not, as a sentence.
     pub(crate) obstacle: String,
 }

@@ -6,7 +6,8 @@
 //!    reach, and among those the one of the best [rank](super::ranking). It tests its own again
 //!    first. An address that the machine has lost is kept for [`GRACE_TIME`].
 //! 2. **Returning.** It takes an address of a better rank once all members have reached that for
-//!    some time, also those that are down. The time doubles with each return.
+//!    some time, also those that are down. The time doubles with each return. Within one network, a
+//!    stable address is as good as any: the other may float between machines.
 //! 3. **Guessing.** Versions before 0.5.0 don't dial back. If only they answer, the node guesses,
 //!    but only if it has nothing to lose: for some time, its address is lost or it has no link. If
 //!    a guess brings no link, the next one undoes it.
@@ -27,7 +28,9 @@ use std::time::Duration;
 
 use common::time::Time;
 
-use crate::connect::address_monitor::ranking::{AddressRank, RankedAddress};
+use crate::connect::address_monitor::ranking::{
+    AddressRank, RankedAddress, are_neighbours, shared_bits,
+};
 
 /// How long a node keeps an address that its machine has lost, or at which no earlier version dials
 /// it. A network that restarts is back by then.
@@ -110,6 +113,10 @@ pub(super) struct AddressChooser {
     tested_at: Option<Time>,
     moved_at: Time,
     returns: u32,
+    /// Whether peers have reached the current address.
+    is_confirmed: bool,
+    /// The first such address that the node had to leave, and still had at its last move.
+    left: Option<SocketAddr>,
 }
 
 impl AddressFacts {
@@ -129,7 +136,11 @@ impl AddressFacts {
     /// The other addresses of a better rank, the best first.
     pub(super) fn better(&self) -> Vec<RankedAddress> {
         let mut better = self.others.clone();
-        better.retain(|it| it.rank < self.rank);
+        let stable = self.current.filter(|_| !self.rank.is_temporary);
+        let is_beside = |it: &RankedAddress| {
+            stable.is_some_and(|own| are_neighbours(own.ip(), it.address.ip()))
+        };
+        better.retain(|it| it.rank < self.rank && !is_beside(it));
         better.sort_by_key(|it| it.rank);
         better
     }
@@ -140,6 +151,11 @@ impl AddressFacts {
 }
 
 impl AddressChooser {
+    /// What a node without seeds counts as listed.
+    pub(super) fn left(&self) -> Option<SocketAddr> {
+        self.left
+    }
+
     /// `now` is the beginning of the round.
     pub(super) fn next_step(&self, now: Time, facts: &AddressFacts) -> AddressStep {
         let is_doubted = facts.is_lost || facts.is_unlinked();
@@ -166,6 +182,7 @@ impl AddressChooser {
         let is_doubted = facts.is_lost || facts.is_unlinked();
         self.doubted_since = is_doubted.then(|| self.doubted_since.unwrap_or(now));
         self.failing_rounds = if facts.is_failing() { self.failing_rounds + 1 } else { 0 };
+        self.is_confirmed |= facts.has_verdict() && !facts.is_failing();
         if !facts.tests.is_empty() {
             self.tested_at = Some(now);
         }
@@ -177,7 +194,13 @@ impl AddressChooser {
             AddressStep::Leave(_) | AddressStep::Return(_) => {
                 let is_return = matches!(step, AddressStep::Return(_));
                 let returns = self.returns.saturating_add(is_return.into());
-                *self = Self { moved_at: now, returns, ..Self::default() };
+                let is_own = |left: &SocketAddr| {
+                    facts.current == Some(*left)
+                        || facts.others.iter().any(|it| it.address == *left)
+                };
+                let given_up = facts.current.filter(|_| self.is_confirmed && !is_return);
+                let left = self.left.filter(is_own).or(given_up);
+                *self = Self { moved_at: now, returns, left, ..Self::default() };
             }
             AddressStep::Await(address) => {
                 self.awaited = Some((address, self.awaited_since(address).unwrap_or(now)));
@@ -257,14 +280,9 @@ fn choose_alone(facts: &AddressFacts) -> Option<SocketAddr> {
     let own = facts.current.filter(|_| !facts.is_lost);
     let own = own.map(|address| RankedAddress { address, rank: facts.rank });
     // A new lease is in the same network, so it shares the longest prefix.
-    let distance = |it: &RankedAddress| facts.first.map(|first| bits(first) ^ bits(it.address));
+    let distance = |it: &RankedAddress| {
+        facts.first.map(|first| Reverse(shared_bits(first.ip(), it.address.ip())))
+    };
     let best = own.iter().chain(&facts.others).min_by_key(|it| (it.rank, distance(it)))?;
     Some(best.address).filter(|it| Some(*it) != facts.current)
-}
-
-fn bits(address: SocketAddr) -> u128 {
-    match address {
-        SocketAddr::V4(it) => it.ip().to_ipv6_mapped().to_bits(),
-        SocketAddr::V6(it) => it.ip().to_bits(),
-    }
 }

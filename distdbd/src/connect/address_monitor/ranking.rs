@@ -21,7 +21,7 @@ pub(super) struct RankedAddress {
 /// What a machine knows of its addresses without asking a peer.
 #[derive(Debug, Default)]
 pub(super) struct LocalNetwork {
-    /// The seeds that are on this machine.
+    /// The seeds that are on this machine. Without any, the address that it had to leave.
     pub(super) listed: Vec<SocketAddr>,
     /// The addresses from which it reaches its seeds, or without any the members.
     pub(super) routed: Vec<SocketAddr>,
@@ -45,5 +45,26 @@ impl LocalNetwork {
         let stable = self.routed.iter().flat_map(|it| stable_instead_of(it.ip(), &self.ipv6));
         let stable = stable.map(|ip| SocketAddr::new(ip, 0));
         self.listed.iter().chain(&self.routed).copied().chain(stable)
+    }
+}
+
+/// Whether a route to `target` says nothing about the right network: `source` is that of the
+/// default route, and is not even near the target. The target may be a seed that is long gone.
+pub(super) fn is_by_default(target: IpAddr, source: IpAddr, default_sources: &[IpAddr]) -> bool {
+    let near_bits = if target.is_ipv4() { 8 } else { 48 };
+    default_sources.contains(&source) && shared_bits(target, source) < near_bits
+}
+
+/// Whether two addresses are in one network, by its usual size.
+pub(super) fn are_neighbours(one: IpAddr, other: IpAddr) -> bool {
+    shared_bits(one, other) >= if one.is_ipv4() { 24 } else { 64 }
+}
+
+/// The length of the common prefix.
+pub(super) fn shared_bits(one: IpAddr, other: IpAddr) -> u32 {
+    match (one, other) {
+        (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
+        (IpAddr::V6(one), IpAddr::V6(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
+        (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => 0,
     }
 }

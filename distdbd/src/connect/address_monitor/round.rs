@@ -16,7 +16,9 @@ use crate::connect::address_monitor::AddressMonitor;
 use crate::connect::address_monitor::choice::{
     AddressChooser, AddressFacts, AddressStep, AddressTest,
 };
-use crate::connect::address_monitor::ranking::{AddressRank, LocalNetwork, RankedAddress};
+use crate::connect::address_monitor::ranking::{
+    AddressRank, LocalNetwork, RankedAddress, is_by_default,
+};
 use crate::join::dial_back::{self, DialBackAnswer, DialBackPeer};
 use crate::join::own_address::{self, AddressDetection, is_own};
 use crate::peers::address_findings::BetterAddress;
@@ -86,7 +88,7 @@ impl CheckRound<'_> {
             }
         };
         if self.monitor.detection.is_some() {
-            self.add_own_addresses(&mut facts).await;
+            self.add_own_addresses(&mut facts, chooser.left()).await;
             self.choose(now, facts, &answers, chooser).await;
         }
         next_state
@@ -158,9 +160,9 @@ impl CheckRound<'_> {
         }
     }
 
-    async fn add_own_addresses(&self, facts: &mut AddressFacts) {
-        let local = self.local_network();
+    async fn add_own_addresses(&self, facts: &mut AddressFacts, left: Option<SocketAddr>) {
         let is_alone = facts.members == 0;
+        let local = self.local_network(is_alone, left);
         // A name that the members reach is kept. A node that is alone prefers any route to it.
         facts.rank = match facts.current {
             Some(current) => local.rank(current.ip()),
@@ -186,17 +188,21 @@ impl CheckRound<'_> {
         }
     }
 
-    fn local_network(&self) -> LocalNetwork {
-        let seeds = self.monitor.known_seeds.borrow().clone();
-        let mut targets = seeds.clone();
+    fn local_network(&self, is_alone: bool, left: Option<SocketAddr>) -> LocalNetwork {
+        let mut targets = self.monitor.known_seeds.borrow().clone();
+        // For a secondary address, which may float, this is the primary one of its network.
+        let mut listed = own_address::routing_to(targets.iter().copied().filter(is_own));
         if self.monitor.seeds.is_empty() {
+            listed.extend(left.filter(|it| !is_alone && is_own(it)));
             targets.extend(self.members().filter_map(|it| it.address.parse::<SocketAddr>().ok()));
         }
-        LocalNetwork {
-            listed: own_address::routing_to(seeds.into_iter().filter(is_own)),
-            routed: own_address::routing_to(targets.into_iter()),
-            ipv6: own_address::ipv6_interfaces(),
-        }
+        let default_sources = if is_alone { Vec::new() } else { own_address::of_default_routes() };
+        let source_for = |target: SocketAddr| {
+            let source = own_address::routing_to([target].into_iter()).pop();
+            source.filter(|it| !is_by_default(target.ip(), it.ip(), &default_sources))
+        };
+        let routed = targets.into_iter().filter_map(source_for).collect();
+        LocalNetwork { listed, routed, ipv6: own_address::ipv6_interfaces() }
     }
 
     fn summary(&self, answers: &[DialBackAnswer]) -> AddressTest {
@@ -326,13 +332,18 @@ impl CheckRound<'_> {
         };
         let members = self.ours.members.values();
         let obstacle = if let Some(answers) = answers {
-            let reached = answers.iter().filter(|it| it.is_reached == Some(true));
-            let reached: Vec<_> =
-                reached.filter_map(|it| Some(&self.member_of(it)?.name)).collect();
-            let others = members.map(|it| &it.name).filter(|it| !reached.contains(it));
-            match listed(others.map(ToString::to_string).collect()) {
-                Some(who) => format!("because {who} can't reach it there"),
-                None => "until all members have reached that for some time".to_owned(),
+            let who = |outcome| {
+                let answers = answers.iter().filter(|it| it.is_reached == outcome);
+                listed(
+                    answers.filter_map(|it| Some(self.member_of(it)?.name.to_string())).collect(),
+                )
+            };
+            if let Some(who) = who(Some(false)) {
+                format!("because {who} can't reach it there")
+            } else if let Some(who) = who(None) {
+                format!("which can't be tested before the upgrade of {who}")
+            } else {
+                "until all members have reached that for some time".to_owned()
             }
         } else {
             let down = members.filter(|it| !it.is_linked()).map(|it| it.name.to_string());
@@ -343,8 +354,10 @@ impl CheckRound<'_> {
         let name = &self.ours.hello.name;
         let current = &self.ours.hello.address;
         let obstacle = format!("{name} advertises {current} instead of {better}, {obstacle}");
-        let address = better.to_string();
-        self.shared.addresses.set_better(Some(BetterAddress { address, obstacle }));
+        let mut seeds = self.monitor.known_seeds.borrow().clone();
+        seeds.retain(|it| *it != better && !it.ip().is_loopback());
+        let addresses = [better].iter().chain(&seeds).map(SocketAddr::to_string).collect();
+        self.shared.addresses.set_better(Some(BetterAddress { addresses, obstacle }));
     }
 
     /// Opens the peer port for the IP version of `address`, if that is allowed.

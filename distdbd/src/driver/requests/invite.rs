@@ -10,7 +10,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::join::proof;
 
-/// The most addresses in a token. One that answers is enough.
+/// The most addresses of one kind in a token. One that answers is enough.
 const ADDRESSES_MAX: usize = 5;
 
 /// If the call is for an invitation: draws its secret, and gives the call the hash.
@@ -31,21 +31,22 @@ pub(crate) fn draw_secret(call: &mut Call) -> Option<[u8; 32]> {
 }
 
 /// The reply for an invitation that the core has stored at the log index `index`. Some
-/// machines may reach this node only at its `better_address`.
+/// machines may reach the members only at `better_addresses`.
 pub(crate) fn reply(
     invitation: InvitationId,
     index: u64,
     secret: [u8; 32],
     node: &Node,
-    better_address: Option<String>,
+    better_addresses: Vec<String>,
 ) -> Reply {
     let hello = node.hello();
     let cluster = hello.cluster.expect("only members invite");
     let mut others: Vec<_> = node.other_members().collect();
     others.sort_by_key(|member| !node.is_connected(member.id));
     let others = others.into_iter().map(|member| member.address.clone());
-    let own = [hello.address].into_iter().chain(better_address);
-    let addresses = own.chain(others).take(ADDRESSES_MAX).collect();
+    let mut addresses: Vec<_> =
+        [hello.address].into_iter().chain(others).take(ADDRESSES_MAX).collect();
+    addresses.extend(better_addresses.into_iter().take(ADDRESSES_MAX));
     let token = Token { secret, cluster, invitation, index, addresses }.to_string();
     Reply::Invited(Invited { token, invitation, index })
 }

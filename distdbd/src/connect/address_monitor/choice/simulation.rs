@@ -19,7 +19,7 @@ use crate::connect::address_monitor::choice::{
     AddressChooser, AddressFacts, AddressStep, AddressTest, GRACE_TIME, RETURN_TEST_PAUSE,
     RETURN_WAIT_MAX, RETURN_WAIT_MIN,
 };
-use crate::connect::address_monitor::ranking::{AddressRank, LocalNetwork, RankedAddress};
+use crate::connect::address_monitor::ranking::{LocalNetwork, RankedAddress};
 use crate::join::own_address::Ipv6Interface;
 
 const ROUND: Duration = Duration::from_secs(2);
@@ -64,7 +64,7 @@ fn each_member_settles_at_the_best_address_that_all_reach() {
     for seed in first..first + count {
         println!("FIRST_SEED={seed} TEST_SEEDS=1");
         let mut network = SimulatedNetwork::new(seed);
-        let chance = *[0.02, 0.1, 0.4].choose(&mut network.rng).unwrap();
+        let chance = *[0.02, 0.1, 0.4].choose(&mut network.rng).expect("there are some");
         for _ in 0..network.rng.random_range(1..150) {
             network.play_round(chance);
         }
@@ -86,6 +86,24 @@ fn a_private_network_that_keeps_flapping_causes_ever_fewer_moves() {
     }
     let returns: Vec<_> = network.members.iter().map(|it| it.returns).collect();
     assert!(returns.iter().all(|it| (1..=4).contains(it)), "{returns:?}");
+}
+
+#[test]
+fn members_without_seeds_return_to_the_addresses_that_they_have_left() {
+    let mut network = SimulatedNetwork::new(1);
+    for (at, member) in (0..).zip(&mut network.members) {
+        member.site = usize::from(at % 2);
+        member.is_member = true;
+        member.seeds.clear();
+        member.advertised = address(PRIVATE, at);
+    }
+    for (is_vpn_up, expected) in [(true, PRIVATE), (false, PUBLIC), (true, PRIVATE)] {
+        network.is_vpn_up = is_vpn_up;
+        for _ in 0..20 {
+            network.play_round(0.0);
+        }
+        assert!(network.members.iter().all(|it| network_of(it.advertised) == expected));
+    }
 }
 
 fn address(network: u16, host: u16) -> SocketAddr {
@@ -115,7 +133,7 @@ impl SimulatedNetwork {
             let has_seeds = host > 0 || rng.random_bool(0.8);
             SimulatedMember {
                 site: usize::from(host > 0 && rng.random_bool(0.3)),
-                advertised: *addresses.choose(&mut rng).unwrap(),
+                advertised: *addresses.choose(&mut rng).expect("there are some"),
                 addresses,
                 seeds: if has_seeds { seeds.clone() } else { Vec::new() },
                 chooser: AddressChooser::default(),
@@ -142,14 +160,14 @@ impl SimulatedNetwork {
     fn change(&mut self) {
         let at = self.rng.random_range(..self.members.len());
         let other = self.rng.random_range(..self.members.len());
-        let private = address(PRIVATE, u16::try_from(at).unwrap());
+        let private = address(PRIVATE, u16::try_from(at).expect("there are few"));
         let member = &mut self.members[at];
         match self.rng.random_range(0..9) {
             0 | 1 => self.is_vpn_up ^= true,
             2 if self.blocked.remove(&(other, private)) => {}
             2 => drop(self.blocked.insert((other, private))),
             3 if member.addresses.contains(&private) => {
-                member.addresses.retain(|it| *it != private)
+                member.addresses.retain(|it| *it != private);
             }
             3 => member.addresses.insert(0, private),
             4 => {
@@ -161,7 +179,7 @@ impl SimulatedNetwork {
             }
             5 => {
                 self.last_temporary += 1;
-                let network = *[PRIVATE, PUBLIC].choose(&mut self.rng).unwrap();
+                let network = *[PRIVATE, PUBLIC].choose(&mut self.rng).expect("there are some");
                 member.addresses.retain(|it| !interface(*it).is_temporary);
                 member.addresses.insert(0, address(network, self.last_temporary));
             }
@@ -211,13 +229,10 @@ impl SimulatedNetwork {
             let own = member.addresses.iter().find(|it| *it == target);
             own.or(in_network(network_of(*target))).or(in_network(PUBLIC)).copied()
         };
+        let left = member.chooser.left().filter(|_| member.seeds.is_empty());
+        let listed = member.seeds.iter().copied().chain(left);
         LocalNetwork {
-            listed: member
-                .seeds
-                .iter()
-                .copied()
-                .filter(|it| member.addresses.contains(it))
-                .collect(),
+            listed: listed.filter(|it| member.addresses.contains(it)).collect(),
             routed: targets.iter().filter_map(source).collect(),
             ipv6: member.addresses.iter().copied().map(interface).collect(),
         }
@@ -310,16 +325,15 @@ impl SimulatedNetwork {
         }
     }
 
-    fn best_rank(&self, at: usize) -> Option<AddressRank> {
-        let local = self.local_network(at);
-        let addresses = self.members[at].addresses.iter();
-        addresses.filter(|it| self.test(at, **it).failed == 0).map(|it| local.rank(it.ip())).min()
-    }
-
     fn is_settled(&self, at: usize) -> bool {
+        let local = self.local_network(at);
         let own = self.members[at].advertised;
-        self.test(at, own).failed == 0
-            && Some(self.local_network(at).rank(own.ip())) == self.best_rank(at)
+        let is_better = |other: &SocketAddr| {
+            let is_equal = network_of(*other) == network_of(own) && !interface(own).is_temporary;
+            !is_equal && local.rank(other.ip()) < local.rank(own.ip())
+        };
+        let mut better = self.members[at].addresses.iter().filter(|it| is_better(it));
+        self.test(at, own).failed == 0 && better.all(|it| self.test(at, *it).failed > 0)
     }
 
     fn settle(&mut self) {
@@ -328,7 +342,7 @@ impl SimulatedNetwork {
             member.dials_back = true;
         }
         let members: Vec<_> = self.peers(usize::MAX).collect();
-        let returns = self.members.iter().map(|it| it.returns).max().unwrap();
+        let returns = self.members.iter().map(|it| it.returns).max().unwrap_or(0);
         let wait = RETURN_WAIT_MAX.min(RETURN_WAIT_MIN * 2_u32.pow(returns + 1));
         // A founder without seeds follows the others, so it may have to wait once more.
         let deadline = self.now + (wait + GRACE_TIME + RETURN_TEST_PAUSE + ROUND * 10) * 2;
