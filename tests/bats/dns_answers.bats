@@ -156,7 +156,7 @@ varies() {
     "${inside[@]}" ip address show dev lo | grep -q ::1 || skip 'it needs IPv6'
     start_single
     ctl put services/web/a 192.0.2.1:80
-    background "${inside[@]}" "${dns[@]}" --socket "$(socket node1)" --listen '0.0.0.0:53,[::]:53'
+    background "${inside[@]}" "${dns[@]}" --socket "$(socket node1)" --listen '0.0.0.0:53,[::]:53,127.0.0.1:53'
     resolves() { [ "$("${inside[@]}" dig +short +tries=1 "$@" $WEB)" = 192.0.2.1 ]; }
     for server in 127.0.0.1 ::1; do
         eventually resolves "@$server"

@@ -76,10 +76,10 @@ pub(crate) fn respond(server: &DnsServer, query: &[u8], route: DnsRoute) -> Opti
     Some(response.finish().into_target())
 }
 
-/// musl before 1.2.4 has neither EDNS nor TCP, and dnsmasq empties a truncated response.
 /// It is read once, so that a client keeps its part of an answer.
 static HOST_NAME: LazyLock<OsString> = LazyLock::new(|| gethostname().unwrap_or_default());
 
+/// musl before 1.2.4 has neither EDNS nor TCP, and dnsmasq empties a truncated response.
 fn warn_of_truncation(client: IpAddr) {
     static WARNED: Once = Once::new();
     WARNED.call_once(|| {

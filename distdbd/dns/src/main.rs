@@ -19,7 +19,7 @@ mod zone;
 
 use std::future::ready;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -94,8 +94,15 @@ async fn serve(args: &DnsArgs) -> anyhow::Result<()> {
         tasks.spawn(probes::serve(listener, SCRAPES_MAX, move |it| ready(server.probe(it))));
     }
     for address in &args.listen {
-        let shares_port = |it: &SocketAddr| it.is_ipv4() && it.port() == address.port();
-        let is_ipv6_only = address.ip().is_unspecified() && args.listen.iter().any(shares_port);
+        let has = |ip: IpAddr| {
+            address.port() != 0 && args.listen.contains(&SocketAddr::new(ip, address.port()))
+        };
+        let has_all_ipv4 = has(Ipv4Addr::UNSPECIFIED.into());
+        let is_covered = has(Ipv6Addr::UNSPECIFIED.into()) || address.is_ipv4() && has_all_ipv4;
+        if is_covered && !address.ip().is_unspecified() {
+            continue;
+        }
+        let is_ipv6_only = address.ip().is_unspecified() && has_all_ipv4;
         let bound = transport::listen(*address, is_ipv6_only, &server, &mut tasks);
         let bound = bound.with_context(|| format!("can't listen on {address}"))?;
         tracing::info!(listen = %bound, "serving DNS");
