@@ -315,6 +315,10 @@ END
             [[ $stderr == *"$other is connected to node1"*"allow $other admin --yes"* ]]
     }
     eventually names_both
+    for who in $deploy @70000; do
+        expect 3 ctl access allow "$who" read config/
+        [[ $stderr == *"user $deploy"* ]]
+    done
     expect 0 ctl access allow $deploy read services/ --yes
     [[ $stderr == *"user $other"* && $stderr != *"user $deploy"* ]]
     expect 0 ctl access allow nobody read config/
@@ -329,4 +333,6 @@ END
     ctl put config/web-admin/password secret
     expect 0 ctl access allow role:ci read,write config/web
     [[ $stderr == *'also matches keys outside config/web/, such as config/web-admin/password'* ]]
+    expect 0 ctl batch <<<'access allow role:ci read config/web'
+    [[ $stderr == *'also matches keys outside config/web/'* ]]
 }

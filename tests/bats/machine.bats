@@ -236,6 +236,15 @@ EOF
         expect 0 ctl delete $form
         [[ $output == 150 && $stderr == *"can't be undone"* ]]
     done
+    for command in batch txn; do
+        seq -f 'put k/%g v' 150 | ctl batch >/dev/null
+        if [ $command = txn ]; then
+            expect 0 ctl txn 'delete --prefix k/'
+        else
+            expect 0 ctl batch <<<'delete --prefix k/'
+        fi
+        [[ $stderr == *"can't be undone"* ]]
+    done
     for key in large/{1..5}; do head -c 900000 /dev/urandom | ctl put "$key"; done
     expect 0 ctl delete --prefix large/
     [[ $stderr == *"can't be undone"* ]]

@@ -12,6 +12,7 @@ use crate::cli::batch::prefix_checker::BatchPrefixChecker;
 use crate::cli::batch::script::BatchScript;
 use crate::cli::command_table::BatchArgs;
 use crate::support::pipeline::{self, InvalidInputLine, PipelineLineOutcome};
+use crate::support::undo_warning::{self, BulkDeletion};
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
@@ -26,12 +27,15 @@ pub(crate) fn batch(
     let mut first_failure = None;
     let mut warning = None;
     let mut is_in_doubt = false;
+    let mut largest_deletion = None;
     let input = pipeline::open(batch.file.as_deref())?;
-    let checker = BatchPrefixChecker::new(CliNodeClient::new(globals)?, output.style());
+    let mut client = CliNodeClient::new(globals)?;
+    let checker = BatchPrefixChecker::new(client.another(), output.style());
     let script = BatchScript::new(input, checker, output.style());
     let ended = pipeline::run(globals, script, output, |outcome, output| {
         let exit = match outcome {
             PipelineLineOutcome::Answered(format, reply) => {
+                largest_deletion = largest_deletion.max(BulkDeletion::of(&reply));
                 let exit = line::BatchReplyFormat::print(format, &reply, output)?;
                 if exit == CliExitCode::OUTCOME_UNKNOWN
                     && let Err(error) = decode::result::<IgnoredAny>(&reply)
@@ -58,6 +62,7 @@ pub(crate) fn batch(
     });
     // That error describes only the lines without a result.
     ended.map_err(|it| if is_in_doubt { it.applied(Applied::Unknown) } else { it })?;
+    undo_warning::if_beyond_history(&mut client, largest_deletion, output);
     if let Some(warning) = warning {
         output.flush()?;
         output.note(&format!("at least one write was not confirmed; {warning}"));

@@ -147,7 +147,7 @@ impl<'a> DotenvValue<'a> {
         }
         self.has_variable = value.windows(2).any(is_variable);
         self.has_escape =
-            value.windows(2).any(|it| it[0] == b'\\' && b"$?*()[]{}|^\\".contains(&it[1]));
+            value.windows(2).any(|it| it[0] == b'\\' && b"$?*()[]{}|^\\:=".contains(&it[1]));
         self.bytes = value.to_vec();
         self.rest = rest;
         Ok(())

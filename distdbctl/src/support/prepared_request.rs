@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 
 use crate::support::changed_field::{self, AnswerWithChanged, IfExistsFlag};
 use crate::support::flags::IdempotencyFlag;
+use crate::support::undo_warning::{self, BulkDeletion};
 use crate::term::answer::PrintableAnswer;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
@@ -110,6 +111,7 @@ impl PreparedRequest {
                 }
                 line => line?,
             };
+            undo_warning::if_beyond_history(client, BulkDeletion::of(&line), output);
             let mut answer = (self.view)(&line)?;
             if let Some(changed) = judge.as_ref().and_then(|judge| judge(&line)) {
                 let stands_alone = self.if_exists;

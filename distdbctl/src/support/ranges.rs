@@ -16,7 +16,7 @@ use crate::support::binary_keys::BinaryKeysFlag;
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::printing::items::{self, cells};
 use crate::support::printing::truncation;
-use crate::support::undo_warning;
+use crate::support::undo_warning::{self, BulkDeletion};
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
@@ -147,7 +147,8 @@ pub(crate) fn delete_and_list(
     span: &Span,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let mut done: RangeDeleted = decode::result(&prepared.send(client)?)?;
+    let line = prepared.send(client)?;
+    let mut done: RangeDeleted = decode::result(&line)?;
     let rest = done.previous.as_ref().and_then(|page| Scan::new(span.clone()).rest(page));
     if let Some((all, rest)) = done.previous.as_mut().zip(rest) {
         let fetched = client.pages(Request::Scan(rest), |_, page| {
@@ -159,7 +160,7 @@ pub(crate) fn delete_and_list(
             output.note(&error.to_string());
         }
     }
-    undo_warning::if_beyond_history(client, done.deleted, done.revision, output);
+    undo_warning::if_beyond_history(client, BulkDeletion::of(&line), output);
     output.answer(&deleted(done)?)
 }
 

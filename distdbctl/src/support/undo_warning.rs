@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use common::ops::request::{Call, Request};
 use common::ops::status::Status;
+use serde_json::Value;
 
 use crate::term::client::{CliNodeClient, Deadline, decode};
 use crate::term::output::CliOutputStreams;
@@ -13,14 +14,45 @@ use crate::term::output::CliOutputStreams;
 const COMPACTION_TIME_MAX: Duration = Duration::from_secs(3);
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
 
-/// Call it after so many keys were `deleted` in this revision. A look-up that fails is silent.
-pub(crate) fn if_beyond_history(
-    client: &mut CliNodeClient,
+/// Keys in raft mode that one request has deleted. They are ordered by their number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct BulkDeletion {
     deleted: u64,
     revision: u64,
+}
+
+impl BulkDeletion {
+    /// From the reply to a delete or a transaction. The other modes have no history.
+    pub(crate) fn of(reply: &[u8]) -> Option<Self> {
+        memchr::memmem::find(reply, b"\"deleted\":")?;
+        let result: Value = decode::result(reply).ok()?;
+        let is_of_raft = result.get("sent_to").or(result.get("context")).is_none();
+        let revision = result.get("revision")?.as_u64()?;
+        let deleted = deleted_in(&result);
+        (is_of_raft && deleted > 1).then_some(Self { deleted, revision })
+    }
+}
+
+/// The sum over all steps, however they are nested.
+fn deleted_in(result: &Value) -> u64 {
+    match result {
+        Value::Object(fields) => {
+            let own = fields.get("deleted").and_then(Value::as_u64);
+            own.unwrap_or_else(|| fields.values().map(deleted_in).sum())
+        }
+        Value::Array(steps) => steps.iter().map(deleted_in).sum(),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => 0,
+    }
+}
+
+/// A look-up that fails is silent.
+pub(crate) fn if_beyond_history(
+    client: &mut CliNodeClient,
+    deletion: Option<BulkDeletion>,
     output: &CliOutputStreams,
 ) {
-    if deleted > 1 && is_beyond_history(client, deleted, revision) == Some(true) {
+    let Some(BulkDeletion { deleted, revision }) = deletion else { return };
+    if is_beyond_history(client, deleted, revision) == Some(true) {
         output.note(&format!(
             "warning: these {deleted} keys exceed the history, so this deletion can't be undone \
              with revert; distdbctl help restore shows how to copy them from a backup"

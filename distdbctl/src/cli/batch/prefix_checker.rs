@@ -1,6 +1,7 @@
 //! Gives the lines of a batch the warnings of [`prefix_warnings`] and [`clock_warning`].
 
 use crate::cli::command_table::Command;
+use crate::cmd::cluster::access;
 use crate::cmd::data::conflicts::ConflictsCommand;
 use crate::cmd::data::get::GetArgs;
 use crate::cmd::data::list::ListArgs;
@@ -10,17 +11,19 @@ use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// A look-up stalls the pipeline, and a batch may delete thousands of prefixes.
 const CHECKED_DELETES_MAX: usize = 16;
+const CHECKED_RULES_MAX: usize = 16;
 
 /// It connects when a line first needs a look-up, which may overtake the lines in flight.
 pub(super) struct BatchPrefixChecker {
     client: CliNodeClient,
     style: StderrMessageStyle,
     deletes_left: usize,
+    rules_left: usize,
 }
 
 impl BatchPrefixChecker {
     pub(super) fn new(client: CliNodeClient, style: StderrMessageStyle) -> Self {
-        Self { client, style, deletes_left: CHECKED_DELETES_MAX }
+        Self { client, style, deletes_left: CHECKED_DELETES_MAX, rules_left: CHECKED_RULES_MAX }
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others don't cover a prefix")]
@@ -41,6 +44,10 @@ impl BatchPrefixChecker {
                     self.deletes_left -= 1;
                 }
                 return;
+            }
+            Command::Access(command) if self.rules_left > 0 => {
+                self.rules_left -= 1;
+                return access::warn_of_effects(&mut self.client, command, &output());
             }
             _ => return,
         };

@@ -79,20 +79,29 @@ words! {
     }
 }
 
-/// Outside a batch, a new rule gets warnings about whom and what it affects.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     command: AccessCommand,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let prepared = access(command)?;
-    if let Request::AccessAllow(Allow { who, prefix, .. }) = &prepared.request {
-        prefix_warnings::if_ambiguous_at_node(client, prefix, output);
-        for warning in locked_out::warnings(client, who) {
-            output.note(&warning);
-        }
+    warn_of_effects(client, &command, output);
+    access(command)?.run(client, output)
+}
+
+/// Says whom a new rule locks out, and whether it covers more keys than it seems to.
+pub(crate) fn warn_of_effects(
+    client: &mut CliNodeClient,
+    command: &AccessCommand,
+    output: &CliOutputStreams,
+) {
+    let AccessCommand::Allow { who, rights, prefix, yes } = command else { return };
+    let rights = rights.iter().copied().map(Right::from).collect();
+    let prefix = prefix.clone().unwrap_or_default();
+    let rule = Allow { who: who.clone(), rights, prefix, yes: *yes };
+    prefix_warnings::if_ambiguous_at_node(client, &rule.prefix, output);
+    for warning in locked_out::warnings(client, &rule) {
+        output.note(&warning);
     }
-    prepared.run(client, output)
 }
 
 pub(crate) fn access(access: AccessCommand) -> Result<PreparedRequest, CliError> {

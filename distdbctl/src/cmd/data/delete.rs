@@ -17,9 +17,9 @@ use crate::support::operands::prefix;
 use crate::support::prefix_warnings;
 use crate::support::prepared_request::PreparedRequest;
 use crate::support::ranges::{self, RangeFlags};
-use crate::support::undo_warning;
+use crate::support::undo_warning::{self, BulkDeletion};
 use crate::term::answer::{self, CommandOutput, TextOutput};
-use crate::term::client::{CliNodeClient, decode};
+use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
@@ -128,11 +128,7 @@ pub(crate) fn delete_any(
         }
         line => {
             let line = line?;
-            let reply::Delete { deleted, written, .. } = decode::result(&line)?;
-            // The other modes have no history.
-            if written.sent_to.is_none() && written.context.is_none() {
-                undo_warning::if_beyond_history(client, deleted, written.revision, output);
-            }
+            undo_warning::if_beyond_history(client, BulkDeletion::of(&line), output);
             output.answer(&*(prepared.view)(&line)?)
         }
     }

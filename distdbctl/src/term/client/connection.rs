@@ -156,25 +156,25 @@ impl Channel for NodeConnection {
     }
 }
 
-/// A daemon that was started just before us has created its directory within this time.
-const START_MAX: Duration = Duration::from_millis(500);
+/// A daemon that was started just before us has created its socket within this time.
+const START_MAX: Duration = Duration::from_secs(1);
 const START_POLL: Duration = Duration::from_millis(10);
 
-/// Where the socket is by now. A name without a directory may be that of a daemon that is starting.
+/// Where the socket is by now. A name without a directory may be that of a daemon that is starting,
+/// so even a command that waits for no daemon gives that a moment.
 fn locate(globals: &GlobalFlags, path: &Path, deadline: Instant) -> PathBuf {
     static FIRST_ATTEMPT: LazyLock<Instant> = LazyLock::new(Instant::now);
     let has_directory = |socket: &Path| socket.parent().is_some_and(Path::exists);
-    if let Some(private) = sockets::private_instead_of(globals, path) {
-        return if has_directory(&private) { private } else { path.to_owned() };
-    }
-    if globals.node.len() == 1 && sockets::node_of(globals, path).is_some() {
+    let private = sockets::private_instead_of(globals, path);
+    let is_only_name = globals.node.len() == 1 && sockets::node_of(globals, path).is_some();
+    if is_only_name && !has_directory(path) {
         let until = deadline.min(*FIRST_ATTEMPT + START_MAX);
-        let is_unknown = || !has_directory(path) && !sockets::neighbours(path).is_empty();
-        while is_unknown() && Instant::now() + START_POLL < until {
+        let has_socket = || path.exists() || private.as_ref().is_some_and(|it| it.exists());
+        while !has_socket() && Instant::now() + START_POLL * 2 < until {
             thread::sleep(START_POLL);
         }
     }
-    path.to_owned()
+    private.filter(|it| has_directory(it)).unwrap_or_else(|| path.to_owned())
 }
 
 /// Adds the flags and the other nodes that may have been meant.

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::Duration;
 
-use common::access::ROLE;
-use common::ops::access::AccessRules;
+use common::access::{ROLE, Right};
+use common::ops::access::{AccessRules, Allow};
 use common::ops::admin::Inspect;
 use common::ops::cluster::Report;
 use common::ops::request::{Call, Request};
@@ -35,24 +35,37 @@ struct ConnectedUser {
     programs: Vec<String>,
 }
 
-/// A warning for each user, if a rule for `who` would be the first.
-pub(super) fn warnings(client: &mut CliNodeClient, who: &str) -> Vec<String> {
+impl ConnectedUser {
+    fn serves_dns(&self) -> bool {
+        self.user == DNS_SERVER || self.programs.iter().all(|it| it == DNS_SERVER)
+    }
+
+    /// Of other programs, we don't know what they need. A rule for just their user is deliberate.
+    fn is_served_by(&self, Allow { who, rights, prefix, .. }: &Allow) -> bool {
+        let is_enough = if self.serves_dns() {
+            rights.contains(&Right::Read) && "services/".starts_with(prefix)
+        } else {
+            !who.starts_with('@')
+        };
+        self.names.contains(who) && (is_enough || rights.contains(&Right::Admin))
+    }
+}
+
+/// A warning for each user, if this rule would be the first.
+pub(super) fn warnings(client: &mut CliNodeClient, rule: &Allow) -> Vec<String> {
     let is_local = |who: &str| !who.starts_with(ROLE);
-    let deadline = Deadline::after(client.timeout().min(LOOK_UP_TIME_MAX));
     let has_no_rule = |it: AccessRules| !it.rules.iter().any(|rule| is_local(&rule.who));
-    if !is_local(who) || !ask(client, Request::AccessList, deadline).is_some_and(has_no_rule) {
+    if !is_local(&rule.who) || !ask(client, Request::AccessList).is_some_and(has_no_rule) {
         return Vec::new();
     }
     let mut users = BTreeMap::<String, (BTreeSet<String>, bool)>::new();
-    for (member, connected) in connected_users(client, deadline) {
-        if connected.names.iter().any(|name| name == who) {
-            continue;
+    for (member, connected) in connected_users(client) {
+        if !connected.is_served_by(rule) {
+            let needs_more = !connected.serves_dns();
+            let (members, needs_admin) = users.entry(connected.user).or_default();
+            members.insert(member);
+            *needs_admin |= needs_more;
         }
-        let serves_dns =
-            connected.user == DNS_SERVER || connected.programs.iter().all(|it| it == DNS_SERVER);
-        let (members, needs_more) = users.entry(connected.user).or_default();
-        members.insert(member);
-        *needs_more |= !serves_dns;
     }
     let warning = |(user, (members, needs_more)): (String, (BTreeSet<String>, bool))| {
         let members = Vec::from_iter(members).join(", ");
@@ -66,12 +79,12 @@ pub(super) fn warnings(client: &mut CliNodeClient, who: &str) -> Vec<String> {
     users.into_iter().map(warning).collect()
 }
 
-fn connected_users(client: &mut CliNodeClient, deadline: Deadline) -> Vec<(String, ConnectedUser)> {
-    let members = ask::<Members>(client, Request::Members, deadline).map(|it| it.members);
+fn connected_users(client: &mut CliNodeClient) -> Vec<(String, ConnectedUser)> {
+    let members = ask::<Members>(client, Request::Members).map(|it| it.members);
     let names: Vec<_> = members.iter().flatten().map(|it| it.name.to_string()).collect();
     let of_member = |mut client: CliNodeClient, name: &String| {
         let inspect = Inspect { member: Some(name.clone()), keys: false, activity: false };
-        let Report { mut report } = ask(&mut client, Request::Inspect(inspect), deadline)?;
+        let Report { mut report } = ask(&mut client, Request::Inspect(inspect))?;
         let users: Vec<_> = serde_json::from_value(report.get_mut("users")?.take()).ok()?;
         Some(Vec::from_iter(users.into_iter().map(|user| (name.clone(), user))))
     };
@@ -91,10 +104,9 @@ fn connected_users(client: &mut CliNodeClient, deadline: Deadline) -> Vec<(Strin
     users
 }
 
-fn ask<R: DeserializeOwned>(
-    client: &mut CliNodeClient,
-    request: Request,
-    deadline: Deadline,
-) -> Option<R> {
+fn ask<R: DeserializeOwned>(client: &mut CliNodeClient, request: Request) -> Option<R> {
+    // The time of a remote node includes the login.
+    let limit = if client.globals.host.is_some() { Duration::MAX } else { LOOK_UP_TIME_MAX };
+    let deadline = Deadline::after(client.timeout().min(limit));
     decode::result(&client.call_once(&Call::new(request), deadline).ok()?).ok()
 }

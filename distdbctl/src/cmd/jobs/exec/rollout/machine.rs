@@ -575,7 +575,7 @@ impl RolloutMachine {
         let was_killed = code == CliExitCode::of_signal(Signal::SIGKILL as i32)
             && self.command == CommandPhase::Running;
         let is_failure = !is_signalled || was_killed;
-        let has_passed_turn = self.own_turn.as_ref().is_some_and(|it| it.is_counted());
+        let has_passed_turn = self.own_turn.as_ref().is_some_and(RolloutTurn::is_counted);
         if matches!(self.phase, TurnPhase::Trying(_)) {
             if !is_signalled {
                 return self.go_back(now, why);
