@@ -216,7 +216,7 @@ serves_lua() {
     restore saved
     kill_node node1
     "$bin/distdbd" recover --apply --force --node node1 --data-dir data-node1 --revision-above "$above" 2>>node1.log
-    refused --node node1 --listen 127.0.0.1:0 --data-dir data-node1 --revision-above 7
+    refused --node node1 --listen 127.0.0.1:0 --data-dir data-empty --bootstrap --revision-above 7
     start_node node1
     wait_for node1 leader
     (($(revision) > above))
