@@ -199,3 +199,15 @@ fn a_voter_whose_disk_hangs_blames_no_observer() {
     run.check_blame();
     assert!(run.takes_write(), "writes have stopped");
 }
+
+/// A process does not close all its links at the same moment.
+#[test]
+fn a_stop_moves_no_vote_if_its_link_to_a_follower_ends_first() {
+    let mut run = healthy(3, NEVER, &["a"; 4]);
+    let voters = run.voters();
+    run.fleet.retire(voters[2]);
+    run.fleet.settle();
+    run.fleet.cut_link(voters[1], voters[2], false);
+    run.pass(4);
+    assert_eq!(run.voters(), voters);
+}

@@ -30,10 +30,13 @@ impl Raft {
     }
 
     /// The voters that lack a link, each with a member at its other end that this node does reach.
+    /// The links of a member that is stopping end one by one, and don't count.
     fn missing_links(&self, members: &Configuration) -> impl Iterator<Item = (NodeId, NodeId)> {
-        members.voters().flat_map(move |voter| {
+        let stays = |node: &NodeId| !self.is_stopping(*node);
+        members.voters().filter(stays).flat_map(move |voter| {
             let unreached = self.impairments_of(voter).into_iter().flat_map(|it| &it.unreached);
-            unreached.filter(|other| self.is_connected(**other)).map(move |other| (voter, *other))
+            let others = unreached.copied().filter(move |it| self.is_connected(*it) && stays(it));
+            others.map(move |other| (voter, other))
         })
     }
 
