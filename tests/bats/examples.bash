@@ -7,6 +7,8 @@
 #   ```console          so must every `$ command`, and print the lines below it; `...` is any text,
 #                       and all white space counts as one blank
 #   <!-- test: CMD -->  prepares or checks something, unseen by readers
+#
+# A runbook for systemd begins with `<!-- test: machines 10.0.0. -->`; see machines.bash.
 # shellcheck shell=bash disable=SC2154  # common.bash has the variables.
 
 pages() {
@@ -25,9 +27,10 @@ extract_examples() {
         function emit(line) {
             if (!file) print "# " FILENAME ": " title > (file = sprintf("%s/%03d", folder, ++count))
             gsub(/10\.0\.0\./, net, line)
-            gsub(/ \/etc\/distdb/, " $DESTDIR/etc/distdb", line)
-            gsub(/=\/etc\/distdb/, "=$DESTDIR/etc/distdb", line)
-            sub(/^install -o distdb /, "install ", line)
+            while (match(line, /[ =>]\/(etc\/(distdb|systemd|prometheus)|usr\/local\/bin\/|var\/lib\/|home\/)/))
+                line = substr(line, 1, RSTART) "$DESTDIR" substr(line, RSTART + 1)
+            gsub(/ \/run\/distdb/, " $DISTDB_RUNTIME_DIR", line)
+            if (line ~ /^([{] )?install /) sub(/ -o [a-z]+ /, " ", line)
             print line > file
         }
         function end_command() { if (command) emit("PRINTED"); command = 0 }
@@ -62,7 +65,7 @@ run_example() {
     local home=$dir/${1##*/} status=0
     mkdir "$home"
     export root bin slowness WAIT_SECONDS_MAX
-    export -f example eventually refute printed squeezed make apt systemctl systemd-sysusers
+    export -f example eventually refute printed squeezed machines make apt systemctl systemd-sysusers
     # shellcheck disable=SC2016  # It is the inner shell's.
     background bash -ec 'example "$@"' - "$1" "$home" >"$home.log" 2>&1
     wait "$helper" || status=$?
@@ -77,7 +80,7 @@ example() {
     cd "$2" || return
     export EXAMPLE=$2 PATH=$bin:$PATH DESTDIR=$2/root TMPDIR=$2
     export DISTDB_RUN=$2/run DISTDB_RUNTIME_DIR=$2/run DISTDB_DATA_DIR=$2/data
-    if ! grep -qE '^(\{ )?(distdbd|make|apt) ' "$1"; then
+    if ! grep -qE '^(\{ )?(distdbd|make|apt|machines) ' "$1"; then
         make cluster >/dev/null
         export DISTDB_NODE=node1
     fi
@@ -98,6 +101,14 @@ printed() {
 
 squeezed() {
     tr -s '[:space:]' ' ' | sed 's/^ //; s/ $//'
+}
+
+# Gives the section several machines, with their addresses in this network.
+machines() {
+    # shellcheck disable=SC2034  # It is for that file.
+    network=$1
+    # shellcheck source=tests/bats/machines.bash
+    source "$root/tests/bats/machines.bash"
 }
 
 # The Makefile's own recipes, with the binaries under test instead of a new build.

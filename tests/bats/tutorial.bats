@@ -6,12 +6,9 @@ load examples
 
 tutorial=$root/distdbctl/manual/tutorial.md
 
-# The system's directories move below those of the machine in use.
 prepare() {
-    # shellcheck disable=SC2016  # The examples' shell expands the variables.
-    sed -E 's#([ >])(/etc/systemd/|/usr/local/bin/|/var/lib/)#\1$DESTDIR\2#g
-        s#>/etc/distdb#> /etc/distdb#
-        /^## Part 2/a <!-- test: network=10.0.0.; source "$root/tests/bats/tutorial.bash" -->' \
+    # shellcheck disable=SC2016  # The examples' shell expands the variable.
+    sed '/^## Part 2/a <!-- test: machines 10.0.0.; source "$root/tests/bats/tutorial.bash" -->' \
         "$tutorial" >page.md
     pages() { echo "$dir/page.md"; }
     extract_examples examples
