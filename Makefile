@@ -75,7 +75,7 @@ PACKAGE = $(abspath $(or $(DEB),$(shell ls -t $(BUILT)/distdb_*.deb | head -n 1)
 CHECKED_ARCHIVE = $(abspath $(or $(ARCHIVE),$(if $(DEB),,$(shell ls -t $(BUILT)/distdb-*.tar.gz | head -n 1))))
 UNITS := lib/systemd/system
 # A test that lacks one of these is skipped, because not every distribution has them.
-OPTIONAL_TOOLS = @.ci/tools dpkg-shlibdeps lintian systemd-analyze promtool ansible-playbook strace zsh \
+OPTIONAL_TOOLS = @.ci/tools dpkg-shlibdeps lintian systemd-analyze promtool prometheus ansible-playbook strace zsh \
     mount umount losetup chattr btrfs mkfs.btrfs mkfs.ext4 mkfs.xfs || \
     echo 'warning: the tests that need these tools are skipped' >&2
 
@@ -90,7 +90,7 @@ build: ## build the fully optimized binaries in target/release (the default)
 	@distdbd/licenses.sh "$(RELEASE)"
 
 test: ## run the Rust tests and the shell tests; PART=all runs every seed of the long random ones
-	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age age-keygen rclone dig ip ss ps pgrep kill readelf
+	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age age-keygen rclone dig ip ss ps pgrep kill readelf python3
 	$(OPTIONAL_TOOLS)
 	$(BUILD_COMMON)
 	$(BUILD_DEV) --tests
@@ -272,7 +272,7 @@ soak: ## run real clusters under faults of all kinds for MINUTES=30, chosen by S
 	    $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
 
 compat: ## check this tree against the released commits: their tests, clients, data and interface; or STEPS=...
-	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age age-keygen rclone dig ip ss ps pgrep kill readelf
+	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age age-keygen rclone dig ip ss ps pgrep kill readelf python3
 	$(OPTIONAL_TOOLS)
 	tests/compat/run.sh $(STEPS)
 

@@ -1,0 +1,111 @@
+#!/usr/bin/env bats
+# What the manual's recipes promise beyond the output that they show.
+
+load common
+load examples
+
+mode=raft
+manual=$root/distdbctl/manual
+
+# lines_of PAGE FIRST END: the lines from the one that matches FIRST to the one before END.
+lines_of() {
+    sed -n "/$2/,/$3/p" "$manual/$1.md" | sed '$d'
+}
+
+# Runs the program on stdin beside the test, with the manual's module, and collects what it prints.
+start_python() {
+    lines_of scripts '^import contextlib' '^END' >distdb.py
+    cat >program.py
+    DISTDB_SOCKET=$DISTDB_RUNTIME_DIR/node1/control.sock background python3 -u program.py >printed
+}
+
+@test "Python's lock waits its turn, outlasts its TTL, and is released at the end" {
+    start_single
+    lease=$(ctl lease grant 10m)
+    ctl call lock "{\"name\":\"job\",\"lease\":\"$lease\"}"
+    start_python <<END
+import distdb
+with distdb.lock("job", $((3 * slowness))) as (token, is_held):
+    print(is_held())
+    next(distdb.watch("done", 2))
+    print(is_held())
+END
+    # Longer than the TTL, and than a request's default time limit.
+    expect 124 ctl wait key never --timeout $((6 * slowness))s
+    [ ! -s printed ]
+    ctl lease revoke "$lease"
+    eventually grep -x True printed
+    expect 4 ctl lock job -w $((4 * slowness))s -- true
+    ctl put 'done' yes
+    wait "$helper"
+    [ "$(xargs <printed)" = 'True True' ]
+    ctl lock job -n -- true
+}
+
+@test "Python's lock notices that its renewals fail" {
+    start_single
+    start_python <<END
+import distdb, threading
+with distdb.lock("job", $((2 * slowness))) as (token, is_held):
+    print(is_held())
+    while is_held():
+        threading.Event().wait(0.1)
+print("lost")
+END
+    eventually grep -x True printed
+    kill_node node1
+    eventually grep -x lost printed
+}
+
+@test "Python's watch misses and repeats nothing when its node restarts" {
+    start_cluster 3
+    first=$(ctl --node node2 put app/a 1 -v)
+    start_python <<END
+import distdb
+print(distdb.get("missing"))
+for event in distdb.watch("app/", $first):
+    print(event["type"], event["key"])
+END
+    eventually grep app/a printed
+    kill_node node1
+    eventually ctl --node node2 txn 'put app/b 2; delete app/a' --once change
+    start_node node1
+    ctl --node node2 put app/c 3
+    eventually grep app/c printed
+    [ "$(sort printed | xargs)" = 'None delete app/a put app/a put app/b put app/c' ]
+}
+
+@test "the CI job needs no more than its rules, and can't leave its prefix" {
+    setpriv --reuid nobody true 2>/dev/null || skip 'only root can act as other users'
+    chmod a+x "$BATS_RUN_TMPDIR"
+    # That user may not be allowed to enter the checkout.
+    mkdir programs
+    ln "$bin"/distdb{d,ctl} programs 2>/dev/null || cp "$bin"/distdb{d,ctl} programs
+    bin=$dir/programs
+    sed -n 's/allow ci /allow nobody /; /^## A CI job/,$p' "$manual/configuration.md" >page.md
+    echo '<!-- test: distdbctl put config/db/host x || test $? = 77; refute distdbctl put rollout/web/good 1 -->' >>page.md
+    pages() { echo "$dir/page.md"; }
+    extract_examples examples
+    LOGIN='setpriv --reuid nobody' DISTDB_SOCKET_MODE=0666 run_example "$dir/examples/001"
+    grep 'lacks the right write for "config/db/host"' 001.log
+}
+
+@test "Prometheus scrapes a member with the manual's settings, and loads the rules" {
+    command -v prometheus >/dev/null || skip 'prometheus is not installed'
+    start_single --metrics 0
+    port=$(sed -n 's/.*serving metrics.*:\([0-9]*\)$/\1/p' node1.log)
+    cp "$root/distdbd/alerts.yml" distdb-alerts.yml
+    echo 'global: {scrape_interval: 1s}' >prometheus.yml
+    lines_of monitoring '^rule_files' '^```' |
+        sed "s|/etc/prometheus|$dir|; s/'10.0.0.1:9101'.*'/'127.0.0.1:$port'/" >>prometheus.yml
+    address=127.$((RANDOM % 250 + 1)).$((RANDOM % 250)).20:9090
+    background prometheus --config.file prometheus.yml --storage.tsdb.path tsdb --web.listen-address "$address"
+    is_scraped() { promtool query instant "http://$address" 'up{job="distdb"}' | grep '=> 1 '; }
+    eventually is_scraped
+    curl -sf "http://$address/api/v1/rules" | grep -o DistdbNoLeader
+}
+
+@test "the table of alerts has each rule, with the critical ones in bold" {
+    diff <(awk '/- alert:/ { name = $3 } /severity:/ { print name, /critical/ }' "$root/distdbd/alerts.yml" | sort) \
+        <(awk -F '[ `|]+' '/^\| `Distdb/ { print $2, $3 ~ /^\*\*/ }' "$manual/monitoring.md" | sort)
+}
