@@ -11,8 +11,11 @@ registered() {
     [ "$(distdbctl list services/web/ --count)" = "$1" ]
 }
 
+# Each answer has one of the addresses, so this asks often enough to get them all.
 in_dns() {
-    [ "$(dig @127.0.0.1 -p 8600 +short web.service.distdb | grep -c "^$network")" = "$1" ]
+    local names
+    mapfile -t names < <(printf 'web.service.distdb\n%.0s' {1..200})
+    [ "$(dig @127.0.0.1 -p 8600 +short "${names[@]}" | sort -u | grep -c "^$network")" = "$1" ]
 }
 
 explains() {

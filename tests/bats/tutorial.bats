@@ -6,6 +6,9 @@ load examples
 
 tutorial=$root/distdbctl/manual/tutorial.md
 
+# The good change restarts nine services in turn, and each drains and proves itself for 8 s.
+export BATS_TEST_TIMEOUT=$((BATS_TEST_TIMEOUT + 120))
+
 prepare() {
     # shellcheck disable=SC2016  # The examples' shell expands the variable.
     sed '/^## Part 2/a <!-- test: machines 10.0.0.; source "$root/tests/bats/tutorial.bash" -->' \
