@@ -109,3 +109,12 @@ END
     diff <(awk '/- alert:/ { name = $3 } /severity:/ { print name, /critical/ }' "$root/distdbd/alerts.yml" | sort) \
         <(awk -F '[ `|]+' '/^\| `Distdb/ { print $2, $3 ~ /^\*\*/ }' "$manual/monitoring.md" | sort)
 }
+
+@test "each message that distdb-trouble(7) quotes is in the programs" {
+    # Between two `...`, or around a semicolon, the text is that of one string.
+    sed -n '/^```text/,/^```$/ { /^`/!p }; s/^| `\([^`]*\)`.*/\1/p' "$manual/trouble.md" |
+        sed 's/\.\.\.\|; /\n/g' | grep . >quoted
+    [ "$(wc -l <quoted)" -ge 30 ]
+    cat "$bin"/distdb{d,ctl} | grep -aoFf quoted | sort -u >found
+    sort -u quoted | diff - found
+}
