@@ -124,6 +124,12 @@ maintain() {
     done
 }
 
+@test "the manual's command shows the changelog before the package is installed" {
+    cd "$built"
+    sed -n '/^dpkg-deb --fsys/,/less$/ { s/ | less$//; p }' "$root/distdbctl/manual/upgrading.md" |
+        bash | cmp - "$root/distdbd/CHANGELOG.md"
+}
+
 @test "installing makes the user, the directories and settings to edit, and starts nothing" {
     maintain postinst configure ''
     diff - calls <<'END'
