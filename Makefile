@@ -98,9 +98,9 @@ test: ## run the Rust tests and the shell tests; PART=all runs every seed of the
 	    tests/run.sh $$((($(JOBS) + 1) / 2)) $(BATS) $(SHELL_TESTS)
 
 # Cargo writes distdbd.d beside a fully optimized binary: that one is kept, and brought up to date.
-cluster: ## start N=3 nodes under ./run, from a quick build unless `make build` has run; ETCD=1 adds gateways
+cluster: ## start N=3 nodes under ./run, from a quick build unless `make build` has run; LAB=broadcast|causal|raft; ETCD=1 adds gateways
 	@$(MAKE) --no-print-directory $(if $(wildcard $(RELEASE)/distdbd.d),build,build-quick)
-	@DISTDB_BIN=$(RELEASE) ETCD=$(GATEWAY) tests/cluster.sh start $(N)
+	@DISTDB_BIN=$(RELEASE) ETCD=$(GATEWAY) LAB="$(filter-out all,$(LAB))" tests/cluster.sh start $(N)
 
 cluster-stop: ## stop the nodes that `make cluster` started
 	@tests/cluster.sh stop

@@ -3,7 +3,7 @@
 #   tests/cluster.sh start [N]   N nodes (3), each below RUN/NAME; running ones are left alone
 #   tests/cluster.sh stop        stops only those nodes
 # DISTDB_BIN is where the binaries are; RUN is $DISTDB_RUN, or ./run.
-# With ETCD=1, each node gets a gateway for etcd's clients.
+# With ETCD=1, each node gets a gateway for etcd's clients. LAB is the mode of a new cluster.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -91,10 +91,20 @@ launch() {
 
 # The node is restarted, because `explain` warns of a member that keeps --bootstrap.
 create_cluster() {
-    launch "$1" --bootstrap
+    local mode=${LAB:-${DISTDB_MODE:-raft}}
+    echo "$mode" >"$run/mode"
+    launch "$1" --bootstrap --mode "$mode"
     kill -TERM "$(<"$run/$1/pid")"
     wait "$(<"$run/$1/pid")" || die "$1 did not stop in order; its log is $run/$1/log"
     launch "$1"
+}
+
+check_mode() {
+    local mode
+    if [ -z "${LAB:-}" ] || ! compgen -G "$run/*/data/node" >/dev/null; then return; fi
+    # Earlier versions created only clusters in raft mode, and did not note that.
+    mode=$(cat "$run/mode" 2>/dev/null || echo raft)
+    [ "$mode" = "$LAB" ] || die "$run has a cluster in $mode mode; run make cluster-stop, and delete it"
 }
 
 is_live() {
@@ -236,7 +246,9 @@ main() {
     [[ $count =~ ^[1-9][0-9]{0,2}$ ]] || die "N is $count; expected 1 to 999"
     case ${1:-} in
         start)
+            [[ ${LAB:-raft} =~ ^(broadcast|causal|raft)$ ]] || die "LAB is $LAB; expected broadcast, causal or raft"
             open_run
+            check_mode
             start "$count"
             [ "${ETCD:-0}" = 0 ] || start_gateways "$count"
             describe "$count"

@@ -118,3 +118,22 @@ teardown() {
     expect 1 cluster start many
     [[ $stderr == *many* ]]
 }
+
+@test "LAB chooses the mode of a new cluster, and is refused for one of another mode" {
+    for lab in broadcast causal raft; do
+        LAB=$lab expect 0 cluster start 2
+        [ "$(ctl --node node2 call status | jq -r ".result.modes[0].mode")" = $lab ]
+        cluster stop
+        for other in broadcast causal raft; do
+            [ $other != $lab ] || continue
+            LAB=$other expect 1 cluster start 2
+            [[ $stderr == *"in $lab mode"* ]]
+        done
+        expect 0 cluster start 2
+        [ "$(ctl --node node1 call status | jq -r ".result.modes[0].mode")" = $lab ]
+        cluster stop
+        rm -r run
+    done
+    LAB=paxos expect 1 cluster start
+    [[ $stderr == *'expected broadcast, causal or raft'* ]]
+}
