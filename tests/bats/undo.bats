@@ -133,3 +133,18 @@ lease_of() {
     expect 3 ctl import <(printf '{"key":"env/%s","value":"1"}\n' A A Z)
     expect 1 ctl get env/Z
 }
+
+@test "revert names the revision to use if it has none, or that of the delete" {
+    ctl put other v
+    last=$(ctl put k precious -v)
+    ctl put other w
+    ctl delete k
+    deleted=$(ctl history k | tail -n 1 | cut -f 1)
+    expect 2 ctl revert k
+    [[ $stderr == *"distdbctl revert k $last"* ]]
+    expect 0 ctl revert k "$deleted"
+    [[ $stderr == *'nothing to change'*"distdbctl revert k $last"* ]]
+    expect 1 ctl get k
+    expect 2 ctl revert never
+    [[ $stderr == *'--rev or --at'* ]]
+}

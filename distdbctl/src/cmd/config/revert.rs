@@ -1,7 +1,8 @@
 //! `revert`: writes the old values of keys again.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
+use std::time::Duration;
 
 use clap::Args as ClapArgs;
 use common::identity::LeaseId;
@@ -25,6 +26,9 @@ use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
+use crate::term::quoting::quoted;
+
+const ADVICE_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct RevertArgs {
@@ -59,7 +63,11 @@ pub(crate) fn revert(
         }
         _ => {
             let error = CliError::usage("expected KEY REVISION, or --prefix PREFIX REVISION");
-            return Err(error.with_hint("--rev or --at may stand for REVISION"));
+            let is_only_key = words.len() == 1 && args.when.moment().is_none();
+            let advice =
+                args.key.as_ref().filter(|_| is_only_key).and_then(|it| advise(globals, it));
+            let usual = || "--rev or --at may stand for REVISION".to_owned();
+            return Err(error.with_hint(advice.unwrap_or_else(usual)));
         }
     };
     let client = &mut CliNodeClient::new(globals)?;
@@ -68,6 +76,20 @@ pub(crate) fn revert(
     } else {
         one(client, &arguments::key(name)?, at, args, output)
     }
+}
+
+/// For a command without a revision. Its error must not wait for a node.
+fn advise(globals: &GlobalFlags, name: &OsStr) -> Option<String> {
+    let timeout = globals.timeout.min(ADVICE_TIME_MAX);
+    let mut client =
+        CliNodeClient::new(&GlobalFlags { timeout, quiet: true, ..globals.clone() }).ok()?;
+    how_to_undo(&mut client, &arguments::key(name).ok()?)
+}
+
+fn how_to_undo(client: &mut CliNodeClient, key: &Key) -> Option<String> {
+    let revision = log::previous_put(client, key)?;
+    let key = quoted(key.as_str().as_ref());
+    Some(format!("to undo its last change, run distdbctl revert {key} {revision}"))
 }
 
 fn all(
@@ -143,7 +165,8 @@ fn one(
         (None, Some(_)) => Some(format!("{key} did not exist then, so reverting deletes it")),
         (None, None) => {
             refuse_prefix(client, key, at)?;
-            Some(format!("nothing to change: {key} does not exist, and did not exist then"))
+            let advice = how_to_undo(client, key).map(|it| format!("; {it}")).unwrap_or_default();
+            Some(format!("nothing to change: {key} does not exist, and did not exist then{advice}"))
         }
     };
     let change = prefix_update::difference(key, now.as_ref(), wanted.as_ref());

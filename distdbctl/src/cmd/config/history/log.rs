@@ -84,6 +84,13 @@ pub(crate) fn print(
     Ok(CliExitCode::DONE)
 }
 
+/// The revision of the value that the last change of a key has replaced, if the history shows one.
+pub(crate) fn previous_put(client: &mut CliNodeClient, key: &Key) -> Option<u64> {
+    let (_, rows) = of_key(client, key, 2).ok()?;
+    let previous = &rows.iter().nth_back(1)?.version;
+    (previous.kind == EventKind::Put).then_some(previous.revision)
+}
+
 pub(super) fn cut_at(floor: u64) -> Option<String> {
     (floor > 1)
         .then(|| format!("history begins at revision {floor}; earlier changes were compacted"))
