@@ -73,7 +73,9 @@ impl RaftMode {
         status.agents = self.replica.presence().count();
         status.clock_set_back = state.history.set_back();
         let events = self.replica.config().keeping.events;
-        status.history_limits = Some(HistoryLimits::new(events, self.replica.history_bytes_max()));
+        let bytes = self.replica.history_bytes_max();
+        let is_full = state.history.len() as u64 >= events || state.history.bytes() > bytes;
+        status.history_limits = is_full.then(|| HistoryLimits::new(events, bytes));
         let held_back_by = self.replica.upgrade().held_back_by;
         status.raft = Some(RaftStatus {
             floor: state.history.floor(),

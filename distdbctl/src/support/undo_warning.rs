@@ -65,13 +65,13 @@ fn is_beyond_history(client: &mut CliNodeClient, deleted: u64, revision: u64) ->
     while deadline.remaining() > LOOK_PAUSE {
         let line = client.call_once(&Call::new(Request::Status), deadline).ok()?;
         let status: Status = decode::result(&line).ok()?;
-        let limits = status.history_limits?;
+        let limits = status.history_limits;
         let raft = status.raft?;
-        if deleted >= limits.events || raft.floor >= revision {
+        if raft.floor >= revision || limits.is_some_and(|it| deleted >= it.events) {
             return Some(true);
         }
         // Only the compaction shows how large the deleted values were.
-        if status.revision >= revision && raft.history_bytes <= limits.bytes {
+        if status.revision >= revision && limits.is_none_or(|it| raft.history_bytes <= it.bytes) {
             return Some(false);
         }
         thread::sleep(LOOK_PAUSE);

@@ -134,7 +134,7 @@ pub struct Status {
     /// The last time that the times in history go backwards by more than 10 s, if they do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_set_back: Option<ClockSetBack>,
-    /// How much history is kept while this node leads.
+    /// This node's limits for the history, if that has reached one of them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_limits: Option<HistoryLimits>,
 }
