@@ -14,7 +14,10 @@ pub(super) fn first_state(
     let halt = view.halt().map(|it| it.describe_halt(name));
     let has_repair = halt.is_none() && usable(current.variables.clone()).is_ok();
     match view.good.as_ref().filter(|it| it.variables.is_ok()) {
-        Some(good) if good.is_same_as(&current) => (current, None),
+        // A count of crashes names the state by the revision of that record.
+        Some(good) if good.is_same_as(&current) => {
+            (PrefixState { revision: good.revision, ..current }, None)
+        }
         Some(good) if has_repair && crashes.is_some_and(|it| it.is_loop_of(good)) => {
             let note =
                 format!("revision {} keeps crashing here; using the current keys", good.revision);
