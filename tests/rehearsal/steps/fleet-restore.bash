@@ -8,11 +8,11 @@ BALANCER=84
 # Six times the TTL of a registration.
 ENROLMENT_DELAY_SECONDS=60
 
-# page_lines PAGE PATTERN: the example of the manual in which a line matches, with our addresses.
+# page_lines PAGE PATTERN: the example of the manual in which a line matches, for our machines.
 page_lines() {
     awk -v pattern="$2" '/^```/ { if (is_found) exit; block = ""; next }
         { block = block $0 "\n" } $0 ~ pattern { is_found = 1 } END { printf "%s", block }' \
-        "$here/../../distdbctl/manual/$1.md" | sed "s/10\.0\.0\./$NET.8/g"
+        "$here/../../distdbctl/manual/$1.md" | sed "s/10\.0\.0\./$NET.8/g; s/db1/machine81/g"
 }
 
 # follow_tutorial PATTERN MACHINE...
