@@ -19,6 +19,10 @@
 //!       ├── candidate, or member ─────────────▶│ waits, or joins
 //! ```
 //!
+//! Of the initial members, the first in alphabetical order that runs without `--observer` creates
+//! the cluster. A node waits while its seeds lead to two clusters that know its secret. Even a
+//! waiting node stores its key, so a machine image must not contain a data directory.
+//!
 //! # Invariants
 //!
 //! - Of two candidates with a common seed, at least one sees the other, as in Dekker's algorithm.
@@ -27,6 +31,8 @@
 //! # Not done
 //!
 //! - A seed forgets the candidates when it restarts. That matters only if they are not seeds.
+//!   So seeds may restart before they have joined if the cluster is created on a seed that keeps
+//!   its data and, with `--initial-members`, is in that list.
 
 mod discovery_round;
 mod wait_reason;

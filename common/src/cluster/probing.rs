@@ -2,6 +2,10 @@
 //! follows SWIM (Das, Gupta, Motivala 2002) and Lifeguard (Dadgar, Phillips, Currey 2018), and
 //! replaces the heartbeats between all pairs from cluster version 2 on, above three members.
 //!
+//! The SWIM crate `foca` does not fit. It keeps its own member list, with one verdict for the whole
+//! cluster, and probes one member per period. distdb needs permanent ids, a verdict for each link,
+//! Raft's traffic to count as a heartbeat, and frequent probes of chosen peers.
+//!
 //! # The rules
 //!
 //! 1. **Silence counts only while a question is open.** A probe is a question. It is repeated at

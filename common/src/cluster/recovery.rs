@@ -10,6 +10,9 @@
 //!    may be running, however slow it is.
 //! 3. The survivor is the node whose log would win an election (Raft §5.4.1), voter or not. Among
 //!    equal summaries the first name wins, so that all machines come to the same plan.
+//!
+//! A plan counts a member's causal writes only while that member runs, because the survey has them
+//! and a log summary does not.
 
 pub(crate) mod election_forecast;
 #[cfg(test)]

@@ -1,4 +1,7 @@
 //! Checks the free disk space for a node's inputs, and for the records that it adds on its own.
+//!
+//! On a nearly full disk, a write fails with `quota`. In the first second, it may fail with
+//! `overloaded` instead.
 
 use std::io;
 use std::time::Duration;

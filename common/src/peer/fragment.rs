@@ -2,6 +2,14 @@
 //!
 //! The payload of a [`Kind::Fragment`] is one byte, which is 1 in the last fragment and otherwise 0,
 //! and then the next bytes of the long frame. A link carries one fragmented frame at a time.
+//!
+//! A transfer is not resumed: a new leader or feeder sends an unfinished entry from its start, as
+//! does the leader when it promotes an observer. A member that has just connected confirms reads
+//! only after its first batch of entries.
+//!
+//! Version 0.2.0 sends a large value in one piece. On the leader or on the member behind a slow
+//! link, that can stall the member. As a former leader, it can delay an election until its queued
+//! messages have arrived.
 
 use crate::peer::frame::{self, FrameError, Kind, LENGTH_BYTES};
 use crate::sizes::FRAME_BYTES_MAX;

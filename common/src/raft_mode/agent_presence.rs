@@ -9,6 +9,9 @@
 //! 4. A member that is cut off may still serve its agents. So these are not replaced until it has
 //!    returned, has been removed, or is known not to run.
 //!
+//! Members before 0.5.0 send no reports. While one runs, the counts of agents are missing, and an
+//! agent's state may be `unknown`.
+//!
 //! # Not done
 //!
 //! - Departures are not saved. After a restart, a node knows only the last renewal of an agent that

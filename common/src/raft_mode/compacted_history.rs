@@ -2,6 +2,8 @@
 //!
 //! It is a clone of the state from before each compaction, so the replicated state, its quota and
 //! its snapshots don't depend on local readers. New reads never see it.
+//!
+//! A reader may be behind by half of `--history-size` in later changes, within the limits below.
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -2,6 +2,9 @@
 //!
 //! The answers about members, modes and versions have a field `changed`. The other released answers
 //! can't get one, so it is added here, by comparing with a read before the command.
+//!
+//! That read may add half of `--timeout`, and the field is missing if it fails. Two commands that
+//! run at once may both report the change. A `mode set` that had to be sent again reports one, too.
 
 use clap::Args as ClapArgs;
 use common::ops::access::AccessRules;

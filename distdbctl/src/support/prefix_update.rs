@@ -1,4 +1,6 @@
 //! Changes the keys with a prefix to a wanted state in one transaction, for `apply` and `revert`.
+//!
+//! The whole update must fit into a line of 4 MiB, in which each key takes about 35 further bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

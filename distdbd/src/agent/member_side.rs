@@ -5,6 +5,11 @@
 //!  client ── socket ── stream.rs ─┴─ tunnel.rs ─┴─ stream.rs ── agent_clients.rs ──┘
 //!                        agent          (TLS)        member
 //! ```
+//!
+//! While an agent is connected, its enrolment is renewed eight times in its `--forget-after`, and
+//! at least once an hour, so its `seen` time may be that old. Each renewal is a log entry, and
+//! normally replaces the secret that a member proves if the agent has missed a change of keys. Time
+//! in which the cluster has no connection left for an agent does not count towards its expiry.
 
 use std::io;
 use std::sync::Arc;

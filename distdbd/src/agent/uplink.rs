@@ -2,6 +2,16 @@
 //!
 //! It leaves a silent member at once. It leaves one that is not fresh, or is full, only for a better
 //! one, so an election or a lost majority breaks no connection.
+//!
+//! With the default election timeout, the agent moves:
+//!
+//! - at once, if its member stops, crashes or is removed;
+//! - after 2.5 s of silence: one beat, plus 1.5 times the agent's `--election-timeout`;
+//! - after about a second, if its member has no leader, lags or is stalled, and another is ready.
+//!   Otherwise it stays, so that stale reads and the other modes keep working. A member that has
+//!   lost its leader, but reaches a majority, first waits two election timeouts for a new one;
+//! - after about two seconds, if its member has no connection left for its role, and another can
+//!   take all its clients.
 
 use std::sync::Arc;
 use std::time::Duration;

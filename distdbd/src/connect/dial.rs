@@ -7,6 +7,9 @@
 //! A member that returns dials by itself. So while there is a leader, absent non-voters are dialled
 //! rarely. The exception is for `distdbd recover`, which listens briefly for members that it does not
 //! know: the leader keeps dialling those that it has never met.
+//!
+//! A removed node that starts again exits with 0 when a member reports its removal. If the members'
+//! keys or addresses have all changed, it only finds no peers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

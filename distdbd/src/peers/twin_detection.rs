@@ -16,6 +16,10 @@
 //!
 //! Nobody may be monitoring a clone, so it keeps notifying the members, whose `health` reports it.
 //!
+//! A process that only restarts while its old connection lingers is never marked, because nothing
+//! echoes. The unmarked twin does not report that it has one. A clone is marked only if it and one
+//! member that rejects it run at least 0.4.0, and its twin at least 0.3.0.
+//!
 //! # Invariants
 //!
 //! - A process is refused as a twin only if it ran both before and after another process

@@ -13,6 +13,8 @@
 //! A poll is an `Append` without entries. At version 1, each observer gets one at each heartbeat,
 //! since it has no other contact with the leader. From version 2 on, [`super::heartbeat_relay`] is
 //! that contact, and the number of polls does not depend on the number of observers.
+//!
+//! At version 1, the leader itself takes over an observer if either end is slow.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -3,6 +3,9 @@
 //! A member sends its profile to the leader for as long as the configuration has another. A voter
 //! in the preferred zone volunteers to lead: only it knows whom it reaches, and whether it has just
 //! left the leadership because of its disk.
+//!
+//! It volunteers only once the leader has led for five election timeouts, so a `member transfer`
+//! out of the zone lasts at least that long.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! What a node remembers between the pages of a list: its revision, and its sorted rows.
+//!
+//! The sorted rows are kept from the second page on. So unless a scan is sorted by key, its first
+//! two pages take time proportional to the whole range.
 
 use std::collections::VecDeque;
 use std::ops::RangeBounds;

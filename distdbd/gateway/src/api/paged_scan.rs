@@ -1,4 +1,6 @@
 //! Joins the pages of a scan into one answer, within the memory budget.
+//!
+//! A list that seems to exceed the limit of a call is measured first, without keeping its data.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,7 @@
 //! etcd's Snapshot call. It streams a distdb backup, which ends as etcd's clients expect.
+//!
+//! There is no bbolt file. The size is unknown in advance, because the backup is compressed while
+//! it is sent.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Transactions. Each is one `transact`, so it is atomic.
+//!
+//! Even one that only reads needs a majority, because the daemon has only linearizable
+//! transactions.
 
 use common::ops::compare::{Relation, Target};
 use common::ops::request::Request;

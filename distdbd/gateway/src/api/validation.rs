@@ -1,4 +1,7 @@
 //! Rejects the requests that etcd rejects without looking at its keys.
+//!
+//! The daemon checks the rest afterwards, so a request with several errors may get another one than
+//! from etcd.
 
 use std::collections::BTreeSet;
 

@@ -4,6 +4,8 @@
 //! has the calls that were ready in the same round of the runtime. A call that is alone, or whose
 //! batch is refused because of one of its parts, makes a request of its own.
 //! A batch has the calls of only one etcd user, whose permissions apply to all of it.
+//!
+//! The daemon therefore counts fewer requests than `distdb_etcd_calls_total`.
 
 use std::collections::BTreeMap;
 use std::mem::take;

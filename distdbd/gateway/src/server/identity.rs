@@ -1,4 +1,6 @@
 //! Finds out who a client is, from its token or its certificate.
+//!
+//! An open stream keeps its identity while it is idle.
 
 use std::collections::HashMap;
 use std::ops::RangeInclusive;

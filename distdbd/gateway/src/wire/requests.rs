@@ -1,4 +1,7 @@
 //! Reads the messages of a call from its body.
+//!
+//! Unread messages have no common budget: only the windows of HTTP/2 in `server.rs` limit them, for
+//! each stream and each connection. A short one takes about 300 bytes.
 
 use std::future::poll_fn;
 use std::io::Read;

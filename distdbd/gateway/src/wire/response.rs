@@ -1,4 +1,6 @@
 //! Responses in gRPC and in JSON: their headers, messages and errors.
+//!
+//! They are never compressed, because one thread serves all clients.
 
 use std::convert::Infallible;
 use std::pin::Pin;

@@ -1,5 +1,8 @@
 //! Notices that an older copy has replaced a file that this process has written. A segment's length
 //! never changes, and `cp` keeps the inode, so only the content shows that.
+//!
+//! Only samples of its own writes are read back. So other changes inside a file can go unnoticed,
+//! as can a copy that lacks only the last second of writes.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

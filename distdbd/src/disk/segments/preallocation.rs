@@ -3,6 +3,9 @@
 //! Other threads reserve the space, because the file system may hang. The loop waits for them only
 //! as long as a refusal may take. After that it assumes success, and the log writer waits instead.
 //! If the disk is full after all, the writer fails before anything in the segment is acknowledged.
+//!
+//! The node then exits with 71. If the disk was already full when it hung, the loop waits until it
+//! responds.
 
 use std::fs::File;
 use std::io;

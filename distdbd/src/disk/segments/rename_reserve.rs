@@ -1,5 +1,8 @@
 //! Space for the rename of a new segment. The node counts on a segment once its space is reserved,
 //! but the log writer names it later, and on ext4 and XFS a new name may need free blocks.
+//!
+//! The node still exits with 71 if another program takes the last free blocks just before the
+//! rename.
 
 use std::fs::{self, File};
 use std::io;

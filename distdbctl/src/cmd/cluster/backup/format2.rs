@@ -13,6 +13,17 @@
 //! files, if this user may read them. The daemon is asked for the holder of each name, so a wrong
 //! name does no harm.
 //!
+//! Beside the keys in raft mode and the mode of each prefix, the backup holds:
+//!
+//! - The history that the daemon still has, except for prefixes that have left raft mode. Authors
+//!   appear as `UID@unknown`. Changes at the compaction revision have no previous value. The daemon
+//!   is slow to read a revision that changed thousands of keys.
+//! - The ids and remaining times of leases. That of a `--ttl` key runs on if the key is deleted.
+//! - Each lock's first holder and token. It is exclusive unless the files show that it is shared.
+//!   New tokens are higher than all old ones, and that of a released lock fences no write.
+//! - This node's copy of the other modes, with counters, sets and up to 2 MiB of siblings per key.
+//!   Values that a resolver such as `lww` hides are dropped.
+//!
 //! # Not done
 //!
 //! - Keys in causal and broadcast mode are each as of their page. A note says so if it matters.

@@ -3,6 +3,9 @@
 //! Two processes may want the same key. The newer one replaces the other's entry once; after that,
 //! each only fills the key if it is free. The entry of a killed process is replaced at once. The
 //! entry of a running one is replaced after a trial period, and restored when the newer one exits.
+//!
+//! It is restored only if both share a machine and a network namespace (see `lease_marker`), and
+//! then also when the newer one's check fails.
 
 use std::io::PipeWriter;
 use std::sync::mpsc::{Receiver, Sender};

@@ -2,6 +2,8 @@
 //!
 //! A right one saves its next login the bcrypt, but the daemon still judges that login. A wrong one
 //! is no new guess.
+//!
+//! So repeating a refused password does not count as a failed login, until users or roles change.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;

@@ -1,4 +1,8 @@
 //! One watch of a client: its parameters and its position.
+//!
+//! A response has the events of one revision, so that a backlog never exceeds the client's limit
+//! for a message. A key has at most one event per revision, because history keeps one change for
+//! each.
 
 use std::sync::Arc;
 
