@@ -17,6 +17,7 @@
 
 mod assignment;
 pub(crate) mod flags;
+mod free_items;
 mod idle_worker;
 mod job;
 mod position;
@@ -61,6 +62,9 @@ pub(crate) fn queue(
 /// The value of `taken/ID` while a failed item waits for its next try.
 const DELAYED: &str = "--retry-after";
 
+/// Ids have leading zeros, so that they sort as their numbers do.
+const ID_DIGITS: usize = 12;
+
 /// The keys of a queue.
 struct QueueKeys {
     prefix: String,
@@ -84,6 +88,11 @@ impl QueueKeys {
         Range { prefix: format!("{}{part}", self.prefix), ..Range::new() }
     }
 
+    /// The part to which a key of this queue belongs, such as `items/`.
+    fn part<'a>(&self, key: &'a Key) -> Option<&'a str> {
+        key.as_str().strip_prefix(&self.prefix)?.split_inclusive('/').next()
+    }
+
     /// The id in the key of an item. Those of the other parts are as long.
     fn id<'a>(&self, key: &'a Key) -> &'a str {
         &key.as_str()[self.prefix.len() + "items/".len()..]
@@ -92,7 +101,11 @@ impl QueueKeys {
     /// An id that sorts after all earlier ones.
     fn next_id(&self, client: &mut CliNodeClient) -> Result<String, CliError> {
         let count: Count = client.call(&Request::Incr(Incr::new(self.key("last", ""))))?;
-        Ok(format!("{:012}", count.value))
+        Ok(Self::id_of(count.value))
+    }
+
+    fn id_of(number: i64) -> String {
+        format!("{number:0ID_DIGITS$}")
     }
 
     /// The values of a part, by id.

@@ -1,0 +1,209 @@
+//! Finds the oldest free items of a queue, without listing the delayed ones among them.
+//!
+//! A free item has `items/ID` but no `taken/ID`. A node counts a range of keys without visiting
+//! them, so a range of ids with as many items as `taken/` keys is skipped. Any other range is
+//! halved until it is worth listing.
+
+use common::key::Key;
+use common::ops::failure::ErrorCode;
+use common::ops::keys::{Moment, Range, Read};
+use common::ops::reply::List;
+use common::ops::request::Request;
+use common::ops::scan::{Page, Scan};
+use common::ops::span::Span;
+
+use crate::cmd::jobs::queue::{ID_DIGITS, QueueKeys};
+use crate::term::client::CliNodeClient;
+use crate::term::error::{CliError, CliErrorCode};
+
+/// So many taken items are listed for each free one. That costs as much as a few more halvings.
+const LISTED_MAX: u64 = 48;
+
+/// The keys of up to `wanted` free items, oldest first, at `revision` if it is still kept.
+pub(super) fn oldest(
+    client: &mut CliNodeClient,
+    queue: &QueueKeys,
+    revision: Option<u64>,
+    wanted: usize,
+) -> Result<Vec<Key>, CliError> {
+    let mut search = FreeItemSearch { client, queue, revision, wanted, found: Vec::new() };
+    match search.run() {
+        // Lists at different revisions cost a lost claim at worst.
+        Err(error) if error.code == CliErrorCode::Node(ErrorCode::Compacted) => {
+            search.revision = None;
+            search.found.clear();
+            search.run()?;
+        }
+        outcome => outcome?,
+    }
+    Ok(search.found)
+}
+
+struct FreeItemSearch<'a> {
+    client: &'a mut CliNodeClient,
+    queue: &'a QueueKeys,
+    revision: Option<u64>,
+    wanted: usize,
+    found: Vec<Key>,
+}
+
+/// The ids from `start` up to, but not including, `end`.
+#[derive(Default)]
+struct IdRange {
+    start: String,
+    end: Option<String>,
+}
+
+/// The number of keys in a range of ids.
+#[derive(Clone, Copy)]
+struct KeyCounts {
+    items: u64,
+    taken: u64,
+}
+
+impl FreeItemSearch<'_> {
+    fn run(&mut self) -> Result<(), CliError> {
+        let all = self.range("taken/", &IdRange::default());
+        let head: List =
+            self.client.call(&Request::List(Range { limit: Some(LISTED_MAX), ..all }))?;
+        let next = head.next.map(|key| self.queue.id(&key).to_owned());
+        let taken: Vec<_> = head.items.into_iter().map(|it| it.key).collect();
+        self.list_except(&IdRange { start: String::new(), end: next.clone() }, &taken)?;
+        let Some(start) = next.filter(|_| self.missing() > 0) else { return Ok(()) };
+        let Some(end) = self.end_of_taken()? else {
+            return self.list(&IdRange { start, end: None });
+        };
+        let among_taken = IdRange { start, end: Some(end.clone()) };
+        let counts = self.counts(&among_taken)?;
+        self.search(&among_taken, counts)?;
+        self.list_except(&IdRange { start: end, end: None }, &[])
+    }
+
+    /// The id after the last taken one; `None` if counts can't be used.
+    fn end_of_taken(&mut self) -> Result<Option<String>, CliError> {
+        // Counts at different revisions can't be compared.
+        if self.revision.is_none() {
+            return Ok(None);
+        }
+        let mut scan = Scan::new(Span::prefix(&self.queue.range("taken/").prefix));
+        scan.descending = true;
+        scan.limit = 1;
+        scan.keys_only = true;
+        scan.revision = self.revision;
+        scan.read = Some(Read::Session);
+        scan.min_revision = self.revision;
+        let page: Page = match self.client.call(&Request::Scan(scan)) {
+            // A daemon of 0.2.0 has no scans.
+            Err(CliError { code: CliErrorCode::Node(ErrorCode::UnknownOp), .. }) => {
+                return Ok(None);
+            }
+            outcome => outcome?,
+        };
+        let last = page.items.first().and_then(|it| number_of(self.queue.id(&it.key)));
+        Ok(last.map(|it| QueueKeys::id_of(it + 1)).filter(|it| it.len() == ID_DIGITS))
+    }
+
+    /// Each call halves the range, so there are at most 40 levels.
+    fn search(&mut self, ids: &IdRange, counts: KeyCounts) -> Result<(), CliError> {
+        if self.missing() == 0 || self.is_all_taken(ids, counts)? {
+            return Ok(());
+        }
+        let gain = counts.items.saturating_sub(counts.taken).clamp(1, self.missing() as u64);
+        let is_worth_listing = counts.taken <= gain * LISTED_MAX;
+        let Some((older, newer)) = ids.halves().filter(|_| !is_worth_listing) else {
+            return self.list(ids);
+        };
+        let of_older = self.counts(&older)?;
+        let of_newer = KeyCounts {
+            items: counts.items.saturating_sub(of_older.items),
+            taken: counts.taken.saturating_sub(of_older.taken),
+        };
+        self.search(&older, of_older)?;
+        self.search(&newer, of_newer)
+    }
+
+    fn is_all_taken(&mut self, ids: &IdRange, counts: KeyCounts) -> Result<bool, CliError> {
+        // If somebody deletes only `items/ID` of a delayed item, its `taken/ID` makes up for a free
+        // item. The `tries/ID` that it has also left behind shows that.
+        Ok(counts.items == counts.taken && self.count("tries/", ids)? <= counts.items)
+    }
+
+    fn list(&mut self, ids: &IdRange) -> Result<(), CliError> {
+        let taken = self.keys(self.range("taken/", ids))?;
+        self.list_except(ids, &taken)
+    }
+
+    /// Adds the items of a range that have none of these keys, which are in order.
+    fn list_except(&mut self, ids: &IdRange, taken: &[Key]) -> Result<(), CliError> {
+        let missing = self.missing();
+        if missing == 0 {
+            return Ok(());
+        }
+        let limit = Some((taken.len() + missing) as u64);
+        let items = self.keys(Range { limit, ..self.range("items/", ids) })?;
+        let queue = self.queue;
+        let is_free =
+            |key: &Key| taken.binary_search_by_key(&queue.id(key), |it| queue.id(it)).is_err();
+        self.found.extend(items.into_iter().filter(is_free).take(missing));
+        Ok(())
+    }
+
+    fn missing(&self) -> usize {
+        self.wanted - self.found.len()
+    }
+
+    fn counts(&mut self, ids: &IdRange) -> Result<KeyCounts, CliError> {
+        let items = self.count("items/", ids)?;
+        let taken = self.count("taken/", ids)?;
+        Ok(KeyCounts { items, taken })
+    }
+
+    fn count(&mut self, part: &str, ids: &IdRange) -> Result<u64, CliError> {
+        let range = Range { count_only: true, ..self.range(part, ids) };
+        Ok(self.client.call::<List>(&Request::List(range))?.count)
+    }
+
+    fn keys(&mut self, range: Range) -> Result<Vec<Key>, CliError> {
+        let mut keys = Vec::new();
+        self.client.pages(Request::List(range), |_, page: List| {
+            keys.extend(page.items.into_iter().map(|it| it.key));
+            Ok(())
+        })?;
+        Ok(keys)
+    }
+
+    fn range(&self, part: &str, ids: &IdRange) -> Range {
+        let all = self.queue.range(part);
+        Range {
+            start: Some(format!("{}{}", all.prefix, ids.start)),
+            end: ids.end.as_ref().map(|end| format!("{}{end}", all.prefix)),
+            keys_only: true,
+            at: self.revision.map(Moment::Revision),
+            // A node that has the revision need not ask the leader.
+            read: self.revision.map(|_| Read::Session),
+            min_revision: self.revision,
+            ..all
+        }
+    }
+}
+
+impl IdRange {
+    fn halves(&self) -> Option<(Self, Self)> {
+        let start = number_of(&self.start)?;
+        let end = number_of(self.end.as_ref()?)?;
+        let middle = start.midpoint(end);
+        if middle <= start {
+            return None;
+        }
+        let middle = QueueKeys::id_of(middle);
+        let older = Self { start: self.start.clone(), end: Some(middle.clone()) };
+        let newer = Self { start: middle, end: self.end.clone() };
+        Some((older, newer))
+    }
+}
+
+/// `None` for an id that `push` would not give out, which may not sort as its number does.
+fn number_of(id: &str) -> Option<i64> {
+    let is_regular = id.len() == ID_DIGITS && id.bytes().all(|it| it.is_ascii_digit());
+    id.parse().ok().filter(|_| is_regular)
+}
