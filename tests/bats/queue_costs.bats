@@ -40,6 +40,43 @@ bytes_of_take() {
     wc -c <answers
 }
 
+reads() {
+    ctl metrics | awk '$1 == "distdb_read_duration_seconds_count" { print $2 }'
+}
+
+has_sleepers() {
+    [ "$(ctl list queue/jobs/sleep/ --count)" = "$1" ]
+}
+
+# Whether nobody has read for longer than a worker watches the one ahead of it.
+is_quiet() {
+    local count
+    count=$(reads)
+    [ "$count" = "${last_reads:-}" ] || last_reads=$count last_read_at=$(now_ms)
+    has_passed "$last_read_at" 2500
+}
+
+# Starts workers until there are so many, and waits until the queue is quiet.
+grow_to() {
+    while [ ${#helpers[@]} -lt "$1" ]; do
+        job queue take jobs --loop -- sh -c 'echo "$DISTDB_ITEM" >>done'
+    done
+    eventually has_sleepers "$1"
+    eventually is_quiet
+}
+
+# Sets $cost to the reads from the push of an item until the queue is quiet again.
+measure_item() {
+    local before
+    : >'done'
+    before=$(reads)
+    ctl queue push jobs a
+    eventually has_lines 'done' 1
+    eventually is_quiet
+    cost=$(($(reads) - before))
+    echo "$cost reads with ${#helpers[@]} workers"
+}
+
 @test "queue: a worker does not read the 10,000 delayed items around a free one" {
     background socat -R answers UNIX-LISTEN:relay.sock,fork "UNIX-CONNECT:$(socket node1)"
     eventually test -S relay.sock
@@ -83,4 +120,46 @@ bytes_of_take() {
     for part in items taken; do ctl put queue/jobs/$part/y a; done
     remove taken 150
     [ "$(take_all)" = 150 ]
+}
+
+@test "queue: an item causes at most twice the reads among 200 idle workers as among 20" {
+    grow_to 20
+    measure_item
+    limit=$((2 * cost))
+    [ "$limit" -gt 0 ]
+    grow_to 200
+    # On a slow machine, the first in line may need so long that the others step in.
+    for _ in 1 2 3; do
+        measure_item
+        [ "$cost" -gt "$limit" ] || break
+    done
+    [ "$cost" -le "$limit" ]
+}
+
+@test "queue: workers of a quiet queue write nothing, and overtake those that were killed" {
+    for count in 1 2 3 4; do
+        job queue take jobs --loop -- sh -c 'echo "$DISTDB_ITEM" >>done'
+        eventually has_sleepers "$count"
+    done
+    before=$(of node1 status revision)
+    eventually is_quiet
+    [ "$(of node1 status revision)" = "$before" ]
+    kill -KILL "${helpers[@]:0:3}"
+    measure_item
+    has_sleepers 1
+}
+
+@test "queue: workers of a quiet queue notice the end of a delay, a burst, and a deleted queue" {
+    delay 1 100
+    grow_to 5
+    : >'done'
+    remove taken 70
+    eventually has_lines 'done' 1
+    eventually is_quiet
+    store items "$(printf 'x%.0s' {1..5000})" 101 130
+    eventually has_lines 'done' 31
+    eventually is_quiet
+    ctl delete --prefix queue/jobs/
+    eventually has_sleepers 5
+    measure_item
 }

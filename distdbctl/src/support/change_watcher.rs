@@ -70,6 +70,17 @@ impl KeyChangeWatcher {
         signals: &UnixSignalReader,
         output: &CliOutputStreams,
     ) -> Result<ChangeWaitOutcome, CliError> {
+        self.wait_observing(until, signals, output, &mut |_| {})
+    }
+
+    /// Like [`Self::wait`], and shows each event to `observe`.
+    pub(crate) fn wait_observing(
+        &mut self,
+        until: Option<Instant>,
+        signals: &UnixSignalReader,
+        output: &CliOutputStreams,
+        observe: &mut dyn FnMut(&Event),
+    ) -> Result<ChangeWaitOutcome, CliError> {
         loop {
             if let Some(signal) = signals.ending() {
                 return Ok(ChangeWaitOutcome::Interrupted(signal));
@@ -77,7 +88,7 @@ impl KeyChangeWatcher {
             if signals.has_hangup() {
                 return Ok(ChangeWaitOutcome::Due);
             }
-            match self.turn() {
+            match self.turn(observe) {
                 Ok(true) => return Ok(ChangeWaitOutcome::Changed),
                 Ok(false) if until.is_some_and(|until| until <= Instant::now()) => {
                     return Ok(ChangeWaitOutcome::Due);
@@ -94,7 +105,7 @@ impl KeyChangeWatcher {
     /// Waits for a change, through outages of any length. For a thread that handles no signals.
     pub(crate) fn wait_silently(&mut self) -> Result<(), CliError> {
         loop {
-            match self.turn() {
+            match self.turn(&mut |_| {}) {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
                 Err(error) => self.rest_after(&error)?,
@@ -131,13 +142,17 @@ impl KeyChangeWatcher {
     }
 
     /// Whether something may have changed.
-    fn turn(&mut self) -> Result<bool, CliError> {
+    fn turn(&mut self, observe: &mut dyn FnMut(&Event)) -> Result<bool, CliError> {
         let mut has_changed = false;
         for count in 0.. {
             if count >= EVENTS_MAX && has_changed && self.watches.is_running() {
                 break;
             }
-            match self.client.turn(&mut self.watches, Clock::Monotonic) {
+            let outcome = self.client.turn(&mut self.watches, Clock::Monotonic);
+            if let Ok(Some(event)) = &outcome {
+                observe(event);
+            }
+            match outcome {
                 Ok(None) => break,
                 Ok(Some(Event::Changes(..) | Event::Begun(..))) => has_changed = true,
                 Ok(Some(Event::Progress(..) | Event::Behind(..) | Event::Responding)) => {}

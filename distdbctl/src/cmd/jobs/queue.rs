@@ -17,6 +17,7 @@
 
 mod assignment;
 pub(crate) mod flags;
+mod followed_queue;
 mod free_items;
 mod idle_worker;
 mod job;
@@ -66,6 +67,7 @@ const DELAYED: &str = "--retry-after";
 const ID_DIGITS: usize = 12;
 
 /// The keys of a queue.
+#[derive(Clone)]
 struct QueueKeys {
     prefix: String,
 }

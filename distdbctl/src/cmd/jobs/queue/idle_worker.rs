@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use common::client::watch::Event;
 use common::key::Key;
 use common::ops::failure::ErrorCode;
 use common::ops::keys::Selection;
@@ -12,6 +13,7 @@ use common::ops::txn::TXN_OPS_MAX;
 
 use crate::cmd::jobs::queue::QueueKeys;
 use crate::cmd::jobs::queue::assignment::QueueItemsAndWaiters;
+use crate::cmd::jobs::queue::followed_queue::FollowedQueue;
 use crate::cmd::jobs::queue::position::{IdleWorkerAction, IdleWorkerPosition};
 use crate::process::signals::UnixSignalReader;
 use crate::support::change_watcher::{ChangeWaitOutcome, KeyChangeWatcher};
@@ -33,6 +35,8 @@ pub(super) struct IdleQueueWorker {
     position: Option<IdleWorkerPosition>,
     /// The watch of the whole queue. It also waits out outages.
     queue: KeyChangeWatcher,
+    /// What that watch has made of the last view, unless it has missed something.
+    followed: Option<FollowedQueue>,
     /// The watch that is used instead: of the worker ahead, and until when.
     ahead: Option<(Key, KeyChangeWatcher, Instant)>,
 }
@@ -42,7 +46,7 @@ impl IdleQueueWorker {
     pub(super) fn new(globals: &GlobalFlags, queue: &QueueKeys) -> Result<Self, CliError> {
         let key = queue.key("sleep/", &format!("{:016x}", rand::random::<u64>()));
         let queue = KeyChangeWatcher::new(globals, vec![Selection::Prefix(queue.prefix.clone())])?;
-        Ok(Self { key, position: None, queue, ahead: None })
+        Ok(Self { key, position: None, queue, followed: None, ahead: None })
     }
 
     pub(super) fn another_client(&self) -> CliNodeClient {
@@ -100,8 +104,9 @@ impl IdleQueueWorker {
         }
     }
 
-    pub(super) fn watch_queue(&mut self) {
+    pub(super) fn watch_queue(&mut self, queue: &QueueKeys, view: QueueItemsAndWaiters) {
         self.ahead = None;
+        self.followed = FollowedQueue::new(queue.clone(), view, Instant::now());
     }
 
     pub(super) fn watch_ahead(&mut self, key: Key, until: Instant) -> Result<(), CliError> {
@@ -125,8 +130,47 @@ impl IdleQueueWorker {
     ) -> Result<ChangeWaitOutcome, CliError> {
         match &mut self.ahead {
             Some((_, changes, until)) => changes.wait(Some(*until), signals, output),
-            None => self.queue.wait(None, signals, output),
+            None => self.follow_queue(signals, output),
         }
+    }
+
+    /// Plans with the followed queue, and so reads nothing while the items are for other workers.
+    fn follow_queue(
+        &mut self,
+        signals: &UnixSignalReader,
+        output: &CliOutputStreams,
+    ) -> Result<ChangeWaitOutcome, CliError> {
+        let mut until = None;
+        loop {
+            let followed = &mut self.followed;
+            let outcome = self.queue.wait_observing(until, signals, output, &mut |event| {
+                if let Event::Changes(_, changes) = event {
+                    let before = followed.take().filter(|_| changes.mode.is_none());
+                    let now = Instant::now();
+                    *followed = before.and_then(|it| it.after(&changes.events, changes.bytes, now));
+                } else if let Event::Begun(..) = event {
+                    *followed = None;
+                }
+            })?;
+            if let ChangeWaitOutcome::Interrupted(_) = outcome {
+                return Ok(outcome);
+            }
+            until = match self.plan_followed() {
+                Some(IdleWorkerAction::WatchQueue) => None,
+                Some(IdleWorkerAction::WatchAhead(_, until)) => Some(until),
+                Some(IdleWorkerAction::Take { .. }) | None => {
+                    self.followed = None;
+                    return Ok(outcome);
+                }
+            };
+        }
+    }
+
+    /// `None` if the queue is not followed, or this worker has to join the line again.
+    fn plan_followed(&mut self) -> Option<IdleWorkerAction> {
+        let view = self.followed.as_ref()?.view();
+        let position = self.position.as_mut().filter(|_| view.sleepers.contains(&self.key))?;
+        Some(position.plan(view, Instant::now()))
     }
 
     /// Makes the next wait a pause if the error is transient.
@@ -135,7 +179,8 @@ impl IdleQueueWorker {
         error: CliError,
         output: &CliOutputStreams,
     ) -> Result<(), CliError> {
-        self.watch_queue();
+        self.ahead = None;
+        self.followed = None;
         self.queue.tolerate(error, output)
     }
 
@@ -147,6 +192,7 @@ impl IdleQueueWorker {
     }
 
     fn stop_watching_queue(&mut self) {
+        self.followed = None;
         self.queue.rest(Duration::ZERO);
         // The node sends events for as long as the connection is open.
         self.queue.client = self.another_client();

@@ -1,9 +1,11 @@
 //! An idle worker's position in the line of idle workers, which decides who wakes for a new item.
 //!
-//! The first in line watches the queue, and each other one watches the worker ahead of it. The keys
-//! of the line have no leases, so that idle workers write nothing. The key of a dead worker
-//! therefore stays, until a worker behind it sees that an item remains unclaimed, takes it, and
-//! removes all keys ahead of its own. A living worker that loses its key joins the line again.
+//! The first in line watches the queue, and each other one watches the worker ahead of it. Once the
+//! queue is quiet, all watch it, and [follow](super::followed_queue) it without reading.
+//!
+//! The keys of the line have no leases, so that idle workers write nothing. The key of a dead
+//! worker therefore stays, until a worker behind it sees that an item remains unclaimed, takes it,
+//! and removes all keys ahead of its own. A living worker that loses its key joins the line again.
 
 use std::time::{Duration, Instant};
 

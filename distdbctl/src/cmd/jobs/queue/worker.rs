@@ -176,8 +176,8 @@ impl<'a> QueueWorker<'a> {
             {
                 Ok(QueuePollOutcome::NoneFree)
             }
-            IdleWorkerAction::WatchQueue => self.become_idle(&view, None),
-            IdleWorkerAction::WatchAhead(key, until) => self.become_idle(&view, Some((key, until))),
+            IdleWorkerAction::WatchQueue => self.become_idle(view, None),
+            IdleWorkerAction::WatchAhead(key, until) => self.become_idle(view, Some((key, until))),
         }
     }
 
@@ -197,16 +197,16 @@ impl<'a> QueueWorker<'a> {
 
     fn become_idle(
         &mut self,
-        view: &QueueItemsAndWaiters,
+        view: QueueItemsAndWaiters,
         ahead: Option<(Key, Instant)>,
     ) -> Result<QueuePollOutcome<'a>, CliError> {
         self.release();
-        if self.idle.join(&mut self.client, view)? {
+        if self.idle.join(&mut self.client, &view)? {
             return Ok(QueuePollOutcome::LookAgain);
         }
         match ahead {
             Some((key, until)) => self.idle.watch_ahead(key, until)?,
-            None => self.idle.watch_queue(),
+            None => self.idle.watch_queue(&self.queue, view),
         }
         Ok(QueuePollOutcome::NoneFree)
     }
