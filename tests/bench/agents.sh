@@ -8,6 +8,8 @@ set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 bin=${DISTDB_BIN:-$root/target/release}
+# shellcheck source=tests/bench/helpers.sh
+source "$root/tests/bench/helpers.sh"
 
 AGENTS=${AGENTS:-300}
 IDLE_SECONDS=${IDLE_SECONDS:-20}
@@ -15,7 +17,6 @@ BENCH_SECONDS=${BENCH_SECONDS:-3}
 # Two and a half times the default TTL of a registration: an election can add one.
 AFTERMATH_SECONDS=25
 COMMANDS=200
-WAIT_SECONDS_MAX=120
 
 dir=$(mktemp -d "${TMPDIR:-/tmp}/distdb-agents-XXXXXX")
 export DISTDB_RUNTIME_DIR=$dir/run DISTDB_DATA_DIR=$dir/data DISTDB_NODE=node1 DISTDB_TIMEOUT=60s
@@ -29,14 +30,6 @@ clean() {
     kill -KILL "${clients[@]}" "${agents[@]}" "${members[@]}" || true
     wait
     rm -rf "$dir"
-}
-
-eventually() {
-    local deadline=$((SECONDS + WAIT_SECONDS_MAX))
-    until "$@" >/dev/null 2>&1; do
-        [ $SECONDS -lt $deadline ] || { echo "bench/agents.sh: never became true: $*" >&2 && exit 1; }
-        sleep 0.1
-    done
 }
 
 start_member() {
@@ -63,13 +56,6 @@ have_seen() {
     [ "$(grep -c "$1" "$dir/events")" = "$AGENTS" ]
 }
 
-# The nanoseconds that each thread of these processes has run. Idle threads end at any time.
-cpu() {
-    local pid files=()
-    for pid; do files+=(/proc/"$pid"/task/*/schedstat); done
-    grep -Hso '^[0-9]*' "${files[@]}" || true
-}
-
 # memory FIELD PID...: the mean, in MiB.
 memory() {
     printf '/proc/%s/smaps_rollup\n' "${@:2}" | xargs cat |
@@ -79,12 +65,9 @@ memory() {
 # idle WHAT PID...
 idle() {
     local before percent
-    before=$(cpu "${@:2}")
+    before=$(cpu_sample "${@:2}")
     sleep "$IDLE_SECONDS"
-    percent=$(awk -F: -v seconds=$((IDLE_SECONDS * ($# - 1))) '
-        NR == FNR { before[$1] = $2; next }
-        { sum += $2 - before[$1] }
-        END { printf "%.3f", sum / 1e7 / seconds }' - <(cpu "${@:2}") <<<"$before")
+    percent=$(awk "BEGIN { printf \"%.3f\", $(cpu_us_since "$before" "${@:2}") / 1e4 / $IDLE_SECONDS / ($# - 1) }")
     echo "| idle $1, mean | $percent % of a core; RSS $(memory Rss "${@:2}"), PSS $(memory Pss "${@:2}") |"
 }
 

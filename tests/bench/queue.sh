@@ -8,12 +8,14 @@ set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 bin=${DISTDB_BIN:-$root/target/release}
+# shellcheck source=tests/bench/helpers.sh
+source "$root/tests/bench/helpers.sh"
 
 CTL=${CTL:-$bin/distdbctl}
 ITEMS=${ITEMS:-200}
 SINGLES=${SINGLES:-20}
 WORK=${WORK:-0.1}
-WAIT_SECONDS_MAX=120
+POLL_SECONDS=0.02
 
 dir=$(mktemp -d "${TMPDIR:-/tmp}/distdb-queue-XXXXXX")
 export DISTDB_RUNTIME_DIR=$dir/run DISTDB_NODE=node1 DISTDB_TIMEOUT=30s
@@ -24,18 +26,6 @@ clean() {
     kill -KILL "${workers[@]}" "${nodes[@]}" 2>/dev/null || true
     wait 2>/dev/null
     rm -rf "$dir"
-}
-
-eventually() {
-    local deadline=$((SECONDS + WAIT_SECONDS_MAX))
-    until "$@" >/dev/null 2>&1; do
-        [ $SECONDS -lt $deadline ] || { echo "bench/queue.sh: never became true: $*" >&2 && exit 1; }
-        sleep 0.02
-    done
-}
-
-now_ms() {
-    echo $((${EPOCHREALTIME/[.,]/} / 1000))
 }
 
 start_node() {
@@ -67,14 +57,14 @@ measure() {
     : >"$dir/done"
     first=$(entries)
     for ((i = 0; i < ITEMS; i++)); do "$CTL" queue push "$queue" item; done
-    began=$(now_ms)
+    began=$(now_us)
     for ((i = 0; i < count; i++)); do
         "$CTL" --node "node$((i % 3 + 1))" queue take "$queue" --loop -- \
             sh -c "sleep $WORK; echo >>'$dir/done'" &
         workers+=($!)
     done
     eventually has_done "$ITEMS"
-    took=$(($(now_ms) - began))
+    took=$(($(now_us) - began))
     settle
     second=$(entries)
     for ((i = 1; i <= SINGLES; i++)); do
@@ -83,7 +73,7 @@ measure() {
         settle
     done
     awk "BEGIN { printf \"| %d | %.1f | %.1f | %.1f |\n\", $count, ($second - $first) / $ITEMS,
-        ($(entries) - $second) / $SINGLES, $ITEMS * 1000 / $took }"
+        ($(entries) - $second) / $SINGLES, $ITEMS * 1e6 / $took }"
     kill "${workers[@]}"
     wait "${workers[@]}" || true
     workers=()
