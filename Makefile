@@ -80,7 +80,7 @@ OPTIONAL_TOOLS = @.ci/tools dpkg-shlibdeps lintian systemd-analyze promtool prom
     echo 'warning: the tests that need these tools are skipped' >&2
 
 .PHONY: bench-limits build build-quick test cluster cluster-stop verify fix public-items spec spec-quick spec-full sim sim-fleet sim-operator sim-rollout trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade nginx haproxy resolvers bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-queue bench-agents bench-members measure install uninstall deb deb-check rehearsal static image archive dist arm64-check manual clean help
+    check-all compat soak upgrade nginx haproxy resolvers bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-shell bench-queue bench-agents bench-members measure install uninstall deb deb-check rehearsal static image archive dist arm64-check manual clean help
 
 ##@ Everyday
 
@@ -342,6 +342,10 @@ bench-slow: $(if $(DISTDB_BIN),,build) ## measure slow disks, and as root thin a
 	@mkdir -p $(RELEASE) && rustc --edition 2024 -O -o $(RELEASE)/etcd_load tests/src/bin/etcd_load/main.rs
 	@rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/far_link.rs
 	@PATH="$(RELEASE):$$PATH" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/slow.sh $(if $(ONLY),"$(ONLY)")
+
+bench-shell: $(if $(DISTDB_BIN),,build) ## measure commands, templates, queues and agents, compared with etcd, Consul and Valkey if they are installed; 5 minutes; ONLY=commands,queues
+	@.ci/tools jq socat dig
+	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/shell.sh $(ONLY)
 
 bench-queue: $(if $(DISTDB_BIN),,build) ## measure a queue with 1, 5 and 50 workers; 1 minute
 	@.ci/tools jq
