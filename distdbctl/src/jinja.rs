@@ -1,6 +1,9 @@
 //! The language of `render --jinja`. Its functions read keys while the template is evaluated, so
 //! the snapshot knows exactly which keys the text depends on.
 //!
+//! To read many keys together, their names must be known in advance. Literal names are. For others,
+//! an evaluation goes on with a guessed value, only to learn the next names, and is then repeated.
+//!
 //! A template gives the same text as in Jinja2 with Ansible's filters, or an error. MiniJinja is
 //! more lenient than Python, so the [`compiler`] replaces some of its operators, and [`filters`]
 //! some of its filters. `tests/jinja` has the table that compares them.
@@ -18,9 +21,11 @@ pub(crate) mod render_error;
 mod string_format;
 
 use std::error::Error as _;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use common::identity::NodeName;
+use common::key::Key;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::Selection;
 use common::text::CONVERT_HINT;
@@ -42,6 +47,10 @@ const STEPS_MAX: u64 = 5_000_000;
 
 /// Far more than a configuration file has.
 const TEXT_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// The most evaluations that may guess. One is enough for names that don't depend on values, and
+/// two for names from a list. After these, the remaining keys are read one at a time.
+const GUESSING_ROUNDS_MAX: usize = 3;
 
 /// A template without syntax errors.
 #[derive(Debug)]
@@ -99,11 +108,14 @@ impl JinjaTemplate {
     /// The text, and the snapshot with what was read for it.
     pub(crate) fn fill(
         &mut self,
-        snapshot: LazyKeyValueSnapshot,
+        mut snapshot: LazyKeyValueSnapshot,
         node: &NodeName,
     ) -> (Result<Vec<u8>, RenderError>, LazyKeyValueSnapshot) {
+        for key in self.literal_keys() {
+            snapshot.expect(&key);
+        }
         let shared = Arc::new(Mutex::new(snapshot));
-        let filled = self.evaluate(&shared, node);
+        let filled = self.evaluate_exactly(&shared, node);
         let snapshot = Arc::into_inner(shared).expect("the functions hold it only weakly");
         let snapshot = snapshot.into_inner().expect("no holder panics");
         let has_read = !snapshot.to_watch().is_empty();
@@ -124,13 +136,36 @@ impl JinjaTemplate {
         }
     }
 
-    fn evaluate(
+    fn literal_keys(&self) -> impl Iterator<Item = Key> {
+        let first_arguments = self.literals.arguments.iter().filter(|it| it.position == 0);
+        let names = first_arguments.filter(|it| ["key", "exists"].contains(&it.callee.as_str()));
+        names.filter_map(|it| Key::try_from(it.text.as_str()).ok())
+    }
+
+    /// The outcome of the first evaluation that has guessed nothing.
+    fn evaluate_exactly(
         &self,
         snapshot: &Arc<Mutex<LazyKeyValueSnapshot>>,
         node: &NodeName,
     ) -> Result<Vec<u8>, Error> {
+        for _ in 0..GUESSING_ROUNDS_MAX {
+            let has_guessed = Arc::new(AtomicBool::new(false));
+            let outcome = self.evaluate(snapshot, Some(Arc::clone(&has_guessed)), node);
+            if !has_guessed.load(Ordering::Relaxed) {
+                return outcome;
+            }
+        }
+        self.evaluate(snapshot, None, node)
+    }
+
+    fn evaluate(
+        &self,
+        snapshot: &Arc<Mutex<LazyKeyValueSnapshot>>,
+        has_guessed: Option<Arc<AtomicBool>>,
+        node: &NodeName,
+    ) -> Result<Vec<u8>, Error> {
         let mut environment = environment();
-        functions::add(&mut environment, snapshot, node);
+        functions::add(&mut environment, snapshot, has_guessed, node);
         let program = CompiledTemplate::compile(&self.literals, &self.syntax)
             .expect("it has compiled before");
         let text = program.run(&environment).map_err(|error| {

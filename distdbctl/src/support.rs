@@ -5,6 +5,7 @@ pub(crate) mod change_watcher;
 pub(crate) mod changed_field;
 pub(crate) mod flags;
 pub(crate) mod job_flags;
+pub(crate) mod key_follower;
 pub(crate) mod key_snapshot;
 pub(crate) mod locking;
 pub(crate) mod operands;

@@ -1,6 +1,7 @@
 //! What a template can read: keys, environment variables, and the names of node and machine.
 
 use std::env::{self, VarError};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use common::identity::NodeName;
@@ -18,12 +19,17 @@ use crate::support::key_snapshot::LazyKeyValueSnapshot;
 /// All that [`add`] defines.
 pub(super) const NAMES: [&str; 6] = ["key", "exists", "keys", "env", "node", "hostname"];
 
+/// Stands in for a value that was not read yet. It passes for a number, a truth value and JSON.
+const GUESSED_VALUE: &str = "0";
+
+/// With `has_guessed`, the functions may guess values, and then set it.
 pub(super) fn add(
     to: &mut Environment<'_>,
     snapshot: &Arc<Mutex<LazyKeyValueSnapshot>>,
+    has_guessed: Option<Arc<AtomicBool>>,
     node: &NodeName,
 ) {
-    let reader = TemplateKeyReader(Arc::downgrade(snapshot));
+    let reader = TemplateKeyReader { snapshot: Arc::downgrade(snapshot), has_guessed };
     let for_key = reader.clone();
     let for_exists = reader.clone();
     to.add_function("key", move |name: &str, rest: Rest<ValueOrKwargs>| for_key.key(name, &rest));
@@ -38,13 +44,20 @@ pub(super) fn add(
 
 /// The functions' way to the snapshot, which outlives the evaluation.
 #[derive(Clone)]
-struct TemplateKeyReader(Weak<Mutex<LazyKeyValueSnapshot>>);
+struct TemplateKeyReader {
+    snapshot: Weak<Mutex<LazyKeyValueSnapshot>>,
+    has_guessed: Option<Arc<AtomicBool>>,
+}
 
 impl TemplateKeyReader {
     /// A missing key is an error, not an undefined value, which some filters would let pass.
     fn key(&self, name: &str, rest: &[ValueOrKwargs]) -> Result<Value, Error> {
         let default = default_in(rest)?;
-        let found = self.with(&one(name)?, |it| it.values().get(name).map(|it| text(name, it)))?;
+        let selection = one(name)?;
+        if self.guesses(&selection) {
+            return Ok(default.unwrap_or_else(|| GUESSED_VALUE.into()));
+        }
+        let found = self.with(&selection, |it| it.values().get(name).map(|it| text(name, it)))?;
         found.or(default.map(Ok)).unwrap_or_else(|| {
             let missing = Failure::new(ErrorCode::NotFound, format!("missing key: {name}"));
             let missing = missing.with_hint("if it is optional, write key(NAME, DEFAULT)");
@@ -53,12 +66,20 @@ impl TemplateKeyReader {
     }
 
     fn exists(&self, name: &str) -> Result<bool, Error> {
-        self.with(&one(name)?, |it| it.values().contains_key(name))
+        let selection = one(name)?;
+        if self.guesses(&selection) {
+            return Ok(true);
+        }
+        self.with(&selection, |it| it.values().contains_key(name))
     }
 
     fn keys(&self, prefix: &str) -> Result<Value, Error> {
         check_prefix(prefix).map_err(|error| invalid(format!("{prefix:?}: {error}")))?;
-        let pairs = self.with(&Selection::Prefix(prefix.to_owned()), |snapshot| {
+        let selection = Selection::Prefix(prefix.to_owned());
+        if self.guesses(&selection) {
+            return Ok(Value::from_pairs(Vec::<(Value, Value)>::new()));
+        }
+        let pairs = self.with(&selection, |snapshot| {
             let pairs = snapshot.below(prefix).map(|(rest, value)| {
                 text(&format!("{prefix}{rest}"), value).map(|value| (Value::from(rest), value))
             });
@@ -67,13 +88,31 @@ impl TemplateKeyReader {
         pairs.map(Value::from_pairs)
     }
 
+    /// Whether to guess these keys; a single one is then announced to the snapshot. After a guess,
+    /// nothing more is read: the template may not need it.
+    fn guesses(&self, selection: &Selection) -> bool {
+        let Some(has_guessed) = &self.has_guessed else { return false };
+        let shared = self.snapshot.upgrade().expect("it outlives the evaluation");
+        let mut snapshot = shared.lock().expect("no holder panics");
+        if snapshot.covers(selection) {
+            return false;
+        }
+        if let Selection::Key(key) = selection
+            && !snapshot.is_expected(key)
+        {
+            snapshot.expect(key);
+            has_guessed.store(true, Ordering::Relaxed);
+        }
+        has_guessed.load(Ordering::Relaxed)
+    }
+
     /// Looks at the snapshot, once it has these keys.
     fn with<T>(
         &self,
         selection: &Selection,
         look: impl Fn(&LazyKeyValueSnapshot) -> T,
     ) -> Result<T, Error> {
-        let shared = self.0.upgrade().expect("it outlives the evaluation");
+        let shared = self.snapshot.upgrade().expect("it outlives the evaluation");
         let mut snapshot = shared.lock().expect("no holder panics");
         if !snapshot.covers(selection) {
             if snapshot.is_full() {

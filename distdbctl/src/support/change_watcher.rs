@@ -6,18 +6,20 @@
 use std::time::{Duration, Instant};
 
 use common::client::retry::Awaits;
-use common::client::watch::{Event, PROGRESS, Watches};
-use common::client::{Machine, Patience};
+use common::client::watch::{Event, PROGRESS, SILENCE_MAX, Watches};
+use common::client::{Machine, Output, Patience, pipeline};
+use common::ops::Id;
 use common::ops::admin::Watch;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::Selection;
-use common::ops::request::Request;
+use common::ops::range_watch::{Progress, Progressed};
+use common::ops::request::{Call, Request};
 use distdb_client::raw::Clock;
 use nix::sys::signal::Signal;
 
 use crate::process::signals::UnixSignalReader;
 use crate::process::waiting;
-use crate::term::client::CliNodeClient;
+use crate::term::client::{CliNodeClient, Deadline, decode};
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::flags::GlobalFlags;
 use crate::term::outage::OutageReporter;
@@ -28,6 +30,9 @@ pub(crate) const SELECTIONS_MAX: usize = common::ops::OUTSTANDING_MAX - 24;
 
 /// The most events that are read at a time, so that a stream of changes can't keep us here.
 const EVENTS_MAX: usize = 1_024;
+
+/// The id of a request for progress. Those of the watches are lower.
+const PROGRESS_ID: u64 = SELECTIONS_MAX as u64;
 
 /// Why a wait has ended.
 #[derive(Debug, PartialEq, Eq)]
@@ -41,9 +46,13 @@ pub(crate) enum ChangeWaitOutcome {
 pub(crate) struct KeyChangeWatcher {
     pub(crate) client: CliNodeClient,
     pub(crate) outage: OutageReporter,
+    /// Whether the node is known to lack a majority. Its silence then does not end the watches.
+    pub(crate) expects_silence: bool,
     watches: Watches,
     /// Whether all watches have begun since the last outage.
     has_begun: bool,
+    /// Whether changes have come that no wait has reported.
+    has_unreported_changes: bool,
 }
 
 impl KeyChangeWatcher {
@@ -52,7 +61,14 @@ impl KeyChangeWatcher {
         let mut client = CliNodeClient::lasting(globals)?;
         client.connect(Awaits::Known, client.deadline())?;
         let watches = watches_of(selections, &client);
-        Ok(Self { client, outage: OutageReporter::default(), watches, has_begun: false })
+        Ok(Self {
+            client,
+            outage: OutageReporter::default(),
+            expects_silence: false,
+            watches,
+            has_begun: false,
+            has_unreported_changes: false,
+        })
     }
 
     /// Ends the watches, and begins these.
@@ -104,14 +120,63 @@ impl KeyChangeWatcher {
 
     /// Waits for a change, through outages of any length. For a thread that handles no signals.
     pub(crate) fn wait_silently(&mut self) -> Result<(), CliError> {
+        self.wait_silently_until(None, &mut |_| {}).map(drop)
+    }
+
+    /// Like [`Self::wait_silently`], at most `until` then. Returns whether there was a change.
+    pub(crate) fn wait_silently_until(
+        &mut self,
+        until: Option<Instant>,
+        observe: &mut dyn FnMut(&Event),
+    ) -> Result<bool, CliError> {
         loop {
-            match self.turn(&mut |_| {}) {
-                Ok(true) => return Ok(()),
+            match self.turn(observe) {
+                Ok(true) => return Ok(true),
+                Ok(false) if until.is_some_and(|until| until <= Instant::now()) => {
+                    return Ok(false);
+                }
                 Ok(false) => {}
                 Err(error) => self.rest_after(&error)?,
             }
             let wake_at = self.watches.wake_at().map(|at| Clock::Monotonic.instant(at));
-            waiting::until_readable_by(self.client.as_fd(), wake_at);
+            waiting::until_readable_by(self.client.as_fd(), wake_at.into_iter().chain(until).min());
+        }
+    }
+
+    /// Asks the node how far the watches have come, and shows `observe` all events up to there.
+    /// `None` if the node does not say, or if the watches have to begin first.
+    pub(crate) fn progress(&mut self, observe: &mut dyn FnMut(&Event)) -> Option<Progressed> {
+        if !self.has_begun || !self.watches.is_running() {
+            return None;
+        }
+        let Some(line) = self.exchange_progress(observe) else {
+            // If the reason lasts, the next watches report it.
+            self.rest(Duration::ZERO);
+            return None;
+        };
+        decode::result(&line).ok()
+    }
+
+    /// The node's reply; `None` if the connection or a watch has failed before it.
+    fn exchange_progress(&mut self, observe: &mut dyn FnMut(&Event)) -> Option<Vec<u8>> {
+        let id = Some(Id::Unsigned(PROGRESS_ID));
+        let call = Call { id, ..Call::new(Request::Progress(Progress::new())) };
+        let deadline = Deadline::after(SILENCE_MAX);
+        self.client.send(&call, deadline).ok()?;
+        loop {
+            while let Some(output) = self.watches.output() {
+                let Output::Event(event) = output else {
+                    self.client.leave();
+                    return None;
+                };
+                self.has_unreported_changes |= matches!(event, Event::Changes(..));
+                observe(&event);
+            }
+            let line = self.client.receive(deadline).ok()?;
+            if pipeline::id_of(&line) == Some(PROGRESS_ID) {
+                return Some(line);
+            }
+            self.watches.on_line(Clock::Monotonic.now(), &line).ok()?;
         }
     }
 
@@ -143,7 +208,7 @@ impl KeyChangeWatcher {
 
     /// Whether something may have changed.
     fn turn(&mut self, observe: &mut dyn FnMut(&Event)) -> Result<bool, CliError> {
-        let mut has_changed = false;
+        let mut has_changed = std::mem::take(&mut self.has_unreported_changes);
         for count in 0.. {
             if count >= EVENTS_MAX && has_changed && self.watches.is_running() {
                 break;
@@ -158,7 +223,7 @@ impl KeyChangeWatcher {
                 Ok(Some(Event::Progress(..) | Event::Behind(..) | Event::Responding)) => {}
                 Ok(Some(Event::Interrupted(error))) => return Err(error.into()),
                 // The start of a watch has a timeout of its own.
-                Ok(Some(Event::Silent)) if !self.has_begun => {}
+                Ok(Some(Event::Silent)) if !self.has_begun || self.expects_silence => {}
                 Ok(Some(Event::Silent)) => {
                     let message =
                         "the node is not responding; it may be partitioned from the cluster";

@@ -1,11 +1,16 @@
 //! The keys that one pass of `render` or `exec` reads.
 
-use std::collections::{BTreeMap, BTreeSet};
+pub(crate) mod copy;
+mod prefetch;
+
+use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use common::client::Patience;
 use common::key::Key;
-use common::modes::Mode;
+use common::modes::{Mode, ModeTable};
+use common::ops::cluster::Modes;
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::{Get, Moment, Range, Read, Selection};
 use common::ops::reply::{self, Header, Item};
@@ -16,8 +21,10 @@ use serde::de::IgnoredAny;
 use crate::support::binary_keys;
 use crate::support::change_watcher::SELECTIONS_MAX;
 use crate::support::job_flags::FirstReadFlags;
+use crate::support::key_snapshot::copy::KeyCopy;
+use crate::support::key_snapshot::prefetch::KeyPrefetcher;
 use crate::term::answer;
-use crate::term::client::CliNodeClient;
+use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::output::CliOutputStreams;
 
@@ -35,9 +42,12 @@ pub(crate) struct LazyKeyValueSnapshot {
     may_fall_back: bool,
     /// Whether the last read covered only keys in raft mode.
     was_raft_mode: bool,
-    revision: Option<u64>,
-    read: BTreeSet<Selection>,
-    values: BTreeMap<Key, Vec<u8>>,
+    read: KeyCopy,
+    /// Keys of our revision that need no request.
+    current: Arc<KeyCopy>,
+    /// Keys from before, which stand in for those in raft mode if the node has older ones.
+    earlier: Arc<KeyCopy>,
+    prefetcher: KeyPrefetcher,
 }
 
 impl LazyKeyValueSnapshot {
@@ -49,9 +59,10 @@ impl LazyKeyValueSnapshot {
             freshness: None,
             may_fall_back: false,
             was_raft_mode: false,
-            revision: None,
-            read: BTreeSet::new(),
-            values: BTreeMap::new(),
+            read: KeyCopy::default(),
+            current: Arc::default(),
+            earlier: Arc::default(),
+            prefetcher: KeyPrefetcher::default(),
         }
     }
 
@@ -60,14 +71,30 @@ impl LazyKeyValueSnapshot {
         Self { freshness: flags.read(), may_fall_back: flags.or_stale, ..self }
     }
 
+    /// Takes keys from `current`, and reads others at its revision.
+    #[must_use]
+    pub(crate) fn with_current(mut self, current: Arc<KeyCopy>, may_be_stale: bool) -> Self {
+        if may_be_stale {
+            self.freshness = Some(Read::Stale);
+        }
+        self.read.revision = current.revision;
+        Self { current, ..self }
+    }
+
+    /// Reads the node's own state, but no keys in raft mode that are older than these.
+    #[must_use]
+    pub(crate) fn not_older_than(self, earlier: Arc<KeyCopy>) -> Self {
+        Self { freshness: Some(Read::Stale), earlier, ..self }
+    }
+
     /// All that was read.
     pub(crate) fn values(&self) -> &BTreeMap<Key, Vec<u8>> {
-        &self.values
+        &self.read.values
     }
 
     /// Returns all that was read, and closes the connection.
-    pub(crate) fn into_values(self) -> BTreeMap<Key, Vec<u8>> {
-        self.values
+    pub(crate) fn into_copy(self) -> KeyCopy {
+        self.read
     }
 
     /// The keys that were read and have `prefix`, each with what follows the prefix.
@@ -75,38 +102,45 @@ impl LazyKeyValueSnapshot {
         &'a self,
         prefix: &'a str,
     ) -> impl Iterator<Item = (&'a str, &'a [u8])> {
-        let from = self.values.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        let from = self.values().range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         from.map_while(move |(key, value)| Some((key.as_str().strip_prefix(prefix)?, &**value)))
     }
 
     /// Whether these keys were read, by themselves or below a prefix.
     pub(crate) fn covers(&self, selection: &Selection) -> bool {
-        let name = match selection {
-            Selection::Key(key) => key.as_str(),
-            Selection::Prefix(prefix) => prefix,
-        };
-        let is_above = |it: &Selection| matches!(it, Selection::Prefix(it) if name.starts_with(it));
-        self.read.contains(selection)
-            || self.read.range(Selection::Prefix(String::new())..).any(is_above)
+        self.read.covers(selection)
     }
 
     /// Whether one more selection could not be watched.
     pub(crate) fn is_full(&self) -> bool {
-        self.read.len() >= SELECTIONS_MAX
+        self.read.selections.len() >= SELECTIONS_MAX
+    }
+
+    /// Announces a key that will probably be read. The next request for a key also fetches it.
+    pub(crate) fn expect(&mut self, key: &Key) {
+        if !self.is_expected(key) {
+            self.prefetcher.expect(key);
+        }
+    }
+
+    /// Whether announcing this key would save nothing more.
+    pub(crate) fn is_expected(&self, key: &Key) -> bool {
+        self.prefetcher.knows(key) || self.current.covers(&Selection::Key(key.clone()))
     }
 
     pub(crate) fn read(&mut self, selection: &Selection) -> Result<(), CliError> {
-        if !self.covers(selection) {
-            // Before and after, since the rules may change meanwhile.
-            self.check_complete(selection)?;
-            let items = self.items(selection)?;
-            self.check_complete(selection)?;
-            for item in items {
-                let value = answer::of(&item)?;
-                self.values.entry(item.key).or_insert(value);
-            }
+        if self.covers(selection) {
+            self.read.selections.insert(selection.clone());
+            return Ok(());
         }
-        self.read.insert(selection.clone());
+        for (key, value) in self.values_of(selection)? {
+            self.read.values.entry(key).or_insert(value);
+        }
+        self.read.selections.insert(selection.clone());
+        if matches!(selection, Selection::Key(_)) && !self.current.covers(selection) {
+            let is_needed = |key: &Key| !self.read.covers(&Selection::Key(key.clone()));
+            self.prefetcher.fetch(&mut self.client, self.read.revision, is_needed);
+        }
         Ok(())
     }
 
@@ -115,7 +149,7 @@ impl LazyKeyValueSnapshot {
         &mut self.client
     }
 
-    /// Reads a prefix in raft mode apart from the snapshot, up to the key `end`, now or `at` a
+    /// Forgets what was read, and reads a prefix in raft mode up to the key `end`, now or `at` a
     /// revision. Returns the revision and the items.
     pub(crate) fn read_apart(
         &mut self,
@@ -123,6 +157,8 @@ impl LazyKeyValueSnapshot {
         end: Option<&str>,
         at: Option<u64>,
     ) -> Result<(u64, Vec<Item>), CliError> {
+        // The snapshot's revision must not stand in for the latest one.
+        self.read = KeyCopy::default();
         let selection = Selection::Prefix(prefix.to_owned());
         self.check_complete(&selection)?;
         let (revisions, items) = self.call(&selection, end, at.map(Moment::Revision))?;
@@ -135,14 +171,27 @@ impl LazyKeyValueSnapshot {
     /// What was read. The watch of a prefix goes on when we lose the permission for a part of it,
     /// but that of its [`probe`] ends; so these are added, as far as there is space.
     pub(crate) fn to_watch(&self) -> Vec<Selection> {
-        let probes = self.read.iter().filter(|_| self.is_limited).filter_map(probe);
-        let probes = probes.map(Selection::Key).filter(|it| !self.read.contains(it));
-        self.read.iter().cloned().chain(probes).take(SELECTIONS_MAX).collect()
+        let read = &self.read.selections;
+        let probes = read.iter().filter(|_| self.is_limited).filter_map(probe);
+        let probes = probes.map(Selection::Key).filter(|it| !read.contains(it));
+        read.iter().cloned().chain(probes).take(SELECTIONS_MAX).collect()
+    }
+
+    /// Whether access rules may hide keys from us.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.is_limited
+    }
+
+    /// Whether [`Self::to_watch`] has space for all probes.
+    pub(crate) fn can_watch_permissions(&self) -> bool {
+        let read = &self.read.selections;
+        let probes = read.iter().filter(|_| self.is_limited).filter_map(probe);
+        read.len() + probes.count() <= SELECTIONS_MAX
     }
 
     /// Says if the prefixes that were read also have binary keys.
     pub(crate) fn note_omitted(&mut self, output: &CliOutputStreams) {
-        for selection in self.read.iter().filter(|_| self.revision.is_some()) {
+        for selection in self.read.selections.iter().filter(|_| self.read.revision.is_some()) {
             binary_keys::note_omitted(&mut self.client, &selection.clone().into(), &[None], output);
         }
     }
@@ -166,14 +215,55 @@ impl LazyKeyValueSnapshot {
         }
     }
 
-    fn items(&mut self, selection: &Selection) -> Result<Vec<Item>, CliError> {
+    fn values_of(&mut self, selection: &Selection) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
+        if self.current.covers(selection) {
+            return Ok(self.current.select(selection).collect());
+        }
+        if let Selection::Key(key) = selection
+            && let Some(item) = self.prefetcher.take(key)
+        {
+            return pairs(Vec::from_iter(item));
+        }
+        // Before and after, since the rules may change meanwhile.
+        self.check_complete(selection)?;
+        let values = self.request_values(selection)?;
+        self.check_complete(selection)?;
+        Ok(values)
+    }
+
+    fn request_values(&mut self, selection: &Selection) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
         // Only the reply names the mode, and only raft mode has old revisions.
         let (revisions, items) = self.call(selection, None, None)?;
-        self.revision = self.revision.or(revisions.first().copied());
-        if revisions.iter().all(|it| Some(*it) == self.revision) {
-            return Ok(items);
+        let Some(first) = revisions.first() else { return pairs(items) };
+        let oldest_allowed = self.earlier.revision.unwrap_or(0);
+        let revision = *self.read.revision.get_or_insert(oldest_allowed.max(*first));
+        if revisions.iter().all(|it| *it == revision) {
+            return pairs(items);
         }
-        Ok(self.call(selection, None, self.revision.map(Moment::Revision))?.1)
+        if revisions.iter().any(|it| *it < revision) {
+            return self.with_earlier_raft_values(selection, items);
+        }
+        pairs(self.call(selection, None, Some(Moment::Revision(revision)))?.1)
+    }
+
+    /// For a node that lacks our revision: its keys of the other modes, and ours of raft mode.
+    fn with_earlier_raft_values(
+        &mut self,
+        selection: &Selection,
+        items: Vec<Item>,
+    ) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
+        if self.earlier.revision != self.read.revision || !self.earlier.covers(selection) {
+            let message = "the node has older keys than those that were read before";
+            return Err(Failure::new(ErrorCode::Behind, message).into());
+        }
+        let Modes { modes, .. } = self.client.call(&Request::Modes)?;
+        let rows = modes.iter().filter_map(|row| Some((row.prefix.clone(), row.rule()?)));
+        let modes = ModeTable::from_rows(rows.collect()).ok_or_else(decode::contradictory)?;
+        let is_raft = |key: &Key| modes.mode_of(key.as_str()) == Mode::Raft;
+        let mut values = pairs(items)?;
+        values.retain(|(key, _)| !is_raft(key));
+        values.extend(self.earlier.select(selection).filter(|(key, _)| is_raft(key)));
+        Ok(values)
     }
 
     /// The revisions at which keys in raft mode were read, and all items.
@@ -208,7 +298,9 @@ impl LazyKeyValueSnapshot {
     ) -> Result<(Vec<u64>, Vec<Item>), CliError> {
         let mut revisions = Vec::new();
         let mut items = Vec::new();
-        let read = self.freshness;
+        // Once we have a revision, the node need not ask the leader for a later one.
+        let min_revision = self.read.revision.filter(|_| self.freshness != Some(Read::Stale));
+        let read = if min_revision.is_some() { Some(Read::Session) } else { self.freshness };
         self.was_raft_mode = true;
         let mut add = |header: &Header, more: Vec<Item>| {
             self.was_raft_mode &= header.mode == Some(Mode::Raft);
@@ -225,18 +317,23 @@ impl LazyKeyValueSnapshot {
         };
         match selection.clone() {
             Selection::Key(key) => {
-                let get = Request::Get(Get { at, read, ..Get::new(key) });
+                let get = Request::Get(Get { at, read, min_revision, ..Get::new(key) });
                 self.client
                     .pages(get, |header, it: reply::Get| add(header, Vec::from_iter(it.item)))
             }
             Selection::Prefix(prefix) => {
                 let end = end.map(str::to_owned);
-                let list = Request::List(Range { prefix, end, at, read, ..Range::new() });
+                let list =
+                    Request::List(Range { prefix, end, at, read, min_revision, ..Range::new() });
                 self.client.pages(list, |header, page: reply::List| add(header, page.items))
             }
         }?;
         Ok((revisions, items))
     }
+}
+
+fn pairs(items: Vec<Item>) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
+    items.into_iter().map(|item| answer::of(&item).map(|value| (item.key, value))).collect()
 }
 
 /// A key that we may read just if we may read all of a prefix. Rules are for prefixes, so that is

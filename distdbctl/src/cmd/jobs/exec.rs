@@ -82,15 +82,21 @@ pub(crate) fn exec(
     if let Some(name) = &args.rollout {
         return rollout::run(globals, args, name, &prefix, snapshot, output);
     }
-    let values = snapshot.into_values();
-    let variables = args.naming.variables(&prefix, &values, output)?;
+    let variables = args.naming.variables(&prefix, snapshot.values(), output)?;
     if !args.restart {
+        drop(snapshot);
         globals.logins.give_up();
         let error = Command::new(program).args(&args.command[1..]).envs(variables).exec();
         return Err(not_run(program, &error));
     }
     let signals = UnixSignalReader::catch()?;
-    let updates = ExecKeyUpdateReceiver::follow(globals, prefix.clone(), values, output.style())?;
+    let updates = ExecKeyUpdateReceiver::follow(
+        globals,
+        prefix.clone(),
+        snapshot,
+        args.first_read,
+        output.style(),
+    )?;
     let mut command = RestartableCommand::start(args, variables, signals, output)?;
     // A mistake in the keys does not stop the command.
     let take_update = |command: &RestartableCommand<'_>| {

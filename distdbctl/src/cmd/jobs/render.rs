@@ -1,7 +1,7 @@
 //! `render`: keeps a file up to date with keys.
 //!
-//! Each pass reads a [`LazyKeyValueSnapshot`] of the keys, fills the [`template_file`] with it, and gives
-//! the text to the [`output_file`]. The keys that the pass has read are watched until the next one.
+//! Each pass gets a snapshot of the keys from a [`KeyFollower`], fills the [`template_file`] with it,
+//! and gives the text to the [`output_file`].
 
 mod flags;
 mod output_file;
@@ -10,7 +10,6 @@ mod template_file;
 
 use std::time::{Duration, Instant};
 
-use common::ops::keys::Selection;
 use common::ops::request::Request;
 use common::ops::status::Hello;
 
@@ -19,9 +18,8 @@ use crate::cmd::jobs::render::template_file::TemplateFile;
 use crate::jinja::render_error::RenderError;
 use crate::process::child::{self, ChildCommandRunner};
 use crate::process::signals;
-use crate::support::change_watcher::{ChangeWaitOutcome, KeyChangeWatcher};
-use crate::support::job_flags::FirstReadFlags;
-use crate::support::key_snapshot::LazyKeyValueSnapshot;
+use crate::support::change_watcher::ChangeWaitOutcome;
+use crate::support::key_follower::KeyFollower;
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
@@ -43,8 +41,7 @@ pub(crate) fn render(
     // Before inherited descriptors are closed: the template may be one.
     let source = TemplateFile::load(args, output)?;
     let target = RenderOutputFile::new(args)?;
-    let watched = source.selections();
-    let changes = KeyChangeWatcher::new(globals, watched.clone())?;
+    let keys = KeyFollower::new(globals, source.selections(), args.first_read)?;
     let shell = child::shell("");
     let runner = ChildCommandRunner::new(&shell, output.style())?;
     let is_first = true;
@@ -52,9 +49,8 @@ pub(crate) fn render(
         args,
         source,
         target,
-        changes,
+        keys,
         runner,
-        watched,
         hello: None,
         is_first,
         retry: None,
@@ -68,10 +64,9 @@ struct RenderLoop<'a> {
     args: &'a RenderArgs,
     source: TemplateFile,
     target: RenderOutputFile<'a>,
-    changes: KeyChangeWatcher,
+    keys: KeyFollower,
     /// For the check and the reload.
     runner: ChildCommandRunner<'a>,
-    watched: Vec<Selection>,
     /// From the first node that has answered, so that `node` stays the same after a failover.
     hello: Option<Hello>,
     /// Whether no pass has come to its end yet.
@@ -106,8 +101,11 @@ impl RenderLoop<'_> {
                 return Ok(signals::die_of(signal));
             }
             let has_hung_up = self.runner.signals.take_hangup();
-            if has_hung_up && let Err(error) = self.source.load_again(self.args, output) {
-                output.note(&format!("{error}; the previous template stays in use"));
+            if has_hung_up {
+                self.keys.read_again();
+                if let Err(error) = self.source.load_again(self.args, output) {
+                    output.note(&format!("{error}; the previous template stays in use"));
+                }
             }
             let is_restored = self.target.restore(self.source.mode(), output);
             // Without a majority, the watches may not begin.
@@ -123,11 +121,11 @@ impl RenderLoop<'_> {
     fn wait(&mut self, output: &CliOutputStreams) -> Result<ChangeWaitOutcome, CliError> {
         let look_at = Instant::now() + LOOK_PAUSE;
         let until = self.retry.map_or(look_at, |(at, _)| at.min(look_at));
-        let cause = self.changes.wait(Some(until), self.runner.signals, output)?;
+        let cause = self.keys.wait(until, self.runner.signals, output)?;
         let latest = Instant::now() + self.args.settle * 10;
         while !self.is_first && cause == ChangeWaitOutcome::Changed && Instant::now() < latest {
             let until = latest.min(Instant::now() + self.args.settle);
-            match self.changes.wait(Some(until), self.runner.signals, output)? {
+            match self.keys.wait(until, self.runner.signals, output)? {
                 ChangeWaitOutcome::Changed => {}
                 ChangeWaitOutcome::Due => break,
                 interrupted @ ChangeWaitOutcome::Interrupted(_) => return Ok(interrupted),
@@ -146,7 +144,7 @@ impl RenderLoop<'_> {
                 let has_failed = warning.is_some();
                 (warning, has_failed)
             }
-            Err(RenderError::Read(error)) => return self.changes.tolerate(error, output),
+            Err(RenderError::Read(error)) => return self.keys.tolerate(error, output),
             Err(RenderError::Template(error)) if self.is_first => return Err(error),
             Err(RenderError::Template(error) | RenderError::Data(error)) => {
                 let reloaded = self.target.reload_if_due(&self.runner);
@@ -154,7 +152,6 @@ impl RenderLoop<'_> {
             }
         };
         self.retry = needs_retry.then(|| (Instant::now() + pause, pause));
-        self.changes.outage.end();
         if warning != self.last_warning {
             output.note(&warning.clone().unwrap_or(format!("{file} is up to date again")));
         }
@@ -165,24 +162,19 @@ impl RenderLoop<'_> {
 
     /// Reads the keys and fills the template. From then on, the keys that it has read are watched.
     fn fill(&mut self, output: &CliOutputStreams) -> Result<Vec<u8>, RenderError> {
-        let mut client = self.changes.client.another();
+        let mut client = self.keys.client();
         let hello = match self.hello.take() {
             Some(hello) => hello,
             None => client.call(&Request::Hello).map_err(RenderError::Read)?,
         };
         let hello = self.hello.insert(hello);
-        let freshness =
-            if self.is_first { self.args.first_read } else { FirstReadFlags::default() };
-        let snapshot = LazyKeyValueSnapshot::new(client, hello).with_freshness(freshness);
+        let snapshot = self.keys.snapshot(client, hello);
         let (filled, mut snapshot) = self.source.fill(snapshot, &hello.node);
         if self.is_first && filled.is_ok() {
             snapshot.note_omitted(output);
         }
-        let needed = snapshot.to_watch();
-        if !matches!(filled, Err(RenderError::Read(_))) && needed != self.watched {
-            // Their beginning counts as a change, so nothing is missed since the read.
-            self.changes.watch_instead(needed.clone());
-            self.watched = needed;
+        if !matches!(filled, Err(RenderError::Read(_))) {
+            self.keys.keep(snapshot);
         }
         filled
     }

@@ -11,8 +11,8 @@ use common::ops::keys::Selection;
 use common::ops::request::Request;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
-use crate::support::change_watcher::KeyChangeWatcher;
 use crate::support::job_flags::FirstReadFlags;
+use crate::support::key_follower::KeyFollower;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
@@ -45,14 +45,17 @@ struct ExecKeyUpdateSlot {
 }
 
 impl ExecKeyUpdateReceiver {
-    /// `known` are the values that the caller has.
+    /// `first` has the values that the caller has.
     pub(super) fn follow(
         globals: &GlobalFlags,
         prefix: String,
-        mut known: BTreeMap<Key, Vec<u8>>,
+        first: LazyKeyValueSnapshot,
+        flags: FirstReadFlags,
         style: StderrMessageStyle,
     ) -> Result<Self, CliError> {
-        let mut changes = KeyChangeWatcher::new(globals, vec![Selection::Prefix(prefix.clone())])?;
+        let mut known = first.values().clone();
+        let mut keys = KeyFollower::new(globals, first.to_watch(), flags)?;
+        keys.keep(first);
         let bell = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK);
         let bell = bell.map_err(|errno| CliError::broken(errno, "the watch"))?;
         let shared = Arc::new(ExecKeyUpdateSlot { newest: Mutex::default(), bell });
@@ -60,11 +63,7 @@ impl ExecKeyUpdateReceiver {
         thread::spawn(move || {
             let mut was_readable = true;
             loop {
-                let values = changes.wait_silently().and_then(|()| {
-                    thread::sleep(SETTLE);
-                    read(changes.client.another(), &prefix, FirstReadFlags::default())
-                        .map(LazyKeyValueSnapshot::into_values)
-                });
+                let values = next_values(&mut keys, &prefix);
                 let should_report = std::mem::replace(&mut was_readable, values.is_ok());
                 match values {
                     Ok(values) if values == known => {}
@@ -77,7 +76,7 @@ impl ExecKeyUpdateReceiver {
                         if should_report {
                             CliOutputStreams::with_style(style).note(&format!("{error}; retrying"));
                         }
-                        changes.rest(RETRY_PAUSE);
+                        keys.rest(RETRY_PAUSE);
                     }
                 }
             }
@@ -94,4 +93,17 @@ impl ExecKeyUpdateReceiver {
     pub(super) fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.bell.as_fd()
     }
+}
+
+/// Waits for a change, and returns all keys with the prefix.
+fn next_values(keys: &mut KeyFollower, prefix: &str) -> Result<BTreeMap<Key, Vec<u8>>, CliError> {
+    keys.wait_silently()?;
+    thread::sleep(SETTLE);
+    let mut client = keys.client();
+    let hello = client.call(&Request::Hello)?;
+    let mut snapshot = keys.snapshot(client, &hello);
+    snapshot.read(&Selection::Prefix(prefix.to_owned()))?;
+    let values = snapshot.values().clone();
+    keys.keep(snapshot);
+    Ok(values)
 }

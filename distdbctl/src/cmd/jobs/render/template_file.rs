@@ -123,13 +123,16 @@ fn fill_plain(
     template: &mut PlainTemplate,
     snapshot: &mut LazyKeyValueSnapshot,
 ) -> Result<Vec<u8>, RenderError> {
+    let selections = template.selections();
+    for selection in &selections {
+        if let Selection::Key(key) = selection {
+            snapshot.expect(key);
+        }
+    }
     // Prefixes come first, so that the keys below them need no request of their own.
-    template
-        .selections()
-        .iter()
-        .rev()
-        .try_for_each(|it| snapshot.read(it))
-        .map_err(RenderError::Read)?;
+    for selection in selections.iter().rev() {
+        snapshot.read(selection).map_err(RenderError::Read)?;
+    }
     let values = snapshot.values();
     template
         .check_suspect_tags(values)

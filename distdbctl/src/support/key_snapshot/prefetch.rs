@@ -1,0 +1,121 @@
+//! Reads many single keys with few round trips.
+//!
+//! Each key has a `get` of its own, so it needs only its own permission, and may be in any mode.
+//! A key that fails here is left to the ordinary read, which retries and reports errors. So a key
+//! that turns out not to be needed causes no error.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+
+use common::key::Key;
+use common::modes::Mode;
+use common::ops::keys::{Get, Moment, Read};
+use common::ops::reply::{self, Item, ReplyLine};
+use common::ops::request::Request;
+
+use crate::support::change_watcher::SELECTIONS_MAX;
+use crate::term::client::{CliNodeClient, decode};
+use crate::term::error::CliError;
+
+/// The most requests in flight. Even with the longest keys, they fit into a socket's buffer, so
+/// sending them never waits for a node that waits for us to read.
+const BATCH_MAX: usize = 80;
+
+/// Keys that will probably be needed, and those that were read in advance.
+#[derive(Debug, Default)]
+pub(super) struct KeyPrefetcher {
+    /// Every key that was ever expected. None is expected twice.
+    known: BTreeSet<Key>,
+    expected: Vec<Key>,
+    /// Keys in raft mode, which wait until the snapshot has a revision.
+    postponed: Vec<Key>,
+    /// `None` for a key that does not exist.
+    fetched: BTreeMap<Key, Option<Item>>,
+}
+
+impl KeyPrefetcher {
+    /// Notes a key for the next [`Self::fetch`].
+    pub(super) fn expect(&mut self, key: &Key) {
+        if self.expected.len() < SELECTIONS_MAX && self.known.insert(key.clone()) {
+            self.expected.push(key.clone());
+        }
+    }
+
+    pub(super) fn knows(&self, key: &Key) -> bool {
+        self.known.contains(key)
+    }
+
+    /// The outcome for a key, if it was fetched.
+    pub(super) fn take(&mut self, key: &Key) -> Option<Option<Item>> {
+        self.fetched.remove(key)
+    }
+
+    /// Reads those expected keys that are still needed; keys in raft mode at `revision`.
+    pub(super) fn fetch(
+        &mut self,
+        client: &mut CliNodeClient,
+        revision: Option<u64>,
+        is_needed: impl Fn(&Key) -> bool,
+    ) {
+        let mut keys = mem::take(&mut self.expected);
+        if revision.is_some() {
+            keys.append(&mut self.postponed);
+        }
+        keys.retain(is_needed);
+        for batch in keys.chunks(BATCH_MAX) {
+            if self.fetch_batch(client, batch, revision).is_err() {
+                return;
+            }
+        }
+    }
+
+    fn fetch_batch(
+        &mut self,
+        client: &mut CliNodeClient,
+        keys: &[Key],
+        revision: Option<u64>,
+    ) -> Result<(), CliError> {
+        // Only the reply names the mode, and only raft mode has old revisions.
+        let mut of_other_revisions = Vec::new();
+        for (key, header, item) in read_local(client, keys, None)? {
+            if header.mode != Some(Mode::Raft) {
+                // A missing key may be moving to raft mode, which a stale read does not notice.
+                if item.is_some() {
+                    self.fetched.insert(key, item);
+                }
+            } else if revision.is_none() {
+                self.postponed.push(key);
+            } else if header.revision == revision {
+                self.fetched.insert(key, item);
+            } else {
+                of_other_revisions.push(key);
+            }
+        }
+        if !of_other_revisions.is_empty() {
+            for (key, _, item) in read_local(client, &of_other_revisions, revision)? {
+                self.fetched.insert(key, item);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads keys from the node's own copy, and leaves out those that it refuses.
+fn read_local(
+    client: &mut CliNodeClient,
+    keys: &[Key],
+    revision: Option<u64>,
+) -> Result<Vec<(Key, reply::Header, Option<Item>)>, CliError> {
+    let at = revision.map(Moment::Revision);
+    let read = Some(Read::Stale);
+    let get = |key: &Key| Request::Get(Get { at, read, ..Get::new(key.clone()) });
+    let lines = client.call_all(&Vec::from_iter(keys.iter().map(get)))?;
+    let mut found = Vec::new();
+    for (key, line) in keys.iter().zip(lines) {
+        if let Ok(ReplyLine { header, result: Some(get), .. }) = decode::reply::<reply::Get>(&line)
+        {
+            found.push((key.clone(), header, get.item));
+        }
+    }
+    Ok(found)
+}
