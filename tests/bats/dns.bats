@@ -4,6 +4,7 @@
 load common
 load dns
 load agents
+load traffic
 
 WEB=web.service.distdb
 
@@ -179,6 +180,46 @@ serve_web() {
     eventually responds NXDOMAIN $WEB
     resolves 192.0.2.2 db.service.distdb
     [ "$(grep -c skipping dns.log)" = 1 ]
+}
+
+# Starts a server that may read app and 1,000 instances of db, but not web. Its traffic is recorded.
+start_limited_dns() {
+    start_node member --bootstrap --fsync never
+    export DISTDB_NODE=member
+    seq -f 'put services/db/%.0f 192.0.2.2' 1000 | ctl batch >/dev/null
+    printf 'put services/%s\n' 'web/a 192.0.2.1' 'app/a 192.0.2.3' | ctl batch
+    for service in db app; do ctl access allow role:dns read services/$service/; done
+    start_agent agent --join "$(invite member --agent dns)"
+    start_relay agent
+    mkdir "$DISTDB_RUNTIME_DIR/node1"
+    ln -s "$PWD/relay.sock" "$(socket node1)"
+    start_dns
+    eventually has_metric 'current 1'
+}
+
+@test "with a role for some services, it loads them again only if the rules have changed" {
+    start_limited_dns
+    reset_traffic
+    ctl put services/app/b 192.0.2.4 --ttl 1h
+    ctl txn 'put services/db/1 192.0.2.5; delete services/db/2; put services/web/b 192.0.2.6'
+    # The first comparison takes two, so the third shows that it is over.
+    eventually has_requests 3 scan
+    refute has_requests 1 list
+    traffic_is_below 50000
+    resolves '192.0.2.3 192.0.2.4' app.service.distdb
+    # The number of keys stays the same.
+    ctl access allow role:dns read services/web/
+    ctl access remove role:dns read services/app/
+    eventually resolves '192.0.2.1 192.0.2.6' $WEB
+    eventually responds NXDOMAIN app.service.distdb
+}
+
+@test "it notices a change that a rule has hidden for a moment" {
+    start_limited_dns
+    ctl access remove role:dns read services/app/
+    ctl put services/app/a 192.0.2.4
+    ctl access allow role:dns read services/app/
+    eventually resolves 192.0.2.4 app.service.distdb
 }
 
 @test "by default it listens only on loopback" {

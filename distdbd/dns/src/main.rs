@@ -15,6 +15,7 @@ mod datagram;
 mod route;
 mod server;
 mod transport;
+mod visible_keys;
 mod zone;
 
 use std::future::ready;
