@@ -186,6 +186,13 @@ groups:
         annotations:
           summary: "{{ $value }} keys have concurrent values. Run distdbctl conflicts list."
 
+      - alert: DistdbUnsentWrites
+        expr: distdb_unsent_causal_writes > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Up to {{ $value }} causal writes exist only on {{ $labels.instance }}. Repair its links, and keep its data."
+
       - alert: DistdbClockWrong
         expr: abs(distdb_clock_seconds - timestamp(distdb_clock_seconds)) > 60
         for: 10m

@@ -7,7 +7,7 @@
 (* retries or relays. The higher version wins everywhere (last writer      *)
 (* wins), so equal sets of writes give equal stores. A node that starts    *)
 (* (the joiner) copies the store of a ready node (the donor) before it     *)
-(* serves anything.                                                        *)
+(* serves anything. Ready nodes whose stores differ merge them (Repair).   *)
 (*                                                                         *)
 (*    joiner               donor               every other member          *)
 (*      | <----- Link ----> | <----- Link ----->  |   subscribe first ...  *)
@@ -26,7 +26,8 @@
 (*   the node. What it had sent can still be delivered, like the bytes in  *)
 (*   a socket, until the receiver unlinks.                                 *)
 (* - A version is <<clock, node, incarnation>>. Only the incarnation       *)
-(*   survives a crash. A delete is a tombstone, which is never removed.    *)
+(*   survives a crash. A delete is a tombstone. Tombstones.tla models how  *)
+(*   stores are compared under load, and when tombstones are dropped.      *)
 (* - A sync reads the donor's live store in key order. The donor keeps no  *)
 (*   state for it.                                                         *)
 (*                                                                         *)
@@ -62,6 +63,8 @@
 (*   The implementation numbers its sessions instead.                      *)
 (* - A chunk has one key. There is no time: a crash is noticed at any      *)
 (*   later point.                                                          *)
+(* - A repair is one step, and compares the stores directly. The           *)
+(*   implementation compares hashes, and merges chunk by chunk.            *)
 (* - history, best, baseline and short are ghost variables.                *)
 (*                                                                         *)
 (* The properties are at the end. mc/runs.tsv lists the configurations and *)
@@ -455,6 +458,22 @@ BecomeReady(n) ==
     /\ UNCHANGED <<up, incarnation, clock, number, store, seen, linked, channel,
                    faults, history, best>>
 
+\* A ready node merges the store of a peer that has what it lacks.  Counting
+\* missed writes would not be enough: nobody learns the last number of a writer
+\* that has crashed (mutant RepairOnlyAfterMiss).
+Repair(n, d) ==
+    LET merged(own) == [k \in Key |-> Larger(own[k], store[d][k])] IN
+    /\ ready[n] /\ ready[d]
+    /\ AllLinked /\ ~WritesInFlight
+    /\ merged(store[n]) # store[n]
+    /\ Bug # "NoRepair"
+    /\ Bug = "RepairOnlyAfterMiss" => PairLess(seen[n][d], SeenBy(d)[d])
+    /\ store' = [store EXCEPT ![n] = merged(@)]
+    /\ best' = [best EXCEPT ![n] = merged(@)]
+    /\ clock' = [clock EXCEPT ![n] = Max(@, clock[d])]
+    /\ UNCHANGED <<up, incarnation, ready, number, seen, linked, required, session,
+                   channel, faults, history, baseline, short>>
+
 (***************************************************************************)
 (* Behaviours.                                                             *)
 (***************************************************************************)
@@ -471,6 +490,7 @@ Delivery == \E a, b \in Node : Deliver(a, b)
 Sync ==
     \/ \E a, b \in Node : RequestSync(a, b) \/ ServeSync(a, b) \/ MergeChunk(a, b)
     \/ \E n \in Node : BecomeReady(n)
+    \/ \E a, b \in Node : Repair(a, b)
 
 Next ==
     \/ \E n \in Node : Start(n) \/ Crash(n) \/ BecomeReady(n)
@@ -478,6 +498,7 @@ Next ==
     \/ \E n \in Node, k \in Key, v \in Value \cup {Tombstone} : Write(n, k, v)
     \/ \E a, b \in Node : Deliver(a, b) \/ Lose(a, b)
     \/ \E a, b \in Node : RequestSync(a, b) \/ ServeSync(a, b) \/ MergeChunk(a, b)
+    \/ \E a, b \in Node : Repair(a, b)
     \/ Idle
 
 Spec == Init /\ [][Next]_vars
@@ -545,9 +566,9 @@ NoEcho ==
         /\ \A i, j \in 1..Len(writes) :
                i < j => PairLess(writes[i].number, writes[j].number)
 
-\* The promise of this lab: nothing undelivered and all up means equal stores.
+\* Nothing undelivered and all up means equal stores, even without a repair.
 \* It holds while no link loses anything; MaxLosses, MaxBreaks and CrashLoses
-\* each break it, and nothing in this protocol would repair the stores again.
+\* each break it.
 QuiescentConverged ==
     Quiescent => \A a, b \in Node : store[a] = store[b]
 
@@ -580,7 +601,7 @@ EventualDelivery == []<>(~WritesInFlight)
 \* A node that stays up becomes ready.
 SyncCompletes == \A n \in Node : up[n] ~> (ready[n] \/ ~up[n])
 
-\* When writes and crashes end, the stores become equal and stay so.
+\* When writes and faults end, the stores become equal and stay so, whatever was lost.
 Convergence == <>[](AllReady /\ \A a, b \in Node : store[a] = store[b])
 
 (***************************************************************************)

@@ -42,7 +42,9 @@
 (* - A donor is not behind just because it has never heard of a peer that  *)
 (*   has written nothing. A donor that stays behind is eventually          *)
 (*   accepted, which sets `doubt`.                                         *)
-(* - Ready nodes merge the states of others (Repair).                      *)
+(* - A repair is a sync of a ready node, which may begin at any time.      *)
+(* - Tombstones are dropped (Tombstones.tla). The rounds that lead there   *)
+(*   are not in the trace; no linked node may have an older value.         *)
 (* - A single member is ready at once. Bootstrapping relies on heartbeats; *)
 (*   FoundedAlone checks what DistributedDb.MayFound sees directly, except *)
 (*   under `doubt`, which DistributedDb does not have.                     *)
@@ -416,6 +418,24 @@ TRepair ==
     /\ UNCHANGED vars
     /\ KeepSync /\ KeepKnown /\ Step(n0)
 
+\* After a doubt, a node that has restarted may write with a low clock.
+TDropTombstones ==
+    /\ Is("DropTombstones")
+    /\ Repaired(n0)
+    /\ LET due == {k \in Key : /\ store[n0][k].value = Tombstone
+                               /\ store[n0][k].version[1] <= line.through}
+           without(s) == [k \in Key |-> IF k \in due THEN Missing ELSE s[k]]
+       IN
+       /\ due # {}
+       /\ \/ doubt
+          \/ \A k \in due, x \in linked[n0] :
+                 store[x][k].value \in Value => VersionLess(store[n0][k].version, store[x][k].version)
+       /\ store' = [store EXCEPT ![n0] = without(@)]
+       /\ best' = [best EXCEPT ![n0] = without(@)]
+    /\ UNCHANGED <<up, incarnation, ready, clock, number, seen, linked, required, session,
+                   channel, faults, history, baseline, short>>
+    /\ KeepSync /\ KeepKnown /\ Step(n0)
+
 \* What a node knows when it founds.  The others are the members beside it.
 MayServe(n, how, others) ==
     CASE how = "alone" -> others = {}
@@ -476,7 +496,7 @@ TraceNext ==
     \/ TStart \/ TCrash \/ TLink \/ TUnlink
     \/ TWrite \/ TDeliver \/ TMiss \/ THear
     \/ TRequestSync \/ TServeSync \/ TRefuseSync \/ TDonorBehind \/ TMergeChunk
-    \/ TAbandonSync \/ TRepair \/ TBecomeReady \/ TState \/ TDone
+    \/ TAbandonSync \/ TRepair \/ TDropTombstones \/ TBecomeReady \/ TState \/ TDone
 
 \* While nobody has served in doubt, nobody serves when another founds: what
 \* DistributedDb.MayFound demands.

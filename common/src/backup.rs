@@ -170,12 +170,12 @@ impl Contents {
         let Some(then) = then else {
             writer.add(self.causal.store.iter().flat_map(|(key, _)| self.versions(key)))?;
             let keys = self.broadcast.entries_after(None);
-            return writer.add(keys.filter_map(|(key, _)| self.entry(key)));
+            return writer.add(keys.map(|(key, _)| self.entry(key)));
         };
         let anew = |key: &Key| std::iter::once(BackupSectionItem::Unset(key.clone()));
         let causal = self.causal.store.changed_since(&then.causal.store);
         writer.add(causal.flat_map(|key| anew(key).chain(self.versions(key))))?;
-        writer.add(self.broadcast.changed_since(&then.broadcast).filter_map(|key| self.entry(key)))
+        writer.add(self.broadcast.changed_since(&then.broadcast).map(|key| self.entry(key)))
     }
 
     /// The details of a full section.
@@ -201,9 +201,12 @@ impl Contents {
             .map(|it| BackupSectionItem::Version(key.clone(), it.clone()))
     }
 
-    fn entry(&self, key: &Key) -> Option<BackupSectionItem> {
-        let entry = self.broadcast.entry(key)?.clone();
-        Some(BackupSectionItem::Broadcast(broadcast::store::Write { key: key.clone(), entry }))
+    fn entry(&self, key: &Key) -> BackupSectionItem {
+        let key = key.clone();
+        match self.broadcast.entry(&key).cloned() {
+            Some(entry) => BackupSectionItem::Broadcast(broadcast::store::Write { key, entry }),
+            None => BackupSectionItem::Dropped(key),
+        }
     }
 
     /// What a section says of itself.

@@ -2,8 +2,7 @@
 //!
 //! Each node holds its own copy of all keys. There is no leader: every node accepts writes, stores
 //! them, and sends them to all connected peers. There are no acknowledgements and no retries. So
-//! writes are always possible, but some may be lost, and copies may differ; lost writes are
-//! counted.
+//! writes are always possible, but a peer may miss some, and copies differ until they are repaired.
 //!
 //! The members and their links come from [`crate::cluster::membership`].
 //!
@@ -16,8 +15,8 @@
 //!    incarnation. So nothing is applied twice or out of order, whatever happens to connections.
 //!    Skipped numbers count as missed. The write is merged by version: the later write of a key
 //!    wins on every node. It is never relayed.
-//! 3. **Delete.** A deletion is a write without a value. It is remembered and synced like any
-//!    other.
+//! 3. **Delete.** A deletion is a write without a value. This *tombstone* is remembered and
+//!    synced like any other write, until all members agree that it is no longer needed.
 //! 4. **Sync.** A node that has started does not serve clients yet. It connects to all members that
 //!    it can reach. The first heartbeat of each announces the first write number that this node
 //!    will receive from it. Then the node asks a ready peer, the donor, for its state, in chunks in
@@ -32,7 +31,8 @@
 //!    some members can't be reached, and no ready one has been connected for [`FOUND_PATIENCE`]
 //!    election timeouts, the connected one with the lowest id becomes ready in doubt. As soon as it
 //!    meets a ready member, it merges that one's state ([`doubt`]).
-//! 6. **Repair.** On request, a node merges the states of all ready peers again.
+//! 6. **Repair.** A node merges the state of a peer whose writes it has missed, or whose copy
+//!    differs from its own (`comparison`). On request, it merges those of all ready peers.
 //!
 //! ```text
 //!  joiner            donor         another writer
@@ -51,13 +51,15 @@
 //! - Stores that have merged the same writes are equal ([`store::Store::merge`]).
 //! - A node that is not ready answers no requests for keys.
 //! - A synced node has at least what its donor had when the session began.
+//! - Members that all reach each other have equal copies once faults and writes have ended.
+//! - A tombstone is dropped only if no older value of its key is on a member, or in flight.
 //!
 //! # Not done
 //!
-//! - Lost writes are not sent again, and only the membership is durable, not the keys. Use causal
-//!   or raft mode where that matters.
-//! - Deletions are remembered until all nodes have been down at the same time.
+//! - Only the membership is durable, not the keys. Use causal or raft mode where that matters.
+//! - A repair transfers the peer's whole state, however little differs.
 
+mod comparison;
 pub mod doubt;
 pub mod heartbeat;
 pub mod message;
@@ -81,6 +83,7 @@ pub(crate) use with_membership::ReplicaWithMembership;
 
 use std::time::Duration;
 
+use crate::broadcast::comparison::ComparisonRounds;
 use crate::broadcast::peer_links::{BroadcastPeer, BroadcastPeers};
 use crate::broadcast::prefix_deletion::BroadcastPrefixDeletions;
 use crate::broadcast::store::Store;
@@ -114,6 +117,7 @@ pub(crate) struct BroadcastReplica {
     links: BroadcastPeers,
     ready: bool,
     sync: BroadcastSyncProgress,
+    rounds: ComparisonRounds,
     deletions: BroadcastPrefixDeletions,
     timers: Timers<BroadcastTimer>,
     /// See [`message::Heartbeat::mesh`].
@@ -132,6 +136,7 @@ enum BroadcastTimer {
     DonorWait,
     /// Time to continue a deletion.
     Deletion,
+    DropTombstones,
 }
 
 type Effects = crate::protocol::Effects<Broadcast>;
@@ -149,6 +154,7 @@ impl BroadcastReplica {
             links: BroadcastPeers::default(),
             ready: false,
             sync: BroadcastSyncProgress::default(),
+            rounds: ComparisonRounds::default(),
             deletions: BroadcastPrefixDeletions::default(),
             timers: Timers::default(),
             disk_full: false,
@@ -195,6 +201,7 @@ impl BroadcastReplica {
                 }
                 BroadcastTimer::Retry => self.on_donor_silent(now, effects),
                 BroadcastTimer::Deletion => self.go_on_deleting(now, effects),
+                BroadcastTimer::DropTombstones => self.drop_tombstones(now, effects),
             }
         }
     }
@@ -204,12 +211,17 @@ impl BroadcastReplica {
         known.push(self.config.node);
         known.sort_unstable();
         self.links.forget_all_but(|id| known.binary_search(&id).is_ok());
+        if roster.hash != self.roster.hash {
+            self.rounds.abandon();
+        }
         self.roster = roster;
     }
 
     fn on_peer_up(&mut self, now: Time, hello: &Hello, effects: &mut Effects) {
-        self.links.connect(hello.node, BroadcastPeer::new(hello.name.clone(), hello.incarnation));
-        self.on_relinked(Some(hello.node), effects);
+        let mut link = BroadcastPeer::new(hello.name.clone(), hello.incarnation);
+        link.compares = hello.protocol_max >= comparison::VERSION;
+        self.links.connect(hello.node, link);
+        self.on_relinked(now, Some(hello.node), effects);
         self.consider_sync(now, effects);
     }
 
@@ -222,7 +234,7 @@ impl BroadcastReplica {
                     self.begin_donor_wait(now);
                 }
                 self.links.disconnect(peer);
-                self.on_relinked(None, effects);
+                self.on_relinked(now, None, effects);
                 self.on_donor_gone(now, peer, effects);
                 self.consider_sync(now, effects);
             }
@@ -230,7 +242,7 @@ impl BroadcastReplica {
                 if !self.roster.is_probed {
                     self.send_heartbeat(effects);
                 }
-                self.consider_doubt(now, effects);
+                self.consider_repair(now, effects);
             }
         }
     }

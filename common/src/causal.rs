@@ -35,6 +35,8 @@
 //!    the stored state.
 //! 9. **Failure detector** ([`crate::cluster::detector`]). Suspicion decides whose writes are
 //!    relayed. It never changes data.
+//! 10. **Unsent writes** (`unsent`) are counted, so that `health` fails, and a removal is refused,
+//!     while a member is the only one that has them.
 //!
 //! ```text
 //!  client      writer                      member
@@ -90,6 +92,7 @@ mod tests;
 mod trace_events;
 mod transfer_donor;
 pub mod tree;
+mod unsent;
 pub mod version;
 mod waiting_requests;
 pub mod write;
@@ -118,6 +121,7 @@ use crate::causal::record::{Record, Step};
 use crate::causal::store::Store;
 use crate::causal::trace_events::TracedChanges;
 use crate::causal::transfer_donor::PinnedTransferSnapshot;
+use crate::causal::unsent::DelayedClock;
 use crate::causal::waiting_requests::ParkedRequests;
 use crate::clock::VectorClock;
 use crate::cluster::detector::{Detector, Transition};
@@ -145,6 +149,7 @@ pub struct Causal {
     members: BTreeMap<NodeId, NodeName>,
     /// Whether this node is a member, as far as it knows.
     is_member: bool,
+    removed_by: Option<NodeId>,
     /// The mode table, for the resolvers of keys.
     modes: ModeTable,
     /// The revision of raft mode with this table.
@@ -169,6 +174,7 @@ pub struct Causal {
     durable: ClocksAtWalRecordEnd,
     /// The clock at this node's last write.
     last_write_clock: VectorClock,
+    delayed_clock: DelayedClock,
     incoming: DeliveryBuffer,
     /// The connected peers.
     peers: BTreeMap<NodeId, CausalPeer>,
@@ -360,6 +366,7 @@ impl Causal {
 
     /// The periodic work.
     fn maintain(&mut self, now: Time, effects: &mut Effects) {
+        self.delayed_clock.sample(now, &self.clock);
         self.want(effects);
         self.consider_founding(effects);
         self.look_at_donor(now, effects);

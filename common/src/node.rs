@@ -31,6 +31,7 @@ mod routing;
 mod secret_bootstrap;
 mod subprotocols;
 mod syncing;
+mod unsent_writes;
 mod unsupported_in_mode;
 mod voter_warnings;
 mod wait;
@@ -89,8 +90,8 @@ impl Message {
     /// Whether it is the heartbeat that members exchange in every mode, or the message that
     /// replaces it while it waits for the disk.
     pub fn is_heartbeat(&self) -> bool {
-        use broadcast::message::Message::{Heartbeat, SyncRefused};
-        matches!(self, Self::Broadcast(Heartbeat(_) | SyncRefused { .. }))
+        use broadcast::message::Message::{Compare, Heartbeat, SyncRefused};
+        matches!(self, Self::Broadcast(Heartbeat(_) | Compare(..) | SyncRefused { .. }))
     }
 }
 
@@ -243,6 +244,7 @@ impl Protocol for Node {
             }
             self.with_raft_mode(effects, |raft_mode, inner| raft_mode.flush(now, inner));
             self.propagate_members();
+            self.broadcast.set_cluster_version(self.cluster_version());
             self.with_causal(effects, |causal, inner| causal.flush(now, inner));
             self.lacked = effects.allowance.lacked;
             self.note_state(now);

@@ -87,7 +87,7 @@ pub enum Event {
         /// The number of keys it holds.
         keys: u64,
     },
-    /// The state of all connected peers was merged once more.
+    /// The states of some connected peers were merged once more.
     Repair {
         /// The number of keys that changed.
         changed: u64,

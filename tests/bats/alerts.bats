@@ -282,6 +282,16 @@ only() {
     only DistdbConflicts
 }
 
+@test "a causal write does not get through a thin link" {
+    begin 2
+    ctl mode set c/ causal
+    eventually ctl put c/a 0 --acks all
+    ctl fault rate node2 10K
+    head -c 1000000 /dev/urandom | ctl put c/b
+    eventually shows 'distdb_unsent_causal_writes 1'
+    only DistdbUnsentWrites
+}
+
 @test "the clock is wrong, and a backup of that time is old" {
     begin 1
     ctl fault clock -- -2d

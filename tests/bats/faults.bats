@@ -22,7 +22,7 @@ heal_all() {
 }
 
 # bats test_tags=traced:broadcast
-@test "a partition: both sides take writes, differ afterwards, and sync repairs" {
+@test "a partition: both sides take writes, and the copies are repaired afterwards" {
     start_cluster 3 --enable-faults
     ctl --node node1 put before x
     wait_for node3 key before
@@ -35,15 +35,7 @@ heal_all() {
     expect 1 ctl --node node3 get left
     expect 1 ctl --node node1 get right
     heal_all
-    # What is written from here on reaches all; what was lost is not sent again.
-    ctl --node node1 put after y
-    wait_for node3 key after
-    refute have_one_state node1 node3
-    expect 7 ctl status --all
-    for node in node1 node2 node3; do
-        expect 0 ctl --node "$node" sync
-    done
-    have_one_state node1 node2 node3
+    eventually have_one_state node1 node2 node3
     for node in node1 node2 node3; do
         holds "$node" left 1
         holds "$node" right 3
@@ -70,13 +62,12 @@ heal_all() {
 }
 
 # bats test_tags=traced:broadcast
-@test "a restart repairs as well" {
+@test "a node that restarts after a partition has what it missed" {
     start_cluster 3 --enable-faults
     cut_off_node3
     ctl --node node1 put left 1
     wait_for node2 key left
     heal_all
-    expect 1 ctl --node node3 get left
     kill_node node3
     start_node node3 --enable-faults
     wait_for node3 synced
@@ -109,7 +100,7 @@ heal_all() {
 }
 
 # bats test_tags=traced:broadcast
-@test "writes lost by a link show in the lag" {
+@test "writes lost by a link are counted, and then fetched" {
     start_cluster 2 --enable-faults
     ctl --node node1 fault drop node2 1 --out
     seq -f 'put key%.0f x' 1 20 | ctl --node node1 batch >/dev/null
@@ -117,10 +108,10 @@ heal_all() {
     wait_for node2 members=2
     ctl --node node1 put after x
     wait_for node2 key after
-    [ "$(of node2 status 'peers[0].lag')" -ge 20 ]
-    ctl --node node2 sync
+    eventually grep -qE 'missed writes.*writes=2[01]' node2.log
+    eventually have_one_state node1 node2
+    eventually ctl --node node2 health
     [ "$(of node2 status 'peers[0].lag')" = 0 ]
-    have_one_state node1 node2
 }
 
 @test "C12: every command ends by its own timeout when the daemon stalls" {

@@ -152,6 +152,8 @@ load common
 @test "S5: a deletion is a state of its own, synced to who joins" {
     start_cluster 2
     ctl --node node1 put doomed x
+    # While a member is absent, the tombstone stays.
+    kill_node node2
     ctl --node node1 delete doomed
     start_node node3 --join "$(invite node1 --name node3)"
     wait_for node3 synced

@@ -90,7 +90,7 @@ has_all_of() {
     ctl --node "$1" list causal/node | diff -q "$2" - >/dev/null
 }
 
-@test "broadcast differs after a heal and says so; causal does not" {
+@test "after a heal, broadcast and causal mode catch up by themselves" {
     start_three_modes
     cut_off node3
     ctl --node node3 put broadcast/far x
@@ -99,13 +99,7 @@ has_all_of() {
     heal node3
     for node in node1 node2; do
         eventually holds $node causal/far x
-        expect 1 ctl --node $node get broadcast/far
-    done
-    refute have_one_state node1 node3
-    # A repair concerns the keys of broadcast mode as well.
-    for node in node1 node2; do
-        expect 0 ctl --node $node sync
-        holds $node broadcast/far x
+        eventually holds $node broadcast/far x
     done
     eventually have_one_state node1 node2 node3
 }

@@ -30,6 +30,7 @@ use std::fmt;
 
 use common::broadcast::store::Entry;
 use common::check::Violation;
+use common::clock::version::Version;
 use common::identity::NodeId;
 use common::key::Key;
 use common::node::Node;
@@ -60,6 +61,13 @@ impl Batch<'_> {
     /// loses a peer or turns to a donor, since nobody has seen what it holds. TLA+: `LoseLinks`.
     fn may_forget(&self) -> bool {
         self.outbox.events().any(|event| self.may_forget_at(event))
+    }
+
+    /// Whether the node lacks a key because it has dropped a tombstone of at least this version.
+    /// The checker of resurrections judges whether it was allowed to.
+    fn has_dropped(&self, key: &Key, version: Version) -> bool {
+        let store = self.state.store();
+        store.entry(key).is_none() && version.clock <= store.dropped_through()
     }
 
     /// Whether that was at this event.

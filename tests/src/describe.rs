@@ -129,7 +129,8 @@ impl Names {
             message::Message::Write { number, write } => {
                 format!("Write #{number} {}", self.write(write))
             }
-            message::Message::Heartbeat(Heartbeat { number, clock, ready, doubt, .. }) => {
+            message::Message::Heartbeat(beat) | message::Message::Compare(beat, _) => {
+                let Heartbeat { number, clock, ready, doubt, .. } = beat;
                 let ready = match (*ready, doubt) {
                     (false, _) => "not ready",
                     (true, None) => "ready",

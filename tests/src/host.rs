@@ -237,6 +237,11 @@ impl Host {
         self.founding = Some(Identity { broadcast, mode: self.setup.mode, founder: true });
     }
 
+    /// Like [`Self::bootstrap`], but every cluster begins at the newest version.
+    pub fn bootstrap_at_newest_version(&mut self, id: NodeId, cluster: ClusterId) {
+        self.founding = Some(Identity::bootstrap(id, self.name.clone(), cluster, self.setup.mode));
+    }
+
     /// Starts a process. Where nothing is on the disk it is a new node under the id `fresh`. No
     /// two starts have the same `seed`.
     ///

@@ -186,30 +186,18 @@ fn a_cluster_that_was_killed_as_a_whole_forms_again() {
     cluster.wait_converged();
 }
 
-/// Both sides of a partition serve; what the other side has missed shows, and `sync` gets it.
+/// Both sides of a partition serve; afterwards, each fetches what it has missed.
 #[test]
-fn a_partition_diverges_visibly_and_sync_repairs_it() {
+fn a_partition_is_repaired_without_a_request() {
     let cluster = LocalCluster::start(3, Mode::Broadcast);
     cluster.partition(0, 2);
     cluster.partition(1, 2);
     cluster.client(0).put("left", "a").expect("writable");
     cluster.client(2).put("right", "b").expect("writable");
     cluster.heal();
-    cluster.client(1).put("after", "c").expect("writable");
-    for node in 0..3 {
-        cluster.wait(node, Condition::Key(key("after")));
-    }
-    let hashes: Vec<_> = (0..3).map(|node| cluster.client(node).status().state_hash).collect();
-    assert_ne!(hashes[0], hashes[2], "the loss is visible");
-    eventually("the lag is visible", || {
-        cluster.client(2).status().peers.iter().any(|peer| peer.lag > 0)
-    });
-    for node in 0..3 {
-        cluster.client(node).sync().expect("peers are ready");
-    }
     cluster.wait_converged();
     assert_eq!(cluster.client(0).get("right"), Ok(Some("b".to_owned())));
-    assert!(cluster.client(2).status().peers.iter().all(|peer| peer.lag == 0));
+    eventually("no lag is left", || cluster.client(2).status().peers.iter().all(|it| it.lag == 0));
 }
 
 /// S9: frames that come twice or late are applied once, in order.
@@ -227,7 +215,7 @@ fn duplicates_and_delays_do_no_harm() {
     assert_eq!(cluster.client(1).status().peers[0].lag, 0);
 }
 
-/// A node that was stopped has missed writes, says so, and repairs on request.
+/// A node that was stopped has missed writes. A `sync` succeeds even while it fetches them.
 #[test]
 fn a_stopped_node_comes_back_and_repairs() {
     let mut cluster = LocalCluster::start(3, Mode::Broadcast);
@@ -238,7 +226,8 @@ fn a_stopped_node_comes_back_and_repairs() {
     cluster.client(0).put("missed", "v").expect("the others serve");
     cluster.resume(2);
     cluster.wait_formed();
-    assert_eq!(cluster.client(2).sync().expect("peers are ready").changed, 1);
+    assert_eq!(cluster.client(2).sync().expect("peers are ready").from.len(), 2);
+    assert_eq!(cluster.client(2).get("missed"), Ok(Some("v".to_owned())));
     cluster.wait_converged();
 }
 

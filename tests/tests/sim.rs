@@ -129,6 +129,7 @@ fn has_every_kind_of_fault(lab: Lab, all: &Statistics) -> bool {
     happened(&counts)
         && happened(&of_raft) == (lab != Lab::Broadcast)
         && happened(&[all.locks_held, all.leases_lost]) == (lab == Lab::Raft)
+        && happened(&[all.tombstone_drops]) == (lab == Lab::Broadcast)
         && happened(&of_watches) == (lab == Lab::Raft)
         && happened(&of_causal) == (lab == Lab::Causal)
 }

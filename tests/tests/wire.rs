@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::broadcast::doubt::Doubt;
-use common::broadcast::message::{self, Heard, Heartbeat, SyncChunk};
+use common::broadcast::message::{
+    self, ComparisonReport, Heard, Heartbeat, RoundOutcome, SyncChunk,
+};
 use common::broadcast::store::{Entry, Write};
 use common::clock::version::Version;
 use common::cluster::hello::{Hello, Purpose};
@@ -102,6 +104,26 @@ fn a_heartbeat_keeps_its_bytes() {
     assert_wire(
         message::Message::Heartbeat(beat),
         "1a000000 0d8dd47d 0102 0001 05 ac02 01 888e98a8c0e0808101 09 01 010702",
+    );
+}
+
+#[test]
+fn a_heartbeat_with_a_comparison_keeps_its_bytes() {
+    let beat = Heartbeat {
+        number: 5,
+        clock: 300,
+        ready: true,
+        members: 8,
+        mesh: 9,
+        disk_full: false,
+        doubt: None,
+    };
+    let outcome = Some(RoundOutcome { round: 3, hash: 4, clock: 299, members: Some(8) });
+    let report =
+        ComparisonReport { hash: 6, is_repairing: false, round: 4, is_open: true, outcome };
+    assert_wire(
+        message::Message::Compare(beat, report),
+        "1b000000 20fe33b2 0102 0008 05 ac02 01 08 09 00 00 06 00 04 01 01 03 04 ab02 0108",
     );
 }
 

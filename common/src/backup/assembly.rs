@@ -190,6 +190,7 @@ impl RestoreAssembler {
             }
             BackupSectionItem::Broadcast(write) if write.key.is_binary() => self.is_sound = false,
             BackupSectionItem::Broadcast(write) => drop(self.broadcast.merge(write)),
+            BackupSectionItem::Dropped(key) => self.broadcast.remove(&key),
         }
     }
 

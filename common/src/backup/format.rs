@@ -196,6 +196,8 @@ pub(super) enum BackupSectionItem {
     Unset(Key),
     Version(Key, Version),
     Broadcast(broadcast::store::Write),
+    /// A key in broadcast mode was deleted, and its tombstone dropped. From cluster version 5 on.
+    Dropped(Key),
 }
 
 /// A change of a key in raft mode.

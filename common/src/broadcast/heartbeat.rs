@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::broadcast::message::{Heartbeat, Message};
+use crate::broadcast::message::{ComparisonReport, Heartbeat, Message};
 use crate::broadcast::{BroadcastReplica, Effects};
 use crate::identity::{Incarnation, NodeId};
 use crate::time::Time;
@@ -20,7 +20,14 @@ impl BroadcastReplica {
     }
 
     pub(super) fn send_heartbeat_to(&self, to: &Arc<[NodeId]>, effects: &mut Effects) {
-        effects.send_each(to, Message::Heartbeat(self.heartbeat()));
+        if !self.ready || self.clock == 0 {
+            return effects.send_each(to, Message::Heartbeat(self.heartbeat()));
+        }
+        let compares = |peer: &NodeId| self.links.get(*peer).is_some_and(|link| link.compares);
+        let (newer, older): (Vec<_>, Vec<_>) = to.iter().copied().partition(compares);
+        let report = self.comparison_report();
+        effects.send_each(&newer.into(), Message::Compare(self.heartbeat(), report));
+        effects.send_each(&older.into(), Message::Heartbeat(self.heartbeat()));
     }
 
     fn heartbeat(&self) -> Heartbeat {
@@ -35,7 +42,8 @@ impl BroadcastReplica {
     }
 
     /// A link has ended, or this one is `new`: its first heartbeat must precede all writes.
-    pub(super) fn on_relinked(&mut self, new: Option<NodeId>, effects: &mut Effects) {
+    pub(super) fn on_relinked(&mut self, now: Time, new: Option<NodeId>, effects: &mut Effects) {
+        self.restart_comparison(now);
         let mut mesh = self.links.connected();
         mesh.insert(self.config.node, self.incarnation);
         self.mesh = mesh_of(&mesh);
@@ -63,12 +71,13 @@ impl BroadcastReplica {
         }
     }
 
-    /// Reports for each peer whether both are ready, and it has this node's state.
+    /// Reports for each peer whether both are ready, it has this node's state, and no comparison
+    /// with it is under way.
     pub(crate) fn settled(&self) -> impl Fn(NodeId) -> bool {
         let (digest, _) = self.state();
         move |peer| {
-            self.ready
-                && self.links.get(peer).is_some_and(|it| it.ready && it.acknowledged == digest)
+            let link = self.links.get(peer).filter(|link| self.ready && link.ready);
+            link.is_some_and(|it| it.acknowledged == digest && self.is_comparison_settled(it))
         }
     }
 
@@ -77,6 +86,7 @@ impl BroadcastReplica {
         now: Time,
         from: NodeId,
         beat: &Heartbeat,
+        report: ComparisonReport,
         effects: &mut Effects,
     ) {
         let mut has_advanced = self.clock < beat.clock;
@@ -91,6 +101,8 @@ impl BroadcastReplica {
             || link.same_members != same_members
             || link.mesh != beat.mesh
             || link.doubt != beat.doubt;
+        let has_other_readiness = link.ready != beat.ready;
+        let has_report = link.compares && beat.ready;
         link.subscribed_at.get_or_insert(beat.number);
         link.ready = beat.ready;
         link.digest = digest(beat);
@@ -102,7 +114,14 @@ impl BroadcastReplica {
         if self.config.is_traced && (has_changed || has_advanced) {
             self.observe_heartbeat(from, beat, effects);
         }
-        if has_changed {
+        if has_other_readiness {
+            self.restart_comparison(now);
+        }
+        if has_report {
+            self.on_comparison_report(now, from, report, effects);
+        }
+        // While the clock is zero, there is nothing to compare or to repair.
+        if has_changed || self.ready && self.clock > 0 {
             self.consider_sync(now, effects);
         }
     }

@@ -47,6 +47,8 @@ pub enum Message {
     RotateKey,
     /// A cluster without a log is at this version. Only for peers that know version 2.
     Version(u32),
+    /// The heartbeat of a ready node that has seen a write. Only for peers that know version 5.
+    Compare(Heartbeat, ComparisonReport),
 }
 
 /// The state of the sender.
@@ -67,6 +69,34 @@ pub struct Heartbeat {
     pub disk_full: bool,
     /// `None` if the sender is not in doubt.
     pub doubt: Option<Doubt>,
+}
+
+/// What a node needs to compare its copy with the sender's. The default is that of a node that has
+/// never seen a write.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ComparisonReport {
+    /// The hash of the sender's copy now.
+    pub hash: u64,
+    /// Whether the sender has yet to merge the state of a peer.
+    pub is_repairing: bool,
+    /// The latest round that the sender has heard of.
+    pub round: u64,
+    /// Whether the sender still waits for marks of that round.
+    pub is_open: bool,
+    /// Of the last round that the sender has ended; `None` if it has abandoned that.
+    pub outcome: Option<RoundOutcome>,
+}
+
+/// What a node has found in a round of comparison.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoundOutcome {
+    pub round: u64,
+    /// The hash of its copy with all writes from before the marks.
+    pub hash: u64,
+    /// Its Lamport clock at its own mark.
+    pub clock: u64,
+    /// The hash of its members, if all of them took part.
+    pub members: Option<u64>,
 }
 
 /// A part of a node's state, in the order of keys.
@@ -105,7 +135,8 @@ impl Message {
     pub fn is_plausible(&self) -> bool {
         match self {
             Self::Write { number, write } => *number < CLOCK_PEER_MAX && is_plausible(write),
-            Self::Heartbeat(beat) => beat.clock < CLOCK_PEER_MAX && beat.number < CLOCK_PEER_MAX,
+            Self::Heartbeat(beat) => beat.is_plausible(),
+            Self::Compare(beat, report) => beat.is_plausible() && report.round < CLOCK_PEER_MAX,
             Self::SyncChunk(chunk) => {
                 let heard = chunk.heard.values();
                 chunk.clock < CLOCK_PEER_MAX
@@ -116,6 +147,12 @@ impl Message {
             Self::Version(version) => *version <= PROTOCOL,
             Self::SyncRequest { .. } | Self::SyncRefused { .. } | Self::RotateKey => true,
         }
+    }
+}
+
+impl Heartbeat {
+    fn is_plausible(&self) -> bool {
+        self.clock < CLOCK_PEER_MAX && self.number < CLOCK_PEER_MAX
     }
 }
 

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::broadcast::doubt::Doubt;
-use crate::broadcast::message::Heard;
+use crate::broadcast::message::{ComparisonReport, Heard};
+use crate::broadcast::repair::RepairBackoff;
 use crate::identity::{Incarnation, NodeId, NodeName};
 
 /// A connected peer.
@@ -27,6 +28,23 @@ pub(super) struct BroadcastPeer {
     /// The digests of its last heartbeat, and of the last one of this node that it has received.
     pub(super) digest: u64,
     pub(super) acknowledged: u64,
+    /// Whether its program takes part in comparisons.
+    pub(super) compares: bool,
+    pub(super) report: ComparisonReport,
+    /// Whether its last report had another hash than this node had at that time.
+    pub(super) had_other_hash: bool,
+    /// The last round whose outcomes were compared.
+    pub(super) judged_round: u64,
+    pub(super) agreement: CopyAgreement,
+    pub(super) backoff: RepairBackoff,
+}
+
+/// What is known of a peer's copy, compared with this node's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CopyAgreement {
+    Unknown,
+    Verified,
+    Differs,
 }
 
 impl BroadcastPeer {
@@ -44,7 +62,23 @@ impl BroadcastPeer {
             is_merged: false,
             digest: 0,
             acknowledged: 0,
+            compares: false,
+            report: ComparisonReport::default(),
+            had_other_hash: false,
+            judged_round: 0,
+            agreement: CopyAgreement::Unknown,
+            backoff: RepairBackoff::default(),
         }
+    }
+
+    pub(super) fn is_verified(&self) -> bool {
+        self.agreement == CopyAgreement::Verified
+    }
+
+    /// Its copy has proved equal to this node's.
+    pub(super) fn verify(&mut self) {
+        self.agreement = CopyAgreement::Verified;
+        self.backoff = RepairBackoff::default();
     }
 }
 
@@ -84,6 +118,10 @@ impl BroadcastPeers {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (NodeId, &BroadcastPeer)> {
         self.links.iter().map(|(peer, link)| (*peer, link))
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut BroadcastPeer> {
+        self.links.values_mut()
     }
 
     pub(super) fn ready(&self) -> impl Iterator<Item = NodeId> {
@@ -163,6 +201,16 @@ impl BroadcastPeers {
                 let since = ours.missed.saturating_sub(before.missed);
                 ours.missed = since + (ours.missed - since).min(still);
             }
+        }
+    }
+
+    /// The copy of `peer` is equal to this node's now, so none of its writes is missing.
+    pub(super) fn on_equal_copy(&mut self, peer: NodeId) {
+        if let Some(link) = self.links.get_mut(&peer) {
+            link.verify();
+        }
+        if let Some(heard) = self.heard.get_mut(&peer) {
+            heard.missed = 0;
         }
     }
 

@@ -34,7 +34,7 @@ impl BroadcastReplica {
             last_index: 0,
             snapshot_index: 0,
             revision: self.clock,
-            state_hash: format!("{:016x}", self.store.hash()),
+            state_hash: format!("{:016x}", self.state_hash()),
             ready: self.ready,
             reason: self.reason(),
             modes: [ModeRow::new(String::new(), Rule::Broadcast)].into(),

@@ -1,5 +1,6 @@
-//! The keys of a node, each with its latest write. Deletions are remembered.
+//! The keys of a node, each with its latest write. Deletions are remembered as tombstones.
 
+use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -40,15 +41,17 @@ pub enum Merged {
 
 /// The keys of a node, in the order of their bytes. A clone takes no time.
 ///
-/// Invariants: an entry's version only grows; `keys`, `tombstones`, `bytes` and `hash` are computed
-/// from `entries`.
+/// Invariants: an entry's version only grows, until its tombstone is dropped; `tombstones`, `bytes`
+/// and the hashes are computed from `entries`.
 #[derive(Debug, Default, Clone)]
 pub struct Store {
     entries: KeyMap<Entry>,
-    keys: u64,
-    tombstones: u64,
+    /// The deleted keys, by the clock of their deletion.
+    tombstones: OrdSet<(u64, Key)>,
+    dropped_through: u64,
     bytes: u64,
-    hash: u64,
+    hash_of_values: u64,
+    hash_of_tombstones: u64,
 }
 
 impl SummarizedMapValue for Entry {}
@@ -74,27 +77,64 @@ impl Store {
     /// stores that have merged the same writes are equal, in whatever order they came.
     pub fn merge(&mut self, write: Write) -> Merged {
         let Write { key, entry } = write;
-        let key_bytes = key.as_str().len();
-        let of =
-            |entry: &Entry| (entry_hash(&key, entry), BroadcastStoreTotals::of(key_bytes, entry));
         let version = entry.version;
-        let added = of(&entry);
+        let added = EntryTotals::of(&key, &entry);
         let is_later = |held: &&Entry| version <= held.version;
         let before =
             self.entries.set(&key, |held| Some(held.filter(is_later).cloned().unwrap_or(entry)));
         if before.as_ref().filter(is_later).is_some() {
             return Merged::Lost;
         }
-        let removed = before.as_ref().map(of).unwrap_or_default();
-        self.hash = self.hash.wrapping_add(added.0).wrapping_sub(removed.0);
-        self.shift(added.1, removed.1);
+        if let Some(before) = &before {
+            self.subtract(&key, before);
+        }
+        self.bytes += added.bytes;
+        if added.is_tombstone {
+            self.hash_of_tombstones = self.hash_of_tombstones.wrapping_add(added.hash);
+            self.tombstones.insert((version.clock, key));
+        } else {
+            self.hash_of_values = self.hash_of_values.wrapping_add(added.hash);
+        }
         Merged::Won(before.and_then(|before| before.value))
     }
 
-    fn shift(&mut self, added: BroadcastStoreTotals, removed: BroadcastStoreTotals) {
-        self.keys = self.keys + added.keys - removed.keys;
-        self.tombstones = self.tombstones + added.tombstones - removed.tombstones;
-        self.bytes = self.bytes + added.bytes - removed.bytes;
+    /// Forgets a key, and leaves no tombstone.
+    pub(crate) fn remove(&mut self, key: &Key) {
+        if let Some(before) = self.entries.set(key, |_| None) {
+            self.subtract(key, &before);
+        }
+    }
+
+    fn subtract(&mut self, key: &Key, entry: &Entry) {
+        let removed = EntryTotals::of(key, entry);
+        self.bytes -= removed.bytes;
+        if removed.is_tombstone {
+            self.hash_of_tombstones = self.hash_of_tombstones.wrapping_sub(removed.hash);
+            self.tombstones.remove(&(entry.version.clock, key.clone()));
+        } else {
+            self.hash_of_values = self.hash_of_values.wrapping_sub(removed.hash);
+        }
+    }
+
+    pub(crate) fn has_tombstones_through(&self, clock: u64) -> bool {
+        self.tombstones.get_min().is_some_and(|(oldest, _)| *oldest <= clock)
+    }
+
+    /// Drops the oldest tombstones up to a clock, at most `count_max`. Returns their number.
+    pub(crate) fn drop_tombstones(&mut self, through: u64, count_max: usize) -> usize {
+        let due = self.tombstones.iter().take_while(|(clock, _)| *clock <= through);
+        let due: Vec<(u64, Key)> = due.take(count_max).cloned().collect();
+        for (clock, key) in &due {
+            self.remove(key);
+            self.dropped_through = self.dropped_through.max(*clock);
+        }
+        due.len()
+    }
+
+    /// The highest clock of a tombstone that was dropped.
+    #[doc(hidden)]
+    pub fn dropped_through(&self) -> u64 {
+        self.dropped_through
     }
 
     /// The existing keys that begin with `prefix` and are not below `start`.
@@ -119,21 +159,24 @@ impl Store {
         self.entries.differing(&earlier.entries).into_iter()
     }
 
-    /// Whether it is the result of merging writes into an earlier store. A node that syncs again
-    /// may have less.
+    /// Whether it is the result of merging writes into an earlier store, and of dropping tombstones.
+    /// A node that syncs again may have less.
     pub(crate) fn has_all_of(&self, earlier: &Self) -> bool {
-        let version = |store: &Self, key| store.entry(key).map(|entry| entry.version);
-        self.changed_since(earlier).all(|key| version(self, key) > version(earlier, key))
+        self.changed_since(earlier).all(|key| match (self.entry(key), earlier.entry(key)) {
+            (Some(now), Some(then)) => now.version > then.version,
+            (None, Some(then)) => then.version.clock <= self.dropped_through,
+            (_, None) => true,
+        })
     }
 
     /// The number of existing keys.
     pub fn keys(&self) -> u64 {
-        self.keys
+        self.entries.len() as u64 - self.tombstones()
     }
 
     /// The number of remembered deletions.
     pub fn tombstones(&self) -> u64 {
-        self.tombstones
+        self.tombstones.len() as u64
     }
 
     /// The size of keys and values, in bytes.
@@ -144,25 +187,29 @@ impl Store {
     /// Equal for stores with the same entries; for others, equal only with a probability of 2^-64.
     /// It is a sum over the entries, so each write updates it at once, in any order.
     pub fn hash(&self) -> u64 {
-        self.hash
+        self.hash_of_values.wrapping_add(self.hash_of_tombstones)
+    }
+
+    /// Like [`Self::hash`], without the tombstones.
+    pub(crate) fn hash_of_values(&self) -> u64 {
+        self.hash_of_values
     }
 }
 
 /// What an entry adds to the totals of a store.
-#[derive(Default)]
-struct BroadcastStoreTotals {
-    keys: u64,
-    tombstones: u64,
+struct EntryTotals {
+    is_tombstone: bool,
     bytes: u64,
+    hash: u64,
 }
 
-impl BroadcastStoreTotals {
-    fn of(key_bytes: usize, entry: &Entry) -> Self {
+impl EntryTotals {
+    fn of(key: &Key, entry: &Entry) -> Self {
         let value_bytes = entry.value.as_ref().map_or(0, |value| value.as_bytes().len());
         Self {
-            keys: u64::from(entry.value.is_some()),
-            tombstones: u64::from(entry.value.is_none()),
-            bytes: (key_bytes + value_bytes) as u64,
+            is_tombstone: entry.value.is_none(),
+            bytes: (key.as_str().len() + value_bytes) as u64,
+            hash: entry_hash(key, entry),
         }
     }
 }
@@ -250,6 +297,19 @@ mod tests {
             let store = merged(writes);
             let counts = (store.keys(), store.tombstones(), store.hash());
             prop_assert_eq!(counts, counted(&store));
+        }
+
+        #[test]
+        fn dropping_tombstones_changes_no_value(writes in writes(), through in 0_u64..6) {
+            let before = merged(writes);
+            let mut after = before.clone();
+            while after.drop_tombstones(through, 1) > 0 {}
+            let is_kept = |(_, it): &(&Key, &Entry)| it.value.is_some() || it.version.clock > through;
+            let kept: Vec<_> = before.entries_after(None).filter(is_kept).collect();
+            prop_assert_eq!(after.entries_after(None).collect::<Vec<_>>(), kept);
+            prop_assert_eq!((after.keys(), after.tombstones(), after.hash()), counted(&after));
+            prop_assert_eq!(after.hash_of_values(), before.hash_of_values());
+            prop_assert!(after.has_all_of(&before));
         }
     }
 

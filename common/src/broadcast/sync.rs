@@ -125,13 +125,13 @@ impl BroadcastReplica {
             return;
         }
         if self.ready {
-            self.consider_doubt(now, effects);
+            self.consider_repair(now, effects);
             return;
         }
         let ours = self.config.node;
         let others: Vec<_> = self.roster.others.iter().map(|(id, _)| *id).collect();
         if others.is_empty() {
-            self.become_ready(Readiness::Alone, effects);
+            self.become_ready(now, Readiness::Alone, effects);
             return;
         }
         let gathered = others.iter().all(|peer| {
@@ -148,12 +148,12 @@ impl BroadcastReplica {
             && self.links.iter().all(|(_, link)| link.mesh == mesh)
             && others.iter().all(|peer| ours < *peer)
         {
-            self.become_ready(Readiness::Founded, effects);
+            self.become_ready(now, Readiness::Founded, effects);
         } else if now >= self.sync.donor_deadline
             && self.links.all().iter().all(|peer| ours < *peer)
         {
             self.sync.doubt = Some(self.own_doubt());
-            self.become_ready(Readiness::FoundedInDoubt, effects);
+            self.become_ready(now, Readiness::FoundedInDoubt, effects);
         }
     }
 
@@ -169,8 +169,9 @@ impl BroadcastReplica {
         donor.map(|(peer, _)| peer)
     }
 
-    fn become_ready(&mut self, how: Readiness, effects: &mut Effects) {
+    fn become_ready(&mut self, now: Time, how: Readiness, effects: &mut Effects) {
         self.ready = true;
+        self.restart_comparison(now);
         self.timers.cancel(BroadcastTimer::Gather);
         self.timers.cancel(BroadcastTimer::DonorWait);
         effects.observe(Event::BecomeReady { how, keys: self.store.keys() });
@@ -182,6 +183,7 @@ impl BroadcastReplica {
             // Earlier writes of peers come only from the donor: it must have heard `before`.
             self.store.clear();
         }
+        self.rounds.abandon();
         self.sync.session = Some(BroadcastStateTransfer {
             donor,
             number: 0,
@@ -287,13 +289,24 @@ impl BroadcastReplica {
         self.sync.failed.clear();
         self.links.forgive(&session.before, &session.theirs, !self.ready);
         self.settle_doubt(session.donor, session.doubt);
-        if !self.ready {
-            self.become_ready(Readiness::Synced, effects);
+        if self.ready {
+            self.restart_comparison(now);
+            self.back_off_from(now, session.donor);
+        } else {
+            self.become_ready(now, Readiness::Synced, effects);
         }
         if let Some(repair) = &mut self.sync.repair {
             repair.changed += session.won;
-            repair.from.extend(self.links.get(session.donor).map(|link| link.name.clone()));
+            let is_last_of_donor = !repair.left.contains(&session.donor);
+            let donor = self.links.get(session.donor).filter(|_| is_last_of_donor);
+            repair.from.extend(donor.map(|link| link.name.clone()));
             self.continue_repair(now, effects);
+        }
+    }
+
+    fn back_off_from(&mut self, now: Time, donor: NodeId) {
+        if let Some(link) = self.links.get_mut(donor) {
+            link.backoff.on_attempt_ended(now, self.config.heartbeat_interval);
         }
     }
 
@@ -354,6 +367,7 @@ impl BroadcastReplica {
         }
         self.sync.failed.insert(session.donor);
         if self.sync.repair.is_some() {
+            self.back_off_from(now, session.donor);
             self.continue_repair(now, effects);
         } else {
             self.consider_sync(now, effects);

@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use crate::broadcast::message::Message;
+use crate::broadcast::message::{ComparisonReport, Heartbeat, Message};
 use crate::broadcast::{BroadcastReplica, Effects};
 use crate::cluster::membership::{Membership, MembershipAction, MembershipGossip};
 use crate::identity::NodeId;
@@ -94,6 +94,9 @@ impl ReplicaWithMembership<'_> {
     /// Saves the members if they have changed, at most once for each commit.
     pub(crate) fn flush(&mut self, now: Time, effects: &mut Effects) {
         self.act(effects, |it| it.on_flush(now));
+        if let Some(version) = self.membership.version() {
+            self.replica.set_cluster_version(version);
+        }
         if effects.saving != FlushSaveMode::Postponed
             && let Some(record) =
                 self.membership.take_record(effects.saving == FlushSaveMode::Begun)
@@ -158,10 +161,12 @@ impl ReplicaWithMembership<'_> {
             Message::RotateKey => self.membership.on_rotate_key(),
             Message::Version(version) => self.membership.on_version(now, version),
             Message::Heartbeat(beat) => {
-                self.act(effects, |it| it.on_heartbeat(from, beat.members));
-                self.replica.on_heartbeat(now, from, &beat, effects);
+                self.on_heartbeat(now, from, &beat, ComparisonReport::default(), effects);
             }
-            Message::Write { number, write } => self.replica.deliver(from, number, write, effects),
+            Message::Compare(beat, report) => self.on_heartbeat(now, from, &beat, report, effects),
+            Message::Write { number, write } => {
+                self.replica.deliver(now, from, number, write, effects);
+            }
             Message::SyncRequest { session, chunk, after } => {
                 self.replica.serve_sync(from, session, chunk, after.as_ref(), effects);
             }
@@ -170,6 +175,18 @@ impl ReplicaWithMembership<'_> {
                 self.replica.on_sync_refused(now, from, session, effects);
             }
         }
+    }
+
+    fn on_heartbeat(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        beat: &Heartbeat,
+        report: ComparisonReport,
+        effects: &mut Effects,
+    ) {
+        self.act(effects, |it| it.on_heartbeat(from, beat.members));
+        self.replica.on_heartbeat(now, from, beat, report, effects);
     }
 
     fn on_request(&mut self, now: Time, id: RequestId, request: Request, effects: &mut Effects) {

@@ -76,6 +76,7 @@ impl BroadcastReplica {
     /// Accepts a write of a peer. It is not passed on: its writer sends it to all. Spec: Deliver.
     pub(super) fn deliver(
         &mut self,
+        now: Time,
         from: NodeId,
         number: u64,
         write: Write,
@@ -85,13 +86,18 @@ impl BroadcastReplica {
         self.observe_missed(from, missed, effects);
         let key = write.key.clone();
         let version = write.entry.version;
+        self.rounds.add_to_cut(from, &write);
         let won = self.merge(write, effects);
         effects.observe(Event::Deliver { from, number, key, version, won });
+        if missed > 0 && self.ready {
+            self.consider_repair(now, effects);
+        }
     }
 
     /// Reports lost writes of a peer. A node that is not ready yet gets them from its donor.
-    pub(super) fn observe_missed(&self, from: NodeId, writes: u64, effects: &mut Effects) {
+    pub(super) fn observe_missed(&mut self, from: NodeId, writes: u64, effects: &mut Effects) {
         if writes > 0 && self.ready {
+            self.rounds.abandon();
             effects.observe(Event::Miss { from, writes });
         } else if writes > 0 && self.config.is_traced {
             effects.observe(BroadcastEvent::Skip { from, writes });

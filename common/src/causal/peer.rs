@@ -6,6 +6,7 @@ use std::time::Duration;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::Rng;
 
+use crate::causal::unsent::DelayedClock;
 use crate::causal::{Causal, Effects};
 use crate::clock::{Dot, VectorClock};
 use crate::cluster::detector::Detector;
@@ -32,6 +33,7 @@ const DEAF_BEATS: u64 = 5;
 pub(super) struct CausalPeer {
     /// Whether it has reported which writes it has; before that, it is sent none.
     pub(super) greeted: bool,
+    pub(super) delayed_clock: DelayedClock,
     /// The writes that it has received but not applied yet.
     pub(super) beyond: BTreeSet<Dot>,
     /// For each writer, the last write that was sent and not lost.
@@ -154,6 +156,9 @@ impl CausalPeer {
 
 impl Causal {
     pub(super) fn on_peer_up(&mut self, now: Time, id: NodeId, effects: &mut Effects) {
+        if self.peers.is_empty() {
+            self.delayed_clock = DelayedClock::overdue(&self.clock);
+        }
         self.peers.insert(id, CausalPeer::default());
         // It reports all that it has: its disk may have lost something.
         self.known.remove(&id);

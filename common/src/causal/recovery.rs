@@ -13,6 +13,7 @@ use crate::causal::persistence::{SnapshotSchedule, UnsavedWalSteps};
 use crate::causal::record::{Record, Step};
 use crate::causal::snapshot::Snapshot;
 use crate::causal::store::Store;
+use crate::causal::unsent::DelayedClock;
 use crate::causal::write::Write;
 use crate::clock::VectorClock;
 use crate::config::Config;
@@ -140,6 +141,8 @@ impl Causal {
             steps: UnsavedWalSteps::default(),
             syncing: None,
             durable: Default::default(),
+            removed_by: None,
+            delayed_clock: DelayedClock::default(),
             incoming: super::delivery::DeliveryBuffer::default(),
             peers: BTreeMap::new(),
             known: BTreeMap::new(),

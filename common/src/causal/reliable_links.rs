@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use crate::causal::message::{Ack, BEYOND_MAX, Beat, Message};
 use crate::causal::peer::{CausalPeer, FLIGHT_BYTES_MAX};
+use crate::causal::unsent::DelayedClock;
 use crate::causal::write::{WRITE_BYTES_MAX, Write};
 use crate::causal::{Causal, CausalTimer, Effects};
 use crate::clock::{Dot, VectorClock};
@@ -102,6 +103,11 @@ impl Causal {
         let is_same = ack.clock == self.clock && hash != self.store.hash();
         let is_equal = ack.clock == self.clock && !is_same && ready && self.ready;
         let peer = self.peers.get_mut(&from).expect("it is connected");
+        if peer.greeted {
+            peer.delayed_clock.sample(now, &ack.clock);
+        } else {
+            peer.delayed_clock = DelayedClock::overdue(&ack.clock);
+        }
         peer.greeted = true;
         self.deaf.remove(&from);
         peer.wall = Some((now, wall_ms));

@@ -45,7 +45,16 @@ impl Node {
                 next: Some(self.advice_to_join().to_owned()),
             },
             (Ok(Mode::Raft), Some(raft_mode)) => {
-                explain_raft(now, raft_mode, &status, &advice, &subject, purpose)
+                let mut explain = explain_raft(now, raft_mode, &status, &advice, &subject, purpose);
+                if let Some(modes) = self.working_leaderless_modes(&status, purpose)
+                    && !explain.ok
+                    && key.is_none()
+                {
+                    let why = explain.verdict.strip_prefix(what).expect("it is the subject");
+                    explain.verdict =
+                        format!("{what} in raft mode{why}; keys in {modes} mode work");
+                }
+                explain
             }
             (Ok(Mode::Raft), None) | (Ok(Mode::Broadcast), _) => {
                 let check = self.broadcast.readiness();
@@ -66,6 +75,8 @@ impl Node {
                 next: failure.hint.map(String::from),
             },
         };
+        facts.extend(self.members_with_unsent_writes(now).map(|is| fact("causal", &is, false)));
+        facts.extend(self.broadcast.divergence().map(|is| fact("broadcast", &is, false)));
         facts.extend(self.awaited_agents());
         let has_leader = status.leader.is_some();
         if ok || !has_leader && self.raft_mode.as_ref().is_none_or(RaftMode::is_in_good_standing) {
@@ -78,6 +89,19 @@ impl Node {
             return findings.host.explanation(false, verdict, facts, next);
         }
         findings.host.explanation(ok, verdict, facts, next)
+    }
+
+    /// The other modes that have prefixes, if this node serves their keys.
+    fn working_leaderless_modes(&self, status: &Status, purpose: Option<Purpose>) -> Option<&str> {
+        let has_space = !status.disk_full || purpose == Some(Purpose::Read);
+        let causal = self.has_causal_keys() && self.check_causal().is_ok() && has_space;
+        let broadcast = self.has_broadcast_keys() && self.broadcast.is_ready();
+        match (causal, broadcast) {
+            (true, true) => Some("causal and broadcast"),
+            (true, false) => Some("causal"),
+            (false, true) => Some("broadcast"),
+            (false, false) => None,
+        }
     }
 
     fn advice_to_join(&self) -> &'static str {

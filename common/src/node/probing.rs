@@ -186,7 +186,9 @@ pub(super) fn traffic_of(message: &Message) -> InboundPeerTrafficKind {
     match message {
         Message::Probe(_)
         | Message::Raft(raft_mode::message::Message::Raft(raft::message::Message::Health(_)))
-        | Message::Broadcast(broadcast::message::Message::Heartbeat(_))
+        | Message::Broadcast(
+            broadcast::message::Message::Heartbeat(_) | broadcast::message::Message::Compare(..),
+        )
         | Message::Causal(causal::message::Message::Beat(_)) => InboundPeerTrafficKind::Control,
         Message::Raft(_) => InboundPeerTrafficKind::Answered,
         Message::Broadcast(_) | Message::Causal(_) => InboundPeerTrafficKind::Bulk,

@@ -98,8 +98,8 @@ impl Node {
     }
 
     /// Healthy means: this node and all other members have caught up and can store writes, the
-    /// voters reach each other, and no vote is still to move. So the next planned stop is as safe
-    /// as the members allow.
+    /// voters reach each other, no vote is still to move, and no member is the only one with some
+    /// writes. So the next planned stop is as safe as the members allow.
     fn check_members(&self, now: Time, host: &HostFacts, serves: Check) -> Check {
         let Check { ok, reason } = serves;
         let (up, all) = self.members_up();
@@ -126,6 +126,8 @@ impl Node {
         let votes = self.raft().and_then(|it| it.pending_vote(now));
         let links = self.raft().and_then(Raft::unlinked_voters);
         let faults = self.stopping_members().chain(refusal).chain(links).chain(votes);
+        let faults = faults.chain(self.members_with_unsent_writes(now));
+        let faults = faults.chain(self.broadcast.divergence());
         let faults: Vec<_> = faults.collect();
         let ok = up == all && faults.is_empty();
         let warning = self.raft().and_then(Raft::observer_warning);

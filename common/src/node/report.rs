@@ -106,7 +106,7 @@ impl Node {
         };
         // Without keys, the hash of broadcast mode is zero.
         let causal_hash = self.causal.as_ref().map_or(0, |causal| causal.store().hash());
-        let hash = raft_mode.state_hash() ^ self.broadcast.store().hash() ^ causal_hash;
+        let hash = raft_mode.state_hash() ^ self.broadcast.state_hash() ^ causal_hash;
         status.state_hash = format!("{hash:016x}");
         for peer in &mut status.peers {
             if let Some(node) = raft_mode.raft().configuration().named(&peer.name) {

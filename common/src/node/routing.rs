@@ -27,7 +27,8 @@ impl Node {
         mut call: Call,
         effects: &mut Effects<Self>,
     ) {
-        if let Err(failure) = self.permit(&mut call) {
+        let permitted = self.permit(&mut call);
+        if let Err(failure) = permitted.and_then(|()| self.check_removal(now, &mut call.request)) {
             return effects.answer(id, Answer::Reply(self.header(), Err(failure)));
         }
         self.guard(id, &call);
@@ -86,6 +87,7 @@ impl Node {
             }
             R::Backup(_) | R::BackupDone => has_log.then_some(Ok(Mode::Raft))?,
             R::MemberRemove(_)
+            | R::ForcedMemberRemove(_)
             | R::MemberSeats(_)
             | R::UpgradeFinalize
             | R::MemberPromote(_)

@@ -11,6 +11,7 @@ use crate::modes::Mode;
 use crate::node::{Identity, Message, Node, Record, Snapshot, probing};
 use crate::protocol::held_effects::DurabilityRequirement;
 use crate::protocol::{Change, Effects, Input, Protocol};
+use crate::raft;
 use crate::raft_mode::{self, RaftMode};
 use crate::term::Term;
 use crate::time::Time;
@@ -37,6 +38,9 @@ impl Node {
             && self.causal.as_ref().is_some_and(|causal| causal.is_beat_overdue(now, from))
         {
             self.with_causal(effects, |causal, inner| causal.hear_from(now, from, inner));
+        }
+        if let Some(causal) = self.causal.as_mut().filter(|_| is_notice_of_removal(&message)) {
+            causal.on_removed_by(from);
         }
         match message {
             Message::Broadcast(message) => {
@@ -215,4 +219,11 @@ impl Node {
         }
         self.watches.publish(mode, changes, |to, answer| effects.answer(to, answer));
     }
+}
+
+fn is_notice_of_removal(message: &Message) -> bool {
+    matches!(
+        message,
+        Message::Raft(raft_mode::message::Message::Raft(raft::message::Message::Removed))
+    )
 }

@@ -49,6 +49,8 @@ pub enum BroadcastEvent {
         /// The last write that it has heard of each node.
         seen: Vec<(NodeId, Incarnation, u64)>,
     },
+    /// The tombstones up to this clock were dropped.
+    DropTombstones { through: u64 },
 }
 
 impl From<BroadcastEvent> for Event {

@@ -1,5 +1,7 @@
 //! Calls the code of the command that was parsed.
 
+use common::ops::failure::ErrorCode;
+
 use crate::cli::args::CliArgs;
 use crate::cli::command_table::Command;
 use crate::cli::{batch, completion, help};
@@ -13,7 +15,7 @@ use crate::cmd::data::lease::{self, LeaseCommand};
 use crate::cmd::data::{add_remove, call, conflicts, delete, export, import, list, watch};
 use crate::cmd::jobs::{elect, exec, leader, lock, once, queue, register, render, rollout};
 use crate::term::client::CliNodeClient;
-use crate::term::error::CliError;
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 use crate::tools::{bench, check, top, trace};
@@ -72,7 +74,9 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
         Command::Elect(elect) => elect::elect(globals, &elect, output),
         Command::Leader(leader) => leader::show(globals, &leader, output),
         Command::Once(once) => once::once(globals, &once, output),
-        Command::Queue(queue) => queue::queue(globals, &queue, output),
+        Command::Queue(queue) => {
+            queue::queue(globals, &queue, output).map_err(advise_raft_for_queues)
+        }
         Command::Register(register) => register::register(globals, &register, output),
         Command::Render(render) => render::render(globals, &render, output),
         Command::Rollout(it) => rollout::show(globals, &it, output),
@@ -91,6 +95,9 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
             credentials::rotate_keys(&mut client()?, member, all, output)
         }
         Command::Member(MemberCommand::Remove(it)) => member::remove(&mut client()?, it, output),
+        Command::Member(MemberCommand::Prune { down_for, dry_run }) => {
+            member::prune(&mut client()?, down_for, dry_run, output)
+        }
         Command::Access(it) => access::run(&mut client()?, it, output),
         Command::Init(it) => init::run(&mut client()?, &it, output),
         Command::Member(MemberCommand::Agents) => agents::list(&mut client()?, output),
@@ -112,4 +119,15 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
         Command::Wait(wait) => wait::run(globals, &wait, output),
         command => command.into_request()?.run(&mut client()?, output),
     }
+}
+
+/// The node's own advice concerns only the one request of a queue that it has refused.
+fn advise_raft_for_queues(error: CliError) -> CliError {
+    if error.code != CliErrorCode::Node(ErrorCode::ModeMismatch) {
+        return error;
+    }
+    let message = "a queue needs all its keys in raft mode".to_owned();
+    CliError { message, ..error }.with_hint(
+        "run distdbctl mode set queue/ raft; a cluster created in broadcast mode has no queues",
+    )
 }

@@ -134,6 +134,10 @@ impl Driver {
         if let Some(causal) = &status.causal {
             let help = "Keys with concurrent values. If above 0, run distdbctl conflicts list.";
             page.gauge("distdb_conflicts", help, causal.conflicts);
+            let help = "Causal writes that only this node has, after 5 s or without a connection. \
+                        If above 0, keep its data, and check its links.";
+            let unsent = self.node.overdue_causal_writes(self.now());
+            page.gauge("distdb_unsent_causal_writes", help, unsent);
         }
         if let Some(age) = self.node.backup_age(self.now()) {
             let help = "Time since the last backup. If high, check the job that makes them.";

@@ -169,17 +169,29 @@ impl Driver {
 
     /// Stops because the node was removed from its cluster.
     pub(super) fn leave(&mut self) {
+        let path = self.storage.disk().path().display();
+        let unsent = self.node.causal_writes_lost_by_removal();
         // A recovery reaches this node only as another node's claim, never through its own log.
-        if self.node.raft().is_some_and(Raft::is_member) {
+        let is_unrecorded = self.node.raft().is_some_and(Raft::is_member);
+        if unsent > 0 && is_unrecorded {
+            tracing::warn!(
+                "this node holds up to {unsent} unsent causal writes, and {path} may be their only \
+                 copy. To export them, run distdbd recover --apply --force with this node's usual \
+                 flags, start it, and run distdbctl export. See distdbctl help recover"
+            );
+        } else if unsent > 0 {
+            tracing::warn!("the removal discards up to {unsent} unsent causal writes of this node");
+        }
+        if is_unrecorded {
+            let first = if unsent > 0 { "export its unsent writes, and then " } else { "" };
             tracing::warn!(
                 "this node's log does not record its removal. The cause may be distdbctl member \
                  remove or prune, --forget-after, a new machine of this name, or distdbd recover \
-                 on another node. Its data is kept in {}; to join again, move that aside. \
+                 on another node. Its data is kept in {path}; to join again, {first}move that aside. \
                  To undo a recovery, stop the survivor and the nodes that have joined it \
                  since, move their data directories aside, and start the old members again. That \
                  discards all later writes, and revisions and fencing tokens go backwards. See \
-                 distdbctl help recover",
-                self.storage.disk().path().display()
+                 distdbctl help recover"
             );
         }
         tracing::warn!("this node was removed from its cluster; shutting down");
@@ -234,6 +246,7 @@ impl Driver {
     pub(super) async fn end(mut self, mut signals: ShutdownSignals) -> io::Result<()> {
         let begun = self.shutdown.as_ref().expect("the loop has ended").begun;
         self.warn_of_moved_votes();
+        self.warn_of_unsent_writes();
         // After a pause of the process, the answers still get their time.
         let begun = Instant::now().checked_sub(RETIRED_BY).map_or(begun, |it| it.max(begun));
         let mut effects = Effects::default();
@@ -246,6 +259,18 @@ impl Driver {
             name = signals.next() => tracing::warn!(signal = name, "exiting immediately"),
         }
         Ok(())
+    }
+
+    /// A node that was removed has said so already.
+    fn warn_of_unsent_writes(&self) {
+        let is_removed = self.node.raft().is_some_and(|it| it.standing() == Standing::Removed);
+        let unsent = self.node.unsent_causal_writes();
+        if unsent > 0 && !is_removed {
+            tracing::warn!(
+                "this node holds up to {unsent} unsent causal writes. Keep its data directory: it \
+                 sends them when it starts again"
+            );
+        }
     }
 
     async fn finish(mut self, synced_by: Instant) -> io::Result<()> {

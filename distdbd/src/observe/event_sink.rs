@@ -118,17 +118,13 @@ fn log(names: &NodeNameCache, event: &Event) {
             tracing::warn!(peer = of(peer), reason, "peer disconnected");
         }
         Event::Miss { from, writes } => {
-            tracing::warn!(
-                peer = of(from),
-                writes,
-                "missed writes from a peer; run `distdbctl sync` to fetch them"
-            );
+            tracing::warn!(peer = of(from), writes, "missed writes from a peer; fetching its keys");
         }
         Event::BecomeReady { how, keys } => tracing::info!(?how, keys, "ready to serve"),
         Event::DonorBehind { donor } => {
             tracing::info!(peer = of(donor), "the sync source is behind");
         }
-        Event::Repair { changed } => tracing::info!(changed, "merged the states of all peers"),
+        Event::Repair { changed } => tracing::info!(changed, "ended a merge of peers' keys"),
         Event::Member { id, name, address } => {
             tracing::info!(%name, %id, address, "learned of a member");
         }

@@ -12,7 +12,9 @@ mod replicas;
 pub mod sessions;
 mod views;
 
-use common::clock::VectorClock;
+use std::collections::BTreeMap;
+
+use common::clock::{Dot, VectorClock};
 use common::identity::NodeId;
 use common::node::{Node, Record};
 use common::observe::{CausalEvent, Event};
@@ -116,6 +118,19 @@ impl CausalChecks {
             all.merge(&self.replicas.clock(node));
         }
         all
+    }
+
+    /// Each write that `clock` lacks, with all nodes that have ever had it on their disks.
+    pub fn holders_of_writes_beyond(&self, clock: &VectorClock) -> BTreeMap<Dot, Vec<NodeId>> {
+        let mut holders: BTreeMap<Dot, Vec<NodeId>> = BTreeMap::new();
+        for holder in self.replicas.nodes() {
+            for last in self.replicas.clock(holder).iter() {
+                for counter in clock.get(last.node) + 1..=last.counter {
+                    holders.entry(Dot { counter, ..last }).or_default().push(holder);
+                }
+            }
+        }
+        holders
     }
 
     /// Judges a cluster that has come to rest.

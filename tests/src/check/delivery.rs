@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use common::broadcast::message::{self, Heartbeat};
+use common::broadcast::message;
 use common::clock::version::Version;
 use common::identity::{Incarnation, NodeId};
 use common::key::Key;
@@ -50,7 +50,7 @@ impl Check for DeliveryCheck {
                 && connected.throughout.contains(from)
             {
                 let held = batch.state.store().entry(key).map(|entry| entry.version);
-                if held < Some(version) && !batch.may_forget() {
+                if held < Some(version) && !batch.may_forget() && !batch.has_dropped(key, version) {
                     return Err(format!("{key} came at {version:?}, the store has {held:?}"));
                 }
             }
@@ -96,8 +96,8 @@ impl DeliveryCheck {
                 *come = (*come).max(reached);
                 is_further.then_some((&write.key, version))
             }
-            message::Message::Heartbeat(Heartbeat { number, .. }) => {
-                come.1 = come.1.max(*number);
+            message::Message::Heartbeat(beat) | message::Message::Compare(beat, _) => {
+                come.1 = come.1.max(beat.number);
                 None
             }
             message::Message::SyncChunk(chunk) => {

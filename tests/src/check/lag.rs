@@ -1,13 +1,16 @@
 //! Lag accounted: a peer's write is either delivered or counted as missed, never both. If no
-//! message is lost, no write is missed.
+//! message is lost, no write is missed, and no node finds that a copy differs.
 //!
 //! Source: `common::broadcast`, which counts lost writes. Not in the specification, where a write
 //! is either in a store or not.
 
 use std::collections::BTreeMap;
 
+use common::broadcast::message::Message::Compare;
 use common::identity::{Incarnation, NodeId};
+use common::node::Message;
 use common::observe::Event;
+use common::protocol::Envelope;
 
 use super::{Batch, Check, Network};
 
@@ -50,6 +53,10 @@ impl Check for LagCheck {
                 }
             }
             self.follow(batch.node, event)?;
+        }
+        let is_repairing = |envelope: &Envelope<Message>| matches!(&envelope.message, Message::Broadcast(Compare(_, it)) if it.is_repairing);
+        if self.network == Network::Lossless && batch.outbox.messages.iter().any(is_repairing) {
+            return Err("it repairs its copy, and nothing was lost".to_owned());
         }
         Ok(())
     }

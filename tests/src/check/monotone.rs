@@ -1,5 +1,5 @@
-//! Store monotone: at a node, a key's version never decreases, a key is never forgotten, and the
-//! revision in answers never decreases. Only a node that is not ready may discard its store and
+//! Store monotone: at a node, a key's version never decreases, only a deleted key is forgotten, and
+//! the revision in answers never decreases. Only a node that is not ready may discard its store and
 //! start again.
 //!
 //! Source: pitfall S4, an old snapshot overwrites newer writes. TLA+: `StoreMonotone`,
@@ -23,7 +23,8 @@ impl Check for MonotoneCheck {
         for changed in batch.changes {
             let before = changed.before.map(|entry| entry.version);
             let after = changed.after.map(|entry| entry.version);
-            if after <= before && !batch.may_forget() {
+            let is_dropped = before.is_some_and(|it| batch.has_dropped(changed.key, it));
+            if after <= before && !batch.may_forget() && !is_dropped {
                 return Err(format!("{} went from {before:?} to {after:?}", changed.key));
             }
         }

@@ -1,7 +1,8 @@
 //! Sync complete: a node that has merged a donor's last chunk holds at least what the donor held
 //! when it sent the first one. Only such a node becomes ready through a sync.
 //!
-//! Source: pitfalls S1, S3, S5. TLA+: `SyncedHasDonors`. Deletions count as entries with a version.
+//! Source: pitfalls S1, S3, S5. TLA+: `SyncedHasDonors`. Deletions count as entries with a version,
+//! unless the donor has dropped them meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +22,8 @@ type SyncSessionKey = (NodeId, NodeId, u64);
 #[derive(Debug, Default)]
 pub(super) struct SyncComplete {
     floors: BTreeMap<SyncSessionKey, BTreeMap<Key, Version>>,
+    /// The clock up to which each node has dropped tombstones, in any of its processes.
+    dropped_through: BTreeMap<NodeId, u64>,
     /// The sessions that running askers have begun: a request of a process that is gone may reach
     /// a donor late, and a restarted one counts its sessions from 1 again.
     begun: BTreeSet<SyncSessionKey>,
@@ -29,6 +32,8 @@ pub(super) struct SyncComplete {
 impl Check for SyncComplete {
     fn on_batch(&mut self, batch: &Batch<'_>) -> Result<(), String> {
         self.note_first_chunks(batch);
+        let dropped_through = self.dropped_through.entry(batch.node).or_default();
+        *dropped_through = batch.state.store().dropped_through().max(*dropped_through);
         let mut is_synced = false;
         for event in batch.outbox.events() {
             if let Event::RequestSync { donor, session, .. } = event {
@@ -85,7 +90,8 @@ impl SyncComplete {
         };
         for (key, version) in &floor {
             let held = batch.state.store().entry(key).map(|entry| entry.version);
-            if held < Some(*version) {
+            let is_dropped = held.is_none() && version.clock <= self.dropped_through[&session.1];
+            if held < Some(*version) && !is_dropped {
                 return Err(format!("{key}: the donor had {version:?}, it has {held:?}"));
             }
         }

@@ -204,6 +204,9 @@ impl World {
     fn retire(&mut self, index: usize) {
         let name = self.machines[index].host.name();
         self.recorder.note(self.now, format_args!("{name} is no longer needed"));
+        let host = &self.machines[index].host;
+        let unsent = host.node().map_or(0, common::node::Node::causal_writes_lost_by_removal);
+        self.reported_unsent.insert(host.id(), unsent);
         self.machines[index].is_retired = true;
         self.trust.removed.clone_from(&self.machines[index].hello);
         self.statistics.retired += 1;

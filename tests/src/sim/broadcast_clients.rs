@@ -118,11 +118,12 @@ impl World {
     }
 
     fn dice_request(&mut self) -> Request {
-        match self.dice.below(5) {
+        match self.dice.below(6) {
             0 => Request::Hello,
             1 => Request::Live,
             2 => Request::Ready,
             3 => Request::Health,
+            4 => Request::UpgradeFinalize,
             _ => Request::Members,
         }
     }

@@ -1,5 +1,7 @@
 //! The final phase of a run in causal mode: faults stop, and the liveness guarantees are checked.
 
+use std::collections::BTreeMap;
+
 use common::causal::Causal;
 use common::clock::VectorClock;
 use common::identity::NodeId;
@@ -38,6 +40,7 @@ impl World {
         self.write_everywhere()?;
         self.converge(&durable)?;
         self.become_one()?; // A mode may just have been set, which takes several entries.
+        self.judge_lost_writes()?;
         self.judge_members()?;
         self.judge_stranger()?;
         self.judge_logs()?;
@@ -100,6 +103,32 @@ impl World {
         Ok(())
     }
 
+    /// No silent loss: a durable write has reached the members, unless one of its holders has never
+    /// run again, or a removed one has reported it. No member still counts a write as unsent.
+    fn judge_lost_writes(&mut self) -> Result<(), Violation> {
+        let checks = self.judge.of_causal().expect("it is causal's");
+        let mut held_alone = BTreeMap::<NodeId, u64>::new();
+        for (dot, holders) in checks.holders_of_writes_beyond(&self.durable()) {
+            let reports = holders.iter().map(|holder| self.reported_unsent.get(holder).copied());
+            let Some(reported) = reports.sum::<Option<u64>>() else { continue };
+            let mut least = 1;
+            if let [holder] = holders[..] {
+                least = *held_alone.entry(holder).and_modify(|count| *count += 1).or_insert(1);
+            }
+            if reported < least {
+                let what = format!("{dot} is lost, and {holders:?} have reported {reported}");
+                return Err(violation("no silent loss", what));
+            }
+            self.statistics.lost_by_removal += 1;
+        }
+        let until = self.now + self.profile.pace.election_timeout * HEALING_TIMEOUTS_MAX;
+        let is_all_sent = |world: &Self| world.live().all(|(_, it)| it.unsent_causal_writes() == 0);
+        if self.run(until, is_all_sent)? {
+            return Ok(());
+        }
+        Err(violation("health returns", "a member still counts unsent writes".to_owned()))
+    }
+
     /// A write at each node is acknowledged by all.
     fn write_everywhere(&mut self) -> Result<(), Violation> {
         for index in self.our_indices() {
@@ -124,8 +153,9 @@ impl World {
         self.machines[victim].is_retired = true;
         let until = self.now + self.profile.pace.election_timeout * DETECTION;
         let is_suspected = |world: &Self| {
-            let mut others = world.live().filter_map(|(_, node)| node.causal());
-            others.all(|causal| causal.is_suspected(id))
+            // `--forget-after` may remove it first.
+            let knowing = world.live().filter(|(_, it)| it.other_members().any(|it| it.id == id));
+            knowing.filter_map(|(_, node)| node.causal()).all(|causal| causal.is_suspected(id))
         };
         if !self.run(until, is_suspected)? {
             return Err(violation("a dead member is suspected", format!("{id} is not")));

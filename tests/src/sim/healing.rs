@@ -1,5 +1,7 @@
 //! The final phase of a run: faults stop, and the liveness guarantees are checked.
 
+use common::cluster::hello::PROTOCOL;
+use common::node::{HostFacts, Node};
 use common::ops::admin::Sync;
 use common::ops::reply::Reply;
 use common::ops::request::{Call, Request};
@@ -24,20 +26,56 @@ const BATCH_WHOLE: usize = 8;
 impl World {
     /// Ends all faults and all clients, waits until all is well, and looks whether it is.
     pub(super) fn heal_and_judge(&mut self) -> Result<(), Violation> {
-        let delivered_all = self.profile.delivers_all();
+        let has_dropped = |node: &Node| node.store().dropped_through() > 0;
+        let has_any_dropped = self.ours().filter_map(|it| it.host.node()).any(has_dropped);
+        self.statistics.tombstone_drops += u64::from(has_any_dropped);
         self.end_chaos()?;
         self.become_whole()?;
+        self.repeat_finalization()?;
+        self.converge_unasked()?;
+        self.judge_status()?;
+        self.sync_everywhere()?;
         self.rest()?;
-        if delivered_all {
-            self.judge_convergence()?;
-        }
-        for _ in 0..2 {
-            self.sync_everywhere()?;
-            self.rest()?;
-        }
         self.judge_convergence()?;
-        self.judge_stranger()?;
-        self.judge_status()
+        self.judge_stranger()
+    }
+
+    /// A real connection does not lose the announcement of a version, as the simulated ones may.
+    fn repeat_finalization(&mut self) -> Result<(), Violation> {
+        let mut finalized = self.our_indices();
+        let version_at =
+            |index: &usize| self.machines[*index].host.node().map(Node::cluster_version);
+        finalized.retain(|index| version_at(index) == Some(PROTOCOL));
+        let until = self.now + self.profile.pace.election_timeout * HEALING_TIMEOUTS_MAX;
+        self.inquire(&finalized, &Request::UpgradeFinalize, until).map(drop)
+    }
+
+    /// Liveness: members that all reach each other converge, drop their tombstones, and report that
+    /// they are healthy. TLA+: `Convergence`.
+    fn converge_unasked(&mut self) -> Result<(), Violation> {
+        let until = self.now + self.profile.pace.election_timeout * HEALING_TIMEOUTS_MAX;
+        loop {
+            self.rest()?;
+            let outcome = self.judge_convergence().and_then(|()| self.judge_health());
+            if outcome.is_ok() || self.now > until {
+                return outcome;
+            }
+        }
+    }
+
+    fn judge_health(&self) -> Result<(), Violation> {
+        for machine in self.ours() {
+            let node = machine.host.node().expect("all were started");
+            let name = machine.host.name();
+            let health = node.health_with(machine.clock.read(self.now), &HostFacts::default());
+            if !health.ok {
+                return Err(violation("health returns", format!("{name}: {}", health.reason)));
+            }
+            if node.cluster_version() == PROTOCOL && node.store().tombstones() > 0 {
+                return Err(violation("tombstones are dropped", format!("{name} has some")));
+            }
+        }
+        Ok(())
     }
 
     /// Who met another cluster has neither its members nor its keys.
@@ -165,7 +203,7 @@ impl World {
             if let Some(peer) = status.peers.iter().find(|peer| peer.lag > 0) {
                 let node = &status.node;
                 let lag = peer.lag;
-                let what = format!("{node} lacks {lag} writes of {} after a sync", peer.name);
+                let what = format!("{node} lacks {lag} writes of {} at the end", peer.name);
                 return Err(violation("lag accounted", what));
             }
             hashes.push(status.state_hash);

@@ -44,6 +44,10 @@ pub struct Statistics {
     pub retirements: u64,
     /// Writes of clients, in causal mode.
     pub writes: u64,
+    /// Writes that only removed members had, and that these have reported.
+    pub lost_by_removal: u64,
+    /// Runs in broadcast mode in which a node dropped tombstones before the faults ended.
+    pub tombstone_drops: u64,
     /// Writes that came before their past.
     pub held: u64,
     /// Writes that another than their writer sent.
@@ -93,6 +97,8 @@ impl AddAssign for Statistics {
         self.full_disks += other.full_disks;
         self.retirements += other.retirements;
         self.writes += other.writes;
+        self.lost_by_removal += other.lost_by_removal;
+        self.tombstone_drops += other.tombstone_drops;
         self.held += other.held;
         self.relayed += other.relayed;
         self.overflows += other.overflows;
@@ -119,6 +125,9 @@ impl fmt::Display for Statistics {
         write!(f, "{} partitions, {} resets, ", self.partitions, self.breaks)?;
         write!(f, "{} crashes, {} wipes, ", self.crashes, self.wipes)?;
         write!(f, "{} disk failures, {} pauses", self.disk_failures, self.pauses)?;
+        if self.tombstone_drops > 0 {
+            write!(f, ", {} runs dropped tombstones amid faults", self.tombstone_drops)?;
+        }
         if self.snapshots_sent + self.retired + self.full_disks + self.retirements == 0 {
             return Ok(());
         }
@@ -139,6 +148,7 @@ impl fmt::Display for Statistics {
         write!(f, "{} relayed, {} told to be behind, ", self.relayed, self.overflows)?;
         write!(f, "{} states taken over, {} not, ", self.transfers, self.abandoned)?;
         write!(f, "{} suspicions, {} late reads, ", self.suspicions, self.parked)?;
+        write!(f, "{} writes lost by a removal and reported, ", self.lost_by_removal)?;
         write!(f, "{} conflicts shown", self.siblings)
     }
 }

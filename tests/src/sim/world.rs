@@ -71,6 +71,8 @@ pub(super) struct World {
     pub(super) names: Names,
     pub(super) recorder: Recorder,
     pub(super) statistics: Statistics,
+    /// How many causal writes each removed node has reported as unsent.
+    pub(super) reported_unsent: BTreeMap<NodeId, u64>,
 }
 
 /// What the agenda holds.
@@ -131,7 +133,7 @@ impl World {
         } else if has_observers {
             profile.limit_seats(&mut dice);
             profile.draw_zones_and_observers(&mut dice);
-            if lab == Lab::Raft {
+            if lab != Lab::Broadcast {
                 profile.draw_forget_after(&mut dice);
             }
             if seed.is_multiple_of(25) && lab == Lab::Raft && !is_storm {
@@ -169,6 +171,7 @@ impl World {
             names: Names::default(),
             recorder: Recorder::new(recording),
             statistics: Statistics::default(),
+            reported_unsent: BTreeMap::new(),
             profile,
         };
         world.statistics.lossless = u64::from(world.profile.is_lossless());
@@ -213,7 +216,14 @@ impl World {
         let host = Host::new(name, format!("machine{index}:{PORT}"), setup).with_policy(policy);
         let mut machine = Machine::new(host, self.draw_clock());
         if index == 0 {
-            machine.host.bootstrap(NodeId(self.dice.draw()), ClusterId(self.dice.draw()));
+            let id = NodeId(self.dice.draw());
+            let cluster = ClusterId(self.dice.draw());
+            // The others are finalized by a client, if at all.
+            if cluster.0.is_multiple_of(4) {
+                machine.host.bootstrap(id, cluster);
+            } else {
+                machine.host.bootstrap_at_newest_version(id, cluster);
+            }
         } else {
             machine.seeds.push(self.dice.below(index));
         }

@@ -154,6 +154,7 @@ impl Converter {
             "BecomeReady" => json!({
                 "how": field("how"), "keys": field("keys"), "others": self.others()?,
             }),
+            "DropTombstones" => json!({"through": field("through")}),
             "Repair" => json!({"changed": field("changed")}),
             "BroadcastState" => self.state(line)?,
             "Member" | "NameTaken" => return Ok(None),

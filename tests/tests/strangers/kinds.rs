@@ -6,7 +6,7 @@
 use std::iter::successors;
 use std::sync::Arc;
 
-use common::broadcast::message::{Heartbeat, Message as Broadcast, SyncChunk};
+use common::broadcast::message::{ComparisonReport, Heartbeat, Message as Broadcast, SyncChunk};
 use common::broadcast::store::{Entry, Write};
 use common::causal::hybrid::Timestamp;
 use common::causal::message as causal;
@@ -60,7 +60,11 @@ pub(crate) fn all() -> Vec<Message> {
 
 fn after_broadcast(kind: &Broadcast) -> Option<Broadcast> {
     Some(match kind {
-        Broadcast::Heartbeat(_) => Broadcast::Write { number: HIGH, write: write() },
+        Broadcast::Heartbeat(beat) => {
+            let report = ComparisonReport { round: HIGH, is_open: true, ..Default::default() };
+            Broadcast::Compare(beat.clone(), report)
+        }
+        Broadcast::Compare(..) => Broadcast::Write { number: HIGH, write: write() },
         Broadcast::Write { .. } => {
             let name = "stranger".parse().expect("a name");
             let address = "127.0.0.1:1".to_owned();

@@ -98,6 +98,9 @@ macro_rules! operations {
             /// [`Watch`] themselves, and a new field would break them.
             #[serde(skip)]
             FilteredWatch(FilteredWatch),
+            /// A `member_remove` with `force`. It is a variant of its own for the same reason.
+            #[serde(skip)]
+            ForcedMemberRemove(OfMember),
             /// A request with `etcd_user`.
             #[serde(skip)]
             #[doc(hidden)]
@@ -136,6 +139,7 @@ macro_rules! operations {
                 match self {
                     $(Self::$variant { .. } => $name,)*
                     Self::FilteredWatch(_) => "watch",
+                    Self::ForcedMemberRemove(_) => "member_remove",
                     Self::OfEtcdUser(it) => it.request.name(),
                 }
             }
@@ -145,6 +149,7 @@ macro_rules! operations {
                 match self {
                     $(Self::$variant { .. } => Kind::$kind,)*
                     Self::FilteredWatch(_) => Kind::Own,
+                    Self::ForcedMemberRemove(_) => Kind::Lead,
                     Self::OfEtcdUser(it) => it.request.kind(),
                 }
             }
@@ -154,6 +159,7 @@ macro_rules! operations {
                 match self {
                     $(Self::$variant { .. } => Need::$need,)*
                     Self::FilteredWatch(_) => Need::ReadSome,
+                    Self::ForcedMemberRemove(_) => Need::Admin,
                     Self::OfEtcdUser(it) => it.request.need(),
                 }
             }
@@ -165,6 +171,9 @@ macro_rules! operations {
                         &VersionGatedFeature { version: $since, name: first!($($called,)? $name) }
                     })*
                     Self::FilteredWatch(_) => &VersionGatedFeature { version: 1, name: "watch" },
+                    Self::ForcedMemberRemove(_) => {
+                        &VersionGatedFeature { version: 1, name: "member_remove" }
+                    }
                     Self::OfEtcdUser(it) => it.request.operation_feature(),
                 }
             }
@@ -177,6 +186,11 @@ macro_rules! operations {
                     $($name => Self::$variant $((<$type as FieldGroup>::read(from)?))?,)*
                     _ => return Err(unknown(name)),
                 };
+                if let Self::MemberRemove(removal) = &request
+                    && from.take("force")? == Some(true)
+                {
+                    return Ok(Self::ForcedMemberRemove(removal.clone()));
+                }
                 let Self::Watch(watch) = request else { return Ok(request) };
                 Ok(match from.take("events")? {
                     Some(events) => Self::FilteredWatch(FilteredWatch { watch, events }),
@@ -192,6 +206,10 @@ macro_rules! operations {
                     Self::FilteredWatch(FilteredWatch { watch, events }) => {
                         watch.write(to);
                         events.put("events", to);
+                    }
+                    Self::ForcedMemberRemove(removal) => {
+                        removal.write(to);
+                        true.put("force", to);
                     }
                     Self::OfEtcdUser(it) => {
                         it.request.write_fields(to);
@@ -296,6 +314,8 @@ operations! {
     /// `{"op":"mode_set","prefix":"cache/","mode":"causal"}`
     since 1: "mode_set" ModeSet(ModeSet) -> cluster::Modes: Write needs Admin,
     /// Removes a member from the cluster.
+    /// It is refused while the member is connected and has unsent causal writes, unless the field
+    /// `force` is true.
     /// `{"op":"member_remove","member":"node3","dry_run":true}`
     since 1: "member_remove" MemberRemove(OfMember) -> cluster::MemberChanged: Lead needs Admin,
     /// Makes a learner a voter.

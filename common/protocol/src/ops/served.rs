@@ -64,7 +64,8 @@ macro_rules! served {
         #[allow(unreachable_patterns, reason = "several parts may serve an operation")]
         const _: fn(&Request) = |request| match request {
             $($(Request::$variant { .. } => {})*)*
-            Request::OfEtcdUser(_) => {} // It is unwrapped first.
+            // These are unwrapped first.
+            Request::OfEtcdUser(_) | Request::ForcedMemberRemove(_) => {}
         };
     };
 }

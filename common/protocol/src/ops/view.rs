@@ -142,7 +142,9 @@ let changes = |answer| View::replying(answer).changing(true);
             Self::ModeSet(it) => changes(Long).on(Name, Prefix(&it.prefix)),
             Self::AccessAllow(it) => changes(Long).on(Name, Prefix(&it.prefix)),
             Self::Sync(it) => View::sync(it.prefix.as_deref()).changing(!it.dry_run),
-            Self::MemberRemove(it) | Self::MemberPromote(it) => reply(Long).changing(!it.dry_run),
+            Self::MemberRemove(it) | Self::ForcedMemberRemove(it) | Self::MemberPromote(it) => {
+                reply(Long).changing(!it.dry_run)
+            }
             Self::MemberSeats(it) => reply(Long).changing(it.seats.is_some()),
             Self::Secrets(it) => reply(Short).changing(it.is_change()),
             Self::MemberPrune(it) => reply(Long).changing(!it.dry_run),

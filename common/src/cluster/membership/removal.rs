@@ -83,7 +83,7 @@ impl Membership {
         }
     }
 
-    pub(super) fn member_called(&self, member: &str) -> Result<&Member, Failure> {
+    pub(crate) fn member_called(&self, member: &str) -> Result<&Member, Failure> {
         let is_it = |it: &&Member| it.name.as_str() == member || it.id.to_string() == member;
         self.members.iter().find(is_it).ok_or_else(|| {
             Failure::new(ErrorCode::NotFound, format!("no member is named {member:?}"))

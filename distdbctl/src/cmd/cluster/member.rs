@@ -7,15 +7,18 @@ pub(crate) mod placement;
 
 use std::time::Duration;
 
+use common::modes::Mode;
 use common::ops::admin::{OfMember, Seats};
 use common::ops::agents::AgentInvite;
 use common::ops::cluster::{MemberChanged, Settings};
 use common::ops::forming::{SecretList, Secrets};
 use common::ops::request::Request;
+use common::ops::status::{Members, PeerState, Status};
 use common::ops::trust::Invite;
 use common::time::millis;
+use serde::de::DeserializeOwned;
 
-use crate::cmd::cluster::member::flags::{MemberChangeArgs, MemberCommand};
+use crate::cmd::cluster::member::flags::{MemberChangeArgs, MemberCommand, MemberRemoveArgs};
 use crate::cmd::cluster::status;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
@@ -25,7 +28,7 @@ use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
 /// Enough for an election. Without an answer, the removal goes ahead and reports its own error.
-const SECRETS_TIMEOUT: Duration = Duration::from_secs(3);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 const SECRET_WARNING: &str = "if the removed machine had the cluster's secret, it still knows it, \
     and can join again; to rotate it, run distdbctl secret add NEW and distdbctl secret remove \
@@ -67,9 +70,9 @@ pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError>
             return Err(CliError::usage("rotate-key is not allowed in a batch"));
         }
         MemberCommand::List => status::members(),
-        MemberCommand::Remove(it) => change(Request::MemberRemove, it, None),
+        MemberCommand::Remove(it) => prepare_removal(it, Vec::new()),
         MemberCommand::Promote(it) => change(Request::MemberPromote, it, None),
-        MemberCommand::Prune { down_for, dry_run } => placement::prune(down_for, dry_run),
+        MemberCommand::Prune { down_for, dry_run } => placement::prune(down_for, dry_run, false),
         MemberCommand::Swap { .. } => {
             return Err(CliError::usage("swap is not allowed in a batch"));
         }
@@ -78,28 +81,71 @@ pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError>
     })
 }
 
-/// Asks for the secrets first, because the node may be the one that is removed.
+/// Asks for the secrets and the status first, because the node may be the one that is removed.
 pub(crate) fn remove(
     client: &mut CliNodeClient,
-    args: MemberChangeArgs,
+    args: MemberRemoveArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let deadline = Deadline::after(SECRETS_TIMEOUT.min(client.timeout() / 2));
-    let listed = client.call_until::<SecretList>(&Request::Secrets(Secrets::new()), deadline);
-    let has_secret = listed.ok().and_then(|it| it.result).is_some_and(|it| !it.secrets.is_empty());
-    let warning = (has_secret && !args.dry_run).then_some(SECRET_WARNING);
-    change(Request::MemberRemove, args, warning).run(client, output)
+    let mut warnings = Vec::new();
+    let MemberChangeArgs { member, dry_run, .. } = &args.change;
+    if has_causal_keys(client) && is_down(client, member) {
+        warnings.push(unsent_warning(member));
+    }
+    let listed = look_up::<SecretList>(client, &Request::Secrets(Secrets::new()));
+    if !dry_run && listed.is_some_and(|it| !it.secrets.is_empty()) {
+        warnings.push(SECRET_WARNING.to_owned());
+    }
+    prepare_removal(args, warnings).run(client, output)
+}
+
+pub(crate) fn prune(
+    client: &mut CliNodeClient,
+    down_for: Option<Duration>,
+    dry_run: bool,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    placement::prune(down_for, dry_run, has_causal_keys(client)).run(client, output)
+}
+
+/// An answer that only a warning depends on.
+fn look_up<R: DeserializeOwned>(client: &mut CliNodeClient, request: &Request) -> Option<R> {
+    let deadline = Deadline::after(LOOKUP_TIMEOUT.min(client.timeout() / 2));
+    client.call_until::<R>(request, deadline).ok()?.result
+}
+
+fn has_causal_keys(client: &mut CliNodeClient) -> bool {
+    let status = look_up::<Status>(client, &Request::Status);
+    status.is_some_and(|it| it.modes.iter().any(|row| row.mode == Mode::Causal))
+}
+
+fn is_down(client: &mut CliNodeClient, member: &str) -> bool {
+    let members = look_up::<Members>(client, &Request::Members).into_iter();
+    let mut down = members.flat_map(|it| it.members).filter(|it| it.state == PeerState::Down);
+    down.any(|it| it.name.as_str() == member || it.id.to_string() == member)
+}
+
+fn unsent_warning(members: &str) -> String {
+    format!(
+        "a member that is down may have unsent causal writes, which its removal discards; to \
+         export them, keep the data directory of {members} (see distdbctl help recover)"
+    )
+}
+
+fn prepare_removal(args: MemberRemoveArgs, warnings: Vec<String>) -> PreparedRequest {
+    let request = if args.force { Request::ForcedMemberRemove } else { Request::MemberRemove };
+    change(request, args.change, Some(warnings.join("; ")).filter(|it| !it.is_empty()))
 }
 
 fn change(
     request: fn(OfMember) -> Request,
     MemberChangeArgs { member, dry_run, if_exists }: MemberChangeArgs,
-    warning: Option<&'static str>,
+    warning: Option<String>,
 ) -> PreparedRequest {
     PreparedRequest::new(request(OfMember { member, dry_run }), move |reply: MemberChanged| {
         let is_ok = !dry_run || reply.safe;
         let answer = CommandOutput::new(TextOutput::plain(&reply.summary), reply);
-        answer.with_warning(warning.map(str::to_owned)).fail_unless(is_ok)
+        answer.with_warning(warning.clone()).fail_unless(is_ok)
     })
     .if_exists(if_exists)
 }

@@ -191,7 +191,7 @@ fn difference(found: &[Status]) -> Option<String> {
     });
     let (one, other) = differing.next()?;
     Some(if one.applied_index == 0 {
-        "the nodes hold different states; distdbctl sync merges what was missed".to_owned()
+        "the nodes hold different states; if that lasts, run distdbctl health".to_owned()
     } else {
         let index = one.applied_index;
         format!("{} and {} hold different states at index {index}", one.node, other.node)

@@ -178,7 +178,7 @@ pub(super) fn difference(
         }
     }
     if run.rule.mode() == Mode::Broadcast {
-        what += "Broadcast mode does not resend writes lost to a fault; run distdbctl sync";
+        what += "Nodes before 0.6.0 do not repair broadcast mode by themselves; run distdbctl sync";
     }
     ConsistencyViolation { property: "convergence", what, ..ConsistencyViolation::default() }
 }

@@ -60,6 +60,11 @@ impl ReplicasCheck {
         self.all.get(&node).map(|replica| replica.clock.clone()).unwrap_or_default()
     }
 
+    /// All nodes that have ever had a disk.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.all.keys().copied()
+    }
+
     /// A round is done. Unless the node `is_syncing`, it shows just what its disk has.
     pub(super) fn on_round(
         &mut self,

@@ -70,6 +70,7 @@ macro_rules! options {
                     | R::MemberPromote(_) | R::TransferLeader(_) | R::MemberInvite(_)
                     | R::MemberWithdraw(_) | R::MemberSeats(_) | R::MemberUrls(_)
                     | R::MemberPrune(_) | R::MemberSwap(_) | R::LeaderZone(_)
+                    | R::ForcedMemberRemove(_)
                     | R::MemberRotateKey(_) | R::Invitations | R::UpgradeFinalize
                     | R::AccessAllow(_) | R::AccessRemove(_) | R::AccessList | R::AccessCheck(_)
                     | R::AgentInvite(_) | R::AgentRevoke(_) | R::Agents(_)

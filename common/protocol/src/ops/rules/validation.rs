@@ -56,7 +56,7 @@ impl Request {
             | R::LeaseList(_) | R::Lock(_) | R::Elect(_) | R::Unlock(_) | R::Resign(_)
             | R::Leader(_) | R::ModeSet(_) | R::MemberRemove(_) | R::MemberPromote(_)
             | R::TransferLeader(_) | R::MemberWithdraw(_) | R::MemberSeats(_)
-            | R::MemberPrune(_) | R::MemberSwap(_)
+            | R::MemberPrune(_) | R::MemberSwap(_) | R::ForcedMemberRemove(_)
             | R::MemberRotateKey(_) | R::Invitations | R::UpgradeFinalize | R::AccessRemove(_)
             | R::AccessList | R::Backup(_) | R::BackupDone | R::BackupMore(_) | R::Progress(_)
             | R::Cancel(_) | R::Wait(_) | R::Hello | R::Status | R::Metrics | R::Members

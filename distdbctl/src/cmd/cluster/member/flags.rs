@@ -64,7 +64,7 @@ pub(crate) enum MemberCommand {
     },
     /// Remove a member, and print the new quorum
     #[command(visible_alias = "rm")]
-    Remove(MemberChangeArgs),
+    Remove(MemberRemoveArgs),
     /// Make a learner a voter, and print the new quorum
     Promote(MemberChangeArgs),
     /// Set or print the number of voters; other members are observers
@@ -124,4 +124,13 @@ pub(crate) struct MemberChangeArgs {
     pub(crate) dry_run: bool,
     #[command(flatten)]
     pub(crate) if_exists: IfExistsFlag,
+}
+
+#[derive(Debug, ClapArgs)]
+pub(crate) struct MemberRemoveArgs {
+    #[command(flatten)]
+    pub(crate) change: MemberChangeArgs,
+    /// Remove a connected member even if it has unsent causal writes, and discard them
+    #[arg(long)]
+    pub(crate) force: bool,
 }

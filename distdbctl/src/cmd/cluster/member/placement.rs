@@ -9,6 +9,7 @@ use common::ops::request::Request;
 use common::ops::status::{MemberStatus, Members, Status};
 use common::time::millis;
 
+use crate::cmd::cluster::member::unsent_warning;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::{CliNodeClient, Deadline};
@@ -20,13 +21,20 @@ use crate::term::output::CliOutputStreams;
 /// The demotion follows with the leader's next heartbeat.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
-pub(crate) fn prune(down_for: Option<Duration>, dry_run: bool) -> PreparedRequest {
+pub(super) fn prune(
+    down_for: Option<Duration>,
+    dry_run: bool,
+    has_causal_keys: bool,
+) -> PreparedRequest {
     let mut prune = Prune::new();
     prune.down_for_ms = down_for.map_or(0, millis);
     prune.dry_run = dry_run;
-    PreparedRequest::new(Request::MemberPrune(prune), |reply: Pruned| {
-        let lines = reply.members.iter().map(|name| vec![name.as_str().into()]);
-        CommandOutput::new(TextOutput::Cells(lines.collect()), reply)
+    PreparedRequest::new(Request::MemberPrune(prune), move |reply: Pruned| {
+        let names: Vec<&str> = reply.members.iter().map(|name| name.as_str()).collect();
+        let warning =
+            (has_causal_keys && !names.is_empty()).then(|| unsent_warning(&names.join(", ")));
+        let lines = names.into_iter().map(|name| vec![name.into()]);
+        CommandOutput::new(TextOutput::Cells(lines.collect()), reply).with_warning(warning)
     })
 }
 

@@ -1,0 +1,294 @@
+//! Compares the copies of the members, even while all of them write.
+//!
+//! Two copies are *verified* once their hashes have been equal since the links last changed. At
+//! rest, the hashes in heartbeats show that. Under load they rarely match, because some writes are
+//! always in flight. So members compare a consistent cut in a *round* (Chandy and Lamport 1985):
+//!
+//! 1. **Begin.** A node begins a round if a peer is not verified, has reported another hash, or if
+//!    there are tombstones to drop. It waits until all its peers have ended the last round.
+//! 2. **Mark.** A node that begins a round, or hears of one, clones its store, and sends a heartbeat
+//!    with the round's number. A peer's writes go into the clone, too, until its mark arrives.
+//! 3. **Judge.** With all marks, the clone holds exactly the writes that were made before them. The
+//!    node reports its hash. A peer with another one has missed a write, or this node has: each
+//!    merges the other's state (`repair`).
+//! 4. **Abandon.** A change of the links or of a peer's readiness, a missed write and a merge make
+//!    the clone useless. The round then has no outcome on this node.
+//! 5. **Agree.** If all members took part, and have the same hash and the same members, the lowest
+//!    of their clocks at the marks is agreed. No member has a value that a deletion up to that clock
+//!    has replaced, and all later writes have higher clocks. An outcome follows its sender's earlier
+//!    writes and chunks, so none of these is still in flight. From cluster version 5 on, the
+//!    tombstones up to that clock are dropped, and the hash leaves out all tombstones.
+//!
+//! Every heartbeat repeats the sender's round and outcome, so a lost one only delays the round.
+//! There are no rounds while a peer of a release before 0.6.0 is connected.
+
+use std::collections::BTreeSet;
+
+use crate::broadcast::message::{ComparisonReport, RoundOutcome};
+use crate::broadcast::peer_links::{BroadcastPeer, CopyAgreement};
+use crate::broadcast::store::{Store, Write};
+use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects};
+use crate::identity::NodeId;
+use crate::observe::BroadcastEvent;
+use crate::time::Time;
+
+/// The first version whose programs compare their copies, and whose clusters drop tombstones.
+pub(super) const VERSION: u32 = 5;
+
+/// Tombstones alone are a reason for a round after so many election timeouts without one.
+const TOMBSTONE_TIMEOUTS: u32 = 5;
+
+/// The most tombstones that one step drops.
+const DROPS_MAX: usize = 5_000;
+
+/// This node's part in the rounds.
+#[derive(Debug, Default)]
+pub(super) struct ComparisonRounds {
+    /// The latest round that this node has heard of.
+    number: u64,
+    open: Option<OpenRound>,
+    /// Of the last round that has ended, unless it was abandoned.
+    outcome: Option<RoundOutcome>,
+    /// When the last round began.
+    begun_at: Option<Time>,
+    /// When the last round began, or the links changed.
+    quiet_since: Time,
+    /// Tombstones up to this clock may be dropped.
+    agreed_clock: u64,
+    /// Whether the cluster has [`VERSION`].
+    pub(super) drops_tombstones: bool,
+}
+
+#[derive(Debug)]
+struct OpenRound {
+    cut: Store,
+    /// This node's clock at its mark.
+    clock: u64,
+    /// The peers whose marks have yet to arrive.
+    awaited: BTreeSet<NodeId>,
+}
+
+impl ComparisonRounds {
+    /// Adds a peer's write to the cut, if it precedes that peer's mark.
+    pub(super) fn add_to_cut(&mut self, from: NodeId, write: &Write) {
+        if let Some(open) = self.open.as_mut().filter(|open| open.awaited.contains(&from)) {
+            open.cut.merge(write.clone());
+        }
+    }
+
+    pub(super) fn abandon(&mut self) {
+        self.open = None;
+        self.outcome = None;
+        self.agreed_clock = 0;
+    }
+
+    fn hash_of(&self, store: &Store) -> u64 {
+        if self.drops_tombstones { store.hash_of_values() } else { store.hash() }
+    }
+
+    /// Whether a peer has ended the latest round.
+    fn is_ended_by(&self, link: &BroadcastPeer) -> bool {
+        link.report.round == self.number && !link.report.is_open
+    }
+
+    /// A peer's outcome of the round that this node has an outcome of.
+    fn outcome_of(&self, link: &BroadcastPeer) -> Option<RoundOutcome> {
+        let own = self.outcome?;
+        link.report.outcome.filter(|theirs| theirs.round == own.round)
+    }
+}
+
+impl BroadcastReplica {
+    pub(crate) fn set_cluster_version(&mut self, version: u32) {
+        self.rounds.drops_tombstones = version >= VERSION;
+    }
+
+    /// Equal for equal copies, whichever tombstones their nodes have dropped.
+    pub(crate) fn state_hash(&self) -> u64 {
+        self.rounds.hash_of(&self.store)
+    }
+
+    pub(super) fn comparison_report(&self) -> ComparisonReport {
+        ComparisonReport {
+            hash: self.state_hash(),
+            is_repairing: self.lacked_peers().next().is_some(),
+            round: self.rounds.number,
+            is_open: self.rounds.open.is_some(),
+            outcome: self.rounds.outcome,
+        }
+    }
+
+    /// Forgets the earlier verdicts: a link, a peer's readiness or this node's copy has changed in a
+    /// way that the others have not seen.
+    pub(super) fn restart_comparison(&mut self, now: Time) {
+        self.rounds.abandon();
+        self.rounds.quiet_since = now;
+        let hash = self.state_hash();
+        for link in self.links.iter_mut() {
+            let is_equal = link.ready && link.report.hash == hash;
+            link.agreement =
+                if is_equal { CopyAgreement::Verified } else { CopyAgreement::Unknown };
+        }
+    }
+
+    /// A ready peer has reported its hash and its round.
+    pub(super) fn on_comparison_report(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        report: ComparisonReport,
+        effects: &mut Effects,
+    ) {
+        let is_equal = report.hash == self.state_hash();
+        let link = self.links.get_mut(from).expect("only connected peers are heard");
+        if report.round < link.report.round {
+            return; // A later heartbeat has overtaken it.
+        }
+        link.report = report;
+        link.had_other_hash = !is_equal;
+        if report.round > self.rounds.number {
+            self.rounds.number = report.round;
+            self.rounds.open = None;
+            if report.is_open && self.ready {
+                self.mark(now, effects);
+            }
+        }
+        if let Some(open) = self.rounds.open.as_mut().filter(|_| report.round == self.rounds.number)
+        {
+            open.awaited.remove(&from);
+        }
+        self.judge_round(now, effects);
+        if is_equal && self.ready && !self.sync.is_under_way() {
+            self.links.on_equal_copy(from);
+        }
+    }
+
+    /// Begins a round if there is a reason for one. Each costs every member two messages to each
+    /// other, so the pause between them grows with the cluster.
+    pub(super) fn consider_round(&mut self, now: Time, effects: &mut Effects) {
+        let pause = self.config.heartbeat_interval * (self.links.all().len() as u32 + 1);
+        let is_early = self.rounds.begun_at.is_some_and(|at| now < at + pause);
+        if self.clock == 0 || is_early || self.rounds.open.is_some() || !self.can_compare() {
+            return;
+        }
+        let ready = || self.links.iter().map(|(_, link)| link).filter(|link| link.ready);
+        let is_unsure = |link: &BroadcastPeer| link.had_other_hash || !link.is_verified();
+        let has_reason = ready().any(is_unsure) || self.are_tombstones_due(now);
+        if has_reason && ready().all(|link| self.rounds.is_ended_by(link)) {
+            self.rounds.number += 1;
+            self.mark(now, effects);
+            self.judge_round(now, effects);
+        }
+    }
+
+    fn are_tombstones_due(&self, now: Time) -> bool {
+        let due = self.rounds.quiet_since + self.config.election_timeout * TOMBSTONE_TIMEOUTS;
+        self.rounds.drops_tombstones
+            && self.store.tombstones() > 0
+            && now >= due
+            && self.are_all_present()
+    }
+
+    fn can_compare(&self) -> bool {
+        self.ready
+            && !self.sync.is_under_way()
+            && self.lacked_peers().next().is_none()
+            && self.do_all_peers_compare()
+    }
+
+    fn do_all_peers_compare(&self) -> bool {
+        self.links.iter().all(|(_, link)| link.compares)
+    }
+
+    /// Whether all members are connected and ready, and no other node is connected.
+    fn are_all_present(&self) -> bool {
+        self.links.all().len() == self.roster.others.len()
+            && self.roster.others.iter().all(|(member, _)| self.is_peer_ready(*member))
+    }
+
+    /// Takes part in the latest round. A node that can't compare has ended it at once.
+    fn mark(&mut self, now: Time, effects: &mut Effects) {
+        self.rounds.begun_at = Some(now);
+        self.rounds.quiet_since = now;
+        if self.can_compare() {
+            let cut = self.store.clone();
+            let awaited = self.links.ready().collect();
+            self.rounds.open = Some(OpenRound { cut, clock: self.clock, awaited });
+        }
+        self.send_heartbeat(effects);
+    }
+
+    /// Ends the round if all marks are there, and compares the outcomes that are known.
+    fn judge_round(&mut self, now: Time, effects: &mut Effects) {
+        if let Some(open) = self.rounds.open.take_if(|open| open.awaited.is_empty()) {
+            self.rounds.outcome = Some(RoundOutcome {
+                round: self.rounds.number,
+                hash: self.rounds.hash_of(&open.cut),
+                clock: open.clock,
+                members: self.are_all_present().then_some(self.roster.hash),
+            });
+            self.send_heartbeat(effects);
+        }
+        let Some(own) = self.rounds.outcome else { return };
+        for link in self.links.iter_mut().filter(|link| link.judged_round < own.round) {
+            let Some(theirs) = self.rounds.outcome_of(link) else { continue };
+            link.judged_round = own.round;
+            if theirs.hash == own.hash {
+                link.verify();
+            } else {
+                link.agreement = CopyAgreement::Differs;
+            }
+        }
+        if let Some(clock) = self.clock_agreed_with(own)
+            && self.store.has_tombstones_through(clock)
+        {
+            self.rounds.agreed_clock = clock;
+            self.timers.set(BroadcastTimer::DropTombstones, now);
+        }
+    }
+
+    /// The lowest clock at the marks, if all members have this outcome.
+    fn clock_agreed_with(&self, own: RoundOutcome) -> Option<u64> {
+        if !self.rounds.drops_tombstones || own.members != Some(self.roster.hash) {
+            return None;
+        }
+        self.links.iter().try_fold(own.clock, |lowest, (_, link)| {
+            let theirs = self.rounds.outcome_of(link)?;
+            let agrees = theirs.hash == own.hash && theirs.members == own.members;
+            agrees.then_some(lowest.min(theirs.clock))
+        })
+    }
+
+    /// Drops the next tombstones up to the agreed clock. Spec: DropTombstones.
+    pub(super) fn drop_tombstones(&mut self, now: Time, effects: &mut Effects) {
+        let through = self.rounds.agreed_clock;
+        let dropped = self.store.drop_tombstones(through, DROPS_MAX);
+        if dropped > 0 && self.config.is_traced {
+            effects.observe(BroadcastEvent::DropTombstones { through });
+        }
+        if dropped == DROPS_MAX {
+            self.timers.set(BroadcastTimer::DropTombstones, now);
+        }
+    }
+
+    /// Whether the comparison needs no more heartbeats of a ready peer.
+    pub(super) fn is_comparison_settled(&self, link: &BroadcastPeer) -> bool {
+        let has_ended = self.rounds.is_ended_by(link) && !link.report.is_repairing;
+        !link.compares || has_ended && link.is_verified()
+    }
+
+    /// Why the copies of the ready members may differ, in words.
+    pub(crate) fn divergence(&self) -> Option<String> {
+        if let Some((_, link)) = self.lacked_peers().next() {
+            let name = &link.name;
+            return Some(format!("this node has yet to merge the broadcast keys of {name}"));
+        }
+        let ready = || self.links.iter().map(|(_, link)| link).filter(|link| link.ready);
+        if let Some(link) = ready().find(|link| link.report.is_repairing) {
+            return Some(format!("{} has yet to merge the broadcast keys of a peer", link.name));
+        }
+        let unverified = ready().find(|link| !link.is_verified());
+        let name = &unverified.filter(|_| self.ready && self.do_all_peers_compare())?.name;
+        Some(format!("the broadcast keys have yet to be compared with those of {name}"))
+    }
+}

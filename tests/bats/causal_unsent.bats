@@ -1,0 +1,123 @@
+#!/usr/bin/env bats
+# Causal writes that only one member has are never lost in silence.
+
+load common
+load causal
+
+mode=raft
+
+# Leaves node3 cut off, with 200 causal writes of 10 KB that only it has.
+write_offline() {
+    set_mode site/ causal
+    eventually ctl --node node3 put site/shared x --acks all
+    ctl --node node1 fault partition node3
+    ctl --node node2 fault partition node3
+    eventually sees_down node1 node3
+    head -c 1500000 /dev/urandom | base64 -w 10000 | awk '{ print "put site/" NR, $0 }' |
+        ctl --node node3 batch >/dev/null
+}
+
+return_on_thin_link() {
+    ctl --node node3 fault rate node1 20K
+    ctl --node node3 fault rate node2 20K
+    heal node1
+    heal node2
+}
+
+fails_for_unsent_writes() {
+    local report
+    ! report=$(ctl --node "$1" health 2>&1) && [[ $report == *'node3 has '*' unsent causal writes'* ]]
+}
+
+@test "health fails and a removal is refused while a member has a backlog" {
+    start_cluster 3 --enable-faults
+    write_offline
+    return_on_thin_link
+    for node in node1 node2 node3; do
+        eventually fails_for_unsent_writes $node
+    done
+    for node in node1 node3; do
+        expect 3 ctl --node $node member remove node3 --dry-run
+        expect 3 ctl --node $node member remove node3
+        [[ $stderr == *'unsent causal writes'*--force* ]]
+    done
+    heal node3
+    for node in node1 node2 node3; do
+        eventually ctl --node $node health
+    done
+    has_acknowledged_all() { [ "$(peer_field node3 "$1" unacked)" = 0 ]; }
+    eventually has_acknowledged_all node1
+    eventually has_acknowledged_all node2
+    expect 0 ctl --node node1 member remove node3
+    [ "$(ctl --node node1 list site/ --count)" = 201 ]
+    reap node3
+    refute grep -q unsent node3.log
+}
+
+@test "a forced removal discards the backlog, and the removed member says so" {
+    start_cluster 3 --enable-faults
+    write_offline
+    return_on_thin_link
+    eventually fails_for_unsent_writes node1
+    eventually ctl --node node1 member remove node3 --force
+    reap node3
+    [ "$status" = 0 ]
+    grep -E 'up to [0-9]+ unsent causal writes' node3.log
+    eventually ctl --node node1 health
+}
+
+@test "an offline member explains what works, and counts its writes when it stops" {
+    start_cluster 3 --enable-faults
+    write_offline
+    eventually sees_down node3 node1
+    eventually sees_down node3 node2
+    expect 7 ctl --node node3 explain
+    [[ $output == *'in raft mode'*"don't work"*'causal mode work'* ]]
+    [[ $output == *'node3 has 200 unsent causal writes'* ]]
+    ctl --node node3 metrics | grep -x 'distdb_unsent_causal_writes 200'
+    ctl --node node1 metrics | grep -x 'distdb_unsent_causal_writes 0'
+    kill "${pids[node3]}"
+    reap node3
+    grep 'holds up to 200 unsent causal writes' node3.log
+    eventually ctl --node node1 member remove node3 --dry-run
+    expect 0 ctl --node node1 member remove node3
+    [[ $stderr == *'unsent causal writes'*node3* ]]
+}
+
+@test "a member that was forgotten names a way to export its writes, which works" {
+    start_cluster 2 --enable-faults
+    start_node node3 --join "$(invite node1)" --observer --enable-faults --forget-after $((3 * slowness))s
+    wait_for node3 members=3
+    write_offline
+    is_forgotten() { ! ctl --node node1 member list | grep -q node3; }
+    eventually is_forgotten
+    heal node1
+    reap node3
+    [ "$status" = 0 ]
+    grep 'holds up to 200 unsent causal writes.*recover --apply --force.*export' node3.log
+    "$bin/distdbd" recover --node node3 --data-dir data-node3 --apply --force
+    start_node node3
+    eventually ctl --node node3 ready
+    ctl --node node3 export site/ >unsent
+    ctl --node node1 import unsent --on-conflict skip
+    [ "$(ctl --node node1 list site/ --count)" = 201 ]
+    eventually ctl --node node2 health
+}
+
+@test "a cluster of one has no unsent writes" {
+    mode=causal start_single
+    ctl --node node1 put k v
+    ctl --node node1 metrics | grep -x 'distdb_unsent_causal_writes 0'
+    expect 0 ctl --node node1 health
+    kill "${pids[node1]}"
+    reap node1
+    refute grep -q unsent node1.log
+}
+
+@test "a queue in a causal cluster advises raft mode, and then works" {
+    mode=causal start_single
+    run --separate-stderr ctl --node node1 queue push jobs x
+    [[ $status != 0 && $stderr == *'mode set queue/ raft'* && $stderr != *resolver* ]]
+    ctl --node node1 mode set queue/ raft
+    expect 0 ctl --node node1 queue push jobs x
+}
