@@ -5,6 +5,7 @@ pub(crate) mod check;
 pub(crate) mod child;
 pub(crate) mod forward;
 pub(crate) mod helper;
+pub(crate) mod repeated_check;
 pub(crate) mod shutdown;
 pub(crate) mod signals;
 pub(crate) mod terminal;

@@ -133,3 +133,56 @@ EOF
     eventually lacks node1 $key
     expect 2 ctl register web a --failures 3 -- true
 }
+
+# A check that notes its pid and its parent's, leaves a process behind, and waits for a verdict.
+register_with_check() {
+    mkfifo verdicts
+    exec 8<>verdicts
+    job register web a --ttl 1h --check-every 1ms "$@" --check \
+        'setsid tail -f never & echo $$ $PPID $! >>checks; read code <verdicts; exit $code' -- ./work service
+    eventually test -s checks
+    read -r shell guard leftover <checks
+}
+
+@test "checks share one guard, and each ends with all that it has started" {
+    register_with_check --check-timeout 1h
+    printf '%s\n' 0 3 >&8
+    eventually has_lines checks 3
+    is_dead "$leftover"
+    [ "$(cut -d ' ' -f 2 checks | uniq)" = "$guard" ]
+    eventually grep -q 'check fails: exit code 3' said
+    read -r shell _ leftover < <(tail -n 1 checks)
+    kill -KILL "$helper"
+    for pid in "$shell" "$leftover" "$guard"; do eventually is_dead "$pid"; done
+}
+
+@test "when the service ends, a check that is under way ends before register does" {
+    register_with_check --check-timeout 1h
+    touch go-service
+    wait "$helper"
+    for pid in "$shell" "$leftover" "$guard"; do is_dead "$pid"; done
+    refute grep 'check fails' said
+}
+
+@test "a check that times out is killed with all that it has started" {
+    register_with_check --check-timeout "${slowness}s"
+    eventually grep -q 'check fails: it timed out' said
+    is_dead "$shell"
+    is_dead "$leftover"
+}
+
+@test "a check whose guard is killed ends, and the next has a new guard" {
+    register_with_check --check-timeout 1h
+    # By then it has reported the check's pid.
+    eventually grep -q '^State:.S' "/proc/$guard/status"
+    kill -KILL "$guard" "$leftover"
+    eventually is_dead "$shell"
+    echo 0 >&8
+    eventually holds node1 $key a
+}
+
+@test "a check starts without blocked signals" {
+    job register web a --check 'exec grep "^SigBlk" /proc/self/status >>masks' -- ./work service
+    eventually test -s masks
+    [ "$(head -n 1 masks)" = "$(grep ^SigBlk /proc/self/status)" ]
+}

@@ -1,4 +1,4 @@
-//! One run of a service's health check.
+//! One run of a rollout's health check, whose variables differ from run to run.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -4,6 +4,7 @@
 //! Little can be done safely between fork and exec. So the child first executes this program again,
 //! which sets up the process and then executes the command.
 
+pub(crate) mod check_guard;
 pub(crate) mod descendants;
 pub(crate) mod guard;
 
@@ -30,6 +31,7 @@ use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 const LAUNCH: &str = "__launch";
 const GUARD: &str = "__guard";
+const CHECK_GUARD: &str = "__check_guard";
 const DRY_RUN: &str = "__dry_run";
 
 /// Left free beside a command's arguments and variables, for those that a wrapper adds.
@@ -55,6 +57,11 @@ impl ChildSetup {
     /// For a command that the terminal does not concern.
     pub(crate) fn apart(style: StderrMessageStyle) -> Self {
         Self { shares_group: false, unblocked: signals::blocked_by_us(), style }
+    }
+
+    fn unblock_signals(&self) -> io::Result<()> {
+        let unblocked = self.unblocked.iter().map(|number| Signal::try_from(*number));
+        Ok(unblocked.collect::<Result<SigSet, _>>()?.thread_unblock()?)
     }
 
     /// A command that runs this program as the helper `name`.
@@ -132,8 +139,7 @@ impl ChildLaunchSpec {
             // The parent died before the death signal was set.
             return Err(Errno::ESRCH.into());
         }
-        let unblocked = self.setup.unblocked.iter().map(|number| Signal::try_from(*number));
-        Ok(unblocked.collect::<Result<SigSet, _>>()?.thread_unblock()?)
+        self.setup.unblock_signals()
     }
 }
 
@@ -166,6 +172,7 @@ pub(crate) fn run(words: &[OsString]) -> Option<CliExitCode> {
     match name.to_str()? {
         LAUNCH => Some(read::<ChildLaunchSpec>(settings)?.run(words)),
         GUARD => Some(guard::run(&read(settings)?, words)),
+        CHECK_GUARD => Some(check_guard::run(&read(settings)?, words)),
         DRY_RUN => Some(CliExitCode::DONE),
         _ => None,
     }

@@ -10,6 +10,7 @@ mod health_check;
 mod lease_marker;
 
 use std::ffi::{OsStr, OsString};
+use std::os::fd::AsFd;
 use std::sync::mpsc;
 use std::time::Duration;
 use std::{io, thread};
@@ -95,7 +96,9 @@ pub(crate) fn register(
     let signals = UnixSignalReader::catch()?;
     let is_healthy = args.check.is_none();
     let style = output.style();
-    let (has_left, leaving) = io::pipe().map_err(|_| CliError::broken(Errno::last(), "a pipe"))?;
+    let pipe = || io::pipe().map_err(|_| CliError::broken(Errno::last(), "a pipe"));
+    let (has_left, leaving) = pipe()?;
+    let (stop_checks, checking) = pipe()?;
     let cluster = hello.as_ref().and_then(|it| it.cluster);
     let mut entry = ServiceEntry::new(client, cluster, key.clone(), value, args.ttl);
     if hello.is_some() {
@@ -111,17 +114,20 @@ pub(crate) fn register(
     let keeper = thread::spawn(move || {
         entry.follow(is_healthy, &events, leaving, &CliOutputStreams::with_style(style));
     });
-    if let Some(line) = args.check.clone() {
+    let checker = args.check.clone().map(|line| {
         let pause = args.check_every;
         let timeout = args.check_timeout;
         let failures = args.failures;
         let check = ServiceHealthCheck { line, pause, timeout, failures, style };
         let sender = sender.clone();
-        thread::spawn(move || check.repeat(&sender));
-    }
+        thread::spawn(move || check.repeat(&sender, stop_checks.as_fd()))
+    });
     let ending = supervised.map(|supervised| draining.supervise(supervised, signals, output));
     let _ = sender.send(ServiceEvent::Ended);
-    keeper.join().expect("it does not panic");
+    drop(checking);
+    for thread in checker.into_iter().chain([keeper]) {
+        thread.join().expect("it does not panic");
+    }
     ending?.exit(&key)
 }
 

@@ -54,7 +54,7 @@ use crate::term::exit::CliExitCode;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// How long the command's leftover processes get to exit.
-const GRACE: Duration = Duration::from_secs(1);
+pub(super) const GRACE: Duration = Duration::from_secs(1);
 
 /// Until when a command may run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,6 +119,14 @@ pub(crate) enum GuardProcessReport {
         /// The processes that the command left behind, and the guard has ended.
         leftovers: Option<String>,
     },
+}
+
+impl GuardProcessReport {
+    pub(super) fn to_line(&self) -> Vec<u8> {
+        let mut line = serde_json::to_vec(self).expect("numbers serialize");
+        line.push(b'\n');
+        line
+    }
 }
 
 /// Guards a command until it has ended.
@@ -308,10 +316,8 @@ impl LockGuardProcess {
     }
 
     fn report(&mut self, report: &GuardProcessReport) {
-        let mut line = serde_json::to_vec(report).expect("numbers serialize");
-        line.push(b'\n');
         // If nobody reads it, the pipe of the orders will end soon, too.
-        let _ = self.reports.write_all(&line);
+        let _ = self.reports.write_all(&report.to_line());
     }
 }
 

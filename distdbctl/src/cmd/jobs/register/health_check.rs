@@ -1,12 +1,12 @@
 //! The health check command of a service.
 
-use std::collections::BTreeMap;
+use std::os::fd::BorrowedFd;
 use std::sync::mpsc::Sender;
-use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::cmd::jobs::register::entry::ServiceEvent;
-use crate::process::check::RunningCheck;
+use crate::process::repeated_check::RepeatedCheck;
+use crate::process::waiting;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 pub(super) struct ServiceHealthCheck {
@@ -19,14 +19,16 @@ pub(super) struct ServiceHealthCheck {
 }
 
 impl ServiceHealthCheck {
-    /// Reports each change of the service's health.
-    pub(super) fn repeat(&self, sender: &Sender<ServiceEvent>) {
+    /// Reports each change of the service's health, until `stop` ends.
+    pub(super) fn repeat(&self, sender: &Sender<ServiceEvent>, stop: BorrowedFd<'_>) {
+        let mut check = RepeatedCheck::new(self.line.clone(), self.timeout, self.style);
         let mut before = None;
         let mut failures = 0_u32;
-        loop {
-            let outcome =
-                RunningCheck::start(&self.line, &BTreeMap::new(), self.timeout, self.style)
-                    .and_then(RunningCheck::outcome);
+        while !waiting::has_ended(stop) {
+            let outcome = check.run(stop);
+            if waiting::has_ended(stop) {
+                return;
+            }
             failures = if outcome.is_ok() { 0 } else { failures.saturating_add(1) };
             let is_healthy = outcome.is_ok() || before == Some(true) && failures < self.failures;
             if before.replace(is_healthy) != Some(is_healthy) {
@@ -35,7 +37,7 @@ impl ServiceHealthCheck {
                     outcome.map_or_else(|why| format!("fails: {why}"), |()| "passes".into());
                 CliOutputStreams::with_style(self.style).note(&format!("the check {verdict}"));
             }
-            thread::sleep(self.pause);
+            waiting::until_readable_by([stop], Instant::now().checked_add(self.pause));
         }
     }
 }
