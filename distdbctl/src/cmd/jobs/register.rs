@@ -8,6 +8,7 @@ mod draining;
 mod entry;
 mod health_check;
 mod lease_marker;
+mod renewal_schedule;
 
 use std::ffi::{OsStr, OsString};
 use std::os::fd::AsFd;

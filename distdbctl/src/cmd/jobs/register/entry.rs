@@ -25,9 +25,11 @@ use common::ops::status::Hello;
 use common::ops::txn::Txn;
 use common::time::millis;
 use common::value::Value;
+use distdb_client::raw::Clock;
 use serde::de::IgnoredAny;
 
 use crate::cmd::jobs::register::lease_marker::LocalLeaseMarker;
+use crate::cmd::jobs::register::renewal_schedule::RenewalSchedule;
 use crate::support::change_watcher::KeyChangeWatcher;
 use crate::support::locking::unlogged::UnloggedLeaseClient;
 use crate::support::operands;
@@ -121,6 +123,7 @@ impl ServiceEntry {
         leaving: PipeWriter,
         output: &CliOutputStreams,
     ) {
+        let renewals = RenewalSchedule::new(self.ttl / 3, &self.client.inner().globals.node);
         let mut is_failing = false;
         let mut pause = Duration::ZERO;
         let mut is_leaving = false;
@@ -148,7 +151,7 @@ impl ServiceEntry {
             is_failing = outcome.is_err();
             // The watch reports when a taken key is free again.
             let needs_retry = outcome.is_err_and(|error| error.code != TAKEN);
-            pause = if needs_retry { RETRY_PAUSE } else { self.ttl / 3 };
+            pause = if needs_retry { RETRY_PAUSE } else { renewals.pause(Clock::Boot.now().0) };
             if !self.was_put && began < self.trial_ends_at {
                 pause = pause.min(self.trial_ends_at - began);
             }

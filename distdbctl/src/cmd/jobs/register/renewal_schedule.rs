@@ -1,0 +1,45 @@
+//! When a registration renews its lease. Those of one node and TTL renew at the same moments, so
+//! that their requests share packets, and one round of the leader confirms them all.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::time::Duration;
+
+use common::time::millis;
+
+pub(super) struct RenewalSchedule {
+    period_ms: u64,
+    /// Differs between nodes, so that machines that have booted together don't renew together.
+    phase_ms: u64,
+}
+
+impl RenewalSchedule {
+    pub(super) fn new(period: Duration, nodes: &[String]) -> Self {
+        let period_ms = millis(period).max(1);
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(nodes);
+        Self { period_ms, phase_ms: hash % period_ms }
+    }
+
+    /// The time until the next renewal; at most a period.
+    pub(super) fn pause(&self, since_boot: Duration) -> Duration {
+        let passed_ms = (millis(since_boot) + self.phase_ms) % self.period_ms;
+        Duration::from_millis(self.period_ms - passed_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PERIOD: Duration = Duration::from_secs(3);
+
+    #[test]
+    fn registrations_of_a_node_meet_within_a_period_whenever_they_start() {
+        let schedule = || RenewalSchedule::new(PERIOD, &["web1".to_owned()]);
+        let first = schedule().pause(Duration::ZERO);
+        for start in (0..10_000).step_by(7).map(Duration::from_millis) {
+            let pause = schedule().pause(start);
+            assert!(!pause.is_zero() && pause <= PERIOD, "{pause:?}");
+            assert_eq!(millis(start + pause - first) % millis(PERIOD), 0);
+        }
+    }
+}
