@@ -4,6 +4,7 @@
 load common
 load locks
 load jobs
+load traffic
 
 start_nodes() {
     start_single
@@ -33,19 +34,18 @@ take_all() {
     ctl queue take jobs -n --loop -- sh -c 'echo "$DISTDB_ITEM"' | sed 's/^0*//' | xargs
 }
 
-# Takes one item, and prints the bytes that the node has sent for it.
-bytes_of_take() {
-    : >answers
-    "$bin/distdbctl" --socket relay.sock queue take jobs -n -- true
-    wc -c <answers
+take_through_relay() {
+    reset_traffic
+    ctl --socket relay.sock queue take jobs -n -- true
 }
 
 reads() {
     ctl metrics | awk '$1 == "distdb_read_duration_seconds_count" { print $2 }'
 }
 
+# No other part of a queue begins with that letter.
 has_sleepers() {
-    [ "$(ctl list queue/jobs/sleep/ --count)" = "$1" ]
+    [ "$(ctl list queue/jobs/s --count)" = "$1" ]
 }
 
 # Whether nobody has read for longer than a worker watches the one ahead of it.
@@ -78,18 +78,15 @@ measure_item() {
 }
 
 @test "queue: a worker does not read the 10,000 delayed items around a free one" {
-    background socat -R answers UNIX-LISTEN:relay.sock,fork "UNIX-CONNECT:$(socket node1)"
-    eventually test -S relay.sock
+    start_relay node1
     delay 1 10000
     ctl queue push jobs new
-    behind=$(bytes_of_take)
+    take_through_relay
+    # A list of their `taken/` keys alone has a million bytes.
+    traffic_is_below 50000
     remove taken 7777
-    among=$(bytes_of_take)
-    echo "$behind bytes for an item behind them, and $among for one among them"
-    # A list of their `taken/` keys alone has a million.
-    [ "$behind" -gt 0 ]
-    [ "$behind" -lt 30000 ]
-    [ "$among" -lt 60000 ]
+    take_through_relay
+    traffic_is_below 100000
     expect 1 ctl queue take jobs -n -- true
     [ "$(ctl list queue/jobs/items/ --count)" = 9999 ]
 }

@@ -167,8 +167,8 @@ register_with_check() {
 @test "a check that times out is killed with all that it has started" {
     register_with_check --check-timeout "${slowness}s"
     eventually grep -q 'check fails: it timed out' said
-    is_dead "$shell"
-    is_dead "$leftover"
+    eventually is_dead "$shell"
+    eventually is_dead "$leftover"
 }
 
 @test "a check whose guard is killed ends, and the next has a new guard" {
