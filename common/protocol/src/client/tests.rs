@@ -199,6 +199,29 @@ fn each_watch_of_a_connection_resumes_at_its_own_revision() {
 }
 
 #[test]
+fn many_watches_begin_in_two_round_trips() {
+    let mut watches = watches(150, false);
+    assert_eq!(sent(&mut watches, 0).len(), 1);
+    watches.on_line(at(0), begun(3).to_string().as_bytes()).unwrap();
+    assert_eq!(sent(&mut watches, 0).len(), 149);
+    feed(&mut watches, 0, (2..150).map(|id| with_id(id, begun(4)))).unwrap();
+    assert!(!watches.is_running());
+    feed(&mut watches, 0, [with_id(1, begun(5))]).unwrap();
+    assert!(watches.is_running());
+    assert_eq!([0, 1, 149].map(|watch| watches.resume(watch)), [Some(3), Some(5), Some(4)]);
+}
+
+#[test]
+fn watches_that_were_not_sent_end_with_their_connection() {
+    let mut watches = watches(3, false);
+    sent(&mut watches, 0);
+    watches.on_line(at(0), begun(3).to_string().as_bytes()).unwrap();
+    watches.on_error(at(0), closed()).unwrap();
+    assert_eq!(sent(&mut watches, 0).len(), 0);
+    assert_eq!(from_of(&sent(&mut watches, 500)), [Some(3)]);
+}
+
+#[test]
 fn a_watch_of_a_replay_that_ends_or_is_compacted_resumes_alone_on_the_same_connection() {
     let mut compacted = with_id(1, refusal("compacted"));
     compacted["error"]["floor"] = json!(6);

@@ -1,9 +1,9 @@
 //! Watches that survive the loss of their connection or their node.
 //!
-//! All watches of a [`Watches`] share one connection, and begin one after the other. When it fails,
-//! each is resumed from the first revision that it has not completely delivered. In modes without
-//! history the node sends all current keys instead, and only those that differ from what was
-//! delivered are passed on.
+//! All watches of a [`Watches`] share one connection. Once the node has taken the first, the others
+//! are requested together. When the connection fails, each is resumed from the first revision that
+//! it has not completely delivered. In modes without history the node sends all current keys
+//! instead, and only those that differ from what was delivered are passed on.
 //!
 //! Spec: NoGap, Unique, Ordered and Atomic of `spec/Watch.tla`.
 
@@ -24,6 +24,7 @@ use crate::ops::Id;
 use crate::ops::admin::{Cancel, FilteredWatch};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{Range, Read, Selection};
+use crate::ops::reply::ReplyLine;
 use crate::ops::request::{Call, Request};
 use crate::ops::watching::{WatchBegun, WatchLine};
 use crate::time::Time;
@@ -75,7 +76,7 @@ pub struct Watches {
 enum WatchPhase {
     /// There is no connection until then.
     Resting(Time),
-    /// This watch was requested then; those before it have begun.
+    /// So many watches have begun, and the next reply is awaited since then.
     Requested(usize, Time),
     Running,
     /// A replay waits for so many replies, and has heard nothing since then.
@@ -181,9 +182,14 @@ impl Watches {
     fn begin(&mut self, now: Time) {
         self.request_watch(now, 0);
         if self.is_replay {
-            for watch in 1..self.all.len() {
-                self.request_watch(now, watch);
-            }
+            self.request_others(now);
+        }
+    }
+
+    /// Requests all watches but the first.
+    fn request_others(&mut self, now: Time) {
+        for watch in 1..self.all.len() {
+            self.request_watch(now, watch);
         }
     }
 
@@ -205,9 +211,35 @@ impl Watches {
             self.outputs.push_back(Output::Send(Box::new(call), self.policy.timeout));
             self.await_replies(now, self.awaited() + 1);
         } else {
-            self.outputs.push_back(Output::Send(Box::new(call), CONNECT_MAX));
-            self.phase = WatchPhase::Requested(id, now);
+            // Only the first one has to connect. The others may wait for space in the socket.
+            let within = if id == 0 { CONNECT_MAX } else { self.policy.timeout };
+            self.outputs.push_back(Output::Send(Box::new(call), within));
+            self.phase = WatchPhase::Requested(0, now);
         }
+    }
+
+    /// The node has taken a watch, after `earlier` others.
+    fn on_confirmed(
+        &mut self,
+        now: Time,
+        earlier: usize,
+        reply: ReplyLine<WatchBegun>,
+    ) -> Result<(), Error> {
+        let watch = match reply.id {
+            Some(Id::Unsigned(id)) => usize::try_from(id).ok(),
+            Some(Id::Signed(_) | Id::Text(_)) | None => Some(earlier),
+        };
+        let watch = watch.filter(|it| *it < self.all.len()).ok_or_else(decode::contradictory)?;
+        self.on_begun(now, watch, reply.result.expect("a success has a result"))?;
+        if earlier == 0 {
+            self.request_others(now);
+        }
+        self.phase = if earlier + 1 < self.all.len() {
+            WatchPhase::Requested(earlier + 1, now)
+        } else {
+            WatchPhase::Running
+        };
+        Ok(())
     }
 
     fn awaited(&self) -> usize {
@@ -246,6 +278,8 @@ impl Watches {
     }
 
     fn leave(&mut self, until: Time) {
+        // Each of these would open a new connection.
+        self.outputs.retain(|output| !matches!(output, Output::Send(..)));
         self.outputs.push_back(Output::Disconnect);
         self.phase = WatchPhase::Resting(until);
     }
@@ -334,13 +368,11 @@ impl Machine for Watches {
                 return self.on_replay_reply(now, id.as_ref(), line);
             }
         }
-        if let WatchPhase::Requested(watch, _) = self.phase
-            && (watch == 0 || outline()?.ok.is_some())
+        if let WatchPhase::Requested(earlier, _) = self.phase
+            && (earlier == 0 || outline()?.ok.is_some())
         {
-            return match decode::result(line) {
-                Ok(begun) => {
-                    self.on_begun(now, watch, begun).map(|()| self.request_watch(now, watch + 1))
-                }
+            return match decode::reply(line) {
+                Ok(reply) => self.on_confirmed(now, earlier, reply),
                 Err(error) => self.on_error(now, error),
             };
         }

@@ -82,7 +82,7 @@ const NOW: Time = Time(Duration::ZERO);
 impl WatchingClient {
     fn at_revision(revision: u64) -> Self {
         let request = Request::Watch(Watch::new(Selection::Prefix(String::new())));
-        let mut watches = Watches::new(NOW, vec![request; 2], Policy::new(Duration::MAX, 0));
+        let mut watches = Watches::new(NOW, vec![request; 2], Policy::new(Duration::ZERO, 0));
         watches.on_idle(NOW).unwrap();
         let copy = KeyCopy { revision: Some(revision), ..KeyCopy::default() };
         let mut client = Self { watches, log: ChangeLog::default(), copy };
