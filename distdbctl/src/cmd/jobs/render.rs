@@ -1,7 +1,7 @@
 //! `render`: keeps a file up to date with keys.
 //!
-//! Each pass gets a snapshot of the keys from a [`KeyFollower`], fills the [`template_file`] with it,
-//! and gives the text to the [`output_file`].
+//! Each pass gets a snapshot of the keys from a [`KeyFollower`], fills the [`template_file`] with
+//! it, and gives the text to the [`output_file`].
 
 mod flags;
 mod output_file;

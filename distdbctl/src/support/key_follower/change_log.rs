@@ -74,7 +74,7 @@ impl ChangeLog {
 
     /// Brings a copy that the changes continue to a revision that all watches have reached.
     pub(super) fn apply(&mut self, copy: &mut KeyCopy, reached: u64) {
-        for ((revision, key), value) in self.take_up_to(reached) {
+        for (revision, key, value) in self.take_up_to(reached) {
             if Some(revision) <= copy.revision {
                 continue;
             }
@@ -107,14 +107,15 @@ impl ChangeLog {
         }
     }
 
-    fn take_up_to(&mut self, revision: u64) -> Vec<((u64, Key), Option<Vec<u8>>)> {
+    fn take_up_to(&mut self, revision: u64) -> Vec<(u64, Key, Option<Vec<u8>>)> {
         self.complete_after = self.complete_after.max(revision);
         let mut taken = Vec::new();
         while let Some(first) = self.changes.first_entry()
             && first.key().0 <= revision
         {
-            self.bytes -= bytes_of(&first.key().1, first.get().as_deref());
-            taken.push(first.remove_entry());
+            let ((at, key), value) = first.remove_entry();
+            self.bytes -= bytes_of(&key, value.as_deref());
+            taken.push((at, key, value));
         }
         taken
     }
