@@ -113,22 +113,23 @@ total_cpu_ms() {
     awk -v hertz="$(getconf CLK_TCK)" '{ print ($14 + $15 + $16 + $17) * 1000 / hertz }' "/proc/$1/stat"
 }
 
-# consul_checks COUNT NUMBER: the same with two agents, of this number and the next.
+# consul_checks COUNT NUMBER COMMAND...: the same with two agents, of this number and the next, for
+# as long as the command runs.
 consul_checks() {
     local plain checked before after
-    : >"$scene/checks"
+    : >"$scene/consul-checks"
     consul_services "$1" >"$scene/plain.json"
-    consul_services "$1" "echo >>'$scene/checks'" >"$scene/checked.json"
+    consul_services "$1" "echo >>'$scene/consul-checks'" >"$scene/checked.json"
     start_consul_agent "$2" -config-file "$scene/plain.json"
     plain=$!
     start_consul_agent $(($2 + 1)) -config-file "$scene/checked.json" -enable-local-script-checks
     checked=$!
-    eventually has_lines "$scene/checks" $((SETTLE_SECONDS * $1))
-    : >"$scene/checks"
+    eventually has_lines "$scene/consul-checks" $((SETTLE_SECONDS * $1))
+    : >"$scene/consul-checks"
     before=$(($(total_cpu_ms $checked) - $(total_cpu_ms $plain)))
-    sleep "$IDLE_SECONDS"
+    "${@:3}"
     after=$(($(total_cpu_ms $checked) - $(total_cpu_ms $plain)))
-    cells[check consul $1]=$(figure "$((after - before)) / $(wc -l <"$scene/checks")")
+    cells[check consul $1]=$(figure "$((after - before)) / $(wc -l <"$scene/consul-checks")")
     { kill -KILL $plain $checked && wait $plain $checked; } 2>/dev/null || true
 }
 
@@ -137,8 +138,11 @@ checks_rows() {
     start_distdb
     ! has consul || start_consul
     for count in "${CHECK_COUNTS[@]}"; do
-        distdb_checks "$count"
-        ! has consul || consul_checks "$count" $number
+        if has consul; then
+            consul_checks "$count" $number distdb_checks "$count"
+        else
+            distdb_checks "$count"
+        fi
         number=$((number + 2))
         cell_row 'a run of a health check, CPU with its shell, ms' check "$count" services
     done

@@ -4,7 +4,7 @@
 : "${scene:?}"
 
 TAKES=20
-SINGLE_ITEMS=3
+SINGLE_ITEMS=2
 # An idle worker takes up to two seconds to decide that its queue is quiet.
 QUIET_SECONDS=3
 
