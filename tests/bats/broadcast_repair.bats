@@ -28,7 +28,6 @@ churn() {
             ctl --node "$1" batch >/dev/null
         first=$((first + 100))
         echo $first >"written-$1.new" && mv "written-$1.new" "written-$1"
-        sleep 0.05
     done
 }
 
@@ -75,6 +74,24 @@ has_freed_most() {
     eventually holds node3 last x
     eventually all_are_healthy
     refute grep -q 'missed writes' node3.log
+}
+
+@test "a member that has missed both a put and its delete fetches the tombstone" {
+    start_cluster 3 --enable-faults
+    cut_off node2
+    ctl --node node1 put doomed x
+    wait_for node3 key doomed
+    cut_off node3
+    ctl --node node1 delete doomed
+    eventually sees_down node1 node2
+    heal node2
+    eventually has_tombstones node2 1
+    kill_node node1
+    start_node node1
+    wait_for node1 synced
+    heal node3
+    eventually all_are_healthy
+    lacks node3 doomed
 }
 
 @test "health fails on all members until a repair has ended" {

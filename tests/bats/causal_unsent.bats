@@ -6,12 +6,12 @@ load causal
 
 mode=raft
 
-# Leaves node3 cut off, with 200 causal writes of 10 KB that only it has.
+# Leaves node3, and any further nodes, cut off, with 200 causal writes of 10 KB that only they have.
 write_offline() {
     set_mode site/ causal
     eventually ctl --node node3 put site/shared x --acks all
-    ctl --node node1 fault partition node3
-    ctl --node node2 fault partition node3
+    ctl --node node1 fault partition node3 "$@"
+    ctl --node node2 fault partition node3 "$@"
     eventually sees_down node1 node3
     head -c 1500000 /dev/urandom | base64 -w 10000 | awk '{ print "put site/" NR, $0 }' |
         ctl --node node3 batch >/dev/null
@@ -91,17 +91,41 @@ fails_for_unsent_writes() {
     write_offline
     is_forgotten() { ! ctl --node node1 member list | grep -q node3; }
     eventually is_forgotten
+    ctl --node node1 put site/1 central
     heal node1
     reap node3
     [ "$status" = 0 ]
     grep 'holds up to 200 unsent causal writes.*recover --apply --force.*export' node3.log
-    "$bin/distdbd" recover --node node3 --data-dir data-node3 --apply --force
-    start_node node3
+    cp -a data-node3 copy
+    expect 0 "$bin/distdbd" recover --apply --force --moved --node node3 --data-dir copy
+    [[ $output == *'--listen 127.0.0.1:0 and no --join'* ]]
+    data_dir=$dir/copy start_node node3
     eventually ctl --node node3 ready
     ctl --node node3 export site/ >unsent
+    ctl --node node3 list site/ >site.txt
     ctl --node node1 import unsent --on-conflict skip
+    expect 1 diff <(ctl --node node1 list site/) site.txt
+    [ "$(grep '^[<>]' <<<"$output")" = $'< site/1\tcentral\n> '"$(grep -P '^site/1\t' site.txt)" ]
     [ "$(ctl --node node1 list site/ --count)" = 201 ]
     eventually ctl --node node2 health
+}
+
+@test "the copy of a member that is down does not allow a removal" {
+    start_cluster 2 --enable-faults
+    for node in node3 node4; do
+        start_node $node --join "$(invite node1)" --observer --enable-faults
+        wait_for $node synced
+    done
+    wait_for node3 members=4
+    wait_for node1 members=4
+    wait_for node2 members=4
+    write_offline node4
+    eventually holds node4 site/200 "$(ctl --node node3 get site/200)"
+    kill_node node4
+    return_on_thin_link
+    is_refused() { [[ $(ctl --node "$1" member remove node3 --dry-run 2>&1) == *'refused: node3 has'* ]]; }
+    eventually is_refused node1
+    eventually is_refused node3
 }
 
 @test "a cluster of one has no unsent writes" {

@@ -105,3 +105,14 @@ set_port() {
     wait "$helper" || code=$?
     [ "$code" = 69 ]
 }
+
+@test "local changes do not keep --timeout from ending render" {
+    job render template file --node node3 --or-stale --timeout "${slowness}s"
+    render=$helper
+    eventually grep -qsx '80 a' file
+    ctl --node node3 fault isolate
+    background eval 'while ctl --node node3 put local/printer $RANDOM; do :; done'
+    eventually refute kill -0 "$render"
+    wait "$render" || code=$?
+    [ "$code" = 69 ]
+}

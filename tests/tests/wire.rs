@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::broadcast::doubt::Doubt;
 use common::broadcast::message::{
-    self, ComparisonReport, Heard, Heartbeat, RoundOutcome, SyncChunk,
+    self, ComparisonReport, CopyHashes, Heard, Heartbeat, RoundOutcome, SyncChunk,
 };
 use common::broadcast::store::{Entry, Write};
 use common::clock::version::Version;
@@ -118,12 +118,12 @@ fn a_heartbeat_with_a_comparison_keeps_its_bytes() {
         disk_full: false,
         doubt: None,
     };
-    let outcome = Some(RoundOutcome { round: 3, hash: 4, clock: 299, members: Some(8) });
-    let report =
-        ComparisonReport { hash: 6, is_repairing: false, round: 4, is_open: true, outcome };
+    let hashes = CopyHashes { values: 6, tombstones: 7 };
+    let outcome = Some(RoundOutcome { round: 3, hashes, clock: 299, members: Some(8) });
+    let report = ComparisonReport { hashes, is_repairing: false, round: 4, is_open: true, outcome };
     assert_wire(
         message::Message::Compare(beat, report),
-        "1b000000 20fe33b2 0102 0008 05 ac02 01 08 09 00 00 06 00 04 01 01 03 04 ab02 0108",
+        "1d000000 4b7b517e 0102 0008 05 ac02 01 08 09 00 00 0607 00 04 01 01 03 0607 ab02 0108",
     );
 }
 

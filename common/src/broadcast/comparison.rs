@@ -17,14 +17,14 @@
 //!    of their clocks at the marks is agreed. No member has a value that a deletion up to that clock
 //!    has replaced, and all later writes have higher clocks. An outcome follows its sender's earlier
 //!    writes and chunks, so none of these is still in flight. From cluster version 5 on, the
-//!    tombstones up to that clock are dropped, and the hash leaves out all tombstones.
+//!    tombstones up to that clock are dropped, and comparisons leave out all tombstones.
 //!
 //! Every heartbeat repeats the sender's round and outcome, so a lost one only delays the round.
 //! There are no rounds while a peer of a release before 0.6.0 is connected.
 
 use std::collections::BTreeSet;
 
-use crate::broadcast::message::{ComparisonReport, RoundOutcome};
+use crate::broadcast::message::{ComparisonReport, CopyHashes, RoundOutcome};
 use crate::broadcast::peer_links::{BroadcastPeer, CopyAgreement};
 use crate::broadcast::store::{Store, Write};
 use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects};
@@ -82,8 +82,9 @@ impl ComparisonRounds {
         self.agreed_clock = 0;
     }
 
-    fn hash_of(&self, store: &Store) -> u64 {
-        if self.drops_tombstones { store.hash_of_values() } else { store.hash() }
+    /// Members drop their tombstones at different moments, so these count only before they do.
+    fn are_equal(&self, one: CopyHashes, other: CopyHashes) -> bool {
+        one.values == other.values && (self.drops_tombstones || one.tombstones == other.tombstones)
     }
 
     /// Whether a peer has ended the latest round.
@@ -105,12 +106,12 @@ impl BroadcastReplica {
 
     /// Equal for equal copies, whichever tombstones their nodes have dropped.
     pub(crate) fn state_hash(&self) -> u64 {
-        self.rounds.hash_of(&self.store)
+        if self.rounds.drops_tombstones { self.store.hashes().values } else { self.store.hash() }
     }
 
     pub(super) fn comparison_report(&self) -> ComparisonReport {
         ComparisonReport {
-            hash: self.state_hash(),
+            hashes: self.store.hashes(),
             is_repairing: self.lacked_peers().next().is_some(),
             round: self.rounds.number,
             is_open: self.rounds.open.is_some(),
@@ -123,9 +124,9 @@ impl BroadcastReplica {
     pub(super) fn restart_comparison(&mut self, now: Time) {
         self.rounds.abandon();
         self.rounds.quiet_since = now;
-        let hash = self.state_hash();
+        let hashes = self.store.hashes();
         for link in self.links.iter_mut() {
-            let is_equal = link.ready && link.report.hash == hash;
+            let is_equal = link.ready && self.rounds.are_equal(link.report.hashes, hashes);
             link.agreement =
                 if is_equal { CopyAgreement::Verified } else { CopyAgreement::Unknown };
         }
@@ -139,7 +140,7 @@ impl BroadcastReplica {
         report: ComparisonReport,
         effects: &mut Effects,
     ) {
-        let is_equal = report.hash == self.state_hash();
+        let is_equal = self.rounds.are_equal(report.hashes, self.store.hashes());
         let link = self.links.get_mut(from).expect("only connected peers are heard");
         if report.round < link.report.round {
             return; // A later heartbeat has overtaken it.
@@ -158,15 +159,21 @@ impl BroadcastReplica {
             open.awaited.remove(&from);
         }
         self.judge_round(now, effects);
-        if is_equal && self.ready && !self.sync.is_under_way() {
-            self.links.on_equal_copy(from);
+        if !is_equal || !self.ready || self.sync.is_under_way() {
+            return;
+        }
+        self.links.get_mut(from).expect("it was just heard").verify();
+        // A missed deletion may show only as a tombstone, which an absent member still needs.
+        if report.hashes == self.store.hashes() {
+            self.links.forgive_all_of(from);
         }
     }
 
     /// Begins a round if there is a reason for one. Each costs every member two messages to each
     /// other, so the pause between them grows with the cluster.
     pub(super) fn consider_round(&mut self, now: Time, effects: &mut Effects) {
-        let pause = self.config.heartbeat_interval * (self.links.all().len() as u32 + 1);
+        let members = u32::try_from(self.links.all().len() + 1).expect("members are limited");
+        let pause = self.config.heartbeat_interval * members;
         let is_early = self.rounds.begun_at.is_some_and(|at| now < at + pause);
         if self.clock == 0 || is_early || self.rounds.open.is_some() || !self.can_compare() {
             return;
@@ -223,7 +230,7 @@ impl BroadcastReplica {
         if let Some(open) = self.rounds.open.take_if(|open| open.awaited.is_empty()) {
             self.rounds.outcome = Some(RoundOutcome {
                 round: self.rounds.number,
-                hash: self.rounds.hash_of(&open.cut),
+                hashes: open.cut.hashes(),
                 clock: open.clock,
                 members: self.are_all_present().then_some(self.roster.hash),
             });
@@ -233,7 +240,7 @@ impl BroadcastReplica {
         for link in self.links.iter_mut().filter(|link| link.judged_round < own.round) {
             let Some(theirs) = self.rounds.outcome_of(link) else { continue };
             link.judged_round = own.round;
-            if theirs.hash == own.hash {
+            if self.rounds.are_equal(theirs.hashes, own.hashes) {
                 link.verify();
             } else {
                 link.agreement = CopyAgreement::Differs;
@@ -254,7 +261,7 @@ impl BroadcastReplica {
         }
         self.links.iter().try_fold(own.clock, |lowest, (_, link)| {
             let theirs = self.rounds.outcome_of(link)?;
-            let agrees = theirs.hash == own.hash && theirs.members == own.members;
+            let agrees = theirs.hashes.values == own.hashes.values && theirs.members == own.members;
             agrees.then_some(lowest.min(theirs.clock))
         })
     }

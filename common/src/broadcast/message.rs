@@ -75,8 +75,8 @@ pub struct Heartbeat {
 /// never seen a write.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComparisonReport {
-    /// The hash of the sender's copy now.
-    pub hash: u64,
+    /// Of the sender's copy now.
+    pub hashes: CopyHashes,
     /// Whether the sender has yet to merge the state of a peer.
     pub is_repairing: bool,
     /// The latest round that the sender has heard of.
@@ -87,12 +87,19 @@ pub struct ComparisonReport {
     pub outcome: Option<RoundOutcome>,
 }
 
+/// The two parts of the hash of a copy.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyHashes {
+    pub values: u64,
+    pub tombstones: u64,
+}
+
 /// What a node has found in a round of comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoundOutcome {
     pub round: u64,
-    /// The hash of its copy with all writes from before the marks.
-    pub hash: u64,
+    /// Of its copy with all writes from before the marks.
+    pub hashes: CopyHashes,
     /// Its Lamport clock at its own mark.
     pub clock: u64,
     /// The hash of its members, if all of them took part.

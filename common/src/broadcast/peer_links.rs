@@ -205,10 +205,7 @@ impl BroadcastPeers {
     }
 
     /// The copy of `peer` is equal to this node's now, so none of its writes is missing.
-    pub(super) fn on_equal_copy(&mut self, peer: NodeId) {
-        if let Some(link) = self.links.get_mut(&peer) {
-            link.verify();
-        }
+    pub(super) fn forgive_all_of(&mut self, peer: NodeId) {
         if let Some(heard) = self.heard.get_mut(&peer) {
             heard.missed = 0;
         }

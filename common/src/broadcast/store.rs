@@ -4,6 +4,7 @@ use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::broadcast::message::CopyHashes;
 use crate::clock::version::Version;
 use crate::key::Key;
 use crate::key_map::{KeyMap, SummarizedMapValue};
@@ -190,9 +191,9 @@ impl Store {
         self.hash_of_values.wrapping_add(self.hash_of_tombstones)
     }
 
-    /// Like [`Self::hash`], without the tombstones.
-    pub(crate) fn hash_of_values(&self) -> u64 {
-        self.hash_of_values
+    /// The parts of [`Self::hash`].
+    pub(crate) fn hashes(&self) -> CopyHashes {
+        CopyHashes { values: self.hash_of_values, tombstones: self.hash_of_tombstones }
     }
 }
 
@@ -308,7 +309,7 @@ mod tests {
             let kept: Vec<_> = before.entries_after(None).filter(is_kept).collect();
             prop_assert_eq!(after.entries_after(None).collect::<Vec<_>>(), kept);
             prop_assert_eq!((after.keys(), after.tombstones(), after.hash()), counted(&after));
-            prop_assert_eq!(after.hash_of_values(), before.hash_of_values());
+            prop_assert_eq!(after.hashes().values, before.hashes().values);
             prop_assert!(after.has_all_of(&before));
         }
     }

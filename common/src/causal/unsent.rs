@@ -36,7 +36,8 @@ impl DelayedClock {
     }
 
     pub(super) fn sample(&mut self, now: Time, clock: &VectorClock) {
-        while let Some((_, old)) = self.samples.pop_front_if(|(at, _)| *at + OVERDUE_AFTER <= now) {
+        let aged = self.samples.partition_point(|(at, _)| *at + OVERDUE_AFTER <= now);
+        if let Some((_, old)) = self.samples.drain(..aged).next_back() {
             self.overdue = old;
         }
         let is_new = match self.samples.back() {
@@ -57,7 +58,7 @@ impl DelayedClock {
 impl Causal {
     /// The number of unsent writes of this node, overdue or not.
     pub(crate) fn unsent_writes(&self) -> u64 {
-        self.count_unsent(self.config.node, &self.clock)
+        self.count_unsent(self.config.node, &self.clock, |_| true)
     }
 
     /// A connected member has reported that this node was removed.
@@ -79,13 +80,24 @@ impl Causal {
 
     /// The number of overdue writes of this node, or of a connected member.
     pub(crate) fn overdue_writes(&self, now: Time, member: NodeId) -> u64 {
+        let clock = self.overdue_clock(now, member);
+        clock.map_or(0, |clock| self.count_unsent(member, clock, |_| true))
+    }
+
+    /// Like [`Self::overdue_writes`], but the copy of a member that is down does not count: it may
+    /// be the next to go, and its removal is not refused.
+    pub(crate) fn writes_against_removal(&self, now: Time, member: NodeId) -> u64 {
+        let is_up = |other| other == self.config.node || self.peers.contains_key(&other);
+        self.overdue_clock(now, member).map_or(0, |clock| self.count_unsent(member, clock, is_up))
+    }
+
+    fn overdue_clock(&self, now: Time, member: NodeId) -> Option<&VectorClock> {
         if member != self.config.node {
-            let peer = self.peers.get(&member);
-            peer.map_or(0, |peer| self.count_unsent(member, peer.delayed_clock.at(now)))
+            self.peers.get(&member).map(|peer| peer.delayed_clock.at(now))
         } else if self.peers.is_empty() {
-            self.unsent_writes()
+            Some(&self.clock)
         } else {
-            self.count_unsent(member, self.delayed_clock.at(now))
+            Some(self.delayed_clock.at(now))
         }
     }
 
@@ -95,13 +107,20 @@ impl Causal {
         all.filter(|(_, writes)| *writes > 0)
     }
 
-    /// The writes of `clock` that no member but `holder` is known to have. A cluster of one has none.
-    fn count_unsent(&self, holder: NodeId, clock: &VectorClock) -> u64 {
+    /// The writes of `clock` that no member but `holder` is known to have, of those that `counts`.
+    /// Without such members, as in a cluster of one, there are none.
+    fn count_unsent(
+        &self,
+        holder: NodeId,
+        clock: &VectorClock,
+        counts: impl Fn(NodeId) -> bool,
+    ) -> u64 {
         let unsent = |dot: Dot| {
             if holder != self.config.node && self.clock.contains(dot) {
                 return 0;
             }
-            let held = self.members_but(holder).map(|member| self.held_by(member, dot)).max();
+            let others = self.members_but(holder).filter(|member| counts(*member));
+            let held = others.map(|member| self.held_by(member, dot)).max();
             held.map_or(0, |held| dot.counter.saturating_sub(held))
         };
         clock.iter().map(unsent).sum()

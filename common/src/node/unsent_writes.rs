@@ -41,7 +41,7 @@ impl Node {
             return Ok(());
         };
         let Ok(member) = self.membership.member_called(&removal.member) else { return Ok(()) };
-        let writes = causal.overdue_writes(now, member.id);
+        let writes = causal.writes_against_removal(now, member.id);
         if writes == 0 {
             return Ok(());
         }
@@ -53,5 +53,5 @@ impl Node {
 
 fn in_words(member: &str, writes: u64) -> String {
     let noun = if writes == 1 { "write" } else { "writes" };
-    format!("{member} has {writes} unsent causal {noun} that no other member is known to have")
+    format!("{member} has {writes} unsent causal {noun} that no other connected member has")
 }

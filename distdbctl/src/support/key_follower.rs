@@ -85,11 +85,14 @@ impl KeyFollower {
         let observe = &mut |event: &_| self.log.on_event(event);
         let outcome = self.changes.wait_observing(Some(until), signals, output, observe)?;
         let should_look = self.offline_until.is_some_and(|at| at <= Instant::now());
-        if outcome != ChangeWaitOutcome::Due || !should_look {
-            return Ok(outcome);
-        }
-        if self.has_majority_again() {
+        let has_looked = outcome == ChangeWaitOutcome::Due && should_look;
+        if has_looked && self.has_majority_again() {
             return Ok(ChangeWaitOutcome::Changed);
+        }
+        // Local changes go on during an outage, and must not keep it from timing out.
+        let has_changed = outcome == ChangeWaitOutcome::Changed && self.offline_until.is_some();
+        if !has_looked && !has_changed {
+            return Ok(outcome);
         }
         let message = "the node has no contact with a majority";
         let error = Failure::new(ErrorCode::NoQuorum, message).into();

@@ -176,8 +176,9 @@ impl Driver {
         if unsent > 0 && is_unrecorded {
             tracing::warn!(
                 "this node holds up to {unsent} unsent causal writes, and {path} may be their only \
-                 copy. To export them, run distdbd recover --apply --force with this node's usual \
-                 flags, start it, and run distdbctl export. See distdbctl help recover"
+                 copy. To export them, run distdbd recover --apply --force on a copy of it, start \
+                 that with --listen 127.0.0.1:0 and no --join, and run distdbctl export. distdbctl \
+                 help recover has the steps"
             );
         } else if unsent > 0 {
             tracing::warn!("the removal discards up to {unsent} unsent causal writes of this node");

@@ -122,20 +122,28 @@ impl RecoverArgs {
             if is_twin {
                 twin_mark::clear(&path)?;
             }
-            say(&format!(
-                "{} is now the only member, at revision {}. Start it as usual. Make sure that these \
-                 stay off, or move their data directories aside and let them join with new tokens: \
-                 {}",
-                args.node,
-                snapshot.state.revision,
-                plan.left_behind(&args.node)
-            ));
+            let revision = snapshot.state.revision;
+            let next = self.step_after_apply(&plan);
+            say(&format!("{} is now the only member, at revision {revision}. {next}", args.node));
             note(&format!("causal writes lost: {}", plan.causal_losses(&args.node)));
             if !is_by_clock {
                 note(&format!("warning: {}", startup::WRONG_CLOCK));
             }
         }
         Ok(())
+    }
+
+    fn step_after_apply(&self, plan: &Plan) -> String {
+        if matches!(plan.objection(), Some(Objection::Removed(_))) {
+            return "The cluster that has removed it still runs, so start it only with --listen \
+                    127.0.0.1:0 and no --join: it would stop the members that reach it"
+                .to_owned();
+        }
+        format!(
+            "Start it as usual. Make sure that these stay off, or move their data directories aside \
+             and let them join with new tokens: {}",
+            plan.left_behind(&self.args.node)
+        )
     }
 
     /// The survivor's snapshot, and whether its revision follows from the clock.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use common::identity::NodeName;
 use common::ops::admin::TransferLeader;
 use common::ops::cluster::{MemberChanged, Transferred};
 use common::ops::placement::{LeaderZone, PreferredZone, Prune, Pruned, Swap, ZoneStatus};
@@ -30,7 +31,7 @@ pub(super) fn prune(
     prune.down_for_ms = down_for.map_or(0, millis);
     prune.dry_run = dry_run;
     PreparedRequest::new(Request::MemberPrune(prune), move |reply: Pruned| {
-        let names: Vec<&str> = reply.members.iter().map(|name| name.as_str()).collect();
+        let names: Vec<&str> = reply.members.iter().map(NodeName::as_str).collect();
         let warning =
             (has_causal_keys && !names.is_empty()).then(|| unsent_warning(&names.join(", ")));
         let lines = names.into_iter().map(|name| vec![name.into()]);
