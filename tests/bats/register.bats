@@ -186,3 +186,10 @@ register_with_check() {
     eventually test -s masks
     [ "$(head -n 1 masks)" = "$(grep ^SigBlk /proc/self/status)" ]
 }
+
+@test "checks go on if register starts with SIGCHLD blocked" {
+    background env --block-signal=CHLD "$bin/distdbctl" register web 192.0.2.1:80 \
+        --check 'ls -R /proc/self/ >/dev/null; echo >>runs' --check-every 100ms --check-timeout 10m -- tail -f /dev/null
+    has_run_often() { [ -e runs ] && [ "$(wc -l <runs)" -ge 5 ]; }
+    eventually has_run_often
+}

@@ -35,6 +35,9 @@ use crate::term::output::CliOutputStreams;
 /// How often a node without a majority is asked whether it has one again.
 const OFFLINE_PAUSE: Duration = Duration::from_secs(1);
 
+/// How soon another pass follows one that had to leave changes for a watch that lags.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
+
 /// The keys of the last pass, and their watches.
 pub(crate) struct KeyFollower {
     changes: KeyChangeWatcher,
@@ -49,6 +52,8 @@ pub(crate) struct KeyFollower {
     flags: FirstReadFlags,
     /// While passes do without a majority: when to look for one again.
     offline_until: Option<Instant>,
+    /// When to apply the changes that the last pass has left. A watch may catch up without an event.
+    catch_up_at: Option<Instant>,
 }
 
 impl KeyFollower {
@@ -67,6 +72,7 @@ impl KeyFollower {
             copy: None,
             flags,
             offline_until: None,
+            catch_up_at: None,
         })
     }
 
@@ -83,7 +89,11 @@ impl KeyFollower {
         output: &CliOutputStreams,
     ) -> Result<ChangeWaitOutcome, CliError> {
         let observe = &mut |event: &_| self.log.on_event(event);
+        let until = self.catch_up_at.map_or(until, |at| at.min(until));
         let outcome = self.changes.wait_observing(Some(until), signals, output, observe)?;
+        if outcome == ChangeWaitOutcome::Due && self.should_catch_up() {
+            return Ok(ChangeWaitOutcome::Changed);
+        }
         let should_look = self.offline_until.is_some_and(|at| at <= Instant::now());
         let has_looked = outcome == ChangeWaitOutcome::Due && should_look;
         if has_looked && self.has_majority_again() {
@@ -104,8 +114,9 @@ impl KeyFollower {
     pub(crate) fn wait_silently(&mut self) -> Result<(), CliError> {
         loop {
             let observe = &mut |event: &_| self.log.on_event(event);
-            let has_changed = self.changes.wait_silently_until(self.offline_until, observe)?;
-            if has_changed || self.has_majority_again() {
+            let until = self.offline_until.into_iter().chain(self.catch_up_at).min();
+            let has_changed = self.changes.wait_silently_until(until, observe)?;
+            if has_changed || self.should_catch_up() || self.has_majority_again() {
                 return Ok(());
             }
         }
@@ -117,11 +128,13 @@ impl KeyFollower {
         client: CliNodeClient,
         hello: &Hello,
     ) -> LazyKeyValueSnapshot {
+        self.catch_up_at = None;
         let snapshot = LazyKeyValueSnapshot::new(client, hello);
         let Some(mut copy) = self.copy.take() else { return snapshot.with_freshness(self.flags) };
         let snapshot = match self.choose_source(&copy) {
             KeySource::Changes { reached } => {
                 self.log.apply(Arc::make_mut(&mut copy), reached);
+                self.catch_up_at = self.log.has_changes().then(|| Instant::now() + CATCH_UP_PAUSE);
                 snapshot.with_current(Arc::clone(&copy), self.flags.may_be_stale())
             }
             KeySource::NodeState => snapshot.not_older_than(Arc::clone(&copy)),
@@ -188,6 +201,10 @@ impl KeyFollower {
             return KeySource::Changes { reached: progress.revision };
         }
         by_read
+    }
+
+    fn should_catch_up(&self) -> bool {
+        self.catch_up_at.is_some_and(|at| at <= Instant::now())
     }
 
     fn has_majority_again(&mut self) -> bool {

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use common::modes::Mode;
 use common::ops::failure::ErrorCode;
 use common::ops::metrics::{Activity, HeldLock};
 use common::ops::status::{MemberProgress, PeerState, PeerStatus, Status};
@@ -134,6 +135,8 @@ impl Driver {
         if let Some(causal) = &status.causal {
             let help = "Keys with concurrent values. If above 0, run distdbctl conflicts list.";
             page.gauge("distdb_conflicts", help, causal.conflicts);
+        }
+        if status.modes.iter().any(|row| row.mode == Mode::Causal) {
             let help = "Causal writes that only this node has, after 5 s or without a connection. \
                         If above 0, keep its data, and check its links.";
             let unsent = self.node.overdue_causal_writes(self.now());

@@ -15,7 +15,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use nix::sys::prctl;
-use nix::sys::signal::Signal;
+use nix::sys::signal::{SigSet, Signal};
 use serde::{Deserialize, Serialize};
 
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
@@ -60,6 +60,7 @@ impl CheckGuard {
         prctl::set_child_subreaper(true)?;
         // The checks inherit our mask. They don't inherit a handler.
         settings.setup.unblock_signals()?;
+        SigSet::from(Signal::SIGCHLD).thread_unblock()?;
         let (child_signals, sender) = UnixStream::pair()?;
         signal_hook::low_level::pipe::register(Signal::SIGCHLD as i32, sender)?;
         let parent = io::stdin().as_fd().try_clone_to_owned()?.into();

@@ -67,6 +67,10 @@ impl ChangeLog {
         self.needs_read = true;
     }
 
+    pub(super) fn has_changes(&self) -> bool {
+        !self.changes.is_empty()
+    }
+
     /// Whether the changes lead on from a copy of this revision.
     pub(super) fn continues(&self, revision: u64) -> bool {
         !self.needs_read && self.complete_after <= revision
