@@ -65,7 +65,9 @@ fn judge(batch: &Batch<'_>, key: &Key, value: &Value, revision: u64) -> Result<(
         let is_it = (version.clock, version.node) == (revision, batch.node);
         version.clock >= revision && (!is_it || entry.value.as_ref() == Some(value))
     });
-    if is_there {
+    // The same commit may have deleted the key, and dropped its tombstone.
+    let is_dropped = entry.is_none() && revision < batch.state.store().dropped_through();
+    if is_there || is_dropped {
         return Ok(());
     }
     let held = entry.map(|entry| entry.version);

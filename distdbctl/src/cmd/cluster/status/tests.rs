@@ -22,7 +22,7 @@ fn states_are_compared_at_the_same_index_only() {
     let damaged = [status("a", 7, "x"), status("b", 8, "y"), status("c", 7, "z")];
     assert!(difference(&damaged).unwrap().starts_with("a and c"));
     let broadcast = [status("a", 0, "x"), status("b", 0, "y")];
-    assert!(difference(&broadcast).unwrap().contains("sync"));
+    assert!(difference(&broadcast).unwrap().contains("distdbctl health"));
 }
 
 #[test]
