@@ -59,15 +59,19 @@ settle() {
     start_single --fsync never
     ctl mode set z/ causal
     ctl put z/1 causal
+    ctl mode set mixed/z/ causal
+    ctl put mixed/z/1 causal
+    ctl put mixed/a raft
     ctl txn 'incr a; incr b; incr c'
     count() { yes "txn 'incr a; incr b; incr c'" | ctl batch >/dev/null; }
     background count
     has_counted() { [ "$(ctl get a)" -gt 2 ]; }
     eventually has_counted
-    echo '{{a}} {{b}} {{c}} {{z/1}}' >template
+    # The second prefix is read again, at the revision of the first.
+    echo '{{a}} {{b}} {{c}} {{z/1}}{{#each none/}}{{/each}}{{#each mixed/}} {{value}}{{/each}}' >template
     for _ in {1..15}; do ctl render template - --once; done >seen
     has_lines seen 15
-    awk '$1 != $2 || $2 != $3 || $4 != "causal" { exit 1 }' seen
+    awk '$1 != $2 || $2 != $3 || $4 $5 $6 != "causalraftcausal" { exit 1 }' seen
 }
 
 @test "a change of one of 1,000 named keys needs no read" {
@@ -167,6 +171,10 @@ equal_fresh_renders() {
         ctl render --jinja jinja - --once | cmp -s - stale
 }
 
+await_fresh_renders() {
+    eventually equal_fresh_renders || { tail fresh member agent stale said && false; }
+}
+
 @test "after random changes, failovers and compactions, the file is that of a fresh render" {
     RANDOM=${SEED:-1}
     echo "to repeat these changes, set SEED=${SEED:-1}"
@@ -182,11 +190,13 @@ equal_fresh_renders() {
     follow stale --jinja jinja --node node3,node2 --read stale
     for round in {1..8}; do
         for step in {1..6}; do
+            # The second comes while the first is being rendered.
             random_change $((round * 1000 + step * 100))
-            eventually equal_fresh_renders
+            random_change $((round * 1000 + step * 100 + 50))
+            await_fresh_renders
         done
         random_fault $((round * 1000 + 900))
-        eventually equal_fresh_renders
+        await_fresh_renders
     done
     [ -s seen ]
     awk '$1 != $2 || $2 != $3 { print; exit 1 }' seen

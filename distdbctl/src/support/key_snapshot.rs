@@ -232,7 +232,8 @@ impl LazyKeyValueSnapshot {
     }
 
     fn request_values(&mut self, selection: &Selection) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
-        // Only the reply names the mode, and only raft mode has old revisions.
+        // Only the reply names the mode. Only raft mode has old revisions, so a read at a revision
+        // lacks the keys of the other modes.
         let (revisions, items) = self.call(selection, None, None)?;
         let Some(first) = revisions.first() else { return pairs(items) };
         let oldest_allowed = self.earlier.revision.unwrap_or(0);
@@ -240,30 +241,34 @@ impl LazyKeyValueSnapshot {
         if revisions.iter().all(|it| *it == revision) {
             return pairs(items);
         }
-        if revisions.iter().any(|it| *it < revision) {
-            return self.with_earlier_raft_values(selection, items);
+        let has_other_modes = !self.was_raft_mode;
+        let mut values = if revisions.iter().any(|it| *it < revision) {
+            self.earlier_values(selection)?
+        } else {
+            pairs(self.call(selection, None, Some(Moment::Revision(revision)))?.1)?
+        };
+        if has_other_modes {
+            let modes = self.modes()?;
+            let is_raft = |key: &Key| modes.mode_of(key.as_str()) == Mode::Raft;
+            values.retain(|(key, _)| is_raft(key));
+            values.extend(pairs(items)?.into_iter().filter(|(key, _)| !is_raft(key)));
         }
-        pairs(self.call(selection, None, Some(Moment::Revision(revision)))?.1)
+        Ok(values)
     }
 
-    /// For a node that lacks our revision: its keys of the other modes, and ours of raft mode.
-    fn with_earlier_raft_values(
-        &mut self,
-        selection: &Selection,
-        items: Vec<Item>,
-    ) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
+    /// For a node that lacks our revision.
+    fn earlier_values(&self, selection: &Selection) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
         if self.earlier.revision != self.read.revision || !self.earlier.covers(selection) {
             let message = "the node has older keys than those that were read before";
             return Err(Failure::new(ErrorCode::Behind, message).into());
         }
+        Ok(self.earlier.select(selection).collect())
+    }
+
+    fn modes(&mut self) -> Result<ModeTable, CliError> {
         let Modes { modes, .. } = self.client.call(&Request::Modes)?;
         let rows = modes.iter().filter_map(|row| Some((row.prefix.clone(), row.rule()?)));
-        let modes = ModeTable::from_rows(rows.collect()).ok_or_else(decode::contradictory)?;
-        let is_raft = |key: &Key| modes.mode_of(key.as_str()) == Mode::Raft;
-        let mut values = pairs(items)?;
-        values.retain(|(key, _)| !is_raft(key));
-        values.extend(self.earlier.select(selection).filter(|(key, _)| is_raft(key)));
-        Ok(values)
+        Ok(ModeTable::from_rows(rows.collect()).ok_or_else(decode::contradictory)?)
     }
 
     /// The revisions at which keys in raft mode were read, and all items.
