@@ -181,6 +181,13 @@ register_with_check() {
     eventually holds node1 $key a
 }
 
+@test "a check ends if one signal reaches both register and its guard" {
+    register_with_check --check-timeout 1h
+    kill -TERM "$guard"
+    kill -KILL "$helper"
+    for pid in "$shell" "$leftover" "$guard"; do eventually is_dead "$pid"; done
+}
+
 @test "a check starts without blocked signals" {
     job register web a --check 'exec grep "^SigBlk" /proc/self/status >>masks' -- ./work service
     eventually test -s masks

@@ -49,7 +49,7 @@ pub(super) fn run(settings: &CheckGuardSettings, words: &[OsString]) -> CliExitC
 
 struct CheckGuard {
     parent: File,
-    /// Readable after a child has ended.
+    /// Readable after a child has ended, and after a signal that we ignore.
     child_signals: UnixStream,
     alarm: BootClockTimer,
     timeout: Duration,
@@ -62,7 +62,10 @@ impl CheckGuard {
         settings.setup.unblock_signals()?;
         SigSet::from(Signal::SIGCHLD).thread_unblock()?;
         let (child_signals, sender) = UnixStream::pair()?;
-        signal_hook::low_level::pipe::register(Signal::SIGCHLD as i32, sender)?;
+        // `pkill distdbctl` also reaches us, and we must outlive our parent to end the run.
+        for signal in [Signal::SIGCHLD, Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
+            signal_hook::low_level::pipe::register(signal as i32, sender.try_clone()?)?;
+        }
         let parent = io::stdin().as_fd().try_clone_to_owned()?.into();
         let alarm = BootClockTimer::new().map_err(io::Error::other)?;
         Ok(Self { parent, child_signals, alarm, timeout: settings.timeout })
