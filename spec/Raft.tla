@@ -42,7 +42,8 @@
 (*   returns.                                                              *)
 (* - A read records the commit index and a round. It is served once a      *)
 (*   majority has answered that round and the index is applied. Rounds are *)
-(*   numbered within a term.                                               *)
+(*   numbered within a term. A follower's read needs no round if the       *)
+(*   follower, asking in the leader's term, and the leader are a majority. *)
 (* - A client may send the same request once to each leader. The table of  *)
 (*   executed requests is part of the state machine and its snapshot.      *)
 (*                                                                         *)
@@ -86,6 +87,7 @@ CONSTANTS
     MaxBase,      \* Nobody takes a snapshot beyond this index.
     MaxChanges,   \* Changes of the configuration in a log.
     MaxReads,     \* Reads, all nodes together.
+    Asks,         \* TRUE: followers read, too.
     Batches,      \* TRUE: a message may end before the end of the log.
     Refusals,     \* TRUE: a follower answers an append that does not fit.
     Patient,      \* TRUE: the timing assumption that liveness needs.
@@ -193,7 +195,8 @@ Store(n) ==
 (* The beginning, and the states that stand for long beginnings.           *)
 (***************************************************************************)
 NoMatch == [x \in Node |-> 0]
-NoRead == [open |-> FALSE, round |-> 0, index |-> 0, acks |-> {}, floor |-> 0]
+NoRead == [open |-> FALSE, round |-> 0, index |-> 0, acks |-> {}, floor |-> 0,
+           asker |-> Nobody]
 
 Image(n) == [term |-> term[n], voted |-> voted[n], log |-> log[n]]
 NoImage == [term |-> 0, voted |-> Nobody, log |-> <<>>]
@@ -687,7 +690,7 @@ BeginRead(n) ==
     /\ TermAt(log[n], commit[n]) = term[n] \/ Bug = "ReadBeforeOwnTermCommit"
     /\ read' = [read EXCEPT ![n] =
            [open |-> TRUE, round |-> IF Bug = "RoundReuse" THEN 1 ELSE @.round + 1,
-            index |-> commit[n], acks |-> {}, floor |-> Len(committed)]]
+            index |-> commit[n], acks |-> {}, floor |-> Len(committed), asker |-> Nobody]]
     /\ UNCHANGED <<disk, up, commit, applied, role, match, messages, crashes, ghosts>>
 
 ServeRead(n) ==
@@ -697,6 +700,27 @@ ServeRead(n) ==
     /\ applied[n] >= read[n].index \/ Bug = "ReadUnapplied"
     /\ served' = served \cup {[floor |-> read[n].floor, index |-> applied[n],
                                term |-> term[n], round |-> read[n].round]}
+    /\ read' = [read EXCEPT ![n] = [NoRead EXCEPT !.round = read[n].round]]
+    /\ UNCHANGED <<disk, up, commit, applied, role, match, messages, crashes,
+                   leaders, committed>>
+
+\* A read arrives at x, which asks n.  read[n] holds the request while it is on
+\* its way.  One of another term would be refused.
+AskRead(x, n) ==
+    /\ Asks /\ x # n /\ up[x] /\ Leads(n) /\ ~read[n].open /\ read[n].asker = Nobody
+    /\ Cardinality(served) < MaxReads
+    /\ term[x] = term[n] \/ Bug = "AskInAnyTerm"
+    /\ read' = [read EXCEPT ![n].asker = x, ![n].floor = Len(committed)]
+    /\ UNCHANGED <<disk, up, commit, applied, role, match, messages, crashes, ghosts>>
+
+\* The request arrives; x reads once it has applied the index.  If the two are no
+\* majority, the request takes a round, as in BeginRead.
+ServeAsked(n) ==
+    /\ Leads(n) /\ read[n].asker # Nobody
+    /\ TermAt(log[n], commit[n]) = term[n] \/ Bug = "AskBeforeOwnTermCommit"
+    /\ IsQuorum({read[n].asker, n}, VotersAt(n)) \/ Bug = "AnyAskerCounts"
+    /\ served' = served \cup {[floor |-> read[n].floor, index |-> commit[n],
+                               term |-> term[n], round |-> 0]}
     /\ read' = [read EXCEPT ![n] = [NoRead EXCEPT !.round = read[n].round]]
     /\ UNCHANGED <<disk, up, commit, applied, role, match, messages, crashes,
                    leaders, committed>>
@@ -782,7 +806,8 @@ Work ==
     \/ \E n \in Node :
            \/ Restart(n) \/ Sync(n) \/ StepDown(n) \/ BecomeCandidate(n)
            \/ BecomeLeader(n) \/ SendAppend(n) \/ AdvanceCommit(n) \/ Apply(n)
-           \/ BeginRead(n) \/ ServeRead(n) \/ TakeSnapshot(n)
+           \/ BeginRead(n) \/ ServeRead(n) \/ ServeAsked(n) \/ TakeSnapshot(n)
+    \/ \E x, n \in Node : AskRead(x, n)
     \/ \E n \in Slow : BeginSync(n) \/ SendAppended(n)
     \/ \E n \in Node, r \in Request : Propose(n, r)
     \/ \E n \in Node : Leads(n) /\

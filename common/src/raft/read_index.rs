@@ -6,7 +6,11 @@
 //! 3. If a majority acknowledges the round, it was still in this term after the reads had arrived.
 //!    So no other leader had committed anything after the recorded index by then.
 //! 4. The reads are answered from a state that includes that index.
+//!
+//! A member that asks for the index sends its term, after its reads have arrived. For these reads,
+//! that shows as much as its acknowledgement of a round. Among three voters, they need no round.
 
+use crate::identity::NodeId;
 use crate::raft::{Raft, RaftRole};
 use crate::term::Index;
 
@@ -39,6 +43,16 @@ impl Raft {
             leader.rounds.last += 1;
             Round { number: leader.rounds.last, index }
         })
+    }
+
+    /// The index for the reads of a member that has asked in this term, if that member and this
+    /// leader are a majority. Spec: ServeAsked.
+    pub(crate) fn read_index_without_round(&self, asker: NodeId) -> Option<Index> {
+        let RaftRole::Leader(leader) = &self.role else { return None };
+        let is_in_term = |voter| u64::from(voter == asker || voter == self.config.node);
+        let is_majority = self.configurations.latest().reached_by_majority(is_in_term) == 1;
+        let knows_commit = self.commit_index >= leader.first;
+        (is_majority && knows_commit).then_some(self.commit_index)
     }
 
     pub(super) fn begin_due_round(&mut self) {

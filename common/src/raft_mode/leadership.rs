@@ -195,7 +195,13 @@ impl LeaderStepContext<'_> {
             Ask::Propose(command) | Ask::ProposeUnder { command, .. } => {
                 self.on_write(command, requester);
             }
-            Ask::Read => self.parts.rounds.queue(QueuedRead(requester, None)),
+            Ask::Read => match self.replica.raft().read_index_without_round(node) {
+                Some(index) => {
+                    self.replica.raft_mut().tell_commit(node);
+                    self.respond(requester, Answered::ReadAt(index), SendTiming::Now);
+                }
+                None => self.parts.rounds.queue(QueuedRead(requester, None)),
+            },
             Ask::LeaseTimes(leases) => self.parts.rounds.queue(QueuedRead(requester, Some(leases))),
             Ask::Lead(request) => self.lead(now, requester, *request, None),
         }

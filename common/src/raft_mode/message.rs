@@ -35,7 +35,8 @@ pub enum Message {
     Ask {
         /// Numbers the sender's requests; echoed in the answer.
         ask: u64,
-        /// The term in which the receiver leads. In any other term, the request is too late.
+        /// The sender's current term, in which the receiver leads. In any other term, the request
+        /// is too late. For an [`Ask::Read`], it also counts towards the majority.
         term: Term,
         what: Ask,
     },

@@ -89,3 +89,42 @@ fn a_followers_read_waits_for_what_the_leader_has() {
     cluster.beat(1);
     assert_eq!(cluster.revision_read(read), Some(2));
 }
+
+/// Delivers what node `from` has sent to node `to`, and nothing else.
+fn deliver(cluster: &mut Cluster, from: u64, to: u64) {
+    for message in cluster.take(from, to) {
+        cluster.receive(from, to, message);
+    }
+}
+
+/// What a read at node 3 returns after one round trip to `leader`.
+fn read_in_one_round_trip(cluster: &mut Cluster, leader: u64) -> Option<u64> {
+    let read = cluster.get(3);
+    deliver(cluster, 3, leader);
+    deliver(cluster, leader, 3);
+    cluster.revision_read(read)
+}
+
+#[test]
+fn a_follower_reads_in_one_round_trip_only_if_it_and_the_leader_are_a_majority() {
+    for (voters, expected) in [(3, Some(2)), (4, None), (5, None)] {
+        let mut cluster = Cluster::led(voters);
+        cluster.put(1, "v", None);
+        cluster.settle();
+        cluster.beat(1);
+        assert_eq!(read_in_one_round_trip(&mut cluster, 1), expected, "{voters} voters");
+    }
+}
+
+/// The new leader does not know yet that the put is committed (R3).
+#[test]
+fn a_follower_reads_nothing_before_the_first_entry_of_the_term() {
+    let mut cluster = Cluster::led(3);
+    cluster.put(1, "v", None);
+    cluster.settle();
+    cluster.elect_silently(2);
+    deliver(&mut cluster, 2, 3);
+    assert_eq!(cluster.raft(3).leader(), Some(cluster.node(2).replica.config().node));
+    cluster.take(3, 2);
+    assert_eq!(read_in_one_round_trip(&mut cluster, 2), None);
+}
