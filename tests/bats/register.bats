@@ -5,6 +5,7 @@
 load common
 load locks
 load jobs
+load traffic
 
 start_nodes() {
     start_single --fsync never
@@ -19,6 +20,19 @@ changes() {
     background "$bin/distdbctl" watch services/web/ --prefix --from 1 >changes
     eventually grep -q zzz changes
     grep -v zzz changes | cut -f 1,3 | paste -sd ' ' | tr '\t' =
+}
+
+@test "the watch of an entry at its only node asks for no progress, and outlasts the silence" {
+    start_relay node1
+    job --socket relay.sock register web a --ttl 1h -- ./work service
+    eventually holds node1 $key a
+    eventually has_requests 1 watch
+    [[ $(requests watch) != *progress* ]]
+    # Longer than a client waits for progress.
+    expect 124 ctl wait key never --timeout 4s
+    ctl delete $key
+    eventually holds node1 $key a
+    [ "$(requests watch | wc -l)" = 1 ]
 }
 
 @test "a second one that fails at once never removes the entry of the first" {

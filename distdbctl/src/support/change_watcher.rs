@@ -46,7 +46,7 @@ pub(crate) enum ChangeWaitOutcome {
 pub(crate) struct KeyChangeWatcher {
     pub(crate) client: CliNodeClient,
     pub(crate) outage: OutageReporter,
-    /// Whether the node is known to lack a majority. Its silence then does not end the watches.
+    /// Whether the node sends no progress, as without a majority. Silence then ends no watch.
     pub(crate) expects_silence: bool,
     watches: Watches,
     /// Whether all watches have begun since the last outage.
@@ -69,6 +69,22 @@ impl KeyChangeWatcher {
             has_begun: false,
             has_unreported_changes: false,
         })
+    }
+
+    /// For a caller that reports no outages. Progress would then only tell when to try another
+    /// node, so without one, a quiet key causes no traffic.
+    pub(crate) fn without_outage_reports(
+        globals: &GlobalFlags,
+        selection: Selection,
+    ) -> Result<Self, CliError> {
+        let mut watcher = Self::new(globals, vec![selection.clone()])?;
+        let policy = watcher.client.policy();
+        if !policy.has_others {
+            let request = Request::Watch(Watch::new(selection));
+            watcher.watches = Watches::new(Clock::Monotonic.now(), vec![request], policy);
+            watcher.expects_silence = true;
+        }
+        Ok(watcher)
     }
 
     /// Ends the watches, and begins these.

@@ -252,7 +252,7 @@ pub(super) fn watch(globals: &GlobalFlags, key: Key, sender: Sender<ServiceEvent
     thread::spawn(move || {
         // Until the daemon is there. Meanwhile, the next renewal of the lease notices.
         let mut changes = loop {
-            match KeyChangeWatcher::new(&globals, vec![Selection::Key(key.clone())]) {
+            match KeyChangeWatcher::without_outage_reports(&globals, Selection::Key(key.clone())) {
                 Ok(changes) => break changes,
                 Err(_) => thread::sleep(RETRY_PAUSE),
             }
