@@ -343,7 +343,7 @@ bench-slow: $(if $(DISTDB_BIN),,build) ## measure slow disks, and as root thin a
 	@rustc --edition 2024 -O --out-dir $(RELEASE) tests/src/bin/far_link.rs
 	@PATH="$(RELEASE):$$PATH" DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/slow.sh $(if $(ONLY),"$(ONLY)")
 
-bench-shell: $(if $(DISTDB_BIN),,build) ## measure commands, templates, queues and agents, compared with etcd, Consul and Valkey if they are installed; 5 minutes; ONLY=commands,queues
+bench-shell: $(if $(DISTDB_BIN),,build) ## measure commands, templates, queues and agents, compared with etcd, Consul and Valkey if they are installed; 5 minutes; ONLY=commands,queues CHART=FILE
 	@.ci/tools jq socat dig
 	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/shell.sh $(ONLY)
 

@@ -26,6 +26,7 @@ command_row() {
     if [ -n "$5" ] && has consul; then consul=$(command_ms consul $5); fi
     if [ -n "$6" ] && has_valkey; then valkey=$(command_ms valkey $6); fi
     row "$1, ms" "$2" "$ours" "$etcd" "$consul" "$valkey"
+    bars+=("$1, $2|ms|$ours|$etcd|$consul")
 }
 
 # fill_all PREFIX COUNT: stores so many keys in each store that can list them.

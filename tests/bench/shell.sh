@@ -3,7 +3,7 @@
 # sizes, and prints a table. etcd, Consul and Valkey 9.1 are measured too, if they are in PATH.
 #   tests/bench/shell.sh [GROUP,...]   only these groups of rows
 # DISTDB_BIN is where the binaries are. IDLE_SECONDS (10) and BENCH_SECONDS (2) are the lengths of
-# the measurements at rest and under load.
+# the measurements at rest and under load. CHART=FILE also draws the commands' times as an SVG.
 set -euo pipefail
 shopt -s inherit_errexit
 
@@ -28,6 +28,7 @@ export PATH=$bin:$PATH LC_ALL=C DISTDB_BIN=$bin DISTDB_RUN=$scene DISTDB_RUNTIME
 export DISTDB_NODE=node1 DISTDB_TIMEOUT=60s
 IDLE_SECONDS=${IDLE_SECONDS:-10}
 BENCH_SECONDS=${BENCH_SECONDS:-2}
+bars=()
 
 # shellcheck source=tests/bench/helpers.sh
 source "$root/tests/bench/helpers.sh"
@@ -74,3 +75,4 @@ for group in "${wanted[@]}"; do
     "${group}_rows"
     begin_scene
 done
+[ -z "${CHART:-}" ] || printf '%s\n' "${bars[@]}" | "$root/tests/bench/chart.sh" etcdctl consul >"$CHART"
