@@ -208,7 +208,8 @@ impl<'a> ZoneLookup<'a> {
     }
 
     /// Writes a random sample. If that does not fit, a client gets the same part each time, because
-    /// HAProxy takes a missing record for a stopped server.
+    /// HAProxy takes a missing record for a stopped server. A change of one instance then replaces
+    /// about one record.
     fn write_sample(
         &mut self,
         answer: &mut AnswerBuilder<DnsResponseBuffer>,

@@ -3,6 +3,9 @@
 //! A free item has `items/ID` but no `taken/ID`. A node counts a range of keys without visiting
 //! them, so a range of ids with as many items as `taken/` keys is skipped. Any other range is
 //! halved until it is worth listing.
+//!
+//! Limit: a `taken/` key without an item and a `tries/` key hides one free item until it expires.
+//! Only a manual deletion of both leaves one.
 
 use common::key::Key;
 use common::ops::failure::ErrorCode;
