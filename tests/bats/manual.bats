@@ -105,6 +105,10 @@ mode=raft
         grep -q distdb shown
     done
     [ "$(ctl --node put lease grant --help)" = "$(ctl help lease)" ]
+    for pair in uninstall=distdbd python=scripts CI=configuration bridge=configuration DistdbPeerDown=monitoring; do
+        expect 2 ctl help "${pair%=*}"
+        [[ $stderr == *"distdbctl help ${pair#*=} mentions it"* ]]
+    done
     expect 2 ctl help rain
 }
 

@@ -23,13 +23,17 @@ pub(crate) fn help(
     let text = if help.is_short {
         output::terminal().blocks(&pages::short(&help.topic))
     } else {
-        let unknown = || {
-            CliError::usage(format!("there is no help on {topic:?}"))
-                .with_hint("distdbctl help lists all commands and guides")
-        };
-        output::terminal().page(&pages::page(topic).ok_or_else(unknown)?)
+        output::terminal().page(&pages::page(topic).ok_or_else(|| unknown(topic))?)
     };
     output.styled(&text).map(|()| CliExitCode::DONE)
+}
+
+fn unknown(topic: &str) -> CliError {
+    let hint = match pages::guide_to(topic) {
+        Some(guide) => format!("distdbctl help {guide} mentions it"),
+        None => "distdbctl help lists all commands and guides".to_owned(),
+    };
+    CliError::usage(format!("there is no help on {topic:?}")).with_hint(hint)
 }
 
 /// The short help, for a command line without any word. That is a mistake in a script.

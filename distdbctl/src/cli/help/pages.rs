@@ -107,6 +107,17 @@ pub(crate) fn page(word: &str) -> Option<ManualPage> {
     pages().into_iter().find(|page| page.topic() == word || page.name == word)
 }
 
+/// The topic of the guide that has a word in its summary, or else uses it most often.
+pub(crate) fn guide_to(word: &str) -> Option<String> {
+    let uses = |text: &str| {
+        let words = text.split(|it: char| !it.is_alphanumeric() && it != '_');
+        words.filter(|it| !it.is_empty() && it.eq_ignore_ascii_case(word)).count()
+    };
+    let guides = TOPICS.into_iter().filter(|file| uses(file) > 0).map(title);
+    let (name, ..) = guides.max_by_key(|(_, _, summary, text)| (uses(summary), uses(text)))?;
+    Some(page(name)?.topic().to_owned())
+}
+
 /// What `-h` shows after these commands.
 pub(crate) fn short(path: &[String]) -> Vec<MarkdownBlock> {
     short_with(path, &EVERYDAY)
