@@ -17,6 +17,7 @@ prepare() {
     eventually holds node3 app/local/PRINTER a
     wait_for node3 "revision>=$(of node1 status revision)"
     echo '{{config/port}} {{local/printer}}' >template
+    echo '{{ key("config/port") }} {{ keys("local/").printer }}' >jinja
     echo 'echo "$PORT $local_PRINTER" >>"$1"; exec tail -f /dev/null' >service
 }
 
@@ -27,7 +28,6 @@ lasting_job() {
 
 # start_followers NAME FLAG...: the files NAME.* get a line for each state that is rendered or run.
 start_followers() {
-    echo '{{ key("config/port") }} {{ keys("local/").printer }}' >jinja
     lasting_job render template - "${@:2}" >"$1.plain"
     lasting_job render --jinja jinja - "${@:2}" >"$1.jinja"
     lasting_job exec app/ --restart "${@:2}" -- sh service "$1.exec"
