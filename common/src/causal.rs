@@ -405,12 +405,12 @@ impl Causal {
             Message::Writes { writes, is_urgent } => {
                 self.on_writes(now, from, writes, is_urgent, effects);
             }
-            Message::Ack(ack) => self.on_ack(from, ack, effects),
+            Message::Ack(ack) => self.on_ack(now, from, ack, effects),
             Message::Beat(beat) => {
                 self.hear_from(now, from, effects);
                 self.on_beat(now, from, beat, effects);
             }
-            Message::Want(ack) => self.on_want(from, ack, effects),
+            Message::Want(ack) => self.on_want(now, from, ack, effects),
             Message::Behind => self.begin_sync(now, from, effects),
             Message::SyncAsk { session } => self.on_sync_ask(now, from, session, effects),
             Message::SyncTree { session, clock, lamport, tops } => {

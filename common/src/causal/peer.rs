@@ -65,7 +65,7 @@ pub(super) struct CausalPeer {
     pub(super) unacknowledged: u64,
     /// The size of the unacknowledged writes.
     pub(super) unacknowledged_bytes: u64,
-    /// Whether it waits for an acknowledgement.
+    /// Whether it needs an acknowledgement at once.
     pub(super) is_ack_urgent: bool,
     /// When it was last notified that it needs a state transfer.
     pub(super) behind_sent_at: Option<Time>,
@@ -113,6 +113,9 @@ impl CausalPeer {
         self.unacknowledged = 0;
         self.unacknowledged_bytes = 0;
         self.marks.push_back((number, self.sent.clone()));
+        // Heartbeats wait behind the writes on a slow link, and would hide that we have more. An
+        // acknowledgement has our clock, too, and overtakes them.
+        self.is_ack_urgent |= self.marks.len() as u64 > DEAF_BEATS;
         if self.marks.len() > MARKS_MAX {
             self.marks.pop_front();
         }

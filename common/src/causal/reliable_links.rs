@@ -103,9 +103,7 @@ impl Causal {
         let is_same = ack.clock == self.clock && hash != self.store.hash();
         let is_equal = ack.clock == self.clock && !is_same && ready && self.ready;
         let peer = self.peers.get_mut(&from).expect("it is connected");
-        if peer.greeted {
-            peer.delayed_clock.sample(now, &ack.clock);
-        } else {
+        if !peer.greeted {
             peer.delayed_clock = DelayedClock::overdue(&ack.clock);
         }
         peer.greeted = true;
@@ -122,7 +120,7 @@ impl Causal {
         let before = std::mem::replace(&mut peer.beats_heard, hears);
         peer.differs = if is_same { peer.differs + 1 } else { 0 };
         let differs = peer.differs % DIFFERS_PERIOD == DIFFERS_BEATS;
-        self.on_ack(from, ack, effects);
+        self.on_ack(now, from, ack, effects);
         if let Some(number) = own {
             self.send_lost(now, from, number);
             self.await_delivery_to(now, from, number);
@@ -137,7 +135,7 @@ impl Causal {
     }
 
     /// A member has acknowledged writes.
-    pub(super) fn on_ack(&mut self, from: NodeId, ack: Ack, effects: &mut Effects) {
+    pub(super) fn on_ack(&mut self, now: Time, from: NodeId, ack: Ack, effects: &mut Effects) {
         let Ack { clock, beyond } = ack;
         if !self.believes(&clock) {
             return;
@@ -154,6 +152,7 @@ impl Causal {
             has_progressed = true;
         }
         known.merge(&clock);
+        peer.delayed_clock.sample(now, known);
         let after = peer.sent.keys().map(|node| known.get(*node)).sum::<u64>();
         peer.beyond = beyond.into_iter().collect();
         if after > before {
@@ -186,8 +185,8 @@ impl Causal {
     }
 
     /// A member's client waits for writes: sends that member everything it lacks, whoever wrote it.
-    pub(super) fn on_want(&mut self, from: NodeId, ack: Ack, effects: &mut Effects) {
-        self.on_ack(from, ack, effects);
+    pub(super) fn on_want(&mut self, now: Time, from: NodeId, ack: Ack, effects: &mut Effects) {
+        self.on_ack(now, from, ack, effects);
         let lacking: Vec<NodeId> = self.lacking(from).collect();
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.relays.extend(lacking);

@@ -27,6 +27,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
+use common::causal::message::Message as Causal;
 use common::node::Message;
 use common::peer::{fragment, frame};
 use common::raft::message::{Append, Message as Raft};
@@ -47,7 +48,7 @@ const PARCEL_BYTES: usize = 96;
 /// A kind of messages that stay in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MessageLane {
-    /// Short messages of consensus, and probes. They begin every turn.
+    /// Short messages of consensus, probes, and causal acknowledgements. They begin every turn.
     Urgent,
     Log,
     Requests,
@@ -62,8 +63,8 @@ impl MessageLane {
     fn of(message: &Message) -> Self {
         match message {
             Message::Broadcast(_) => Self::Broadcast,
+            Message::Causal(Causal::Ack(_)) | Message::Probe(_) => Self::Urgent,
             Message::Causal(_) => Self::Causal,
-            Message::Probe(_) => Self::Urgent,
             Message::Raft(RaftMode::Ask { .. } | RaftMode::LeasePoll(_)) => Self::Requests,
             Message::Raft(
                 RaftMode::Answer { .. }
