@@ -54,6 +54,20 @@ fails_for_unsent_writes() {
     refute grep -q unsent node3.log
 }
 
+@test "the others see a backlog that arises on a thin link, although it delays the heartbeats" {
+    start_cluster 3 --enable-faults
+    set_mode site/ causal
+    eventually ctl --node node3 put site/shared x --acks all
+    ctl --node node3 fault rate '*' 4K
+    # Less than a link may have under way, so that no heartbeat ever shows more than has arrived.
+    head -c 600000 /dev/urandom | base64 -w 1000 | awk '{ print "put site/" NR, $0 }' |
+        ctl --node node3 batch >/dev/null
+    for node in node1 node2; do
+        eventually fails_for_unsent_writes $node
+        expect 3 ctl --node $node member remove node3
+    done
+}
+
 @test "a forced removal discards the backlog, and the removed member says so" {
     start_cluster 3 --enable-faults
     write_offline
@@ -98,8 +112,8 @@ fails_for_unsent_writes() {
     grep 'holds up to 200 unsent causal writes.*recover --apply --force.*export' node3.log
     cp -a data-node3 copy
     expect 0 "$bin/distdbd" recover --apply --force --moved --node node3 --data-dir copy
-    [[ $output == *'--listen 127.0.0.1:0 and no --join'* ]]
-    data_dir=$dir/copy start_node node3
+    [[ $output == *'--listen 127.0.0.2:0 and no --join'* ]]
+    listen=127.0.0.2:0 data_dir=$dir/copy start_node node3
     eventually ctl --node node3 ready
     ctl --node node3 export site/ >unsent
     ctl --node node3 list site/ >site.txt

@@ -177,7 +177,7 @@ impl Driver {
             tracing::warn!(
                 "this node holds up to {unsent} unsent causal writes, and {path} may be their only \
                  copy. To export them, run distdbd recover --apply --force on a copy of it, start \
-                 that with --listen 127.0.0.1:0 and no --join, and run distdbctl export. distdbctl \
+                 that with --listen 127.0.0.2:0 and no --join, and run distdbctl export. distdbctl \
                  help recover has the steps"
             );
         } else if unsent > 0 {

@@ -136,7 +136,7 @@ impl RecoverArgs {
     fn step_after_apply(&self, plan: &Plan) -> String {
         if matches!(plan.objection(), Some(Objection::Removed(_))) {
             return "The cluster that has removed it still runs, so start it only with --listen \
-                    127.0.0.1:0 and no --join: it would stop the members that reach it"
+                    127.0.0.2:0 and no --join: it would stop the members that reach it"
                 .to_owned();
         }
         format!(
