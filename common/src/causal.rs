@@ -345,8 +345,8 @@ impl Causal {
         let to: Vec<NodeId> = self.peers.keys().copied().collect();
         self.beats += 1;
         effects.send_each(&to.into(), self.beat(now, self.heard()));
-        for peer in self.peers.values_mut() {
-            peer.mark(self.beats);
+        for (id, peer) in &mut self.peers {
+            peer.mark(self.beats, self.known.get(id));
         }
         self.maintain(now, effects);
     }

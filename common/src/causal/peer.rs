@@ -107,15 +107,18 @@ impl ResendBackoff {
 }
 
 impl CausalPeer {
-    /// Heartbeat `number` is being sent, after everything sent so far.
-    pub(super) fn mark(&mut self, number: u64) {
+    /// Heartbeat `number` is being sent, after everything sent so far. The member has `acked`.
+    pub(super) fn mark(&mut self, number: u64, acked: Option<&VectorClock>) {
         // A heartbeat is also an acknowledgement.
         self.unacknowledged = 0;
         self.unacknowledged_bytes = 0;
         self.marks.push_back((number, self.sent.clone()));
         // Heartbeats wait behind the writes on a slow link, and would hide that we have more. An
         // acknowledgement has our clock, too, and overtakes them.
-        self.is_ack_urgent |= self.marks.len() as u64 > DEAF_BEATS;
+        let is_late = self.marks.len() as u64 > DEAF_BEATS;
+        let lacks =
+            |(writer, sent): (&NodeId, &u64)| acked.is_none_or(|it| it.get(*writer) < *sent);
+        self.is_ack_urgent |= is_late && self.sent.iter().any(lacks);
         if self.marks.len() > MARKS_MAX {
             self.marks.pop_front();
         }
