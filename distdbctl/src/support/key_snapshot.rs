@@ -268,7 +268,7 @@ impl LazyKeyValueSnapshot {
     fn modes(&mut self) -> Result<ModeTable, CliError> {
         let Modes { modes, .. } = self.client.call(&Request::Modes)?;
         let rows = modes.iter().filter_map(|row| Some((row.prefix.clone(), row.rule()?)));
-        Ok(ModeTable::from_rows(rows.collect()).ok_or_else(decode::contradictory)?)
+        ModeTable::from_rows(rows.collect()).ok_or_else(decode::contradictory)
     }
 
     /// The revisions at which keys in raft mode were read, and all items.
