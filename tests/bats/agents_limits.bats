@@ -48,8 +48,11 @@ EOF
             while printf x; do read -rt 0.05 <>never || true; done
         } | say web1 >>answers
     }
-    for _ in {1..4}; do background trickle; done
-    eventually grep -qs 'arrived too slowly' answers
+    is_refused() { grep -qs 'arrived too slowly' answers; }
+    # If its next write fails, socat exits without reading the refusal.
+    trickle_until_refused() { until is_refused; do trickle || true; done; }
+    for _ in {1..4}; do background trickle_until_refused; done
+    eventually is_refused
     head -c 1000000 /dev/zero | ctl --node web1 put k -
 }
 
