@@ -346,7 +346,7 @@ impl Causal {
         self.beats += 1;
         effects.send_each(&to.into(), self.beat(now, self.heard()));
         for (id, peer) in &mut self.peers {
-            peer.mark(self.beats, self.known.get(id));
+            peer.mark(self.beats, &self.clock, self.known.get(id));
         }
         self.maintain(now, effects);
     }

@@ -34,6 +34,7 @@ mod sim;
 mod soak;
 mod strangers;
 mod under_load;
+mod unsent_writes;
 mod voters;
 mod wire;
 mod wire_causal;

@@ -299,8 +299,7 @@ impl Fleet {
 
     fn pass_thin_link(&mut self) {
         let Some(link) = &mut self.thin_link else { return };
-        let to = link.machine;
-        for (from, transfer) in link.flow() {
+        for ((from, to), transfer) in link.flow() {
             match transfer {
                 _ if !self.links.contains(&(from, to)) => {}
                 None => self.step(to, Input::Receiving(self.hosts[from].id())),
@@ -434,6 +433,9 @@ impl Fleet {
         for (from, to) in [(one, other), (other, one)] {
             if self.links.remove(&(from, to)) {
                 self.queue.retain(|(sender, receiver, _)| (*sender, *receiver) != (Some(from), to));
+                if let Some(link) = &mut self.thin_link {
+                    link.drop_messages((from, to));
+                }
                 self.queue.push_back((None, to, Input::PeerDown(self.hosts[from].id())));
             }
         }
@@ -478,10 +480,11 @@ impl Fleet {
                 let to = self.reach(machine, *peer);
                 if let Some(to) = to.filter(|to| self.links.contains(&(machine, *to))) {
                     let input = Input::Message { from, message: envelope.message.clone() };
-                    let link = self.thin_link.as_mut().filter(|link| link.machine == to);
-                    match link.and_then(|it| Some((it.delays(machine, &envelope.message)?, it))) {
+                    let route = (machine, to);
+                    let link = self.thin_link.as_mut().filter(|link| link.carries(route));
+                    match link.and_then(|it| Some((it.delays(route, &envelope.message)?, it))) {
                         Some((bytes, link)) => {
-                            link.send(machine, bytes, Transfer::Input(input.into()));
+                            link.send(route, bytes, Transfer::Input(input.into()));
                         }
                         None => self.queue.push_back((Some(machine), to, input)),
                     }
@@ -520,12 +523,12 @@ impl Fleet {
             Task::WriteSnapshot(Snapshot::Causal(snapshot)) => self.write(machine, &*snapshot),
             Task::SendSnapshot(to) => {
                 self.snapshots_sent += 1;
-                let target = self.reach(machine, to);
-                if let Some(link) = self.thin_link.as_mut().filter(|it| Some(it.machine) == target)
+                if let Some(route) = self.reach(machine, to).map(|target| (machine, target))
+                    && let Some(link) = self.thin_link.as_mut().filter(|it| it.carries(route))
                 {
                     let (index, frames) =
                         self.hosts[machine].newest_snapshot().expect("it has one");
-                    return link.send(machine, frames.len(), Transfer::Snapshot(index, frames));
+                    return link.send(route, frames.len(), Transfer::Snapshot(index, frames));
                 }
                 Input::SnapshotSent { to, index: self.transfer(machine, to) }
             }

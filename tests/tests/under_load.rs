@@ -49,7 +49,7 @@ fn a_voter_that_returns_catches_up_with_steady_writes() {
     for mut run in tests::seeds(SEEDS).map(LoadedFleet::new) {
         run.fleet.stop(2);
         run.fill();
-        run.fleet.thin_link = Some(ThinLink::new(2, LINK_BYTES_PER_BEAT));
+        run.fleet.thin_link = Some(ThinLink::to(2, LINK_BYTES_PER_BEAT));
         run.fleet.start(2);
         run.catch_up(2, 1);
     }
@@ -60,7 +60,7 @@ fn a_joiner_catches_up_with_steady_writes() {
     for mut run in tests::seeds(SEEDS).map(LoadedFleet::new) {
         run.fill();
         let machine = run.fleet.add_machine();
-        run.fleet.thin_link = Some(ThinLink::new(machine, LINK_BYTES_PER_BEAT));
+        run.fleet.thin_link = Some(ThinLink::to(machine, LINK_BYTES_PER_BEAT));
         assert!(run.fleet.invite(machine, true));
         run.catch_up(machine, 1);
     }
@@ -73,7 +73,7 @@ fn an_observer_that_a_follower_feeds_too_slowly_for_a_while_needs_no_snapshot() 
         run.fill();
         let feeds = |it: &usize| Some(run.fleet.hosts[*it].id()) == run.raft(machine).feeder();
         let feeder = (1..3).find(feeds).expect("a follower feeds it");
-        run.fleet.thin_link = Some(ThinLink::new(machine, LINK_BYTES_PER_BEAT / 10));
+        run.fleet.thin_link = Some(ThinLink::to(machine, LINK_BYTES_PER_BEAT / 10));
         run.write_for(4);
         let kept = run.kept_entries(feeder);
         assert!(kept > 10, "the feeder keeps only {kept} entries for its observer");
@@ -108,7 +108,7 @@ fn the_log_is_kept_for_no_absent_member_and_not_without_a_limit() {
         let mut run = LoadedFleet::new(1);
         run.fleet.stop(2);
         run.fill();
-        run.fleet.thin_link = Some(ThinLink::new(2, 1));
+        run.fleet.thin_link = Some(ThinLink::to(2, 1));
         run.fleet.start(2);
         run.write_for(4);
         assert!(run.kept_entries(0) > SNAPSHOT_EVERY / 2, "it is kept while a snapshot is sent");

@@ -107,18 +107,17 @@ impl ResendBackoff {
 }
 
 impl CausalPeer {
-    /// Heartbeat `number` is being sent, after everything sent so far. The member has `acked`.
-    pub(super) fn mark(&mut self, number: u64, acked: Option<&VectorClock>) {
+    /// Heartbeat `number` is being sent, after everything sent so far. This node has the writes of
+    /// `clock`, and the member those of `acked`.
+    pub(super) fn mark(&mut self, number: u64, clock: &VectorClock, acked: Option<&VectorClock>) {
         // A heartbeat is also an acknowledgement.
         self.unacknowledged = 0;
         self.unacknowledged_bytes = 0;
         self.marks.push_back((number, self.sent.clone()));
-        // Heartbeats wait behind the writes on a slow link, and would hide that we have more. An
-        // acknowledgement has our clock, too, and overtakes them.
+        // On a slow link, heartbeats wait behind writes and state transfers, and would hide that we
+        // have more. An acknowledgement has our clock, too, and overtakes them.
         let is_late = self.marks.len() as u64 > DEAF_BEATS;
-        let lacks =
-            |(writer, sent): (&NodeId, &u64)| acked.is_none_or(|it| it.get(*writer) < *sent);
-        self.is_ack_urgent |= is_late && self.sent.iter().any(lacks);
+        self.is_ack_urgent |= is_late && acked.is_some_and(|acked| !acked.covers(clock));
         if self.marks.len() > MARKS_MAX {
             self.marks.pop_front();
         }

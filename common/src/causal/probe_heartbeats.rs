@@ -93,7 +93,7 @@ impl Causal {
         self.beats += 1;
         for id in to {
             let Some(peer) = self.peers.get_mut(id) else { continue };
-            peer.mark(self.beats, self.known.get(id));
+            peer.mark(self.beats, &self.clock, self.known.get(id));
             effects.send(*id, self.beat_for(now, *id));
         }
     }

@@ -1,7 +1,8 @@
-//! The link to one machine, if its bandwidth is limited.
+//! The link to or from one machine, if its bandwidth is limited.
 
 use std::collections::{BTreeMap, VecDeque};
 
+use common::causal::message::Message as Causal;
 use common::node::{Input, Message};
 
 /// A shorter message takes no time, unless it waits behind others.
@@ -13,44 +14,87 @@ pub(super) enum Transfer {
     Snapshot(u64, Vec<u8>),
 }
 
+/// The sending and the receiving machine.
+pub(super) type Route = (usize, usize);
+
+/// Transfers that stay in order. An earlier lane is served first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Lane {
+    Messages,
+    /// As in the daemon, acknowledgements are not in it.
+    Causal,
+    Snapshot,
+}
+
+impl Lane {
+    fn of(message: &Message) -> Self {
+        match message {
+            Message::Causal(it) if !matches!(it, Causal::Ack(_)) => Self::Causal,
+            _ => Self::Messages,
+        }
+    }
+}
+
 pub(crate) struct ThinLink {
-    pub(super) machine: usize,
+    machine: usize,
+    is_outgoing: bool,
+    /// For each receiver.
     pub(crate) bytes_per_beat: usize,
-    /// What is under way with its remaining bytes: by sender, and apart for its snapshot.
-    connections: BTreeMap<(usize, bool), VecDeque<(usize, Transfer)>>,
+    /// What is under way, with its remaining bytes.
+    lanes: BTreeMap<(Route, Lane), VecDeque<(usize, Transfer)>>,
 }
 
 impl ThinLink {
-    pub(crate) fn new(machine: usize, bytes_per_beat: usize) -> Self {
-        Self { machine, bytes_per_beat, connections: BTreeMap::new() }
+    pub(crate) fn to(machine: usize, bytes_per_beat: usize) -> Self {
+        Self { machine, is_outgoing: false, bytes_per_beat, lanes: BTreeMap::new() }
+    }
+
+    pub(crate) fn from(machine: usize, bytes_per_beat: usize) -> Self {
+        Self { is_outgoing: true, ..Self::to(machine, bytes_per_beat) }
+    }
+
+    pub(super) fn carries(&self, (from, to): Route) -> bool {
+        self.machine == if self.is_outgoing { from } else { to }
     }
 
     /// The size of a message that has to wait.
-    pub(super) fn delays(&self, from: usize, message: &Message) -> Option<usize> {
+    pub(super) fn delays(&self, route: Route, message: &Message) -> Option<usize> {
         let bytes = postcard::to_stdvec(message).expect("it has no unsized part").len();
-        let is_busy = self.connections.get(&(from, false)).is_some_and(|it| !it.is_empty());
+        let is_busy = self.lanes.get(&(route, Lane::of(message))).is_some_and(|it| !it.is_empty());
         (is_busy || bytes > SHORT_BYTES_MAX).then_some(bytes)
     }
 
-    pub(super) fn send(&mut self, from: usize, bytes: usize, transfer: Transfer) {
-        let is_snapshot = matches!(transfer, Transfer::Snapshot(..));
-        self.connections.entry((from, is_snapshot)).or_default().push_back((bytes, transfer));
+    pub(super) fn send(&mut self, route: Route, bytes: usize, transfer: Transfer) {
+        let lane = match &transfer {
+            Transfer::Input(input) => match &**input {
+                Input::Message { message, .. } => Lane::of(message),
+                _ => Lane::Messages,
+            },
+            Transfer::Snapshot(..) => Lane::Snapshot,
+        };
+        self.lanes.entry((route, lane)).or_default().push_back((bytes, transfer));
     }
 
-    /// What arrives in one heartbeat, and from whom. `None` is a part of something long.
-    pub(super) fn flow(&mut self) -> Vec<(usize, Option<Transfer>)> {
-        let mut left = self.bytes_per_beat;
+    /// A connection has ended. A snapshot has its own.
+    pub(super) fn drop_messages(&mut self, route: Route) {
+        self.lanes.retain(|(its, lane), _| *its != route || *lane == Lane::Snapshot);
+    }
+
+    /// What arrives in one heartbeat. `None` is a part of something long.
+    pub(super) fn flow(&mut self) -> Vec<(Route, Option<Transfer>)> {
+        let mut budgets = BTreeMap::new();
         let mut arrived = Vec::new();
-        for ((from, _), queue) in &mut self.connections {
+        for ((route, _), queue) in &mut self.lanes {
+            let left = budgets.entry(route.1).or_insert(self.bytes_per_beat);
             while let Some((bytes, _)) = queue.front_mut() {
-                let taken = left.min(*bytes);
-                left -= taken;
+                let taken = (*left).min(*bytes);
+                *left -= taken;
                 *bytes -= taken;
                 if *bytes > 0 {
-                    arrived.push((*from, None));
+                    arrived.push((*route, None));
                     break;
                 }
-                arrived.push((*from, queue.pop_front().map(|(_, transfer)| transfer)));
+                arrived.push((*route, queue.pop_front().map(|(_, transfer)| transfer)));
             }
         }
         arrived

@@ -1,0 +1,159 @@
+//! Simulates a site that writes causal keys faster than its link carries them, or while it is
+//! offline. Its heartbeats wait behind its writes and state transfers.
+//!
+//! - While the site is connected, and is the only one with a write that is older than
+//!   [`NOTICED_BEATS`], `health` fails on every member, and none removes the site.
+//! - After the writes end, all members get them, and `health` succeeds again.
+//!
+//! `TEST_SEEDS=200 cargo test -p tests --test all unsent_writes::` plays more seeds.
+
+#![expect(clippy::print_stdout, reason = "a test that fails shows its seed")]
+
+use std::ops::Range;
+use std::time::Duration;
+
+use common::config::Seating;
+use common::key::Key;
+use common::modes::Mode;
+use common::node::HostFacts;
+use common::ops::admin::{ModeSet, OfMember};
+use common::ops::request::Request;
+use common::ops::status::Health;
+use common::value::Value;
+
+use crate::in_memory::{Fleet, ThinLink};
+
+const SEEDS: u64 = 10;
+
+// All times are in heartbeats of 100 ms.
+
+/// The five seconds after which a write is overdue, and the time in which the peers learn of it.
+const NOTICED_BEATS: usize = 65;
+
+/// How long the members may take to meet again.
+const RECONNECTION_BEATS: usize = 5;
+
+/// The link could carry a backlog in so many heartbeats.
+const BACKLOG_BEATS: Range<usize> = 20..300;
+
+struct Site {
+    fleet: Fleet,
+    /// The last machine.
+    site: usize,
+    /// How many writes the site had made at each heartbeat.
+    written: Vec<u64>,
+    /// The heartbeat at which its links last came up.
+    connected_at: Option<usize>,
+}
+
+#[test]
+fn a_backlog_on_a_thin_link_is_never_hidden() {
+    for mut run in tests::seeds(SEEDS).map(Site::new) {
+        let bytes_per_beat = run.fleet.dice.pick(&[200, 800, 3_000]);
+        run.fleet.thin_link = Some(ThinLink::from(run.site, bytes_per_beat));
+        for _ in 0..2 {
+            let beats = BACKLOG_BEATS.start + run.fleet.dice.below(BACKLOG_BEATS.len());
+            let is_offline = run.fleet.dice.chance(0.3);
+            run.set_offline(is_offline);
+            let value_bytes = run.fleet.dice.pick(&[300, 2_000, 20_000]);
+            let puts = (beats * bytes_per_beat).div_ceil(value_bytes);
+            let puts_per_beat = puts.div_ceil(run.fleet.dice.pick(&[1, 3, 7, 40]));
+            run.write(value_bytes, puts, puts_per_beat);
+            run.set_offline(false);
+            run.await_delivery(3 * puts * value_bytes / bytes_per_beat + NOTICED_BEATS);
+        }
+    }
+}
+
+/// The first writes overflow the log, and the later ones are made while the state is transferred.
+#[test]
+fn a_state_transfer_hides_no_backlog() {
+    let mut run = Site::new(58);
+    run.fleet.thin_link = Some(ThinLink::from(run.site, 3_000));
+    run.write(300, 1_890, 270);
+    run.await_delivery(600);
+}
+
+impl Site {
+    fn new(seed: u64) -> Self {
+        println!("seed {seed}");
+        let mut fleet = Fleet::new(seed, Seating { seats: 3, seat_after: Duration::MAX }, 1_000);
+        // More than three members use probes.
+        let site = fleet.dice.pick(&[1, 2, 3, 5]);
+        for _ in 0..site {
+            let machine = fleet.add_machine();
+            assert!(fleet.invite(machine, machine == site));
+            fleet.run(10);
+        }
+        fleet.ask(0, Request::ModeSet(ModeSet::new("site/".to_owned(), Mode::Causal.into())));
+        fleet.run(30);
+        Self { fleet, site, written: Vec::new(), connected_at: Some(0) }
+    }
+
+    fn set_offline(&mut self, is_offline: bool) {
+        if is_offline {
+            self.fleet.isolate(self.site);
+            self.connected_at = None;
+        } else if self.fleet.isolated.remove(&self.site) {
+            self.connected_at = Some(self.written.len());
+        }
+    }
+
+    fn write(&mut self, value_bytes: usize, puts: usize, puts_per_beat: usize) {
+        for put in 1..=puts {
+            let key = format!("site/{}", self.writes_at(self.site));
+            let key = Key::try_from(key.as_str()).expect("a key");
+            let value = Value::try_from(vec![b'v'; value_bytes]).expect("it is short enough");
+            self.fleet.ask(self.site, Request::put(key, value));
+            assert!(self.fleet.reply.is_some(), "the site refuses a write");
+            if put % puts_per_beat == 0 {
+                self.beat();
+            }
+        }
+    }
+
+    fn await_delivery(&mut self, beats_max: usize) {
+        for _ in 0..beats_max {
+            self.beat();
+            let has_all = |machine| self.writes_at(machine) == self.writes_at(self.site);
+            if (0..=self.site).all(|machine| has_all(machine) && self.health(machine).ok) {
+                return;
+            }
+        }
+        let states = (0..=self.site).map(|it| (self.writes_at(it), self.health(it).reason));
+        panic!("the backlog or its alarm does not end: {:?}", states.collect::<Vec<_>>());
+    }
+
+    fn beat(&mut self) {
+        self.written.push(self.writes_at(self.site));
+        self.fleet.run(1);
+        let now = self.written.len();
+        let old = now.checked_sub(NOTICED_BEATS).map_or(0, |beat| self.written[beat]);
+        let is_connected = self.connected_at.is_some_and(|at| now >= at + RECONNECTION_BEATS);
+        if is_connected && (0..self.site).all(|machine| self.writes_at(machine) < old) {
+            self.check_alarm();
+        }
+    }
+
+    fn check_alarm(&mut self) {
+        for machine in 0..=self.site {
+            assert!(!self.health(machine).ok, "health succeeds on n{machine} beside a backlog");
+        }
+        let asked = self.fleet.dice.below(self.site);
+        let name = self.fleet.hosts[self.site].name().to_string();
+        self.fleet.ask(asked, Request::MemberRemove(OfMember::new(name)));
+        self.fleet.settle();
+        let id = self.fleet.hosts[self.site].id();
+        assert!(self.fleet.node(asked).is_member(id), "n{asked} removes the site with its backlog");
+    }
+
+    /// How many of the site's writes a machine has.
+    fn writes_at(&self, machine: usize) -> u64 {
+        let causal = self.fleet.node(machine).causal().expect("the mode is set");
+        causal.clock().get(self.fleet.hosts[self.site].id())
+    }
+
+    fn health(&self, machine: usize) -> Health {
+        self.fleet.node(machine).health_with(self.fleet.now, &HostFacts::default())
+    }
+}
