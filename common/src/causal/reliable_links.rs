@@ -120,12 +120,13 @@ impl Causal {
         let before = std::mem::replace(&mut peer.beats_heard, hears);
         peer.differs = if is_same { peer.differs + 1 } else { 0 };
         let differs = peer.differs % DIFFERS_PERIOD == DIFFERS_BEATS;
+        let is_overtaken = self.known.get(&from).is_some_and(|known| !ack.clock.covers(known));
         self.on_ack(now, from, ack, effects);
         if let Some(number) = own {
             self.send_lost(now, from, number);
             self.await_delivery_to(now, from, number);
         }
-        self.choose_relays(from, &before);
+        self.choose_relays(from, &before, is_overtaken);
         if differs {
             effects.observe(CausalEvent::StatesDiffer { peer: from });
             self.begin_sync(now, from, effects);
@@ -202,7 +203,8 @@ impl Causal {
     }
 
     /// `before` has the heartbeats that the member had received when it sent its previous one.
-    fn choose_relays(&mut self, member: NodeId, before: &[(NodeId, u64)]) {
+    /// Heartbeats that an acknowledgement has overtaken arrive in bursts, and show no delay.
+    fn choose_relays(&mut self, member: NodeId, before: &[(NodeId, u64)], is_overtaken: bool) {
         let lacking: Vec<NodeId> = self.lacking(member).collect();
         let is_heard = |id: &NodeId| self.peers.contains_key(id) && !self.is_suspected(*id);
         let heard: Vec<NodeId> = lacking.iter().copied().filter(is_heard).collect();
@@ -215,7 +217,8 @@ impl Causal {
             let lacked = self.log.bytes_between(writer, has, self.clock.get(writer));
             let is_under_way = lacked > CHEAP_BYTES_MAX
                 && peer.beats_heard.iter().any(|beat| beat.0 == writer && before.contains(beat));
-            *beats = if *had == has { *beats + u32::from(!is_under_way) } else { 0 };
+            *beats =
+                if *had == has { *beats + u32::from(!is_under_way && !is_overtaken) } else { 0 };
             *had = has;
             // A member has its own writes, unless its disk has lost them.
             let is_heard =
