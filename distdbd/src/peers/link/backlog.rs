@@ -27,6 +27,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
+use common::broadcast::message::Message as Broadcast;
 use common::causal::message::Message as Causal;
 use common::node::Message;
 use common::peer::{fragment, frame};
@@ -48,7 +49,8 @@ const PARCEL_BYTES: usize = 96;
 /// A kind of messages that stay in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MessageLane {
-    /// Short messages of consensus, probes, and causal acknowledgements. They begin every turn.
+    /// Short messages of consensus, probes, causal acknowledgements, and requests for broadcast
+    /// chunks, which would be repeated if they waited behind chunks. They begin every turn.
     Urgent,
     Log,
     Requests,
@@ -62,8 +64,10 @@ const LANES: usize = MessageLane::Broadcast as usize + 1;
 impl MessageLane {
     fn of(message: &Message) -> Self {
         match message {
+            Message::Broadcast(Broadcast::SyncRequest { .. })
+            | Message::Causal(Causal::Ack(_))
+            | Message::Probe(_) => Self::Urgent,
             Message::Broadcast(_) => Self::Broadcast,
-            Message::Causal(Causal::Ack(_)) | Message::Probe(_) => Self::Urgent,
             Message::Causal(_) => Self::Causal,
             Message::Raft(RaftMode::Ask { .. } | RaftMode::LeasePoll(_)) => Self::Requests,
             Message::Raft(

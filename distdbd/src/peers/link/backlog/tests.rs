@@ -13,6 +13,14 @@ fn a_vote_and_a_forwarded_read_overtake_entries() {
     assert_eq!(sent, [vote, append(1, 0, 1, 1), read, append(1, 1, 1, 1)]);
 }
 
+/// Otherwise, two members that merge each other's keys repeat their requests without end.
+#[test]
+fn a_request_for_a_chunk_overtakes_other_broadcast_messages() {
+    let refusal = Message::Broadcast(Broadcast::SyncRefused { session: 1 });
+    let request = Message::Broadcast(Broadcast::SyncRequest { session: 1, chunk: 0, after: None });
+    assert_eq!(sent(&[refusal.clone(), request.clone()]), [request, refusal]);
+}
+
 #[test]
 fn forwarded_requests_stay_in_order() {
     let write = |number| ask(number, Ask::Propose(vec![0; TURN_BYTES].into()));
