@@ -4,6 +4,7 @@
 //! - While the site is connected, and is the only one with a write that is older than
 //!   [`NOTICED_BEATS`], `health` fails on every member, and none removes the site.
 //! - After the writes end, all members get them, and `health` succeeds again.
+//! - In broadcast mode, `health` fails on the site while such a write is under way.
 //!
 //! `TEST_SEEDS=200 cargo test -p tests --test all unsent_writes::` plays more seeds.
 
@@ -17,6 +18,7 @@ use common::key::Key;
 use common::modes::Mode;
 use common::node::HostFacts;
 use common::ops::admin::{ModeSet, OfMember};
+use common::ops::reply::Reply;
 use common::ops::request::Request;
 use common::ops::status::Health;
 use common::value::Value;
@@ -48,7 +50,7 @@ struct Site {
 
 #[test]
 fn a_backlog_on_a_thin_link_is_never_hidden() {
-    for mut run in tests::seeds(SEEDS).map(Site::new) {
+    for mut run in tests::seeds(SEEDS).map(|seed| Site::new(seed, Mode::Causal)) {
         let bytes_per_beat = run.fleet.dice.pick(&[200, 800, 3_000]);
         run.fleet.thin_link = Some(ThinLink::from(run.site, bytes_per_beat));
         for _ in 0..2 {
@@ -68,14 +70,40 @@ fn a_backlog_on_a_thin_link_is_never_hidden() {
 /// The first writes overflow the log, and the later ones are made while the state is transferred.
 #[test]
 fn a_state_transfer_hides_no_backlog() {
-    let mut run = Site::new(58);
+    let mut run = Site::new(58, Mode::Causal);
     run.fleet.thin_link = Some(ThinLink::from(run.site, 3_000));
     run.write(300, 1_890, 270);
     run.await_delivery(600);
 }
 
+#[test]
+fn a_writer_of_broadcast_keys_is_unhealthy_while_its_backlog_is_old() {
+    const WRITE_BEATS: u64 = 100;
+    for mut run in tests::seeds(SEEDS).map(|seed| Site::new(seed, Mode::Broadcast)) {
+        let value_bytes = 4_000 + run.fleet.dice.below(4_000);
+        run.fleet.thin_link = Some(ThinLink::from(run.site, 1_000));
+        for number in 0..WRITE_BEATS {
+            run.put(number, value_bytes);
+            run.fleet.run(1);
+        }
+        let mut beats = 0;
+        while !run.has_arrived(WRITE_BEATS - 1) {
+            assert!(
+                !run.health(run.site).ok,
+                "health succeeds {beats} heartbeats after the writes"
+            );
+            assert!(beats < value_bytes, "the backlog does not end");
+            run.fleet.run(1);
+            beats += 1;
+        }
+        assert!(beats > NOTICED_BEATS);
+        run.fleet.run(NOTICED_BEATS);
+        assert!((0..=run.site).all(|machine| run.health(machine).ok));
+    }
+}
+
 impl Site {
-    fn new(seed: u64) -> Self {
+    fn new(seed: u64, mode: Mode) -> Self {
         println!("seed {seed}");
         let mut fleet = Fleet::new(seed, Seating { seats: 3, seat_after: Duration::MAX }, 1_000);
         // More than three members use probes.
@@ -85,7 +113,7 @@ impl Site {
             assert!(fleet.invite(machine, machine == site));
             fleet.run(10);
         }
-        fleet.ask(0, Request::ModeSet(ModeSet::new("site/".to_owned(), Mode::Causal.into())));
+        fleet.ask(0, Request::ModeSet(ModeSet::new("site/".to_owned(), mode.into())));
         fleet.run(30);
         Self { fleet, site, written: Vec::new(), connected_at: Some(0) }
     }
@@ -101,15 +129,22 @@ impl Site {
 
     fn write(&mut self, value_bytes: usize, puts: usize, puts_per_beat: usize) {
         for put in 1..=puts {
-            let key = format!("site/{}", self.writes_at(self.site));
-            let key = Key::try_from(key.as_str()).expect("a key");
-            let value = Value::try_from(vec![b'v'; value_bytes]).expect("it is short enough");
-            self.fleet.ask(self.site, Request::put(key, value));
-            assert!(self.fleet.reply.is_some(), "the site refuses a write");
+            self.put(self.writes_at(self.site), value_bytes);
             if put % puts_per_beat == 0 {
                 self.beat();
             }
         }
+    }
+
+    fn put(&mut self, number: u64, value_bytes: usize) {
+        let value = Value::try_from(vec![b'v'; value_bytes]).expect("it is short enough");
+        self.fleet.ask(self.site, Request::put(key(number), value));
+        assert!(self.fleet.reply.is_some(), "the site refuses a write");
+    }
+
+    fn has_arrived(&mut self, number: u64) -> bool {
+        self.fleet.ask(0, Request::get(key(number), None));
+        matches!(&self.fleet.reply, Some(Reply::Get(it)) if it.found)
     }
 
     fn await_delivery(&mut self, beats_max: usize) {
@@ -156,4 +191,8 @@ impl Site {
     fn health(&self, machine: usize) -> Health {
         self.fleet.node(machine).health_with(self.fleet.now, &HostFacts::default())
     }
+}
+
+fn key(number: u64) -> Key {
+    Key::try_from(format!("site/{number}").as_str()).expect("a key")
 }

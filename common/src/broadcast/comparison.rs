@@ -19,6 +19,8 @@
 //!    writes and chunks, so none of these is still in flight. From cluster version 5 on, the
 //!    tombstones up to that clock are dropped, and comparisons leave out all tombstones.
 //!
+//! A round that is late shows a backlog of writes, so the copies count as unverified.
+//!
 //! Every heartbeat repeats the sender's round and outcome, so a lost one only delays the round.
 //! There are no rounds while a peer of a release before 0.6.0 is connected.
 
@@ -37,6 +39,9 @@ pub(super) const VERSION: u32 = 5;
 
 /// Tombstones alone are a reason for a round after so many election timeouts without one.
 const TOMBSTONE_TIMEOUTS: u32 = 5;
+
+/// A round is late after so many election timeouts.
+const LATE_TIMEOUTS: u32 = 5;
 
 /// The most tombstones that one step drops.
 const DROPS_MAX: usize = 5_000;
@@ -172,6 +177,12 @@ impl BroadcastReplica {
     /// Begins a round if there is a reason for one. Each costs every member two messages to each
     /// other, so the pause between them grows with the cluster.
     pub(super) fn consider_round(&mut self, now: Time, effects: &mut Effects) {
+        if self.is_round_late(now) {
+            let awaited = self.links.iter_mut().filter(|link| !self.rounds.is_ended_by(link));
+            for link in awaited.filter(|link| link.compares && link.is_verified()) {
+                link.agreement = CopyAgreement::Unknown;
+            }
+        }
         let members = u32::try_from(self.links.all().len() + 1).expect("members are limited");
         let pause = self.config.heartbeat_interval * members;
         let is_early = self.rounds.begun_at.is_some_and(|at| now < at + pause);
@@ -186,6 +197,11 @@ impl BroadcastReplica {
             self.mark(now, effects);
             self.judge_round(now, effects);
         }
+    }
+
+    fn is_round_late(&self, now: Time) -> bool {
+        let limit = self.config.election_timeout * LATE_TIMEOUTS;
+        self.rounds.begun_at.is_some_and(|at| now >= at + limit)
     }
 
     fn are_tombstones_due(&self, now: Time) -> bool {
@@ -237,13 +253,14 @@ impl BroadcastReplica {
             self.send_heartbeat(effects);
         }
         let Some(own) = self.rounds.outcome else { return };
+        let is_late = self.is_round_late(now);
         for link in self.links.iter_mut().filter(|link| link.judged_round < own.round) {
             let Some(theirs) = self.rounds.outcome_of(link) else { continue };
             link.judged_round = own.round;
-            if self.rounds.are_equal(theirs.hashes, own.hashes) {
-                link.verify();
-            } else {
+            if !self.rounds.are_equal(theirs.hashes, own.hashes) {
                 link.agreement = CopyAgreement::Differs;
+            } else if !is_late {
+                link.verify();
             }
         }
         if let Some(clock) = self.clock_agreed_with(own)

@@ -23,6 +23,7 @@ enum Lane {
     Messages,
     /// As in the daemon, acknowledgements are not in it.
     Causal,
+    Broadcast,
     Snapshot,
 }
 
@@ -30,6 +31,7 @@ impl Lane {
     fn of(message: &Message) -> Self {
         match message {
             Message::Causal(it) if !matches!(it, Causal::Ack(_)) => Self::Causal,
+            Message::Broadcast(_) => Self::Broadcast,
             _ => Self::Messages,
         }
     }
