@@ -14,6 +14,7 @@ mod reply_size;
 mod reply_writer;
 pub(crate) mod request_buffer;
 pub(crate) mod socket;
+mod transport;
 mod user_lookup;
 
 use std::io::{self, Write};
@@ -110,7 +111,7 @@ impl ClientAcceptor {
         let node = self.node.clone();
         let inputs = self.inputs.clone();
         tokio::spawn(connection::serve(
-            stream,
+            transport::split_socket(stream),
             peer,
             flow,
             connection,

@@ -15,8 +15,7 @@ use common::kv::agents::AgentSharedSecret;
 use common::peer::frame::Kind;
 use serde::{Deserialize, Serialize};
 
-use crate::agent::stream::TunnelSide;
-use crate::agent::tunnel::AgentTunnel;
+use crate::agent::tunnel::{AgentTunnel, TunnelSide};
 use crate::join::proof;
 use crate::peers::address;
 use crate::peers::handshake::{HandshakeError, TlsChannel};

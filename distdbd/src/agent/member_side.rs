@@ -1,8 +1,8 @@
 //! A member's side of the links to agents: it admits them, and renews their enrolments.
 //!
 //! ```text
-//!  client ── socket ── stream.rs ─┐             ┌─ stream.rs ── agent_clients.rs ── driver
-//!  client ── socket ── stream.rs ─┴─ tunnel.rs ─┴─ stream.rs ── agent_clients.rs ──┘
+//!  client ── socket ── stream.rs ─┐             ┌─ served_stream.rs ── agent_clients.rs ── driver
+//!  client ── socket ── stream.rs ─┴─ tunnel.rs ─┴─ served_stream.rs ── agent_clients.rs ──┘
 //!                        agent          (TLS)        member
 //! ```
 //!
@@ -15,7 +15,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use common::cluster::hello::HelloError;
 use common::cluster::joining::Refusal;
 use common::cluster::members::Member;
@@ -38,8 +37,7 @@ use crate::agent::handshake::{
     AgentAdmission, AgentHello, AgentTokenClaim, AgentWelcome, DECISION_TIME_MAX, NAME_LOST,
     NAME_TAKEN, OTHER_CLUSTER,
 };
-use crate::agent::stream::TunnelSide;
-use crate::agent::tunnel::{AgentTunnel, BEAT_INTERVAL, TunnelControl};
+use crate::agent::tunnel::{AgentTunnel, BEAT_INTERVAL, TunnelControl, TunnelSide};
 use crate::agent::turned_away::TurnedAwayAgents;
 use crate::control::agent_clients::{AgentClientAcceptor, ConnectedAgent};
 use crate::join::proof;
@@ -380,13 +378,16 @@ async fn serve_clients(
 ) -> io::Result<AgentSharedSecret> {
     loop {
         match tunnel.next().await? {
-            TunnelControl::Open { stream, uid } => match clients.open(agent, uid) {
-                Ok((socket, permit)) => tunnel.attach(stream, socket, BytesMut::new(), permit),
-                Err(line) => {
-                    *is_full = !clients.admits(agent, 1);
-                    tunnel.refuse(stream, line);
+            TunnelControl::Open { stream, uid } => {
+                let served = tunnel.opened(stream);
+                match clients.open(agent, uid, &served) {
+                    Ok(permit) => tunnel.serve(served, permit),
+                    Err(line) => {
+                        *is_full = !clients.admits(agent, 1);
+                        tunnel.refuse(stream, line);
+                    }
                 }
-            },
+            }
             TunnelControl::Received(secret) => return Ok(secret),
             TunnelControl::Beat { .. } | TunnelControl::Roster(..) => {
                 return Err(io::Error::other("it sent a member's message"));

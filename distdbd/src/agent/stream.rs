@@ -18,6 +18,9 @@ use crate::control::socket::hangup;
 /// The most bytes under way in each direction: about what a Unix socket buffers.
 const WINDOW_BYTES: usize = 128 * 1024;
 
+/// A receiver returns so much of the window at a time.
+pub(super) const CREDIT_BYTES_MIN: usize = WINDOW_BYTES / 4;
+
 /// The longest piece: a record of TLS.
 pub(super) const CHUNK_BYTES: usize = 16 * 1024;
 
@@ -39,21 +42,15 @@ pub(super) enum TunnelStreamMessage {
     Close,
 }
 
-/// The end of a tunnel.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum TunnelSide {
-    Agent,
-    Member,
-}
-
+#[derive(Debug)]
 pub(super) struct TunnelStream {
-    id: u64,
+    pub(super) id: u64,
     link: mpsc::Sender<(u64, TunnelStreamMessage)>,
-    /// What has arrived for the socket, and whether that is all.
-    inbox: Mutex<(Vec<u8>, bool)>,
-    arrived: Notify,
-    window: Semaphore,
-    closed: CancellationToken,
+    /// What has arrived, and whether that is all.
+    inbox: Mutex<(BytesMut, bool)>,
+    pub(super) arrived: Notify,
+    pub(super) window: Semaphore,
+    pub(super) closed: CancellationToken,
 }
 
 impl TunnelStream {
@@ -70,44 +67,51 @@ impl TunnelStream {
 
     /// Takes a piece from the other side. Fails if that ignores the window.
     pub(super) fn receive(&self, piece: TunnelStreamMessage) -> io::Result<()> {
-        let (bytes, is_finished) = &mut *self.inbox();
         let sent = WINDOW_BYTES.saturating_sub(self.window.available_permits());
+        let space = WINDOW_BYTES - self.inbox().0.len();
         match piece {
-            TunnelStreamMessage::Data(data) if bytes.len() + data.len() <= WINDOW_BYTES => {
-                bytes.extend(&*data);
-            }
+            TunnelStreamMessage::Data(data) if data.len() <= space => self.append(&data),
             TunnelStreamMessage::Credit(count) if count <= sent => self.window.add_permits(count),
             TunnelStreamMessage::Data(_) | TunnelStreamMessage::Credit(_) => {
                 return Err(io::Error::other("it exceeded the window of a stream"));
             }
-            TunnelStreamMessage::Finish => *is_finished = true,
-            TunnelStreamMessage::Close => {
-                *is_finished = true;
-                self.closed.cancel();
-            }
+            TunnelStreamMessage::Finish => self.finish(),
+            TunnelStreamMessage::Close => self.close(),
         }
-        self.arrived.notify_one();
         Ok(())
     }
 
-    /// Copies in both directions until either side has closed its socket.
-    pub(super) async fn pump(&self, mut socket: UnixStream, first: BytesMut, side: TunnelSide) {
+    fn append(&self, data: &[u8]) {
+        if let (bytes, false) = &mut *self.inbox() {
+            bytes.extend_from_slice(data);
+            self.arrived.notify_one();
+        }
+    }
+
+    /// Takes no more data.
+    pub(super) fn finish(&self) {
+        self.inbox().1 = true;
+        self.arrived.notify_one();
+    }
+
+    pub(super) fn close(&self) {
+        self.finish();
+        self.closed.cancel();
+    }
+
+    /// At the agent: copies in both directions until either side has closed the connection. A client
+    /// may read its last answers as slowly as it likes.
+    pub(super) async fn pump(&self, mut socket: UnixStream, first: BytesMut) {
         let (reader, writer) = socket.split();
-        // A client may read its last answers as slowly as it likes.
-        let abandoned = async {
-            self.closed.cancelled().await;
-            tokio::time::sleep(LINGER).await;
-        };
         tokio::select! {
-            () = self.send_all(reader, first, side) => {}
+            () = self.send_all(reader, first) => {}
             () = self.write_all(writer) => {}
-            () = abandoned, if side == TunnelSide::Member => {}
         }
         drop(socket);
         self.send(TunnelStreamMessage::Close).await;
     }
 
-    async fn send_all(&self, mut reader: ReadHalf<'_>, mut buffer: BytesMut, side: TunnelSide) {
+    async fn send_all(&self, mut reader: ReadHalf<'_>, mut buffer: BytesMut) {
         let mut size = IDLE_BYTES;
         loop {
             if buffer.is_empty() {
@@ -124,7 +128,7 @@ impl TunnelStream {
             tokio::select! {
                 biased;
                 Ok(permits) = self.window.acquire_many(count) => permits.forget(),
-                () = abandoned, if side == TunnelSide::Agent => return,
+                () = abandoned => return,
             }
             self.send(TunnelStreamMessage::Data(chunk.freeze())).await;
         }
@@ -143,7 +147,7 @@ impl TunnelStream {
             }
             owed += bytes.len();
             drop(bytes);
-            if owed >= WINDOW_BYTES / 4 {
+            if owed >= CREDIT_BYTES_MIN {
                 self.send(TunnelStreamMessage::Credit(std::mem::take(&mut owed))).await;
             }
             self.arrived.notified().await;
@@ -152,12 +156,12 @@ impl TunnelStream {
         self.closed.cancelled().await;
     }
 
-    async fn send(&self, piece: TunnelStreamMessage) {
+    pub(super) async fn send(&self, piece: TunnelStreamMessage) {
         // A tunnel that ends ends its pumps, too.
         let _ = self.link.send((self.id, piece)).await;
     }
 
-    fn inbox(&self) -> MutexGuard<'_, (Vec<u8>, bool)> {
+    pub(super) fn inbox(&self) -> MutexGuard<'_, (BytesMut, bool)> {
         self.inbox.lock().expect("no holder panics")
     }
 }

@@ -18,7 +18,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::agent::stream::{CHUNK_BYTES, TunnelSide, TunnelStream, TunnelStreamMessage};
+use crate::agent::served_stream::ServedStream;
+use crate::agent::stream::{CHUNK_BYTES, TunnelStream, TunnelStreamMessage};
 use crate::control::limits::memory_budget::ConnectionPermit;
 use crate::peers::handshake::TlsChannel;
 
@@ -54,6 +55,13 @@ pub(crate) enum TunnelControl {
     Roster(Arc<[Member]>, AgentSharedSecret),
     /// From the agent: it has this secret.
     Received(AgentSharedSecret),
+}
+
+/// The end of a tunnel.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TunnelSide {
+    Agent,
+    Member,
 }
 
 /// One end of a link. Dropping it closes the connections of all its clients.
@@ -104,7 +112,7 @@ impl AgentTunnel {
         self.send([TunnelMessage::Notice(control)]);
     }
 
-    /// Joins a socket to the stream `id`. `first` was read from it already.
+    /// At the agent: joins a socket to the stream `id`. `first` was read from it already.
     pub(crate) fn attach(
         &mut self,
         id: u64,
@@ -113,11 +121,27 @@ impl AgentTunnel {
         permit: ConnectionPermit,
     ) {
         let stream = Arc::new(TunnelStream::new(id, self.sender.clone()));
-        let side = self.side;
         self.streams.insert(id, Arc::clone(&stream));
         self.pumps.spawn(async move {
-            stream.pump(socket, first, side).await;
+            stream.pump(socket, first).await;
             drop(permit);
+            id
+        });
+    }
+
+    /// At the member: the stream that the agent has opened. It must be served or refused.
+    pub(super) fn opened(&self, id: u64) -> Arc<ServedStream> {
+        Arc::new(ServedStream::new(TunnelStream::new(id, self.sender.clone())))
+    }
+
+    pub(super) fn serve(&mut self, served: Arc<ServedStream>, permit: ConnectionPermit) {
+        let id = served.stream.id;
+        self.streams.insert(id, Arc::clone(&served.stream));
+        // The end of the tunnel aborts the task.
+        let closes = served.stream.closed.clone().drop_guard();
+        self.pumps.spawn(async move {
+            served.pump().await;
+            drop((permit, closes));
             id
         });
     }
@@ -197,7 +221,7 @@ impl Drop for AgentTunnel {
     fn drop(&mut self) {
         if self.side == TunnelSide::Agent {
             for stream in self.streams.values() {
-                drop(stream.receive(TunnelStreamMessage::Close));
+                stream.close();
             }
             self.pumps.detach_all();
         }

@@ -1,5 +1,5 @@
-//! The clients of agents. A member serves each on a socket pair, like a client of its own. To the
-//! access rules, all of them are the agent's role; to the limits, each agent is one user.
+//! The clients of agents. A member serves each like a client of its own. To the access rules,
+//! all of them are the agent's role; to the limits, each agent is one user.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,13 +13,14 @@ use common::ops::reply::Reply;
 use common::ops::status::{PeerState, PeerStatus, Status};
 use common::ops::watching::WatchLine;
 use common::protocol::Answer;
-use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::agent::served_stream::ServedStream;
 use crate::control::limits::flow_control::ClientFlowControl;
 use crate::control::limits::memory_budget::{ClientMemoryBudget, ConnectionPermit};
+use crate::control::transport::split_stream;
 use crate::control::user_lookup::UnixPeerCredentials;
 use crate::control::{ClientInput, connection, too_many};
 
@@ -105,7 +106,7 @@ pub(crate) struct AgentClientAcceptor {
 }
 
 impl AgentClientAcceptor {
-    /// Counts a descriptor as a connection of the agent.
+    /// Counts a link or a stream as a connection of the agent.
     pub(crate) fn permit(&self, agent: &ConnectedAgent) -> Option<ConnectionPermit> {
         self.budget.agent_connection(agent.account(), &agent.role)
     }
@@ -115,20 +116,21 @@ impl AgentClientAcceptor {
         self.budget.admits(&agent.role, clients.saturating_mul(2))
     }
 
-    /// Serves a new client. Returns its end of the connection, or the line that refuses it.
+    /// Serves a new client. Returns the permit for its stream, or the line that refuses it.
     pub(crate) fn open(
         &self,
         agent: &Arc<ConnectedAgent>,
         uid: u32,
-    ) -> Result<(UnixStream, ConnectionPermit), Vec<u8>> {
+        stream: &Arc<ServedStream>,
+    ) -> Result<ConnectionPermit, Vec<u8>> {
         let Self { node, inputs, budget, writers } = self.clone();
         let refusal = || too_many(&budget, self.node.clone());
         let permits = self.permit(agent).zip(ClientFlowControl::of_agent(&budget, agent));
         let (permit, flow) = permits.ok_or_else(refusal)?;
-        let (ours, theirs) = UnixStream::pair().map_err(|_| refusal())?;
+        let halves = split_stream(stream);
         let peer = UnixPeerCredentials::claimed(uid);
         let number = CONNECTION.fetch_add(1, Ordering::Relaxed);
-        tokio::spawn(connection::serve(ours, peer, flow, number, node, inputs, &writers));
-        Ok((theirs, permit))
+        tokio::spawn(connection::serve(halves, peer, flow, number, node, inputs, &writers));
+        Ok(permit)
     }
 }

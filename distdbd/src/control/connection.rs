@@ -14,9 +14,6 @@ use common::ops::reply::Header;
 use common::ops::request::{Call, Request};
 use common::ops::{Id, OUTSTANDING_MAX, frame};
 use common::protocol::RequestId;
-use tokio::io::{AsyncReadExt, Interest};
-use tokio::net::UnixStream;
-use tokio::net::unix::OwnedReadHalf;
 use tokio::sync::mpsc;
 use tokio_util::task::TaskTracker;
 
@@ -28,7 +25,7 @@ use crate::control::limits::memory_budget::{REQUEST_BYTES, RequestPermits, unles
 use crate::control::limits::user_share::UserQuotaPermit;
 use crate::control::reply_writer::ReplySender;
 use crate::control::request_buffer::{RequestBuffer, first_message};
-use crate::control::socket::{HANGUP_POLL, hangup};
+use crate::control::transport::{ClientReadHalf, ClientWriteHalf};
 use crate::control::user_lookup::UnixPeerCredentials;
 
 /// How long a request without a timeout waits for space.
@@ -39,7 +36,7 @@ const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Serves a client until it disconnects. A panic ends only this connection.
 pub(super) fn serve(
-    stream: UnixStream,
+    (read_half, write_half): (ClientReadHalf, ClientWriteHalf),
     peer: UnixPeerCredentials,
     flow: Arc<ClientFlowControl>,
     connection: u64,
@@ -49,7 +46,6 @@ pub(super) fn serve(
 ) -> impl Future<Output = ()> + use<> {
     let credentials = Some(peer.credentials);
     tracing::debug!(connection, ?credentials, "client connected");
-    let (read_half, write_half) = stream.into_split();
     let (outlet, writer) = ReplySender::new(write_half, Arc::clone(&flow));
     let tasks = tasks.clone();
     async move {
@@ -88,7 +84,7 @@ pub(super) fn serve(
 }
 
 struct RequestReader {
-    stream: OwnedReadHalf,
+    stream: ClientReadHalf,
     connection: u64,
     node: NodeName,
     sequence: u64,
@@ -132,7 +128,7 @@ impl RequestReader {
             }
             incoming.make_space(&self.flow.share, self.flow.agent.is_some()).await;
             let RequestBuffer { bytes, permit, .. } = &mut incoming;
-            let read = unless_wanted(permit.as_ref(), pin!(self.stream.read_buf(bytes))).await;
+            let read = unless_wanted(permit.as_ref(), pin!(self.stream.read(bytes))).await;
             match read {
                 None => return ReadLoopAction::GiveWay,
                 Some(Ok(0)) if incoming.bytes.is_empty() => return ReadLoopAction::Finish,
@@ -321,17 +317,9 @@ impl RequestReader {
             tokio::select! {
                 biased;
                 () = self.flow.written.notified() => {}
-                () = self.hangup() => self.flow.broken.cancel(),
+                () = self.stream.hangup() => self.flow.broken.cancel(),
             }
         }
-    }
-
-    /// Returns when the client has closed both directions.
-    async fn hangup(&self) {
-        // Its last requests get some time.
-        let _ = self.stream.ready(Interest::PRIORITY).await;
-        tokio::time::sleep(HANGUP_POLL).await;
-        hangup(self.stream.as_ref()).await;
     }
 
     fn refuse(&self, failure: Failure) {

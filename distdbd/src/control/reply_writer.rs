@@ -2,7 +2,6 @@
 //! each commit. The rest waits in a queue, whose writer waits for the client.
 
 use std::collections::VecDeque;
-use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -11,11 +10,10 @@ use common::ops::failure::Failure;
 use common::ops::reply::{Header, Reply, ReplyLine};
 use common::ops::watching::{Events, WatchLine};
 use common::ops::{Id, frame};
-use nix::sys::socket::{Shutdown, shutdown};
-use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::mpsc;
 
 use crate::control::limits::flow_control::ClientFlowControl;
+use crate::control::transport::ClientWriteHalf;
 
 /// Lines are written in blocks of this size, even if there are more.
 const WRITE_BYTES: usize = 64 * 1024;
@@ -195,14 +193,17 @@ impl QueuedReplyLines {
 /// The driver's handle for sending lines to a client.
 #[derive(Debug, Clone)]
 pub(crate) struct ReplySender {
-    stream: Arc<OwnedWriteHalf>,
+    stream: Arc<ClientWriteHalf>,
     queue: mpsc::UnboundedSender<QueuedReplyLines>,
     flow: Arc<ClientFlowControl>,
 }
 
 impl ReplySender {
     /// Also returns the writer of its queue, which the caller must run.
-    pub(super) fn new(stream: OwnedWriteHalf, flow: Arc<ClientFlowControl>) -> (Self, ReplyWriter) {
+    pub(super) fn new(
+        stream: ClientWriteHalf,
+        flow: Arc<ClientFlowControl>,
+    ) -> (Self, ReplyWriter) {
         let stream = Arc::new(stream);
         let (queue, lines) = mpsc::unbounded_channel();
         let writer = ReplyWriter { stream: Arc::clone(&stream), flow: Arc::clone(&flow), lines };
@@ -281,18 +282,18 @@ impl ReplySender {
     pub(super) fn close_input(&self) {
         self.flow.is_input_closed.store(true, Ordering::Relaxed);
         // If this fails, the client is gone.
-        let _ = shutdown((*self.stream).as_ref().as_raw_fd(), Shutdown::Read);
+        let _ = self.stream.close_input();
     }
 
     /// Closes the connection, whatever was not sent yet.
     pub(super) fn end(&self) -> std::io::Result<()> {
-        Ok(shutdown((*self.stream).as_ref().as_raw_fd(), Shutdown::Both)?)
+        self.stream.close()
     }
 }
 
 /// Writes what is queued.
 pub(super) struct ReplyWriter {
-    stream: Arc<OwnedWriteHalf>,
+    stream: Arc<ClientWriteHalf>,
     flow: Arc<ClientFlowControl>,
     lines: mpsc::UnboundedReceiver<QueuedReplyLines>,
 }
@@ -341,6 +342,7 @@ mod tests {
 
     use super::*;
     use crate::control::limits::memory_budget::ClientMemoryBudget;
+    use crate::control::transport::split_socket;
 
     const LINE_BYTES: usize = 300;
 
@@ -387,7 +389,7 @@ mod tests {
         const LINES: usize = 20_000;
         const REPLIES: usize = LINES / 5;
         let (ours, theirs) = UnixStream::pair().expect("sockets");
-        let (_read_half, write_half) = ours.into_split();
+        let (_read_half, write_half) = split_socket(ours);
         let flow =
             ClientFlowControl::new(&Arc::new(ClientMemoryBudget::new(1)), 0).expect("a permit");
         flow.outstanding.store(REPLIES, Ordering::Relaxed);

@@ -17,7 +17,7 @@ fn connect(
     connection: u64,
 ) -> (UnixStream, Arc<ClientFlowControl>) {
     let (ours, theirs) = UnixStream::pair().expect("sockets");
-    let (_, write_half) = ours.into_split();
+    let (_, write_half) = crate::control::transport::split_socket(ours);
     let flow = ClientFlowControl::new(&clients.budget, 0).expect("a permit");
     let (outlet, writer) = ReplySender::new(write_half, Arc::clone(&flow));
     tokio::spawn(writer.run());

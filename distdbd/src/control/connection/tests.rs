@@ -1,7 +1,9 @@
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
 
 use super::*;
 use crate::control::limits::memory_budget::ClientMemoryBudget;
+use crate::control::transport::split_socket;
 
 /// Long enough to see that nothing more arrives.
 const QUIET: Duration = Duration::from_millis(50);
@@ -14,7 +16,7 @@ fn connect() -> (UnixStream, mpsc::Receiver<ClientInput>, Arc<ClientMemoryBudget
     let budget = Arc::new(ClientMemoryBudget::new(1));
     let peer = UnixPeerCredentials::of(&ours).expect("ids");
     let flow = ClientFlowControl::new(&budget, 0).expect("a permit");
-    tokio::spawn(serve(ours, peer, flow, 1, node, inputs, &TaskTracker::new()));
+    tokio::spawn(serve(split_socket(ours), peer, flow, 1, node, inputs, &TaskTracker::new()));
     (theirs, driver, budget)
 }
 

@@ -1,0 +1,103 @@
+//! What carries a client's connection: the control socket, or a stream of an agent's link.
+
+use std::io;
+use std::os::fd::AsRawFd;
+use std::sync::Arc;
+
+use nix::sys::socket::{Shutdown, shutdown};
+use tokio::io::{AsyncReadExt, Interest};
+use tokio::net::UnixStream;
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
+
+use crate::agent::served_stream::ServedStream;
+use crate::control::socket::{HANGUP_POLL, hangup};
+
+#[derive(Debug)]
+pub(super) enum ClientReadHalf {
+    Socket(OwnedReadHalf),
+    Stream(Arc<ServedStream>),
+}
+
+/// Dropping it ends the client's input.
+#[derive(Debug)]
+pub(super) enum ClientWriteHalf {
+    Socket(OwnedWriteHalf),
+    Stream(Arc<ServedStream>),
+}
+
+pub(super) fn split_socket(socket: UnixStream) -> (ClientReadHalf, ClientWriteHalf) {
+    let (read_half, write_half) = socket.into_split();
+    (ClientReadHalf::Socket(read_half), ClientWriteHalf::Socket(write_half))
+}
+
+pub(super) fn split_stream(stream: &Arc<ServedStream>) -> (ClientReadHalf, ClientWriteHalf) {
+    (ClientReadHalf::Stream(Arc::clone(stream)), ClientWriteHalf::Stream(Arc::clone(stream)))
+}
+
+impl ClientReadHalf {
+    /// Fills the spare capacity of `buffer`. Returns 0 at the end.
+    pub(super) async fn read(&mut self, buffer: &mut Vec<u8>) -> io::Result<usize> {
+        match self {
+            Self::Socket(socket) => socket.read_buf(buffer).await,
+            Self::Stream(stream) => Ok(stream.read(buffer).await),
+        }
+    }
+
+    /// Returns when the client has closed both directions, and its last requests have had some time.
+    pub(super) async fn hangup(&self) {
+        match self {
+            Self::Socket(socket) => {
+                let _ = socket.ready(Interest::PRIORITY).await;
+                tokio::time::sleep(HANGUP_POLL).await;
+                hangup(socket.as_ref()).await;
+            }
+            Self::Stream(stream) => {
+                stream.closed().await;
+                tokio::time::sleep(HANGUP_POLL).await;
+            }
+        }
+    }
+}
+
+impl ClientWriteHalf {
+    pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
+        match self {
+            Self::Socket(socket) => socket.try_write(bytes),
+            Self::Stream(stream) => stream.try_write(bytes),
+        }
+    }
+
+    pub(super) async fn writable(&self) -> io::Result<()> {
+        match self {
+            Self::Socket(socket) => socket.writable().await?,
+            Self::Stream(stream) => stream.writable().await,
+        }
+        Ok(())
+    }
+
+    /// Accepts no further bytes of the client. What it has sent can still be read.
+    pub(super) fn close_input(&self) -> io::Result<()> {
+        match self {
+            Self::Socket(socket) => shutdown(socket.as_ref().as_raw_fd(), Shutdown::Read)?,
+            Self::Stream(stream) => stream.close_input(),
+        }
+        Ok(())
+    }
+
+    /// Closes both directions.
+    pub(super) fn close(&self) -> io::Result<()> {
+        match self {
+            Self::Socket(socket) => shutdown(socket.as_ref().as_raw_fd(), Shutdown::Both)?,
+            Self::Stream(stream) => stream.close(),
+        }
+        Ok(())
+    }
+}
+
+impl Drop for ClientWriteHalf {
+    fn drop(&mut self) {
+        if let Self::Stream(stream) = self {
+            stream.close();
+        }
+    }
+}
