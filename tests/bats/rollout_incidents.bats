@@ -213,8 +213,18 @@ complete() {
     # Its key expires after some time.
     [[ $stderr == *"${machines[b]} at node1 still runs"* ]] || refute shows "${machines[b]} at"
     expect 1 ctl wait rollout wbe --timeout "$((2 * slowness))s"
+    [[ $stderr == *'waiting for the first exec --rollout wbe'* ]]
     expect 1 ctl rollout wbe
     expect 2 ctl wait rollout
+}
+
+@test "wait rollout logs in only once while it waits for a rollout to appear" {
+    mkdir fake
+    printf '%s\n' '#!/bin/sh' "echo >>'$PWD/logins'" 'exec sh -c "$4"' >fake/ssh
+    chmod +x fake/ssh
+    PATH=$PWD/fake:$bin:$PATH expect 1 ctl --host db1 wait rollout web --timeout "$((2 * slowness))s"
+    [[ $stderr == *'there is no rollout web'* ]]
+    [ "$(wc -l <logins)" = 1 ]
 }
 
 @test "keys that give no valid variables halt the rollout without a restart" {

@@ -37,7 +37,7 @@ pub(crate) fn show(
     args: &RolloutArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let mut reader = RolloutReader::open(CliNodeClient::lasting(globals)?, &args.name)?;
+    let mut reader = RolloutReader::open(&mut CliNodeClient::lasting(globals)?, &args.name)?;
     reader.warn_of_prefixes(output);
     let mut report = reader.read()?;
     reader.add_processes(&mut report)?;
@@ -116,14 +116,19 @@ fn await_appearance(
     until: Instant,
     output: &CliOutputStreams,
 ) -> Result<RolloutReader, CliError> {
-    let client = CliNodeClient::lasting(globals)?;
+    let mut client = CliNodeClient::lasting(globals)?;
+    let mut is_announced = false;
     let mut outage = OutageReporter::default();
     loop {
-        let outcome = RolloutReader::open(client.another(), name);
+        let outcome = RolloutReader::open(&mut client, name);
         let is_in_time = Instant::now() + APPEARANCE_POLL < until;
         match outcome {
             Ok(reader) if !reader.has_prefix() && is_in_time => {}
-            Err(error) if error.exit() == CliExitCode::NO && is_in_time => {}
+            Err(error) if error.exit() == CliExitCode::NO && is_in_time => {
+                if !std::mem::replace(&mut is_announced, true) {
+                    output.note(&format!("waiting for the first exec --rollout {name}"));
+                }
+            }
             Err(error) if error.exit() == CliExitCode::UNAVAILABLE && !globals.is_timeout_given => {
                 outage.tolerate(error, "for the cluster", globals, output)?;
             }

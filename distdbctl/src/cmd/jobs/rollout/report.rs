@@ -65,11 +65,15 @@ pub(super) struct RolloutReader {
 
 impl RolloutReader {
     /// Fails if nothing is stored under the name.
-    pub(super) fn open(mut client: CliNodeClient, name: &str) -> Result<Self, CliError> {
+    pub(super) fn open(client: &mut CliNodeClient, name: &str) -> Result<Self, CliError> {
         let hello = client.call(&Request::Hello)?;
-        let new_reader = || LazyKeyValueSnapshot::new(client.another(), &hello);
         let directory = rollout::directory(name);
-        let (_, items) = new_reader().read_apart(&directory, None, None)?;
+        // The caller may poll, and over SSH each new connection is a login.
+        let mut lister = LazyKeyValueSnapshot::new(client.another(), &hello);
+        std::mem::swap(lister.client(), client);
+        let listed = lister.read_apart(&directory, None, None);
+        std::mem::swap(lister.client(), client);
+        let (_, items) = listed?;
         if items.is_empty() {
             let failure = Failure::new(ErrorCode::NotFound, format!("there is no rollout {name}"));
             return Err(failure.with_hint("it appears with its first exec --rollout").into());
@@ -86,7 +90,8 @@ impl RolloutReader {
         }
         let mut stores = BTreeMap::new();
         for prefix in prefixes {
-            let store = RolloutStore::new(name, &prefix, None, new_reader())?;
+            let reader = LazyKeyValueSnapshot::new(client.another(), &hello);
+            let store = RolloutStore::new(name, &prefix, None, reader)?;
             stores.insert(prefix, store);
         }
         Ok(Self { name: name.to_owned(), first_records, stores })
