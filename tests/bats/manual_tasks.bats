@@ -105,9 +105,9 @@ END
     curl -sf "http://$address/api/v1/rules" | grep -o DistdbNoLeader
 }
 
-@test "the table of alerts has each rule, with the critical ones in bold" {
+@test "the table of alerts has each rule, and marks the critical ones" {
     diff <(awk '/- alert:/ { name = $3 } /severity:/ { print name, /critical/ }' "$root/distdbd/alerts.yml" | sort) \
-        <(awk -F '[ `|]+' '/^\| `Distdb/ { print $2, $3 ~ /^\*\*/ }' "$manual/monitoring.md" | sort)
+        <(awk -F '[ `|]+' '/^\| `Distdb/ { print $2, $3 == "**Critical.**" }' "$manual/monitoring.md" | sort)
 }
 
 @test "each message that distdb-trouble(7) quotes is in the programs" {

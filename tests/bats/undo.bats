@@ -62,6 +62,7 @@ lease_of() {
     [ "$(ctl list -o json | jq .mod_revision | xargs)" = '6 6 4 5' ]
     expect 1 ctl revert --prefix misspelt/ 4
     expect 2 ctl revert --prefix app/
+    [[ $stderr == *"history --prefix app/"* ]]
     expect 2 ctl revert --prefix '' 1
     expect 2 ctl revert app/a soon
 }

@@ -23,6 +23,6 @@ impl ManualPage {
     }
 }
 
-fn topic(name: &str) -> &str {
+pub(crate) fn topic(name: &str) -> &str {
     name.split_once('-').map_or(name, |(_, topic)| topic)
 }

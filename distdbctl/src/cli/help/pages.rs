@@ -7,7 +7,7 @@ use clap::{Command, CommandFactory};
 
 use crate::cli::args::{CliArgs, translation};
 use crate::term::manual::markdown::{self, MarkdownBlock};
-use crate::term::manual::{ManualPage, usage};
+use crate::term::manual::{ManualPage, topic, usage};
 
 macro_rules! files {
     ($($name:literal),*) => { [$(include_str!(concat!("../../../manual/", $name, ".md"))),*] };
@@ -71,7 +71,8 @@ pub(crate) fn pages() -> Vec<ManualPage> {
     let root = definition();
     let topics = TOPICS.iter().map(|file| {
         let (name, section, summary, text) = title(file);
-        let blocks = markdown::parse(text, &|part| included(&root, part));
+        let mut blocks = markdown::parse(text, &|part| included(&root, part));
+        blocks.extend(see_also(text));
         ManualPage { name: name.to_owned(), section, summary: summary.to_owned(), blocks }
     });
     let commands = GROUPS.iter().flat_map(|file| group(&root, file).1);
@@ -163,6 +164,17 @@ fn title(file: &str) -> (&str, &str, &str, &str) {
         rest.split_once('\n').map(|(summary, text)| (name, section, summary, text))
     };
     parts().expect("a topic begins with its title")
+}
+
+/// The topics that a text links to: outside Markdown, a link shows only its words.
+fn see_also(text: &str) -> Vec<MarkdownBlock> {
+    let is_linked = |name: &str| text.contains(&format!("]({}.md", topic(name)));
+    let linked = TOPICS.into_iter().map(title).filter(|(name, ..)| is_linked(name));
+    let names: Vec<_> = linked.map(|(name, section, ..)| format!("`{name}({section})`")).collect();
+    if names.is_empty() {
+        return Vec::new();
+    }
+    vec![MarkdownBlock::heading("See also"), MarkdownBlock::Paragraph(names.join(", "))]
 }
 
 /// What stands in a page in place of a paragraph that is only a link to `part`.

@@ -37,6 +37,8 @@ const SECRET_WARNING: &str = "if the removed machine had the cluster's secret, i
 const TWO_SEATS_WARNING: &str =
     "two voters tolerate no failure: the cluster stops if either does; use 3 or 5";
 
+const TWO_LEFT_WARNING: &str = "until a third member votes, the cluster tolerates no failure";
+
 pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError> {
     Ok(match member {
         MemberCommand::Invite { name, uses, ttl, observer, agent: None } => {
@@ -71,7 +73,7 @@ pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError>
         }
         MemberCommand::List => status::members(),
         MemberCommand::Remove(it) => prepare_removal(it, Vec::new()),
-        MemberCommand::Promote(it) => change(Request::MemberPromote, it, None),
+        MemberCommand::Promote(it) => change(Request::MemberPromote, it, Vec::new()),
         MemberCommand::Prune { down_for, dry_run } => placement::prune(down_for, dry_run, false),
         MemberCommand::Swap { .. } => {
             return Err(CliError::usage("swap is not allowed in a batch"));
@@ -134,18 +136,22 @@ fn unsent_warning(members: &str) -> String {
 
 fn prepare_removal(args: MemberRemoveArgs, warnings: Vec<String>) -> PreparedRequest {
     let request = if args.force { Request::ForcedMemberRemove } else { Request::MemberRemove };
-    change(request, args.change, Some(warnings.join("; ")).filter(|it| !it.is_empty()))
+    change(request, args.change, warnings)
 }
 
 fn change(
     request: fn(OfMember) -> Request,
     MemberChangeArgs { member, dry_run, if_exists }: MemberChangeArgs,
-    warning: Option<String>,
+    warnings: Vec<String>,
 ) -> PreparedRequest {
     PreparedRequest::new(request(OfMember { member, dry_run }), move |reply: MemberChanged| {
         let is_ok = !dry_run || reply.safe;
+        let leaves_two = reply.changed && reply.voters_before > 2 && reply.voters_after == 2;
+        let warnings =
+            warnings.iter().map(String::as_str).chain(leaves_two.then_some(TWO_LEFT_WARNING));
+        let warning = Some(Vec::from_iter(warnings).join("; ")).filter(|it| !it.is_empty());
         let answer = CommandOutput::new(TextOutput::plain(&reply.summary), reply);
-        answer.with_warning(warning.clone()).fail_unless(is_ok)
+        answer.with_warning(warning).fail_unless(is_ok)
     })
     .if_exists(if_exists)
 }

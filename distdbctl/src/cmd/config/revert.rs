@@ -63,9 +63,16 @@ pub(crate) fn revert(
         }
         _ => {
             let error = CliError::usage("expected KEY REVISION, or --prefix PREFIX REVISION");
-            let is_only_key = words.len() == 1 && args.when.moment().is_none();
-            let advice =
-                args.key.as_ref().filter(|_| is_only_key).and_then(|it| advise(globals, it));
+            let lacks_revision = words.len() == 1 && args.when.moment().is_none();
+            let advice = match (&args.prefix, &args.key) {
+                (Some(prefix), _) if lacks_revision => Some(format!(
+                    "distdbctl history --prefix {} shows the changes; give a revision before the \
+                     one to undo",
+                    quoted(prefix)
+                )),
+                (_, Some(key)) if lacks_revision => advise(globals, key),
+                _ => None,
+            };
             let usual = || "--rev or --at may stand for REVISION".to_owned();
             return Err(error.with_hint(advice.unwrap_or_else(usual)));
         }
