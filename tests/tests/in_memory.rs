@@ -303,7 +303,10 @@ impl Fleet {
             match transfer {
                 _ if !self.links.contains(&(from, to)) => {}
                 None => self.step(to, Input::Receiving(self.hosts[from].id())),
-                Some(Transfer::Input(input)) => self.step(to, *input),
+                Some(Transfer::Message(message)) => {
+                    let from = self.hosts[from].id();
+                    self.step(to, Input::Message { from, message: *message });
+                }
                 Some(Transfer::Snapshot(index, frames)) => {
                     self.install_snapshot(to, &frames);
                     let sent = Input::SnapshotSent { to: self.hosts[to].id(), index: Some(index) };
@@ -479,14 +482,17 @@ impl Fleet {
             for peer in envelope.to.as_slice() {
                 let to = self.reach(machine, *peer);
                 if let Some(to) = to.filter(|to| self.links.contains(&(machine, *to))) {
-                    let input = Input::Message { from, message: envelope.message.clone() };
+                    let message = envelope.message.clone();
                     let route = (machine, to);
                     let link = self.thin_link.as_mut().filter(|link| link.carries(route));
-                    match link.and_then(|it| Some((it.delays(route, &envelope.message)?, it))) {
+                    match link.and_then(|it| Some((it.delays(route, &message)?, it))) {
                         Some((bytes, link)) => {
-                            link.send(route, bytes, Transfer::Input(input.into()));
+                            link.send(route, bytes, Transfer::Message(message.into()));
                         }
-                        None => self.queue.push_back((Some(machine), to, input)),
+                        None => {
+                            let input = Input::Message { from, message };
+                            self.queue.push_back((Some(machine), to, input));
+                        }
                     }
                 }
             }

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use common::causal::message::Message as Causal;
-use common::node::{Input, Message};
+use common::node::Message;
 
 /// A shorter message takes no time, unless it waits behind others.
 const SHORT_BYTES_MAX: usize = 500;
 
 pub(super) enum Transfer {
-    Input(Box<Input>),
+    Message(Box<Message>),
     /// A snapshot up to an index, with its frames.
     Snapshot(u64, Vec<u8>),
 }
@@ -30,9 +30,11 @@ enum Lane {
 impl Lane {
     fn of(message: &Message) -> Self {
         match message {
-            Message::Causal(it) if !matches!(it, Causal::Ack(_)) => Self::Causal,
+            Message::Causal(Causal::Ack(_)) | Message::Raft(_) | Message::Probe(_) => {
+                Self::Messages
+            }
+            Message::Causal(_) => Self::Causal,
             Message::Broadcast(_) => Self::Broadcast,
-            _ => Self::Messages,
         }
     }
 }
@@ -68,10 +70,7 @@ impl ThinLink {
 
     pub(super) fn send(&mut self, route: Route, bytes: usize, transfer: Transfer) {
         let lane = match &transfer {
-            Transfer::Input(input) => match &**input {
-                Input::Message { message, .. } => Lane::of(message),
-                _ => Lane::Messages,
-            },
+            Transfer::Message(message) => Lane::of(message),
             Transfer::Snapshot(..) => Lane::Snapshot,
         };
         self.lanes.entry((route, lane)).or_default().push_back((bytes, transfer));
