@@ -146,3 +146,29 @@ begin_full() {
     ctl --node web1 explain config/a --for read
     ctl explain secret
 }
+
+@test "a client that writes before it reads does not hang when its member stops" {
+    begin
+    head -c 1000000 /dev/zero | tr '\0' x | ctl put long -
+    cat >client.py <<'END'
+import socket, sys
+client = socket.socket(socket.AF_UNIX)
+client.connect(sys.argv[1])
+client.sendall(b'{"id":1,"op":"get","key":"long"}\n')
+client.recv(1, socket.MSG_PEEK)
+print("answered", flush=True)
+open("stopped").read()
+try:
+    client.sendall(b" " * 3_000_000)
+except BrokenPipeError:
+    print("refused")
+print(client.recv(7).decode())
+END
+    mkfifo stopped
+    background python3 client.py "$DISTDB_RUNTIME_DIR/web1/control.sock" >said
+    eventually grep -q answered said
+    stop_node node1
+    : >stopped
+    eventually grep -qF '{"id":1' said
+    grep -q refused said
+}

@@ -52,12 +52,18 @@ impl ServedStream {
         if bytes.is_empty() {
             *bytes = BytesMut::new(); // An idle stream keeps no buffer.
         }
+        if !*is_finished {
+            self.owe(count);
+        }
+        Some(count)
+    }
+
+    fn owe(&self, count: usize) {
         let mut outbox = self.outbox();
         outbox.owed += count;
         if outbox.owed >= CREDIT_BYTES_MIN {
             self.is_due.notify_one();
         }
-        Some(count)
     }
 
     /// Takes as many bytes as the window allows.
@@ -86,6 +92,9 @@ impl ServedStream {
 
     /// Ignores the client's further bytes. What has arrived can still be read.
     pub(crate) fn close_input(&self) {
+        if let (unread, false) = &*self.stream.inbox() {
+            self.owe(unread.len());
+        }
         self.stream.finish();
     }
 

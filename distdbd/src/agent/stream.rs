@@ -2,10 +2,12 @@
 //! direction has a window, so a client that does not read holds up no other.
 
 use std::io;
+use std::os::fd::AsRawFd;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use nix::sys::socket::{Shutdown, shutdown};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
@@ -65,12 +67,24 @@ impl TunnelStream {
         }
     }
 
-    /// Takes a piece from the other side. Fails if that ignores the window.
-    pub(super) fn receive(&self, piece: TunnelStreamMessage) -> io::Result<()> {
+    /// Takes a piece from the other side, and returns the answer to it, if any. Fails if that side
+    /// ignores the window.
+    pub(super) fn receive(
+        &self,
+        piece: TunnelStreamMessage,
+    ) -> io::Result<Option<TunnelStreamMessage>> {
         let sent = WINDOW_BYTES.saturating_sub(self.window.available_permits());
         let space = WINDOW_BYTES - self.inbox().0.len();
+        let is_finished = self.inbox().1;
         match piece {
-            TunnelStreamMessage::Data(data) if data.len() <= space => self.append(&data),
+            // A client must be able to end its write, or it may never read its last answers.
+            TunnelStreamMessage::Data(data) if is_finished => {
+                return Ok(Some(TunnelStreamMessage::Credit(data.len())));
+            }
+            TunnelStreamMessage::Data(data) if data.len() <= space => {
+                self.inbox().0.extend_from_slice(&data);
+                self.arrived.notify_one();
+            }
             TunnelStreamMessage::Credit(count) if count <= sent => self.window.add_permits(count),
             TunnelStreamMessage::Data(_) | TunnelStreamMessage::Credit(_) => {
                 return Err(io::Error::other("it exceeded the window of a stream"));
@@ -78,14 +92,7 @@ impl TunnelStream {
             TunnelStreamMessage::Finish => self.finish(),
             TunnelStreamMessage::Close => self.close(),
         }
-        Ok(())
-    }
-
-    fn append(&self, data: &[u8]) {
-        if let (bytes, false) = &mut *self.inbox() {
-            bytes.extend_from_slice(data);
-            self.arrived.notify_one();
-        }
+        Ok(None)
     }
 
     /// Takes no more data.
@@ -102,8 +109,16 @@ impl TunnelStream {
     /// At the agent: copies in both directions until either side has closed the connection. A client
     /// may read its last answers as slowly as it likes.
     pub(super) async fn pump(&self, mut socket: UnixStream, first: BytesMut) {
+        let descriptor = socket.as_raw_fd();
         let (reader, writer) = socket.split();
+        // Without this, a client that writes before it reads would wait for ever.
+        let refuse_writes = async {
+            self.closed.cancelled().await;
+            let _ = shutdown(descriptor, Shutdown::Read);
+            std::future::pending::<()>().await;
+        };
         tokio::select! {
+            () = refuse_writes => {}
             () = self.send_all(reader, first) => {}
             () = self.write_all(writer) => {}
         }

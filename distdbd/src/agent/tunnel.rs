@@ -188,16 +188,20 @@ impl AgentTunnel {
     }
 
     fn take_frames(&mut self) -> io::Result<Option<TunnelControl>> {
-        let plain = &mut self.channel.rest;
-        while let Some(frame) = frame::decode(plain, FRAME_BYTES_MAX).map_err(io::Error::other)? {
+        while let Some(frame) =
+            frame::decode(&self.channel.rest, FRAME_BYTES_MAX).map_err(io::Error::other)?
+        {
             let length = frame.length;
             let message = frame.message().map_err(io::Error::other)?;
-            plain.advance(length);
+            self.channel.rest.advance(length);
             match message {
                 TunnelMessage::Notice(control) => return Ok(Some(control)),
                 // The stream may have ended at this side.
                 TunnelMessage::Stream(id, piece) => {
-                    self.streams.get(&id).map_or(Ok(()), |stream| stream.receive(piece))?;
+                    let stream = self.streams.get(&id);
+                    if let Some(answer) = stream.map_or(Ok(None), |it| it.receive(piece))? {
+                        self.send([TunnelMessage::Stream(id, answer)]);
+                    }
                 }
             }
         }
