@@ -12,8 +12,6 @@ pub(crate) mod handshake;
 mod link_state;
 mod member_search;
 pub(crate) mod member_side;
-pub(crate) mod served_stream;
-mod stream;
 mod tunnel;
 mod turned_away;
 mod uplink;

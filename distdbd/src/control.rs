@@ -13,8 +13,10 @@ pub(crate) mod metrics_port;
 mod reply_size;
 mod reply_writer;
 pub(crate) mod request_buffer;
+pub(crate) mod served_stream;
 pub(crate) mod socket;
 mod transport;
+pub(crate) mod tunnel_stream;
 mod user_lookup;
 
 use std::io::{self, Write};

@@ -1,9 +1,9 @@
 //! A member's side of the links to agents: it admits them, and renews their enrolments.
 //!
 //! ```text
-//!  client ── socket ── stream.rs ─┐             ┌─ served_stream.rs ── agent_clients.rs ── driver
-//!  client ── socket ── stream.rs ─┴─ tunnel.rs ─┴─ served_stream.rs ── agent_clients.rs ──┘
-//!                        agent          (TLS)        member
+//!  client ── socket ── TunnelStream ─┐               ┌─ ServedStream ── connection ── driver
+//!  client ── socket ── TunnelStream ─┴─ AgentTunnel ─┴─ ServedStream ── connection ──┘
+//!                         agent            (TLS)           member
 //! ```
 //!
 //! While an agent is connected, its enrolment is renewed eight times in its `--forget-after`, and

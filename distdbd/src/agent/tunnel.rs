@@ -18,9 +18,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::agent::served_stream::ServedStream;
-use crate::agent::stream::{CHUNK_BYTES, TunnelStream, TunnelStreamMessage};
 use crate::control::limits::memory_budget::ConnectionPermit;
+use crate::control::served_stream::ServedStream;
+use crate::control::tunnel_stream::{CHUNK_BYTES, TunnelStream, TunnelStreamMessage};
 use crate::peers::handshake::TlsChannel;
 
 /// How often a member reports its state to its agents.

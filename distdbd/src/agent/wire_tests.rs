@@ -9,8 +9,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::agent::handshake::{AgentAdmission, AgentHello, StoredAgentEnrolment};
-use crate::agent::stream::TunnelStreamMessage;
 use crate::agent::tunnel::{TunnelControl, TunnelMessage};
+use crate::control::tunnel_stream::TunnelStreamMessage;
 use crate::tls;
 
 #[test]

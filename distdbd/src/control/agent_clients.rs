@@ -17,9 +17,9 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::agent::served_stream::ServedStream;
 use crate::control::limits::flow_control::ClientFlowControl;
 use crate::control::limits::memory_budget::{ClientMemoryBudget, ConnectionPermit};
+use crate::control::served_stream::ServedStream;
 use crate::control::transport::split_stream;
 use crate::control::user_lookup::UnixPeerCredentials;
 use crate::control::{ClientInput, connection, too_many};

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, Interest};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
-use crate::agent::served_stream::ServedStream;
+use crate::control::served_stream::ServedStream;
 use crate::control::socket::{HANGUP_POLL, hangup};
 
 #[derive(Debug)]

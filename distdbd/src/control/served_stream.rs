@@ -8,11 +8,13 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::{Buf, BytesMut};
 use tokio::sync::Notify;
 
-use crate::agent::stream::{CHUNK_BYTES, CREDIT_BYTES_MIN, TunnelStream, TunnelStreamMessage};
+use crate::control::tunnel_stream::{
+    CHUNK_BYTES, CREDIT_BYTES_MIN, TunnelStream, TunnelStreamMessage,
+};
 
 #[derive(Debug)]
 pub(crate) struct ServedStream {
-    pub(super) stream: Arc<TunnelStream>,
+    pub(crate) stream: Arc<TunnelStream>,
     outbox: Mutex<StreamOutbox>,
     is_due: Notify,
 }
@@ -26,7 +28,7 @@ struct StreamOutbox {
 }
 
 impl ServedStream {
-    pub(super) fn new(stream: TunnelStream) -> Self {
+    pub(crate) fn new(stream: TunnelStream) -> Self {
         Self { stream: Arc::new(stream), outbox: Mutex::default(), is_due: Notify::new() }
     }
 
@@ -104,7 +106,7 @@ impl ServedStream {
     }
 
     /// Sends what is written, until the stream is closed.
-    pub(super) async fn pump(&self) {
+    pub(crate) async fn pump(&self) {
         let mut closed = pin!(self.closed());
         let mut is_closed = false;
         while !is_closed {

@@ -21,10 +21,10 @@ use crate::control::socket::hangup;
 const WINDOW_BYTES: usize = 128 * 1024;
 
 /// A receiver returns so much of the window at a time.
-pub(super) const CREDIT_BYTES_MIN: usize = WINDOW_BYTES / 4;
+pub(crate) const CREDIT_BYTES_MIN: usize = WINDOW_BYTES / 4;
 
 /// The longest piece: a record of TLS.
-pub(super) const CHUNK_BYTES: usize = 16 * 1024;
+pub(crate) const CHUNK_BYTES: usize = 16 * 1024;
 
 /// The buffer of an idle stream.
 const IDLE_BYTES: usize = 1024;
@@ -34,7 +34,7 @@ const LINGER: Duration = Duration::from_secs(1);
 
 /// A message about a stream.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum TunnelStreamMessage {
+pub(crate) enum TunnelStreamMessage {
     Data(Bytes),
     /// So many bytes have left the window.
     Credit(usize),
@@ -45,18 +45,18 @@ pub(super) enum TunnelStreamMessage {
 }
 
 #[derive(Debug)]
-pub(super) struct TunnelStream {
-    pub(super) id: u64,
+pub(crate) struct TunnelStream {
+    pub(crate) id: u64,
     link: mpsc::Sender<(u64, TunnelStreamMessage)>,
     /// What has arrived, and whether that is all.
     inbox: Mutex<(BytesMut, bool)>,
     pub(super) arrived: Notify,
     pub(super) window: Semaphore,
-    pub(super) closed: CancellationToken,
+    pub(crate) closed: CancellationToken,
 }
 
 impl TunnelStream {
-    pub(super) fn new(id: u64, link: mpsc::Sender<(u64, TunnelStreamMessage)>) -> Self {
+    pub(crate) fn new(id: u64, link: mpsc::Sender<(u64, TunnelStreamMessage)>) -> Self {
         Self {
             id,
             link,
@@ -69,7 +69,7 @@ impl TunnelStream {
 
     /// Takes a piece from the other side, and returns the answer to it, if any. Fails if that side
     /// ignores the window.
-    pub(super) fn receive(
+    pub(crate) fn receive(
         &self,
         piece: TunnelStreamMessage,
     ) -> io::Result<Option<TunnelStreamMessage>> {
@@ -101,14 +101,14 @@ impl TunnelStream {
         self.arrived.notify_one();
     }
 
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.finish();
         self.closed.cancel();
     }
 
     /// At the agent: copies in both directions until either side has closed the connection. A client
     /// may read its last answers as slowly as it likes.
-    pub(super) async fn pump(&self, mut socket: UnixStream, first: BytesMut) {
+    pub(crate) async fn pump(&self, mut socket: UnixStream, first: BytesMut) {
         let descriptor = socket.as_raw_fd();
         let (reader, writer) = socket.split();
         // Without this, a client that writes before it reads would wait for ever.
