@@ -242,7 +242,11 @@ fn converge_with_losses(mut dice: u32) -> Duration {
     while cluster.node(1).clock() != cluster.node(2).clock() {
         while !cluster.pool.is_empty() {
             let (from, to, message) = cluster.pool.remove(0);
-            dice = dice.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+            // Acknowledgements share the fate of the message before them, so that their number does
+            // not decide which questions and answers are lost.
+            if !matches!(message, Message::Ack(_)) {
+                dice = dice.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+            }
             if dice >> 16 & 3 > 0 {
                 cluster.receive(from, to, message);
             }
