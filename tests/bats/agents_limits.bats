@@ -147,7 +147,7 @@ begin_full() {
     ctl explain secret
 }
 
-@test "a client that writes before it reads does not hang when its member stops" {
+@test "a client that writes before it reads does not hang when its member is gone" {
     begin
     head -c 1000000 /dev/zero | tr '\0' x | ctl put long -
     cat >client.py <<'END'
@@ -167,7 +167,7 @@ END
     mkfifo stopped
     background python3 client.py "$DISTDB_RUNTIME_DIR/web1/control.sock" >said
     eventually grep -q answered said
-    stop_node node1
+    kill_node node1
     : >stopped
     eventually grep -qF '{"id":1' said
     grep -q refused said
