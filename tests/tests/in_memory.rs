@@ -12,6 +12,7 @@ pub(super) use thin_link::ThinLink;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use common::causal::message::Message as Causal;
 use common::cluster::hello::{Hello, HelloError, Purpose, Relation};
 use common::cluster::members::Member;
 use common::cluster::survey::{Response, Survey};
@@ -19,7 +20,7 @@ use common::config::{Policy, Seating};
 use common::identity::{ClusterId, NodeId};
 use common::invitation::{Ticket, Verifier};
 use common::modes::Mode;
-use common::node::{Input, Node, Snapshot, Submitted, Task};
+use common::node::{Input, Message, Node, Snapshot, Submitted, Task};
 use common::ops::reply::Reply;
 use common::ops::request::{Call, Request};
 use common::ops::trust::Invite;
@@ -68,6 +69,8 @@ pub(super) struct Fleet {
     /// The running syncs, and when they end.
     syncing: BTreeMap<usize, (Group, Time)>,
     pub(super) snapshots_sent: usize,
+    /// How many causal writes were sent by another node than their writer.
+    pub(super) writes_relayed: usize,
     /// Whether `SHOW_EVENTS` is set.
     shows_events: bool,
     setup: Setup,
@@ -134,6 +137,7 @@ impl Fleet {
             starting: BTreeSet::new(),
             syncing: BTreeMap::new(),
             snapshots_sent: 0,
+            writes_relayed: 0,
             shows_events: std::env::var_os("SHOW_EVENTS").is_some(),
             setup,
             policies: BTreeMap::new(),
@@ -479,6 +483,9 @@ impl Fleet {
             self.show_events(machine, &outbox);
         }
         for envelope in outbox.messages {
+            if let Message::Causal(Causal::Writes { writes, .. }) = &envelope.message {
+                self.writes_relayed += writes.iter().filter(|it| it.dot.node != from).count();
+            }
             for peer in envelope.to.as_slice() {
                 let to = self.reach(machine, *peer);
                 if let Some(to) = to.filter(|to| self.links.contains(&(machine, *to))) {

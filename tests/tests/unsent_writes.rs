@@ -5,11 +5,14 @@
 //!   [`NOTICED_BEATS`], `health` fails on every member, and none removes the site.
 //! - After the writes end, all members get them, and `health` succeeds again.
 //! - In broadcast mode, `health` fails on the site while such a write is under way.
+//! - The others relay no writes to the site only because its heartbeats are late.
+//! - After both sides of a partition have written broadcast keys, their merges end.
 //!
 //! `TEST_SEEDS=200 cargo test -p tests --test all unsent_writes::` plays more seeds.
 
 #![expect(clippy::print_stdout, reason = "a test that fails shows its seed")]
 
+use std::fmt::Display;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -78,16 +81,16 @@ fn a_state_transfer_hides_no_backlog() {
 
 #[test]
 fn a_writer_of_broadcast_keys_is_unhealthy_while_its_backlog_is_old() {
-    const WRITE_BEATS: u64 = 100;
+    const WRITE_BEATS: usize = 100;
     for mut run in tests::seeds(SEEDS).map(|seed| Site::new(seed, Mode::Broadcast)) {
         let value_bytes = 4_000 + run.fleet.dice.below(4_000);
         run.fleet.thin_link = Some(ThinLink::from(run.site, 1_000));
         for number in 0..WRITE_BEATS {
-            run.put(number, value_bytes);
+            run.put(run.site, number, value_bytes);
             run.fleet.run(1);
         }
         let mut beats = 0;
-        while !run.has_arrived(WRITE_BEATS - 1) {
+        while !run.has(0, key(run.site, WRITE_BEATS - 1)) {
             assert!(
                 !run.health(run.site).ok,
                 "health succeeds {beats} heartbeats after the writes"
@@ -99,6 +102,49 @@ fn a_writer_of_broadcast_keys_is_unhealthy_while_its_backlog_is_old() {
         assert!(beats > NOTICED_BEATS);
         run.fleet.run(NOTICED_BEATS);
         assert!((0..=run.site).all(|machine| run.health(machine).ok));
+    }
+}
+
+/// The heartbeats arrive in bursts, between the long messages of the site's backlog.
+#[test]
+fn late_heartbeats_cause_no_relays() {
+    for mut run in tests::seeds(SEEDS).map(|seed| Site::new(seed, Mode::Causal)) {
+        run.fleet.thin_link = Some(ThinLink::both_ways(run.site, 5_000));
+        let pause_beats = 5 + run.fleet.dice.below(10);
+        for beat in 0..100 {
+            if beat % pause_beats == 0 {
+                run.put(run.site, beat, 6_000 * pause_beats);
+            }
+            run.put(0, beat, 1_000);
+            run.fleet.settle();
+            run.fleet.run(1);
+        }
+        assert_eq!(run.fleet.writes_relayed, 0, "writes that were under way were relayed");
+    }
+}
+
+/// A request that waited behind chunks would be repeated, and each repetition adds a chunk.
+#[test]
+fn both_ends_of_a_thin_link_merge_each_others_broadcast_keys() {
+    const VALUE_BYTES: usize = 10_000;
+    for mut run in tests::seeds(SEEDS).map(|seed| Site::new(seed, Mode::Broadcast)) {
+        let keys = 50 + run.fleet.dice.below(100);
+        run.set_offline(true);
+        for number in 0..keys {
+            run.put(0, number, VALUE_BYTES);
+            run.put(run.site, number, VALUE_BYTES);
+        }
+        run.fleet.run(10);
+        let bytes_per_beat = run.fleet.dice.pick(&[6_000, 25_000]);
+        run.fleet.thin_link = Some(ThinLink::both_ways(run.site, bytes_per_beat));
+        run.set_offline(false);
+        let copy_beats = 2 * keys * VALUE_BYTES / bytes_per_beat;
+        run.fleet.run(2 * copy_beats);
+        for machine in 0..=run.site {
+            assert!(run.health(machine).ok, "n{machine} has not finished its merges");
+            assert!(run.has(machine, key(0, keys - 1)));
+            assert!(run.has(machine, key(run.site, keys - 1)));
+        }
     }
 }
 
@@ -129,21 +175,21 @@ impl Site {
 
     fn write(&mut self, value_bytes: usize, puts: usize, puts_per_beat: usize) {
         for put in 1..=puts {
-            self.put(self.writes_at(self.site), value_bytes);
+            self.put(self.site, self.writes_at(self.site), value_bytes);
             if put % puts_per_beat == 0 {
                 self.beat();
             }
         }
     }
 
-    fn put(&mut self, number: u64, value_bytes: usize) {
+    fn put(&mut self, writer: usize, number: impl Display, value_bytes: usize) {
         let value = Value::try_from(vec![b'v'; value_bytes]).expect("it is short enough");
-        self.fleet.ask(self.site, Request::put(key(number), value));
-        assert!(self.fleet.reply.is_some(), "the site refuses a write");
+        self.fleet.ask(writer, Request::put(key(writer, number), value));
+        assert!(self.fleet.reply.is_some(), "n{writer} refuses a write");
     }
 
-    fn has_arrived(&mut self, number: u64) -> bool {
-        self.fleet.ask(0, Request::get(key(number), None));
+    fn has(&mut self, machine: usize, key: Key) -> bool {
+        self.fleet.ask(machine, Request::get(key, None));
         matches!(&self.fleet.reply, Some(Reply::Get(it)) if it.found)
     }
 
@@ -193,6 +239,6 @@ impl Site {
     }
 }
 
-fn key(number: u64) -> Key {
-    Key::try_from(format!("site/{number}").as_str()).expect("a key")
+fn key(writer: usize, number: impl Display) -> Key {
+    Key::try_from(format!("site/{writer}/{number}").as_str()).expect("a key")
 }

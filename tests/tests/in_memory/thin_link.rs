@@ -1,7 +1,8 @@
-//! The link to or from one machine, if its bandwidth is limited.
+//! The link of one machine, if its bandwidth is limited.
 
 use std::collections::{BTreeMap, VecDeque};
 
+use common::broadcast::message::Message as Broadcast;
 use common::causal::message::Message as Causal;
 use common::node::Message;
 
@@ -23,6 +24,7 @@ enum Lane {
     Messages,
     /// As in the daemon, acknowledgements are not in it.
     Causal,
+    /// As in the daemon, requests for chunks are not in it.
     Broadcast,
     Snapshot,
 }
@@ -30,18 +32,25 @@ enum Lane {
 impl Lane {
     fn of(message: &Message) -> Self {
         match message {
-            Message::Causal(Causal::Ack(_)) | Message::Raft(_) | Message::Probe(_) => {
-                Self::Messages
-            }
+            Message::Broadcast(Broadcast::SyncRequest { .. })
+            | Message::Causal(Causal::Ack(_))
+            | Message::Raft(_)
+            | Message::Probe(_) => Self::Messages,
             Message::Causal(_) => Self::Causal,
             Message::Broadcast(_) => Self::Broadcast,
         }
     }
 }
 
+enum ThinDirection {
+    Incoming,
+    Outgoing,
+    Both,
+}
+
 pub(crate) struct ThinLink {
     machine: usize,
-    is_outgoing: bool,
+    direction: ThinDirection,
     /// For each receiver.
     pub(crate) bytes_per_beat: usize,
     /// What is under way, with its remaining bytes.
@@ -50,15 +59,24 @@ pub(crate) struct ThinLink {
 
 impl ThinLink {
     pub(crate) fn to(machine: usize, bytes_per_beat: usize) -> Self {
-        Self { machine, is_outgoing: false, bytes_per_beat, lanes: BTreeMap::new() }
+        let direction = ThinDirection::Incoming;
+        Self { machine, direction, bytes_per_beat, lanes: BTreeMap::new() }
     }
 
     pub(crate) fn from(machine: usize, bytes_per_beat: usize) -> Self {
-        Self { is_outgoing: true, ..Self::to(machine, bytes_per_beat) }
+        Self { direction: ThinDirection::Outgoing, ..Self::to(machine, bytes_per_beat) }
+    }
+
+    pub(crate) fn both_ways(machine: usize, bytes_per_beat: usize) -> Self {
+        Self { direction: ThinDirection::Both, ..Self::to(machine, bytes_per_beat) }
     }
 
     pub(super) fn carries(&self, (from, to): Route) -> bool {
-        self.machine == if self.is_outgoing { from } else { to }
+        match self.direction {
+            ThinDirection::Incoming => to == self.machine,
+            ThinDirection::Outgoing => from == self.machine,
+            ThinDirection::Both => to == self.machine || from == self.machine,
+        }
     }
 
     /// The size of a message that has to wait.
