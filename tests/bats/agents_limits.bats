@@ -172,3 +172,28 @@ END
     eventually grep -qF '{"id":1' said
     grep -q refused said
 }
+
+@test "a client that is blocked in a write gets its answers when its member stops" {
+    begin
+    head -c 1000000 /dev/zero | tr '\0' x | ctl put long -
+    cat >client.py <<'END'
+import json, select, socket, sys
+client = socket.socket(socket.AF_UNIX)
+client.connect(sys.argv[1])
+client.sendall(b'{"id":1,"op":"get","key":"long"}\n' * 8)
+client.recv(1, socket.MSG_PEEK)
+while select.select([], [client], [], 1)[1]:
+    client.sendall(b'{"op":"live"}'.ljust(9_999) + b"\n")
+print("blocked", flush=True)
+try:
+    client.sendall(b" " * 500_000)
+except BrokenPipeError:
+    pass
+print(len(json.loads(client.makefile().readline())["result"]["value"]))
+END
+    background python3 client.py "$DISTDB_RUNTIME_DIR/web1/control.sock" >said
+    eventually grep -q blocked said
+    kill -TERM "${pids[node1]}"
+    wait "$helper"
+    grep -qx 1000000 said
+}
