@@ -4,9 +4,12 @@
 # the outcomes of the same situations.
 
 load ../bats/common
+load ../bats/agents
+load ../bats/jobs
 load ../bats/causal
 load ../bats/locks
 load ../bats/etcd
+load ../bats/large_changes
 
 # Runs a command, prints its time, and fails if that is more than so many milliseconds.
 within() {
@@ -131,4 +134,9 @@ store_keys() {
     kill -STOP "${pids[node1]}"
     within 2100 end_of "$helper"
     [ "$code" = 6 ]
+}
+
+@test "a change of 10,000 keys causes no election at the default timeout" {
+    start_cluster 3
+    change_many_keys
 }
