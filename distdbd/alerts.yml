@@ -8,7 +8,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer. See systemctl status 'distdbd@*'."
+          summary: "{{ $labels.instance }} does not answer. See systemctl status --all 'distdbd@*'."
 
       - alert: DistdbNoLeader
         expr: distdb_has_leader == 0

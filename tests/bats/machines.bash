@@ -90,6 +90,11 @@ useradd() {
     mkdir -p "$DESTDIR/home/${*: -1}"
 }
 
+# Only checks that the package creates this user.
+userdel() {
+    grep -q "^u $1 " "$root/distdbd/systemd/distdb.sysusers"
+}
+
 hostname() {
     echo "$machine_address "
 }
