@@ -106,6 +106,22 @@ files_of() {
     refute grep NFS node1.log
 }
 
+# A write that waits for the replay uses up its time, and then has an unknown outcome.
+@test "a node creates its socket only after it has replayed its log" {
+    local mode=raft
+    strace -o /dev/null true || skip 'it needs strace'
+    start_single
+    ctl put name alice
+    kill_node node1
+    background strace -y -o calls -e trace=read,bind "$bin/distdbd" --node node1 \
+        --listen 127.0.0.1:0 --data-dir "$dir/data-node1" --mode "$mode" 2>>node1.log
+    eventually answers node1
+    eventually grep -q AF_UNIX calls
+    grep -q 'read.*/data-node1/.*wal' calls
+    sed -n '/AF_UNIX/,$p' calls >later
+    refute grep 'read.*/data-node1/.*wal' later
+}
+
 @test "under systemd, a file that the unit hides gets a hint" {
     unset NOTIFY_SOCKET
     for flag in --restore --secret-file --join-file; do
