@@ -88,7 +88,9 @@ use crate::process::{DaemonError, SystemdNotifier};
 use crate::startup::recover::RecoverArgs;
 use crate::startup::{OpenedDataDir, check_config, restore};
 
-/// Returns memory to the system after clients have disconnected.
+/// Returns memory to the system after clients have disconnected. That can stall the disk of a
+/// virtual machine. `MIMALLOC_PURGE_DELAY=-1` avoids the stall, but is not the default, because the
+/// daemon then keeps all memory that it has ever used.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -219,7 +221,9 @@ fn run(args: &DaemonArgs) -> Result<(), DaemonError> {
         let peer_port = PeerPort::open(args, identity, &socket_dir.path, monitor).await;
         let peer_port = peer_port.map_err(DaemonError::at_start)?;
         let scrapes = metrics_port::listen(args.metrics).await.map_err(DaemonError::at_start)?;
-        serve(args, start, seeds, peer_port, scrapes, (socket_dir, access), descriptors).await
+        // The control socket comes last, so that a client that finds it gets answers.
+        let socket = ControlSocket::bind(socket_dir, access).map_err(DaemonError::at_start)?;
+        serve(args, start, seeds, peer_port, scrapes, socket, descriptors).await
     });
     // Do not wait for a snapshot that is being written or sent.
     runtime.shutdown_background();
@@ -280,15 +284,13 @@ async fn serve(
     seeds: JoinSeeds,
     peer_port: PeerPort,
     scrapes: Option<TcpListener>,
-    (socket_dir, access): (SocketDir, SocketPermissions),
+    (socket, listener): (ControlSocket, ControlListener),
     descriptors: DescriptorLimits,
 ) -> Result<(), DaemonError> {
     let signals = listen_for_signals()?;
     let disk_bytes = storage.disk().total_bytes();
-    let mut node = startup::core(args, found, &storage, &keyring, disk_bytes, peer_port.address)?;
-    // After the replay: a client whose write waited for it would time out with an unknown outcome.
-    let bound = ControlSocket::bind(socket_dir, access);
-    let (socket, listener) = bound.map_err(DaemonError::at_start)?;
+    let replay = || startup::core(args, found, &storage, &keyring, disk_bytes, peer_port.address);
+    let mut node = socket.marked_as_starting(replay)?;
     let event_sink = open_event_sink(args, &mut node)?;
     let faults = FaultInjector::new(args.enable_faults);
     let (view, view_receiver) = watch::channel(PeerLinkClusterView::of(&node, &keyring.used));

@@ -106,19 +106,33 @@ files_of() {
     refute grep NFS node1.log
 }
 
-# A write that waits for the replay uses up its time, and then has an unknown outcome.
-@test "a node creates its socket only after it has replayed its log" {
-    local mode=raft
+# A write that waited in the socket would use up its time, and then have an unknown outcome.
+@test "while a node replays its log, a write is held back, and other commands wait" {
+    local mode=raft daemon waiting=() pid
     strace -o /dev/null true || skip 'it needs strace'
     start_single
-    ctl put name alice
+    ctl put app/PORT 80
     kill_node node1
-    background strace -y -o calls -e trace=read,bind "$bin/distdbd" --node node1 \
-        --listen 127.0.0.1:0 --data-dir "$dir/data-node1" --mode "$mode" 2>>node1.log
-    eventually answers node1
-    eventually grep -q AF_UNIX calls
-    grep -q 'read.*/data-node1/.*wal' calls
-    sed -n '/AF_UNIX/,$p' calls >later
+    # The daemon stops as soon as it has marked its socket.
+    background strace -D -y -o calls -e trace=read,linkat,/^unlink -e inject=linkat:signal=STOP:when=1 \
+        "$bin/distdbd" --node node1 --listen 127.0.0.1:0 --data-dir "$dir/data-node1" --mode "$mode" 2>>node1.log
+    daemon=$helper
+    eventually grep -qs 'stopped by SIGSTOP' calls
+    background ctl --timeout 60s exec app/ -- printenv PORT >port
+    waiting+=("$helper")
+    background ctl --timeout 60s put patient yes
+    waiting+=("$helper")
+    run ctl --timeout 300ms put hasty yes
+    [ "$status" = 69 ]
+    [[ $output == *'is still replaying its log'* ]]
+    kill -CONT "$daemon"
+    for pid in "${waiting[@]}"; do wait "$pid"; done
+    [ "$(cat port) $(ctl get patient)" = '80 yes' ]
+    run ctl get hasty
+    [ "$status" = 1 ]
+    # The mark has lasted for the whole replay.
+    sed -n '/^linkat/,/^unlink.*control.starting/p' calls | grep 'read.*/data-node1/.*wal'
+    sed '1,/^linkat/d' calls | sed '1,/^unlink.*control.starting/d' >later
     refute grep 'read.*/data-node1/.*wal' later
 }
 

@@ -171,6 +171,29 @@ async fn concurrent_writes_on_one_connection_count_once_through_a_failover() -> 
 }
 
 #[tokio::test]
+async fn only_the_mark_of_its_own_socket_holds_a_write_back() -> Result<(), Error> {
+    let mut cluster = LocalCluster::start(1, Mode::Raft);
+    let patient = Async::connect(config(&cluster, 0)).await?;
+    patient.put("k", "old").await?;
+    let hasty = config(&cluster, 0).timeout(scaled(Duration::from_millis(500)));
+    let mark = cluster.socket(0).with_extension("starting");
+    std::fs::hard_link(cluster.socket(0), &mark).expect("it is linked");
+    let blocking = Client::connect(hasty.clone())?.put("k", "new");
+    for outcome in [blocking, Async::connect(hasty).await?.put("k", "new").await] {
+        let error = outcome.expect_err("it is held back");
+        assert_eq!((error.code(), error.applied()), (Some(ErrorCode::NotReady), Applied::No));
+    }
+    assert_eq!(patient.get("k").await?.expect("it was put").text(), Some("old"));
+    // A daemon of an earlier release would leave the mark of one that has crashed.
+    let left = mark.with_extension("left");
+    std::fs::rename(&mark, &left).expect("it is moved");
+    cluster.kill(0);
+    cluster.restart(0);
+    std::fs::rename(&left, &mark).expect("it is moved");
+    patient.put("k", "new").await.map(drop)
+}
+
+#[tokio::test]
 async fn a_dropped_claim_is_withdrawn_and_a_revoked_lock_is_reported() -> Result<(), Error> {
     let cluster = LocalCluster::start(1, Mode::Raft);
     let client = Async::connect(config(&cluster, 0)).await?;

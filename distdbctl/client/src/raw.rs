@@ -21,6 +21,8 @@ pub use link::{Link, Transport};
 pub(crate) use link::{open_any, pauses};
 pub use pipeline_writer::PipelinedRequestWriter;
 pub use reply_counting::{CountedReplies, CountedWatchLines, ReplyCountingConnection};
+#[cfg(feature = "tokio")]
+pub(crate) use socket::check_may_send;
 pub use socket::{SocketOpenError, open};
 
 use distdb_protocol::client::retry::RequestIds;

@@ -138,6 +138,19 @@ impl ControlSocket {
         Ok((socket, ControlListener { current, successors }))
     }
 
+    /// Runs `replay`, during which no request is read, and tells clients to hold their writes back.
+    /// The mark is a hard link, so one that a crash has left says nothing about a later socket.
+    pub(crate) fn marked_as_starting<T>(&self, replay: impl FnOnce() -> T) -> T {
+        let path = self.directory.path.join(NAME);
+        let mark = path.with_extension("starting");
+        // Without a mark, a write waits in the socket, and may end with an unknown outcome.
+        let _ = fs::remove_file(&mark);
+        let _ = fs::hard_link(&path, &mark);
+        let replayed = replay();
+        let _ = fs::remove_file(&mark);
+        replayed
+    }
+
     /// Creates the file and its directory again, if they are gone. It checks only now and then.
     pub(crate) fn restore_if_deleted(&mut self) {
         if self.file.is_none() || self.checked.elapsed() < CHECK_INTERVAL {

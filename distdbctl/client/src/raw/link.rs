@@ -20,6 +20,7 @@ use serde::de::DeserializeOwned;
 use crate::raw::clock::{Clock, Deadline};
 use crate::raw::connection::{Channel, ReceiveError};
 use crate::raw::request_ids;
+use crate::raw::socket::check_may_send;
 
 /// After waiting this long for a daemon, the transport is notified: the name may be wrong.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -159,7 +160,9 @@ impl<T: Transport> Link<T> {
         let clock = Clock::Monotonic;
         // The daemon may have restarted since the last request.
         self.channel.take_if(|channel| channel.receive_ready().is_err());
-        self.connect(attempts.awaits(), Deadline { node: clock.instant(attempts.deadline()) })?;
+        let deadline = Deadline { node: clock.instant(attempts.deadline()) };
+        let channel = self.connect(attempts.awaits(), deadline)?;
+        check_may_send(channel.connection().path(), &attempts.call().request)?;
         let (call, due) = attempts.next_call(clock.now(), None);
         self.ask_once(call, Deadline { node: clock.instant(due) })
     }

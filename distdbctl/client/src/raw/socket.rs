@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use distdb_protocol::client::{Error, ErrorKind};
 use distdb_protocol::ops::failure::{Applied, ErrorCode};
+use distdb_protocol::ops::request::Request;
 use nix::errno::Errno;
 use nix::sys::socket::{
     AddressFamily, SockFlag, SockType, UnixAddr, connect, getsockopt, setsockopt, socket, sockopt,
@@ -65,6 +66,23 @@ pub fn open(
     let is_named =
         [&name, &uid.to_string()].iter().any(|it| *it == daemon_user.unwrap_or("distdb"));
     if is_named { Ok(stream) } else { Err(SocketOpenError::Stranger(name)) }
+}
+
+/// Fails for a write while the daemon replays its log. The write would use up its time in the
+/// socket, and end with an unknown outcome. Other requests lose nothing by waiting there.
+pub(crate) fn check_may_send(path: &Path, request: &Request) -> Result<(), Error> {
+    if !request.is_write() || !is_starting(path) {
+        return Ok(());
+    }
+    let message = format!("the node at {} is still replaying its log", path.display());
+    Err(Error::new(ErrorKind::Node(ErrorCode::NotReady), message))
+}
+
+/// For that time, the daemon gives its socket a second name.
+fn is_starting(path: &Path) -> bool {
+    let file_id = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+    let mark = file_id(&path.with_extension("starting"));
+    mark.is_some() && mark == file_id(path)
 }
 
 /// A listener whose queue is full lets a client wait without end, were it not for the send

@@ -131,6 +131,7 @@ impl ConnectionPool {
         attempts: &mut Attempts,
         policy: Policy,
     ) -> Result<Vec<u8>, Error> {
+        raw::check_may_send(&self.config.sockets()[at], &attempts.call().request)?;
         let id = connection.next_id();
         let now = Clock::Monotonic.now();
         let (call, due) = attempts.next_call(now, Some(Id::Unsigned(id)));
