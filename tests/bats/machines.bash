@@ -95,6 +95,11 @@ userdel() {
     grep -q "^u $1 " "$root/distdbd/systemd/distdb.sysusers"
 }
 
+# The machine of the test may have that group, and must keep it.
+groupdel() {
+    userdel "$1"
+}
+
 hostname() {
     echo "$machine_address "
 }
