@@ -155,7 +155,7 @@ impl World {
             self.callers.recorded.push(RecordedCall {
                 caller,
                 operation,
-                tag: None,
+                tags: Vec::new(),
                 invoked,
                 outcome: CallOutcome::Nothing,
             });
@@ -179,7 +179,9 @@ impl World {
         }
         if let (Some(tag), Some(attempts)) = (&call.tag, &mut open.attempts) {
             if let Some(recorded) = &open.recorded {
-                self.callers.recorded[*recorded].tag = Tag::of(tag);
+                let tags = &mut self.callers.recorded[*recorded].tags;
+                tags.extend(Tag::of(tag));
+                tags.dedup();
             }
             let other = self.draw_machine();
             if self.dice.chance(0.1) && begun(&self.machines[other]) {

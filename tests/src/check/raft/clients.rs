@@ -30,8 +30,8 @@ pub struct RecordedCall {
     pub caller: usize,
     /// What.
     pub operation: ClientOperation,
-    /// Under which tag, if it has one.
-    pub tag: Option<Tag>,
+    /// The tags of its attempts, if it has any. A client takes a new one after a sure failure.
+    pub tags: Vec<Tag>,
     /// When, for the first time.
     pub invoked: Duration,
     /// What came of it.
@@ -117,23 +117,28 @@ struct TimedRevision {
     is_write: bool,
 }
 
+/// Whether the call, or an attempt that its client has replaced, was applied after all.
+fn has_effect_despite_failure(ledger: &CommittedLedger, call: &RecordedCall) -> bool {
+    // A claim whose time is up is given back.
+    if matches!(call.operation, ClientOperation::Claim) {
+        return false;
+    }
+    let has_failed = matches!(call.outcome, CallOutcome::Failure);
+    let has_put =
+        matches!(&call.operation, ClientOperation::Put { value, .. } if ledger.has_put(value));
+    let mut failed_tags = call.tags.iter().rev().skip(usize::from(!has_failed));
+    has_failed && has_put || failed_tags.any(|tag| ledger.has_executed(*tag))
+}
+
 pub(super) fn judge(ledger: &CommittedLedger, recorded: &[RecordedCall]) -> Result<(), String> {
     let mut stamped = Vec::new();
     let mut stale: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for one in recorded {
+        if has_effect_despite_failure(ledger, one) {
+            return Err(format!("it failed surely, and took effect: {one:?}"));
+        }
         match &one.outcome {
-            CallOutcome::Nothing => {}
-            CallOutcome::Failure => {
-                let has_put = matches!(
-                    &one.operation,
-                    ClientOperation::Put { value, .. } if ledger.has_put(value)
-                );
-                // A claim whose time is up is given back.
-                let tag = one.tag.filter(|_| !matches!(one.operation, ClientOperation::Claim));
-                if has_put || tag.is_some_and(|tag| ledger.has_executed(tag)) {
-                    return Err(format!("it failed surely, and took effect: {one:?}"));
-                }
-            }
+            CallOutcome::Nothing | CallOutcome::Failure => {}
             CallOutcome::Reply { returned, server, revision, reply } => {
                 let told = position_of(ledger, &one.operation, *revision, reply);
                 let (revision, is_write) = told.map_err(|what| format!("{what}: {one:?}"))?;
