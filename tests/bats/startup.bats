@@ -122,9 +122,11 @@ files_of() {
     waiting+=("$helper")
     background ctl --timeout 60s put patient yes
     waiting+=("$helper")
-    run ctl --timeout 300ms put hasty yes
+    run strace -f -o connects -e trace=connect "$bin/distdbctl" --node node1 --timeout 1s put hasty yes
     [ "$status" = 69 ]
     [[ $output == *'is still replaying its log'* ]]
+    # Closed connections would fill the listen queue, and then count against their user's limit.
+    [ "$(grep -c control.sock connects)" = 1 ]
     kill -CONT "$daemon"
     for pid in "${waiting[@]}"; do wait "$pid"; done
     [ "$(cat port) $(ctl get patient)" = '80 yes' ]

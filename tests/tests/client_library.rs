@@ -183,7 +183,14 @@ async fn only_the_mark_of_its_own_socket_holds_a_write_back() -> Result<(), Erro
         let error = outcome.expect_err("it is held back");
         assert_eq!((error.code(), error.applied()), (Some(ErrorCode::NotReady), Applied::No));
     }
-    assert_eq!(patient.get("k").await?.expect("it was put").text(), Some("old"));
+    let (held, seen) = tokio::join!(biased; patient.put("k", "held"), async {
+        let seen = patient.get("k").await;
+        std::fs::remove_file(&mark).expect("it is removed");
+        seen
+    });
+    held?;
+    assert_eq!(seen?.expect("it was put").text(), Some("old"));
+    std::fs::hard_link(cluster.socket(0), &mark).expect("it is linked");
     // A daemon of an earlier release would leave the mark of one that has crashed.
     let left = mark.with_extension("left");
     std::fs::rename(&mark, &left).expect("it is moved");

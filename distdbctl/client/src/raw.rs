@@ -22,7 +22,7 @@ pub(crate) use link::{open_any, pauses};
 pub use pipeline_writer::PipelinedRequestWriter;
 pub use reply_counting::{CountedReplies, CountedWatchLines, ReplyCountingConnection};
 #[cfg(feature = "tokio")]
-pub(crate) use socket::check_may_send;
+pub(crate) use socket::pause_before_sending;
 pub use socket::{SocketOpenError, open};
 
 use distdb_protocol::client::retry::RequestIds;

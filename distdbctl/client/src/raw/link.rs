@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use crate::raw::clock::{Clock, Deadline};
 use crate::raw::connection::{Channel, ReceiveError};
 use crate::raw::request_ids;
-use crate::raw::socket::check_may_send;
+use crate::raw::socket::pause_before_sending;
 
 /// After waiting this long for a daemon, the transport is notified: the name may be wrong.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -140,11 +140,7 @@ impl<T: Transport> Link<T> {
                 Step::Continue => {}
                 Step::Retry(pause) => {
                     self.leave();
-                    if self.policy.is_lasting {
-                        std::thread::sleep(pause); // A lock is released, whatever is pressed.
-                    } else {
-                        self.transport.pause(pause).map_err(|error| attempts.conclusion(error))?;
-                    }
+                    self.pause(pause).map_err(|error| attempts.conclusion(error))?;
                 }
                 Step::Failed(error) => {
                     if !is_about_data(&error) {
@@ -156,13 +152,26 @@ impl<T: Transport> Link<T> {
         }
     }
 
+    fn pause(&self, duration: Duration) -> Result<(), Error> {
+        if self.policy.is_lasting {
+            std::thread::sleep(duration); // A lock is released, whatever is pressed.
+            return Ok(());
+        }
+        self.transport.pause(duration)
+    }
+
     fn exchange(&mut self, attempts: &mut Attempts) -> Result<Vec<u8>, Error> {
         let clock = Clock::Monotonic;
-        // The daemon may have restarted since the last request.
-        self.channel.take_if(|channel| channel.receive_ready().is_err());
         let deadline = Deadline { node: clock.instant(attempts.deadline()) };
-        let channel = self.connect(attempts.awaits(), deadline)?;
-        check_may_send(channel.connection().path(), &attempts.call().request)?;
+        loop {
+            // The daemon may have restarted since the last request, or during the pause.
+            self.channel.take_if(|channel| channel.receive_ready().is_err());
+            let path = self.connect(attempts.awaits(), deadline)?.connection().path().to_owned();
+            match pause_before_sending(&attempts.call().request, &path, &self.sockets, deadline)? {
+                Some(pause) => self.pause(pause)?,
+                None => break,
+            }
+        }
         let (call, due) = attempts.next_call(clock.now(), None);
         self.ask_once(call, Deadline { node: clock.instant(due) })
     }

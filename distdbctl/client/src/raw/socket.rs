@@ -3,7 +3,7 @@
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use distdb_protocol::client::{Error, ErrorKind};
@@ -16,7 +16,11 @@ use nix::sys::socket::{
 use nix::sys::time::TimeVal;
 use nix::unistd::{Uid, User, geteuid};
 
+use crate::raw::clock::Deadline;
 use crate::raw::discovery::SOCKET;
+
+/// How often a client looks whether a replay has ended.
+const REPLAY_POLL: Duration = Duration::from_millis(20);
 
 /// Why there is no connection.
 #[derive(Debug)]
@@ -68,14 +72,28 @@ pub fn open(
     if is_named { Ok(stream) } else { Err(SocketOpenError::Stranger(name)) }
 }
 
-/// Fails for a write while the daemon replays its log. The write would use up its time in the
-/// socket, and end with an unknown outcome. Other requests lose nothing by waiting there.
-pub(crate) fn check_may_send(path: &Path, request: &Request) -> Result<(), Error> {
+/// Holds a write back while the daemon at `path` replays its log. The write would use up its time
+/// in the socket, and end with an unknown outcome. Other requests lose nothing by waiting there.
+///
+/// Returns the pause after which to ask again, or `None` if the request may be sent. The caller
+/// keeps its connection meanwhile: closed ones would fill the daemon's listen queue. Fails if the
+/// time is up, or if another of the `sockets` may take the write.
+pub(crate) fn pause_before_sending(
+    request: &Request,
+    path: &Path,
+    sockets: &[PathBuf],
+    deadline: Deadline,
+) -> Result<Option<Duration>, Error> {
     if !request.is_write() || !is_starting(path) {
-        return Ok(());
+        return Ok(None);
+    }
+    let has_other = sockets.iter().any(|it| it != path && it.exists() && !is_starting(it));
+    if !has_other && REPLAY_POLL < deadline.remaining() {
+        return Ok(Some(REPLAY_POLL));
     }
     let message = format!("the node at {} is still replaying its log", path.display());
-    Err(Error::new(ErrorKind::Node(ErrorCode::NotReady), message))
+    let error = Error::new(ErrorKind::Node(ErrorCode::NotReady), message);
+    Err(error.with_hint("try again, or allow a longer timeout"))
 }
 
 /// For that time, the daemon gives its socket a second name.

@@ -131,7 +131,15 @@ impl ConnectionPool {
         attempts: &mut Attempts,
         policy: Policy,
     ) -> Result<Vec<u8>, Error> {
-        raw::check_may_send(&self.config.sockets()[at], &attempts.call().request)?;
+        let sockets = self.config.sockets();
+        let request = &attempts.call().request;
+        let deadline = Deadline { node: Clock::Monotonic.instant(attempts.deadline()) };
+        while connection.is_open()
+            && let Some(pause) =
+                raw::pause_before_sending(request, &sockets[at], sockets, deadline)?
+        {
+            tokio::time::sleep(pause).await;
+        }
         let id = connection.next_id();
         let now = Clock::Monotonic.now();
         let (call, due) = attempts.next_call(now, Some(Id::Unsigned(id)));
