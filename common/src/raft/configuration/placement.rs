@@ -105,9 +105,31 @@ impl<'de> Visitor<'de> for ConfigVersionVisitor {
             let voting: BTreeMap<NodeId, VotingSettings> =
                 fields.next_element()?.ok_or_else(|| missing("voting"))?;
             for (node, settings) in voting {
-                placement.profiles.entry(node).or_default().voting = settings;
+                let profile =
+                    placement.profiles.get_mut(&node).ok_or_else(|| missing("profile"))?;
+                profile.voting = settings;
             }
         }
         Ok(ConfigVersionAndPlacement(version & !(HAS_PLACEMENT | HAS_VOTING), placement))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn voting_settings_are_refused_for_a_node_without_a_profile() {
+        let profiles = BTreeMap::from([(NodeId(1), Profile::default())]);
+        let placement = VoterPlacement { profiles, ..VoterPlacement::default() };
+        let settings = VotingSettings { is_observer: true, seat_after_ms: None };
+        let is_accepted_for = |node| {
+            let voting = BTreeMap::from([(node, settings)]);
+            let fields = (4 | HAS_PLACEMENT | HAS_VOTING, &placement, voting);
+            let bytes = postcard::to_stdvec(&fields).expect("it has no unsized part");
+            postcard::from_bytes::<ConfigVersionAndPlacement>(&bytes).is_ok()
+        };
+        assert!(is_accepted_for(NodeId(1)));
+        assert!(!is_accepted_for(NodeId(3)));
     }
 }
