@@ -254,7 +254,7 @@ EOF
 
 @test "Ctrl-C ends an import that waits for input" {
     mkfifo input
-    background eval 'exec "$bin/distdbctl" import <input'
+    background eval 'exec env --default-signal=INT "$bin/distdbctl" import <input'
     exec 7>input
     echo '{"key":"one","value":"1"}' >&7
     eventually ctl get one
