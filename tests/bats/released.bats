@@ -206,19 +206,30 @@ restore() {
     wait_for "$1" synced
 }
 
-# The unlogged leases are still unlogged.
+# Whether the log stays as it is while the given leases are renewed. A tick of the leader can fall in
+# between, but a logged lease writes every time.
 renews_without_a_write() {
-    local before lease
-    before=$(of "$1" status last_index)
-    for lease in $(<unlogged.leases); do ctl --node "$1" lease renew "$lease"; done
-    [ -s unlogged.leases ] && [ "$(of "$1" status last_index)" = "$before" ]
+    local node=$1 before lease
+    before=$(of "$node" status last_index) || return
+    for lease in "${@:2}"; do ctl --node "$node" lease renew "$lease" || return; done
+    [ "$(of "$node" status last_index)" = "$before" ]
+}
+
+keeps_leases_unlogged() {
+    local leases logged
+    mapfile -t leases <unlogged.leases
+    [ ${#leases[@]} -gt 0 ]
+    eventually renews_without_a_write "$1" "${leases[@]}"
+    logged=$(ctl --node "$1" lease list | cut -f 1 | grep -vxFf unlogged.leases | tail -n 1)
+    ctl --node "$1" lease renew "$logged"
+    refute renews_without_a_write "$1" "$logged"
 }
 
 restore_one_off() {
     ctl backup verify one-off.backup
     restore whole one-off.backup
     answers_as_recorded whole durable broadcast
-    [ "$version" -lt 3 ] || renews_without_a_write whole
+    [ "$version" -lt 3 ] || keeps_leases_unlogged whole
     [ "$version" -lt 4 ] || rollouts_go_on whole new
     works_off_the_queue whole
     # It is a new cluster.
