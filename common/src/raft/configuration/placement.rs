@@ -66,15 +66,18 @@ impl Serialize for ConfigVersionAndPlacement {
 
 impl<'de> Deserialize<'de> for ConfigVersionAndPlacement {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        if deserializer.is_human_readable() {
-            deserializer.deserialize_any(ConfigVersionVisitor)
+        let visitor = ConfigVersionVisitor { is_binary: !deserializer.is_human_readable() };
+        if visitor.is_binary {
+            deserializer.deserialize_tuple(3, visitor)
         } else {
-            deserializer.deserialize_tuple(3, ConfigVersionVisitor)
+            deserializer.deserialize_any(visitor)
         }
     }
 }
 
-struct ConfigVersionVisitor;
+struct ConfigVersionVisitor {
+    is_binary: bool,
+}
 
 impl<'de> Visitor<'de> for ConfigVersionVisitor {
     type Value = ConfigVersionAndPlacement;
@@ -105,9 +108,12 @@ impl<'de> Visitor<'de> for ConfigVersionVisitor {
             let voting: BTreeMap<NodeId, VotingSettings> =
                 fields.next_element()?.ok_or_else(|| missing("voting"))?;
             for (node, settings) in voting {
-                let profile =
-                    placement.profiles.get_mut(&node).ok_or_else(|| missing("profile"))?;
-                profile.voting = settings;
+                // JSON may omit a default profile. A binary message may not: it would grow when it
+                // is encoded again.
+                if self.is_binary && !placement.profiles.contains_key(&node) {
+                    return Err(missing("profile"));
+                }
+                placement.profiles.entry(node).or_default().voting = settings;
             }
         }
         Ok(ConfigVersionAndPlacement(version & !(HAS_PLACEMENT | HAS_VOTING), placement))
@@ -119,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn voting_settings_are_refused_for_a_node_without_a_profile() {
+    fn binary_voting_settings_are_refused_for_a_node_without_a_profile() {
         let profiles = BTreeMap::from([(NodeId(1), Profile::default())]);
         let placement = VoterPlacement { profiles, ..VoterPlacement::default() };
         let settings = VotingSettings { is_observer: true, seat_after_ms: None };
