@@ -24,8 +24,8 @@ PREBUILT =
 EMULATOR =
 # Files of shell tests at a time, beside half as many integration tests: they mostly wait.
 JOBS ?= $(shell echo $$((3 * $$(nproc))))
-# Of the simulator. With `dev`, it is the one that `make test` has built.
-PROFILE = release
+# The Cargo profile of the simulators and the trace checks. `dev` reuses the build of `make test`.
+PROFILE = sim
 
 # The compiler's allocator is jemalloc. With huge pages, it compiles about a tenth faster.
 export MALLOC_CONF ?= thp:always,metadata_thp:always
@@ -49,6 +49,10 @@ BUILD_DEV_PROGRAMS := $(WRAPPED) cargo build --locked --workspace --example coun
 BUILD_COMMON := $(BUILD_DEV_PROGRAMS) --benches
 BUILD_KIT := $(if $(filter dev,$(PROFILE)),$(BUILD_DEV),cargo build --locked --profile $(PROFILE) \
     -p tests --bin sim --bin traces) --quiet
+# Runs a simulator that is a test of the package $(1). With `dev`, `-p` would select other features
+# than those of `make test`, and compile the dependencies again.
+RUN_SIMULATOR = $(if $(filter dev,$(PROFILE)),$(WRAPPED) cargo test --workspace,cargo test -p $(1)) \
+    --locked --profile $(PROFILE)
 # What `cargo clippy -- -D warnings` sets. With it, `cargo doc` reuses the libraries that clippy has
 # checked; if it differs, they are only checked again.
 AS_CLIPPY := RUSTC_WORKSPACE_WRAPPER="$$(rustup which clippy-driver 2>/dev/null)" \
@@ -221,13 +225,13 @@ sim: ## run random histories in the simulator: SEEDS=200 from FIRST=1 on, or jus
 	"$(KIT)/sim" --lab $(LAB) $(DRAWN)
 
 sim-fleet: ## replace REPLACEMENTS=1000 machines of a simulated fleet of 9, under a writer
-	TEST_PART=all REPLACEMENTS=$(or $(REPLACEMENTS),1000) cargo test --locked --workspace --test all voters::replacements -- --nocapture
+	TEST_PART=all REPLACEMENTS=$(or $(REPLACEMENTS),1000) $(call RUN_SIMULATOR,tests) --test all voters::replacements -- --nocapture
 
 sim-operator: ## let an operator who trusts `health` stop machines and zones of SEEDS=200 simulated fleets
-	FIRST_SEED=$(FIRST) TEST_SEEDS=$(SEEDS) cargo test --locked --workspace --test all operator::writes_survive
+	FIRST_SEED=$(FIRST) TEST_SEEDS=$(SEEDS) $(call RUN_SIMULATOR,tests) --test all operator::writes_survive
 
 sim-rollout: ## run SEEDS=200 simulated fleets of `exec --rollout` through bad changes and faults
-	FIRST_SEED=$(FIRST) TEST_SEEDS=$(SEEDS) cargo test --locked --workspace --bin distdbctl rollouts_keep
+	FIRST_SEED=$(FIRST) TEST_SEEDS=$(SEEDS) $(call RUN_SIMULATOR,distdbctl) --bin distdbctl rollouts_keep
 
 trace-check: ## validate traces of real clusters, and of SEEDS=200 simulated ones, against the specifications of LAB=all
 	@[ -n "$${TLC:-}" ] || command -v tlc >/dev/null || .ci/tools java pip

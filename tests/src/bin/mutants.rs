@@ -282,7 +282,7 @@ impl MutantCheck {
                 test(tree, &["-p", "tests", "--test", "all"], &format!("{file}::{name}"))
             }
             Self::Live(flags) => {
-                cargo(tree, &["build", "--release", "-p", "distdbd", "-p", "distdbctl"])?;
+                cargo(tree, &["build", "--profile=sim", "-p", "distdbd", "-p", "distdbctl"])?;
                 let cluster = MutantCluster::start(tree)?;
                 for run in 1..=LIVE_RUNS_MAX {
                     let check = cluster.check(flags)?;
@@ -303,7 +303,7 @@ impl MutantCheck {
 
 /// Plays seeds until one violates the property. A bug may violate others in earlier seeds.
 fn simulate(tree: &Path, lab: &str, seeds: u64, property: &str) -> io::Result<MutantVerdict> {
-    cargo(tree, &["build", "--release", "-p", "tests", "--bin", "sim"])?;
+    cargo(tree, &["build", "--profile=sim", "-p", "tests", "--bin", "sim"])?;
     let mut played = 0;
     let mut other = None;
     while played < seeds
@@ -328,7 +328,7 @@ fn first_violation(
     first: u64,
     count: u64,
 ) -> io::Result<Option<(u64, String)>> {
-    let mut sim = Command::new(tree.join("../build/release/sim"));
+    let mut sim = Command::new(tree.join("../build/sim/sim"));
     sim.args(["--lab", lab, "--seed", &first.to_string(), "--seeds", &count.to_string()]);
     let output = sim.output()?;
     if output.status.success() {
@@ -360,8 +360,8 @@ fn test(tree: &Path, of: &[&str], name: &str) -> io::Result<MutantVerdict> {
 
 /// Whether TLC finds that traces of the tree are not what is specified.
 fn hold_traces(tree: &Path, lab: &str, seeds: u64) -> io::Result<MutantVerdict> {
-    cargo(tree, &["build", "--release", "-p", "tests", "--bin", "traces"])?;
-    let mut traces = Command::new(fs::canonicalize(tree.join("../build/release/traces"))?);
+    cargo(tree, &["build", "--profile=sim", "-p", "tests", "--bin", "traces"])?;
+    let mut traces = Command::new(fs::canonicalize(tree.join("../build/sim/traces"))?);
     traces.args(["--lab", lab, "--seeds", &seeds.to_string()]).current_dir(tree);
     // The tree has no TLC of its own.
     if let Ok(jar) = fs::canonicalize("target/tla/tla2tools.jar") {
@@ -404,12 +404,12 @@ impl MutantCluster {
     fn script(&self, what: &str) -> Command {
         let mut script = Command::new("tests/cluster.sh");
         script.arg(what).current_dir(&self.tree);
-        script.env("DISTDB_BIN", "../build/release").env("DISTDB_RUN", self.run.path());
+        script.env("DISTDB_BIN", "../build/sim").env("DISTDB_RUN", self.run.path());
         script
     }
 
     fn check(&self, flags: &str) -> io::Result<Output> {
-        let mut check = Command::new(self.tree.join("../build/release/distdbctl"));
+        let mut check = Command::new(self.tree.join("../build/sim/distdbctl"));
         check.env("DISTDB_RUNTIME_DIR", self.run.path()).arg("check");
         check.args(flags.split(' ')).output()
     }
@@ -429,8 +429,7 @@ fn command(tree: &Path, arguments: &[&str]) -> Command {
     command.env("TEST_PART", "all");
     // Each bug is in one file, and runs for seconds: it is built in ten, not in two minutes.
     command.env("CARGO_INCREMENTAL", "1");
-    let profile = [("LTO", "off"), ("OPT_LEVEL", "1"), ("CODEGEN_UNITS", "256")];
-    command.envs(profile.map(|(name, value)| (format!("CARGO_PROFILE_RELEASE_{name}"), value)));
+    command.env("CARGO_PROFILE_SIM_OPT_LEVEL", "1");
     command
 }
 
