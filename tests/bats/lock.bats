@@ -54,12 +54,11 @@ load locks
     [ "${lines[1]// /}" = "${lines[2]}" ]
 }
 
-@test "C15: the command has stdin, stdout, stderr and no other descriptor" {
-    exec 7</dev/null
-    expect 0 ctl lock l -- sh -c 'for fd in $(seq 3 99); do
-        [ ! -e /proc/$$/fd/$fd ] || echo "$fd"; done'
-    exec 7<&-
-    [ -z "$output" ]
+@test "C15: the command has the descriptors of its caller, and no other" {
+    list=(sh -c 'for fd in $(seq 3 99); do [ ! -e /proc/$$/fd/$fd ] || echo "$fd"; done')
+    direct=$("${list[@]}" 7</dev/null)
+    [[ $direct == *7* ]]
+    [ "$(ctl lock l -- "${list[@]}" 7</dev/null)" = "$direct" ]
 }
 
 @test "-n and -w exit with 4, or what -E says, and leave nothing behind" {

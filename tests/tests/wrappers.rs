@@ -36,6 +36,7 @@ const WRAPPERS: &[Wrapper] = &[
         line: "distdbctl queue take $NAME --ttl $TTL -- $1",
     },
     Wrapper { name: "register", before: "", line: "distdbctl register $NAME v -- $1" },
+    Wrapper { name: "exec", before: "", line: "distdbctl exec k --restart -q -- $1" },
     Wrapper { name: "watch", before: "", line: "distdbctl watch k --initial --count 1 -- $1" },
     Wrapper {
         name: "reload",

@@ -2,19 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io;
-use std::os::fd::AsFd;
+use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 use std::time::Duration;
+
+use nix::libc::{STDIN_FILENO, STDOUT_FILENO};
 
 use crate::process::boottime::BootClockInstant;
 use crate::process::child;
 use crate::process::helper::ChildSetup;
-use crate::process::helper::guard::{GuardProcessSettings, KillDeadlines};
-use crate::term::exit::CliExitCode;
+use crate::process::helper::guard::{GuardProcessReport, GuardProcessSettings};
+use crate::process::stopping::{CommandKind, KillDeadlines};
 use crate::term::output::StderrMessageStyle;
 
-/// A guard ends it in time, with all that it starts; and at once if we die and its stdin ends.
+/// A check that runs below a guard. The guard kills the check and its descendants at the timeout,
+/// and at once if the guard's stdin ends, as it does when we die.
 pub(crate) struct RunningCheck {
     guard: Child,
     kill_at: BootClockInstant,
@@ -28,13 +30,16 @@ impl RunningCheck {
         style: StderrMessageStyle,
     ) -> Result<Self, String> {
         let kill_at = BootClockInstant::now() + timeout;
-        let stdin = io::stdin();
-        let stdout = io::stdout();
-        let deadlines = KillDeadlines { term_at: kill_at, kill_at };
-        let pipes = (stdin.as_fd(), stdout.as_fd());
-        let settings = GuardProcessSettings::new(pipes, deadlines, ChildSetup::apart(style));
+        let settings = GuardProcessSettings {
+            instructions: STDIN_FILENO,
+            reports: STDOUT_FILENO,
+            kind: CommandKind::HealthCheck,
+            stop_signal: None,
+            deadlines: KillDeadlines { term_at: kill_at, kill_at },
+            setup: ChildSetup::apart(style),
+        };
         let mut command = settings.command(&child::shell(line));
-        command.envs(variables).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        command.envs(variables).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         Ok(Self { guard: command.spawn().map_err(|error| error.to_string())?, kill_at })
     }
 
@@ -42,18 +47,27 @@ impl RunningCheck {
         matches!(self.guard.try_wait(), Ok(None))
     }
 
-    /// Ends it, if it is still running.
+    /// Kills the check, if it is still running.
     pub(crate) fn cancel(&mut self) {
         self.guard.stdin = None;
     }
 
-    /// Waits for its end, and says why it has failed.
+    /// Waits for the end of the check, and says why it has failed.
     pub(crate) fn outcome(mut self) -> Result<(), String> {
-        let _orders = self.guard.stdin.take();
-        match self.guard.wait().map(CliExitCode::of_child).map_err(|error| error.to_string())? {
-            CliExitCode::DONE => Ok(()),
+        let _instructions = self.guard.stdin.take();
+        // As process 1, we may have reaped the guard already, so only its report has the exit code.
+        let _ = self.guard.wait();
+        let reports = self.guard.stdout.take().expect("it was piped");
+        let mut lines = BufReader::new(reports).lines().map_while(Result::ok);
+        let code = lines.find_map(|line| match serde_json::from_str(&line) {
+            Ok(GuardProcessReport::Ended { code, .. }) => Some(code),
+            Ok(_) | Err(_) => None,
+        });
+        match code {
+            Some(0) => Ok(()),
             _ if BootClockInstant::now() >= self.kill_at => Err("it timed out".to_owned()),
-            exit => Err(format!("exit code {}", exit.code())),
+            Some(code) => Err(format!("exit code {code}")),
+            None => Err("its guard process has ended".to_owned()),
         }
     }
 }

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
-use std::process::Stdio;
-use std::{env, fs, thread};
+use std::process::{Command, Stdio};
+use std::{env, thread};
 
 use nix::errno::Errno;
 use nix::sys::signal::Signal;
@@ -22,20 +22,20 @@ use crate::process::time_limit::CommandTimeLimit;
 use crate::process::waiting;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
-use crate::term::output::StderrMessageStyle;
+use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
-/// Closes what our caller left open beyond 0, 1 and 2: a command that runs for long must not hold
-/// somebody's pipe or lock. Our own descriptors are closed on exec; there are none yet.
-pub(crate) fn close_inherited() {
-    let entries = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
-    let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
-    for number in numbers.filter(|number| *number > 2).collect::<Vec<_>>() {
-        // The directory's own is among them, and closed already.
-        let _ = nix::unistd::close(number);
+/// Warns if systemd expects notifications from this process. It would take the command's for a
+/// stranger's, or with `NotifyAccess=all`, the command's restart for the end of the service.
+pub(crate) fn warn_of_notify_socket(output: &CliOutputStreams) {
+    if env::var_os("NOTIFY_SOCKET").is_some_and(|socket| !socket.is_empty()) {
+        output.note(
+            "warning: NOTIFY_SOCKET is set, but Type=notify and WatchdogSec= don't work through \
+             distdbctl; use Type=exec in the unit",
+        );
     }
 }
 
-/// Fails as its start would if there is no such program, before anything is done for it.
+/// Fails if `program` is missing or not executable, with the error that its start would give.
 pub(crate) fn check(program: &OsStr) -> Result<(), CliError> {
     find(program, env::var_os("PATH")).map(drop)
 }
@@ -49,13 +49,13 @@ pub(crate) fn check_start(
     let file = find(&words[0], variables.get("PATH").cloned().or_else(|| env::var_os("PATH")))?;
     // The kernel reads no more of a script's first line.
     let mut head = Vec::new();
-    let _ = File::open(file).and_then(|it| it.take(256).read_to_end(&mut head));
-    let line = head.strip_prefix(b"#!").and_then(|it| it.split(|byte| *byte == b'\n').next());
+    let _ = File::open(file).and_then(|file| file.take(256).read_to_end(&mut head));
+    let line = head.strip_prefix(b"#!").and_then(|rest| rest.split(|byte| *byte == b'\n').next());
     let mut line_words = line.unwrap_or_default().split(|byte| b" \t".contains(byte));
-    if let Some(interpreter) = line_words.find(|it| !it.is_empty()) {
+    if let Some(interpreter) = line_words.find(|word| !word.is_empty()) {
         find(OsStr::from_bytes(interpreter), Some(".".into()))?;
     }
-    dry_run(&ChildSetup::apart(style), words, variables).map_err(|it| not_run(&words[0], &it))
+    dry_run(&ChildSetup::apart(style), words, variables).map_err(|error| not_run(&words[0], &error))
 }
 
 fn find(program: &OsStr, path: Option<OsString>) -> Result<PathBuf, CliError> {
@@ -77,7 +77,8 @@ pub(crate) fn shell(line: &str) -> [OsString; 3] {
     ["/bin/sh".into(), "-c".into(), line.into()]
 }
 
-/// A command that is run again and again, one run after the other.
+/// Runs the hooks of `watch` and `render`, and the editor of `edit`, one run after the other.
+/// Processes that a run leaves behind keep running.
 #[derive(Debug)]
 pub(crate) struct ChildCommandRunner<'a> {
     words: &'a [OsString],
@@ -90,66 +91,54 @@ impl<'a> ChildCommandRunner<'a> {
         Ok(Self { words, style, signals: UnixSignalReader::catch()? })
     }
 
-    /// Runs it once, with `input` on its stdin.
+    /// Runs the command once, with `input` on its stdin.
     pub(crate) fn run(
         &self,
         variables: &[(&str, String)],
         input: Vec<u8>,
     ) -> Result<CliExitCode, CliError> {
-        self.run_instead(self.words, variables, input, None)
-    }
-
-    /// Runs another command once, with this runner's signals.
-    pub(crate) fn run_instead(
-        &self,
-        words: &[OsString],
-        variables: &[(&str, impl AsRef<OsStr>)],
-        input: Vec<u8>,
-        limit: Option<CommandTimeLimit>,
-    ) -> Result<CliExitCode, CliError> {
-        // Its next run may come soon: two at the same time are one too many.
-        let launched = ChildLaunchSpec::spawn(
-            ChildSetup::new(self.style),
-            Signal::SIGTERM,
-            words,
-            |command| {
-                command
-                    .envs(variables.iter().map(|(name, value)| (name, value)))
-                    .stdin(Stdio::piped());
-            },
-        );
-        let mut launched = launched.map_err(|error| not_run(&words[0], &error))?;
+        let mut launched = self.launch(ChildSetup::new(self.style), |command| {
+            command.envs(variables.iter().map(|(name, value)| (name, value)));
+            command.stdin(Stdio::piped());
+        })?;
         if let Some(mut stdin) = launched.process.stdin.take() {
-            // A command that does not care for the value closes its stdin; that is no failure. Nor
-            // is it waited for: what it has left behind may hold its stdin open.
+            // A command may close its stdin without reading the input; that is no failure. Nor is
+            // the write waited for, because a process that the command leaves may hold stdin open.
             thread::spawn(move || stdin.write_all(&input));
         }
-        let exit = self.supervise(launched, limit).map_err(|error| not_run(&words[0], &error));
-        if std::process::id() == 1 {
-            // In a container, what the runs leave behind becomes our children.
-            descendants::reap();
-        }
+        let exit = self.supervise(launched);
+        descendants::reap_as_process_one();
         exit
     }
 
-    /// Runs it once, with our stdin.
+    /// Runs the command once, with our stdin.
     pub(crate) fn run_interactively(&self) -> Result<CliExitCode, CliError> {
-        let launched = ChildLaunchSpec::spawn(
-            ChildSetup::new(self.style),
-            Signal::SIGTERM,
-            self.words,
-            |_| {},
-        );
-        launched
-            .and_then(|it| self.supervise(it, None))
+        let setup = ChildSetup::new(self.style).with_callers_descriptors();
+        self.supervise(self.launch(setup, |_| {})?)
+    }
+
+    /// Runs `words` instead of this runner's command, within `limit`.
+    pub(crate) fn run_with_limit(
+        &self,
+        words: &[OsString],
+        variables: &[(&str, impl AsRef<OsStr>)],
+        limit: CommandTimeLimit,
+    ) -> Result<CliExitCode, CliError> {
+        limit.run(words, variables, self.signals, self.style)
+    }
+
+    fn launch(
+        &self,
+        setup: ChildSetup,
+        configure: impl FnOnce(&mut Command),
+    ) -> Result<LaunchedChild, CliError> {
+        // If we die, the command gets SIGTERM, so that it does not overlap our successor's run.
+        ChildLaunchSpec::spawn(setup, Signal::SIGTERM, self.words, configure)
             .map_err(|error| not_run(&self.words[0], &error))
     }
 
-    fn supervise(
-        &self,
-        mut launched: LaunchedChild,
-        mut limit: Option<CommandTimeLimit>,
-    ) -> io::Result<CliExitCode> {
+    /// Forwards signals to the command until it has ended.
+    fn supervise(&self, mut launched: LaunchedChild) -> Result<CliExitCode, CliError> {
         loop {
             let running = launched.gate.is_none().then_some(launched.pid);
             while let Some(received) = self.signals.next() {
@@ -158,15 +147,11 @@ impl<'a> ChildCommandRunner<'a> {
                 }
             }
             launched.gate = None;
-            if let Some(status) = launched.process.try_wait()? {
-                return Ok(CliExitCode::of_child(status));
+            match launched.process.try_wait() {
+                Ok(Some(status)) => return Ok(CliExitCode::of_child(status)),
+                Ok(None) => waiting::until_readable([self.signals.as_fd()]),
+                Err(error) => return Err(not_run(&self.words[0], &error)),
             }
-            if let Some(exit) = limit.as_mut().and_then(|it| it.enforce(&mut launched, self.style))
-            {
-                return Ok(exit);
-            }
-            let wake_at = limit.as_ref().and_then(CommandTimeLimit::wake_at);
-            waiting::until_readable_by([self.signals.as_fd()], wake_at);
         }
     }
 }

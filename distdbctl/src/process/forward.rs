@@ -1,64 +1,116 @@
-//! Which processes get a signal that was sent to us while a command runs.
+//! Decides which processes get a signal that was sent to `distdbctl` while a command runs.
 //!
 //! With a controlling terminal, the command stays in our process group, so that the terminal and
 //! the shell treat it as under flock(1). That group also has our caller and the rest of a pipeline,
 //! so it is never signalled as a whole. Without a terminal, the command leads a group of its own.
 
 use distdb_process::signals::ENDING;
-use nix::sys::signal::{Signal, kill, killpg};
+use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpgid, getpgrp, getpid, getsid};
 use serde::{Deserialize, Serialize};
 
 use crate::process::helper::descendants;
+use crate::process::signal_number::SignalNumber;
 use crate::process::signals::ReceivedSignal;
 
-/// A signal on its way to a command.
+/// The signals that also go to the command's process group, because a shell that traps one waits
+/// for its child to end first. Any other signal may be an order to a server, such as to reload,
+/// and would kill the server's workers.
+const FOR_GROUP: &[Signal] = &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT];
+
+/// A signal that is to be sent to a command, and perhaps to the command's process group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ForwardedSignal {
-    signal: i32,
-    /// Whether it is also for the descendants in the command's process group.
-    is_for_group: bool,
+    pub(super) signal: SignalNumber,
+    /// Whether the descendants in the command's process group get the signal, too.
+    pub(super) is_for_group: bool,
 }
 
 impl ForwardedSignal {
-    /// What to forward, if anything. `running` is the command, unless the signal may be older.
+    /// Returns what to send for a signal that we have received, or `None` if the command has got
+    /// it from the terminal already. `running` is the command's pid, or `None` if the signal may
+    /// have arrived before the command's process existed.
     pub(crate) fn of(received: ReceivedSignal, running: Option<Pid>) -> Option<Self> {
         let ReceivedSignal { signal, is_from_terminal, .. } = received;
         // The terminal sends SIGHUP only to the leader of its session.
         let is_only_ours = signal == Signal::SIGHUP && getsid(None) == Ok(getpid());
-        let is_beside_us = running.is_some_and(|it| getpgid(Some(it)) == Ok(getpgrp()));
-        if signal == Signal::SIGCHLD || is_from_terminal && is_beside_us && !is_only_ours {
+        let shares_our_group = running.is_some_and(|pid| getpgid(Some(pid)) == Ok(getpgrp()));
+        if signal == Signal::SIGCHLD || is_from_terminal && shares_our_group && !is_only_ours {
             return None;
         }
-        // A server takes these for orders, and its workers would die of them.
-        let is_order = [Signal::SIGHUP, Signal::SIGUSR1, Signal::SIGUSR2].contains(&signal);
-        Some(Self { signal: signal as i32, is_for_group: is_from_terminal || !is_order })
+        Some(Self { signal, is_for_group: is_from_terminal || signal.is_among(FOR_GROUP) })
     }
 
     pub(crate) fn to_group(signal: Signal) -> Self {
-        Self { signal: signal as i32, is_for_group: true }
+        Self { signal: signal.into(), is_for_group: true }
     }
 
-    /// Only for the command's parent, which knows that the pid is still the command's.
+    pub(super) fn to_command(signal: SignalNumber) -> Self {
+        Self { signal, is_for_group: false }
+    }
+
+    /// Sends the signal. Only the command's parent may call this, and only before it has reaped
+    /// the command, because the pid can be reused afterwards.
     pub(crate) fn send(self, command: Pid) {
-        let Ok(signal) = Signal::try_from(self.signal) else { return };
-        // A stopped process could not end.
-        let signals = [Some(signal), ENDING.contains(&signal).then_some(Signal::SIGCONT)];
-        let group = getpgid(Some(command));
-        let is_leader = group == Ok(command);
-        let mut pids = vec![command];
-        if self.is_for_group && !is_leader {
-            pids.extend(descendants::of(command));
-            // What runs below a guard, which has left the group, gets its signals from that guard.
-            let apart: Vec<_> = pids.extract_if(1.., |pid| getpgid(Some(*pid)) != group).collect();
-            let guarded: Vec<_> = apart.into_iter().flat_map(descendants::of).collect();
-            pids.retain(|pid| !guarded.contains(pid));
+        self.send_and_resume(command, self.signal.is_among(ENDING));
+    }
+
+    /// Sends the signal as [`Self::send`] does, always followed by SIGCONT. Returns the processes
+    /// that it was sent to.
+    pub(super) fn send_to_stop(self, command: Pid) -> Vec<Pid> {
+        let recipients = self.recipients(command);
+        if self.reaches_whole_group(command) {
+            self.send_and_resume(command, true);
+        } else {
+            signal_each(&recipients, self.signal, true);
         }
-        for signal in signals.into_iter().flatten() {
-            for pid in &pids {
-                let is_whole_group = self.is_for_group && is_leader;
-                let _ = if is_whole_group { killpg(*pid, signal) } else { kill(*pid, signal) };
-            }
+        recipients
+    }
+
+    /// With `resumes`, SIGCONT follows, because a stopped process could not end.
+    fn send_and_resume(self, command: Pid, resumes: bool) {
+        if !self.reaches_whole_group(command) {
+            return signal_each(&self.recipients(command), self.signal, resumes);
+        }
+        self.signal.send_to_group(command);
+        if resumes {
+            SignalNumber::from(Signal::SIGCONT).send_to_group(command);
+        }
+    }
+
+    fn reaches_whole_group(self, command: Pid) -> bool {
+        self.is_for_group && getpgid(Some(command)) == Ok(command)
+    }
+
+    fn recipients(self, command: Pid) -> Vec<Pid> {
+        if !self.is_for_group {
+            return vec![command];
+        }
+        let group = getpgid(Some(command));
+        if group == Ok(command) {
+            // The group may include orphans, which are our descendants, but not the command's.
+            let mut members = descendants::of(getpid());
+            members.retain(|pid| getpgid(Some(*pid)) == group);
+            return members;
+        }
+        let mut pids = vec![command];
+        pids.extend(descendants::of(command));
+        // A nested guard has left the group, and forwards the signal to its own command.
+        let apart: Vec<_> = pids.extract_if(1.., |pid| getpgid(Some(*pid)) != group).collect();
+        let guarded: Vec<_> = apart.into_iter().flat_map(descendants::of).collect();
+        pids.retain(|pid| !guarded.contains(pid));
+        pids
+    }
+}
+
+/// Sends `signal` to each process. With `resumes`, SIGCONT follows.
+pub(super) fn signal_each(pids: &[Pid], signal: SignalNumber, resumes: bool) {
+    for pid in pids {
+        signal.send_to(*pid);
+    }
+    if resumes {
+        for pid in pids {
+            SignalNumber::from(Signal::SIGCONT).send_to(*pid);
         }
     }
 }

@@ -19,14 +19,17 @@ use std::process::{Child, Command, Stdio};
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::prctl;
-use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signal::Signal;
 use nix::unistd::{Pid, getpid, getppid};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::process::{signals, terminal};
+use crate::process::signals::SignalsBlockedByUs;
+use crate::process::terminal;
 use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::exit::CliExitCode;
+use crate::term::flags::GlobalFlags;
+use crate::term::inherited::{self, CLOSING_HELPER};
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 const LAUNCH: &str = "__launch";
@@ -34,34 +37,48 @@ const GUARD: &str = "__guard";
 const CHECK_GUARD: &str = "__check_guard";
 const DRY_RUN: &str = "__dry_run";
 
+const LISTEN_PID: &str = "LISTEN_PID";
+
 /// Left free beside a command's arguments and variables, for those that a wrapper adds.
 const SPARE_BYTES: usize = 2_048;
 
-/// What a command gets from the process that the user has started.
+/// How the process of a command is set up before the command is executed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ChildSetup {
-    /// Whether it stays in that process's group, instead of leading its own.
+    /// Whether the command stays in our process group, instead of leading its own.
     shares_group: bool,
-    /// The signals to unblock for it.
-    unblocked: Vec<i32>,
-    /// How to say that there is no such command.
+    blocked_signals: SignalsBlockedByUs,
+    /// Whether the command gets the descriptors beyond stderr that our caller has left open.
+    gets_descriptors: bool,
+    /// Whether `LISTEN_PID` must name the command, because it named us. A server takes the sockets
+    /// of systemd's socket activation only if that variable has its own pid.
+    gets_listen_pid: bool,
+    /// The style of the message if the command can't be executed.
     style: StderrMessageStyle,
 }
 
 impl ChildSetup {
-    /// For a command that may use the terminal, if there is one.
+    /// The setup of a command that may use the terminal, if there is one.
     pub(crate) fn new(style: StderrMessageStyle) -> Self {
         Self { shares_group: terminal::exists(), ..Self::apart(style) }
     }
 
-    /// For a command that the terminal does not concern.
+    /// The setup of a command in its own process group, which the terminal's signals don't reach.
     pub(crate) fn apart(style: StderrMessageStyle) -> Self {
-        Self { shares_group: false, unblocked: signals::blocked_by_us(), style }
+        Self {
+            shares_group: false,
+            blocked_signals: SignalsBlockedByUs::now(),
+            gets_descriptors: false,
+            gets_listen_pid: false,
+            style,
+        }
     }
 
-    fn unblock_signals(&self) -> io::Result<()> {
-        let unblocked = self.unblocked.iter().map(|number| Signal::try_from(*number));
-        Ok(unblocked.collect::<Result<SigSet, _>>()?.thread_unblock()?)
+    /// Passes our caller's descriptors on to the command, as if it were run directly.
+    pub(crate) fn with_callers_descriptors(self) -> Self {
+        let listen_pid = std::env::var(LISTEN_PID).ok().and_then(|pid| pid.parse().ok());
+        let gets_listen_pid = listen_pid == Some(std::process::id());
+        Self { gets_descriptors: true, gets_listen_pid, ..self }
     }
 
     /// A command that runs this program as the helper `name`.
@@ -77,14 +94,14 @@ impl ChildSetup {
     }
 }
 
-/// How a command is started.
+/// The settings of the helper that prepares a process and then executes a command in it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ChildLaunchSpec {
-    /// Who starts it. The command does not outlive it.
+    /// The pid of the process that starts the command.
     parent: i32,
-    /// What the command gets at the parent's death.
+    /// The signal that the command gets when its parent dies.
     on_orphaned: i32,
-    /// The descriptor whose end lets the command begin.
+    /// The pipe whose end lets the command begin; see [`LaunchedChild::gate`].
     gate: Option<i32>,
     setup: ChildSetup,
 }
@@ -100,7 +117,7 @@ pub(crate) struct LaunchedChild {
 }
 
 impl ChildLaunchSpec {
-    /// Only for the first thread, while no other starts a process.
+    /// Starts the command `words`. Call it only on the main thread, whose end sends `on_orphaned`.
     pub(crate) fn spawn(
         setup: ChildSetup,
         on_orphaned: Signal,
@@ -123,8 +140,14 @@ impl ChildLaunchSpec {
 
     fn run(self, words: &[OsString]) -> CliExitCode {
         let [program, arguments @ ..] = words else { return CliExitCode::USAGE };
+        let mut command = Command::new(program);
+        command.args(arguments);
+        if self.setup.gets_listen_pid {
+            // A newer systemd also identifies the process by a pidfd, which was ours.
+            command.env(LISTEN_PID, getpid().to_string()).env_remove("LISTEN_PIDFDID");
+        }
         let error = match self.prepare() {
-            Ok(()) => Command::new(program).args(arguments).exec(),
+            Ok(()) => command.exec(),
             Err(error) => error,
         };
         CliOutputStreams::with_style(self.setup.style).fail(&not_run(program, &error))
@@ -139,7 +162,10 @@ impl ChildLaunchSpec {
             // The parent died before the death signal was set.
             return Err(Errno::ESRCH.into());
         }
-        self.setup.unblock_signals()
+        if !self.setup.gets_descriptors {
+            inherited::close_all();
+        }
+        Ok(self.setup.blocked_signals.unblock()?)
     }
 }
 
@@ -156,10 +182,10 @@ pub(crate) fn dry_run(
 }
 
 pub(crate) fn pid_of(child: &Child) -> Pid {
-    Pid::from_raw(i32::try_from(child.id()).expect("it is a process id"))
+    Pid::from_raw(i32::try_from(child.id()).expect("a pid fits in an i32"))
 }
 
-/// A pipe that was left open for us, as a file that the command does not get.
+/// Turns the inherited pipe `number` into a file that is closed on exec.
 fn take_over(number: i32, options: &OpenOptions) -> io::Result<File> {
     let file = options.open(format!("/proc/self/fd/{number}"))?;
     nix::unistd::close(number)?;
@@ -170,6 +196,7 @@ fn take_over(number: i32, options: &OpenOptions) -> io::Result<File> {
 pub(crate) fn run(words: &[OsString]) -> Option<CliExitCode> {
     let [_, name, settings, words @ ..] = words else { return None };
     match name.to_str()? {
+        CLOSING_HELPER => Some(execute_without_descriptors(settings, words)),
         LAUNCH => Some(read::<ChildLaunchSpec>(settings)?.run(words)),
         GUARD => Some(guard::run(&read(settings)?, words)),
         CHECK_GUARD => Some(check_guard::run(&read(settings)?, words)),
@@ -178,11 +205,17 @@ pub(crate) fn run(words: &[OsString]) -> Option<CliExitCode> {
     }
 }
 
+fn execute_without_descriptors(program: &OsStr, arguments: &[OsString]) -> CliExitCode {
+    inherited::close_all();
+    let error = Command::new(program).args(arguments).exec();
+    CliOutputStreams::new(&GlobalFlags::default()).fail(&not_run(program, &error))
+}
+
 fn read<T: DeserializeOwned>(settings: &OsStr) -> Option<T> {
     serde_json::from_str(settings.to_str()?).ok()
 }
 
-/// What to say of a command that did not start.
+/// The error for a command that could not be started.
 pub(crate) fn not_run(program: &OsStr, error: &io::Error) -> CliError {
     let code = if error.kind() == ErrorKind::NotFound {
         LocalErrorCode::CommandNotFound

@@ -71,7 +71,8 @@ impl CheckGuardLink {
         loop {
             match self.next_report(stop)? {
                 GuardProcessReport::Started(pid) => self.running = Some(Pid::from_raw(pid)),
-                GuardProcessReport::Ended { code, is_late, .. } => {
+                GuardProcessReport::CommandEnded(_) | GuardProcessReport::Notice(..) => {}
+                GuardProcessReport::Ended { code, is_late } => {
                     self.running = None;
                     return Some(match code {
                         _ if is_late => Err("it timed out".to_owned()),

@@ -8,7 +8,6 @@ mod holder;
 pub(crate) mod supervised_child;
 pub(crate) mod unlogged;
 
-use std::ffi::OsString;
 use std::io;
 use std::os::fd::AsFd;
 
@@ -22,8 +21,9 @@ use common::value::Value;
 use nix::sys::signal::Signal;
 
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
+use crate::process::guarded::UserCommand;
 use crate::process::signals::{self, UnixSignalReader};
-use crate::process::{child, waiting};
+use crate::process::waiting;
 use crate::support::locking::claim::{LockClaimOutcome, PendingLockClaim};
 use crate::support::locking::held_lease::HeldLease;
 use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
@@ -32,6 +32,7 @@ use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
+use crate::term::inherited;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// HOST:PID, the default value of a lock, which shows others who holds it.
@@ -66,17 +67,19 @@ pub(crate) struct AcquiredLock {
 }
 
 impl AcquiredLock {
-    /// Runs the command while it is held.
+    /// Runs the command while the lock is held.
     pub(crate) fn run(
         &mut self,
-        command: &[OsString],
+        command: UserCommand<'_>,
         style: StderrMessageStyle,
     ) -> Result<ChildOutcome, CliError> {
         let Self { held_lease, token, signals } = self;
         let variables =
             [("DISTDB_TOKEN", token.to_string()), ("DISTDB_LEASE", held_lease.id.to_string())];
-        SupervisedChild::begin(command, &variables, None, held_lease.deadlines(), style)?
-            .supervise(held_lease, signals)
+        let child =
+            SupervisedChild::begin(command, &variables, None, held_lease.deadlines(), style)?;
+        inherited::close_kept();
+        child.supervise(held_lease, signals)
     }
 
     /// Lets others have it.
@@ -89,19 +92,23 @@ impl AcquiredLock {
     }
 }
 
+/// Acquires the lock, and holds it while the command runs, or without one until stdin ends.
 pub(crate) fn hold(
     globals: &GlobalFlags,
     spec: LockSpec,
     claim: &flags::LockClaimFlags,
-    command: &[OsString],
+    command: UserCommand<'_>,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    child::close_inherited();
+    inherited::keep_for_command();
+    if command.words.is_empty() {
+        inherited::close_kept();
+    }
     let mut held = match get(globals, &spec, claim, output)? {
         Ok(held) => held,
         Err(exit) => return Ok(exit),
     };
-    if command.is_empty() {
+    if command.words.is_empty() {
         return hold_until_stdin_ends(held, &spec.name, output)?.exit(&spec.name);
     }
     let ending = held.run(command, output.style());

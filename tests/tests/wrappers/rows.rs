@@ -34,13 +34,14 @@ pub(super) enum Step {
 pub(super) const CONTAINER: &str = "unshare --user --map-root-user --pid --fork";
 
 const ALL: &[&str] =
-    &["flock", "lock", "elect", "once", "queue", "register", "watch", "reload", "check"];
+    &["flock", "lock", "elect", "once", "queue", "register", "exec", "watch", "reload", "check"];
 /// A check that fails has an exit code of its own.
 const PASSING: &[&str] =
-    &["flock", "lock", "elect", "once", "queue", "register", "watch", "reload"];
-const OURS: &[&str] = &["lock", "elect", "once", "queue", "register", "watch", "reload", "check"];
+    &["flock", "lock", "elect", "once", "queue", "register", "exec", "watch", "reload"];
+const OURS: &[&str] =
+    &["lock", "elect", "once", "queue", "register", "exec", "watch", "reload", "check"];
 /// After a signal, the others don't always end with the exit code of their command.
-const SERVING: &[&str] = &["lock", "elect", "once", "queue", "register", "reload"];
+const SERVING: &[&str] = &["lock", "elect", "once", "queue", "register", "exec", "reload"];
 const GUARDED: &[&str] = &["lock", "elect", "once", "queue", "register"];
 const LEASED: &[&str] = &["lock", "elect", "once", "queue"];
 
@@ -274,7 +275,7 @@ pub(super) const ROWS: &[Row] = &[
     // A parent that is not a shell can tell an exit code from a death by a signal.
     Row {
         name: "a forwarded TERM that kills the command does not kill the wrapper",
-        among: &["lock", "elect", "once", "queue", "register", "watch"],
+        among: &["lock", "elect", "once", "queue", "register", "exec", "watch"],
         terminal: NO_TERMINAL,
         line: "exec ./w",
         job: WAITS,
@@ -324,10 +325,31 @@ pub(super) const ROWS: &[Row] = &[
         name: "daemons end with the command, also below a foreign /proc",
         among: &["lock"],
         terminal: TERMINAL,
-        line: "$CONTAINER sh -c './w & read _ <gate; kill $!; wait; flock -n mutex true'; say $?",
+        line: "$CONTAINER sh -c './w & read _ <gate; kill -HUP $!; wait; flock -n mutex true'
+            say $?",
         job: DAEMONIZES,
         steps: &[],
         notes: &["0"],
+    },
+    Row {
+        name: "a stop reaches a daemon, also below a foreign /proc",
+        among: &["lock"],
+        terminal: BOTH,
+        line: "$CONTAINER sh -c './w & read _ <gate; kill $!; wait'; say $?",
+        job: r#"setsid sh -c 'trap "echo term >>log; exit" TERM; (read _ <never) & echo >gate; wait'
+            say never"#,
+        steps: &[],
+        notes: &["term", "0"],
+    },
+    Row {
+        name: "a second Ctrl-C kills the daemons that a stop waits for",
+        among: GUARDED,
+        terminal: TERMINAL,
+        line: "trap : INT; ./w; say $?; flock -n mutex true; say $?",
+        job: r#"exec 9>mutex; flock 9; setsid --fork sh -c 'trap "echo term >>log" TERM
+            echo ready >>log; while :; do read _ <never; done'; read _ <never"#,
+        steps: &[Await("ready"), Type("\x03"), Await("term"), Type("\x03")],
+        notes: &["ready", "term", "130", "0"],
     },
     Row {
         name: "daemons die when the caller's group is killed",

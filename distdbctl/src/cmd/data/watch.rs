@@ -28,13 +28,14 @@ use crate::cmd::data::watch::flags::{WatchArgs, WatchExecGranularity};
 use crate::cmd::data::watch::initial_state::InitialWatchKeysPager;
 use crate::cmd::data::watch::stream::{ResumingWatch, WatchStreamItem};
 use crate::process::signals::ProcessTermination;
-use crate::process::{child, waiting};
+use crate::process::waiting;
 use crate::support::binary_keys;
 use crate::term::arguments;
 use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
+use crate::term::inherited;
 use crate::term::output::CliOutputStreams;
 
 pub(crate) fn watch(
@@ -43,7 +44,7 @@ pub(crate) fn watch(
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     if !watch.command.is_empty() {
-        child::close_inherited();
+        inherited::close_all();
     }
     let (selection, span) = watched(watch)?;
     let mut client = CliNodeClient::lasting(globals)?;

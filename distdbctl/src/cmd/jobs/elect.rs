@@ -6,6 +6,10 @@ use clap::Args as ClapArgs;
 use common::ops::locks::Sharing;
 
 use crate::cmd::jobs::leader;
+use crate::process::guarded::UserCommand;
+use crate::process::signal_number::{SignalNumber, parse_stop_signal};
+use crate::process::stopping::CommandKind;
+use crate::process::{child, signals};
 use crate::support::locking::flags::LockClaimFlags;
 use crate::support::locking::{LockSpec, hold};
 use crate::support::operands::value_of;
@@ -27,6 +31,9 @@ pub(crate) struct ElectArgs {
     pub(crate) observe: bool,
     #[command(flatten)]
     pub(crate) claim: LockClaimFlags,
+    /// Stop CMD with this signal, sent to CMD alone; default: TERM to its process group
+    #[arg(long, value_name = "SIGNAL", requires = "command", value_parser = parse_stop_signal)]
+    stop_signal: Option<SignalNumber>,
     /// The command to run; without one, the lock is held until stdin ends
     #[arg(last = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
@@ -42,11 +49,12 @@ pub(crate) fn elect(
         return leader::observe(globals, &name, output);
     };
     let value = value_of(value)?;
-    hold(
-        globals,
-        LockSpec { name, sharing: Sharing::Exclusive, value, is_election: true },
-        &elect.claim,
-        &elect.command,
-        output,
-    )
+    if !elect.command.is_empty() {
+        child::warn_of_notify_socket(output);
+        signals::become_standby();
+    }
+    let spec = LockSpec { name, sharing: Sharing::Exclusive, value, is_election: true };
+    let kind = CommandKind::Leader;
+    let command = UserCommand { words: &elect.command, kind, stop_signal: elect.stop_signal };
+    hold(globals, spec, &elect.claim, command, output)
 }

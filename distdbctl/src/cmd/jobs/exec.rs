@@ -17,7 +17,8 @@ use crate::cmd::jobs::exec::updates::ExecKeyUpdateReceiver;
 use crate::formats::env_variables::EnvNamingFlags;
 use crate::process::child;
 use crate::process::helper::not_run;
-use crate::process::signals::UnixSignalReader;
+use crate::process::signal_number::{SignalNumber, parse_stop_signal};
+use crate::process::signals::{self, UnixSignalReader};
 use crate::support::job_flags::{FirstReadFlags, name, shell_line};
 use crate::support::operands::RequiredPrefix;
 use crate::support::prefix_warnings;
@@ -26,6 +27,7 @@ use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
+use crate::term::inherited;
 use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
@@ -37,7 +39,10 @@ pub(crate) struct ExecArgs {
     /// Restart the command when its variables change
     #[arg(long)]
     pub(crate) restart: bool,
-    /// With --restart: the time between SIGTERM and SIGKILL
+    /// With --restart: stop CMD with this signal, sent to CMD alone; default: TERM to its process group
+    #[arg(long, value_name = "SIGNAL", requires = "restart", value_parser = parse_stop_signal)]
+    stop_signal: Option<SignalNumber>,
+    /// With --restart: the time between the stop signal and SIGKILL in a restart
     #[arg(long, value_name = "DURATION", default_value = "10s", requires = "restart", value_parser = duration)]
     kill_after: Duration,
     /// With --restart: restart one at a time among all with this name, and stop at a failure
@@ -72,8 +77,9 @@ pub(crate) fn exec(
 ) -> Result<CliExitCode, CliError> {
     let prefix = args.prefix.read()?;
     let program = &args.command[0];
+    inherited::keep_for_command();
     if args.restart {
-        child::close_inherited();
+        child::warn_of_notify_socket(output);
     }
     let connect = if args.rollout.is_some() { CliNodeClient::lasting } else { CliNodeClient::new };
     let mut snapshot = updates::read(connect(globals)?, &prefix, args.first_read)?;
@@ -90,6 +96,7 @@ pub(crate) fn exec(
         return Err(not_run(program, &error));
     }
     let signals = UnixSignalReader::catch()?;
+    signals::catch_for_command();
     let updates = ExecKeyUpdateReceiver::follow(
         globals,
         prefix.clone(),
@@ -117,11 +124,11 @@ pub(crate) fn exec(
         }
     }
     let stops = [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM]
-        .map(|it| CliExitCode::of_signal(it as i32));
+        .map(|signal| CliExitCode::of_signal(signal as i32));
     let is_failure = |exit| exit != CliExitCode::DONE && !stops.contains(&exit);
     let has_failed = !command.is_ending() && command.exit().is_some_and(is_failure);
     if has_restarted && has_failed && command.started_at().elapsed() < EARLY_FAILURE_MAX {
         output.note(BAD_CHANGE);
     }
-    Ok(command.finish())
+    command.finish()
 }

@@ -5,6 +5,7 @@ use std::ffi::{OsStr, OsString};
 use clap::Args as ClapArgs;
 use common::ops::locks::Sharing;
 
+use crate::process::guarded::UserCommand;
 use crate::support::locking::flags::LockClaimFlags;
 use crate::support::locking::{LockSpec, hold, host_and_pid};
 use crate::support::operands::value_of;
@@ -66,7 +67,7 @@ pub(crate) fn lock(
         None => host_and_pid(),
     };
     let spec = LockSpec { name: arguments::key(&lock.name)?, sharing, value, is_election: false };
-    hold(globals, spec, &lock.claim, &command, output)
+    hold(globals, spec, &lock.claim, UserCommand::job(&command), output)
 }
 
 /// The words that flock(1) runs for `-c`.

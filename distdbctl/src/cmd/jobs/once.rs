@@ -19,7 +19,7 @@ use common::ops::request::Request;
 use humantime::{format_rfc3339_millis, parse_rfc3339};
 
 use crate::cmd::jobs::once::period::LastRunPeriods;
-use crate::process::child;
+use crate::process::guarded::UserCommand;
 use crate::support::job_flags::name;
 use crate::support::locking::flags::LockClaimFlags;
 use crate::support::locking::supervised_child::ChildOutcome;
@@ -31,6 +31,7 @@ use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
+use crate::term::inherited;
 use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
@@ -56,7 +57,7 @@ pub(crate) fn once(
     once: &OnceArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    child::close_inherited();
+    inherited::keep_for_command();
     let name = arguments::key(OsStr::new(&format!("once/{}", once.name)))?;
     let called = SystemTime::now();
     let value = locking::host_and_pid();
@@ -68,7 +69,7 @@ pub(crate) fn once(
     };
     let ending = match once.per.filter(|_| !once.force) {
         Some(per) => run_if_due(&mut held, &name, once, (per, called), output),
-        None => held.run(&once.command, output.style()),
+        None => held.run(UserCommand::job(&once.command), output.style()),
     };
     held.release(&name, matches!(ending, Ok(ChildOutcome::Lost(_))), output);
     ending?.exit(&name)
@@ -104,7 +105,7 @@ fn run_if_due(
     if let Some(signal) = held.signals.ending() {
         return Ok(ChildOutcome::Ended(CliExitCode::of_signal(signal as i32)));
     }
-    let ending = held.run(&once.command, output.style())?;
+    let ending = held.run(UserCommand::job(&once.command), output.style())?;
     if ending == ChildOutcome::Ended(CliExitCode::DONE) {
         write(held, name, period).map_err(|error| locking::unrecorded(&error))?;
     }

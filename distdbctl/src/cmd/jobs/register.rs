@@ -26,18 +26,19 @@ use nix::errno::Errno;
 use crate::cmd::jobs::register::draining::ServiceDrain;
 use crate::cmd::jobs::register::entry::{ServiceEntry, ServiceEvent};
 use crate::cmd::jobs::register::health_check::ServiceHealthCheck;
-use crate::process::boottime::BootClockInstant;
 use crate::process::child;
-use crate::process::helper::guard::KillDeadlines;
-use crate::process::signals::UnixSignalReader;
+use crate::process::guarded::{GuardedCommand, UserCommand};
+use crate::process::signal_number::{SignalNumber, parse_stop_signal};
+use crate::process::signals::{self, UnixSignalReader};
+use crate::process::stopping::{CommandKind, KillDeadlines};
 use crate::support::job_flags::{name, shell_line};
-use crate::support::locking::supervised_child::SupervisedChild;
 use crate::support::operands;
 use crate::term::arguments::{self, duration, duration_or_zero, ttl};
 use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
+use crate::term::inherited;
 use crate::term::output::CliOutputStreams;
 
 #[derive(Debug, ClapArgs)]
@@ -62,6 +63,9 @@ pub(crate) struct RegisterArgs {
     /// On TERM, the time between removing the entry and stopping CMD
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = duration_or_zero)]
     pub(crate) drain: Duration,
+    /// Stop CMD with this signal, sent to CMD alone; default: TERM to its process group
+    #[arg(long, value_name = "SIGNAL", value_parser = parse_stop_signal)]
+    stop_signal: Option<SignalNumber>,
     /// The last part of the key; default: the node's name
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub(crate) instance: Option<String>,
@@ -77,9 +81,6 @@ pub(crate) struct RegisterArgs {
     pub(crate) command: Vec<OsString>,
 }
 
-/// The deadline of a service.
-const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
-
 /// With `--start-anyway`, a daemon that is slower than this does not hold up the service.
 const HELLO_MAX: Duration = Duration::from_secs(1);
 
@@ -88,27 +89,31 @@ pub(crate) fn register(
     args: &RegisterArgs,
     output: &CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    child::close_inherited();
+    inherited::keep_for_command();
+    child::warn_of_notify_socket(output);
     child::check(&args.command[0])?;
     let value = operands::checked_value(args.value.as_encoded_bytes().to_vec())?;
     let mut client = CliNodeClient::lasting(globals)?;
     let (instance, hello) = identify(&mut client, args)?;
     let key = arguments::key(OsStr::new(&format!("services/{}/{instance}", args.name)))?;
     let signals = UnixSignalReader::catch()?;
+    signals::catch_for_command();
     let is_healthy = args.check.is_none();
     let style = output.style();
     let pipe = || io::pipe().map_err(|_| CliError::broken(Errno::last(), "a pipe"));
     let (has_left, leaving) = pipe()?;
     let (stop_checks, checking) = pipe()?;
-    let cluster = hello.as_ref().and_then(|it| it.cluster);
+    let cluster = hello.as_ref().and_then(|hello| hello.cluster);
     let mut entry = ServiceEntry::new(client, cluster, key.clone(), value, args.ttl);
     if hello.is_some() {
         entry.begin(is_healthy)?;
     }
-    let never = BootClockInstant::now() + CENTURY;
-    let variables = [("DISTDB_KEY", key.to_string())];
-    let deadlines = KillDeadlines { term_at: never, kill_at: never };
-    let supervised = SupervisedChild::begin(&args.command, &variables, None, deadlines, style);
+    let kind = CommandKind::Registered;
+    let command = UserCommand { words: &args.command, kind, stop_signal: args.stop_signal };
+    let mut service = GuardedCommand::start(command, KillDeadlines::never(), style, |guard| {
+        guard.env("DISTDB_KEY", key.to_string());
+    });
+    inherited::close_kept();
     let (sender, events) = mpsc::channel();
     let draining = ServiceDrain::new(sender.clone(), has_left, entry.request_timeout(), args.drain);
     entry::watch(globals, key.clone(), sender.clone());
@@ -123,13 +128,17 @@ pub(crate) fn register(
         let sender = sender.clone();
         thread::spawn(move || check.repeat(&sender, stop_checks.as_fd()))
     });
-    let ending = supervised.map(|supervised| draining.supervise(supervised, signals, output));
+    if let Ok(service) = &mut service {
+        draining.supervise(service, signals, output);
+    }
+    // The entry is removed as soon as the command has ended, even if its descendants still run.
     let _ = sender.send(ServiceEvent::Ended);
     drop(checking);
+    let end = service.map(|mut service| service.wait_for_end(signals));
     for thread in checker.into_iter().chain([keeper]) {
-        thread.join().expect("it does not panic");
+        thread.join().expect("the threads don't panic");
     }
-    ending?.exit(&key)
+    end?.exit_without_lease()
 }
 
 /// The last part of the key, and the daemon's answer unless the service starts without one.
@@ -138,7 +147,7 @@ fn identify(
     args: &RegisterArgs,
 ) -> Result<(String, Option<Hello>), CliError> {
     let nodes = client.globals.node.clone();
-    let first = nodes.iter().find(|it| !it.is_empty());
+    let first = nodes.iter().find(|node| !node.is_empty());
     if !args.start_anyway {
         let hello: Hello = client.call(&Request::Hello)?;
         // Of several nodes, the one that answers may be another machine's.

@@ -20,15 +20,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::forward::ForwardedSignal;
-use crate::process::helper::guard::{GRACE, GuardProcessReport};
+use crate::process::helper::guard::GuardProcessReport;
 use crate::process::helper::{CHECK_GUARD, ChildSetup, descendants, not_run, pid_of};
+use crate::process::stopping::LEFTOVER_KILL_AFTER;
 use crate::process::waiting;
 use crate::term::exit::CliExitCode;
+use crate::term::inherited;
 
-/// What the guard must know.
+/// The settings that `register` passes to the guard on its command line.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct CheckGuardSettings {
-    /// Of each run.
+    /// The time limit of each run of the check.
     pub(crate) timeout: Duration,
     pub(crate) setup: ChildSetup,
 }
@@ -42,6 +44,7 @@ impl CheckGuardSettings {
 
 /// Runs checks until its parent is gone.
 pub(super) fn run(settings: &CheckGuardSettings, words: &[OsString]) -> CliExitCode {
+    inherited::close_all();
     let outcome = CheckGuard::new(settings).and_then(|mut guard| guard.serve(words));
     descendants::end(BootClockInstant::now());
     if outcome.is_ok() { CliExitCode::DONE } else { CliExitCode::BROKEN }
@@ -59,7 +62,7 @@ impl CheckGuard {
     fn new(settings: &CheckGuardSettings) -> io::Result<Self> {
         prctl::set_child_subreaper(true)?;
         // The checks inherit our mask. They don't inherit a handler.
-        settings.setup.unblock_signals()?;
+        settings.setup.blocked_signals.unblock()?;
         SigSet::from(Signal::SIGCHLD).thread_unblock()?;
         let (child_signals, sender) = UnixStream::pair()?;
         // `pkill distdbctl` also reaches us, and we must outlive our parent to end the run.
@@ -83,7 +86,7 @@ impl CheckGuard {
             };
             let code = exit.unwrap_or(CliExitCode::of_signal(Signal::SIGKILL as i32)).code();
             let is_late = exit.is_none();
-            self.report(&GuardProcessReport::Ended { code, is_late, leftovers: None })?;
+            self.report(&GuardProcessReport::Ended { code, is_late })?;
         }
         Ok(())
     }
@@ -95,7 +98,7 @@ impl CheckGuard {
         self.alarm.set(kill_at)?;
         loop {
             if let Some(status) = check.try_wait()? {
-                descendants::end((BootClockInstant::now() + GRACE).min(kill_at));
+                descendants::end((BootClockInstant::now() + LEFTOVER_KILL_AFTER).min(kill_at));
                 return Ok(Some(CliExitCode::of_child(status)));
             }
             if BootClockInstant::now() >= kill_at || waiting::has_ended(self.parent.as_fd()) {

@@ -11,24 +11,26 @@ use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
 use nix::unistd::{Pid, getpid};
 
 use crate::process::boottime::BootClockInstant;
+use crate::process::stopping::Leftover;
 
-/// How often to check whether all have exited.
-const LOOK: Duration = Duration::from_millis(2);
+/// The pause between two checks whether all descendants have exited.
+const POLL_PAUSE: Duration = Duration::from_millis(2);
 
-/// What can't be killed by then is another user's, or waits for a disk.
+/// A process that survives SIGKILL this long belongs to another user or waits for a disk, and is
+/// given up.
 const KILL_MAX: Duration = Duration::from_secs(2);
 
-/// A message stays one line, however many workers a server has.
+/// A message names at most this many processes, however many workers a server has.
 const NAMES_MAX: usize = 5;
 
-/// Ends all of them: with SIGTERM until `kill_at`, and then with SIGKILL.
+/// Ends all descendants: sends them SIGTERM, and at `kill_at` SIGKILL.
 pub(crate) fn end(kill_at: BootClockInstant) {
     if !reap() && BootClockInstant::now() < kill_at {
         signal(Signal::SIGTERM);
         // A stopped process could not end.
         signal(Signal::SIGCONT);
         while !reap() && BootClockInstant::now() < kill_at {
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_PAUSE);
         }
     }
     kill_except(&[]);
@@ -40,15 +42,15 @@ pub(crate) fn present() -> Vec<Pid> {
     if waitid(Id::All, flags) == Err(Errno::ECHILD) { Vec::new() } else { of(getpid()) }
 }
 
-/// The names and pids of those that are running, for a message.
+/// The names and pids of the running descendants, for a message. `None` if there are none.
 pub(crate) fn describe() -> Option<String> {
-    if reap() {
-        return None;
-    }
-    let own = numbers("self").first().copied().unwrap_or_else(getpid);
-    let mut running = descendants(own, &parents());
+    let mut running = descendants(own_pid_in_proc(), &parents());
     running.retain(|pid| !read(&format!("/proc/{pid}/status")).contains("\nState:\tZ"));
-    let name = |pid: &Pid| format!("{} (pid {pid})", read(&format!("/proc/{pid}/comm")).trim_end());
+    let name = |pid: &Pid| {
+        // A process chooses its name, so control characters must not reach a terminal or a log.
+        let name = read(&format!("/proc/{pid}/comm")).trim_end().replace(char::is_control, "?");
+        format!("{name} (pid {pid})")
+    };
     let mut names: Vec<_> = running.iter().take(NAMES_MAX).map(name).collect();
     if running.len() > NAMES_MAX {
         names.push(format!("and {} more", running.len() - NAMES_MAX));
@@ -56,7 +58,19 @@ pub(crate) fn describe() -> Option<String> {
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// Kills all of them except `spared` and their descendants, and waits until they are gone.
+/// The descendants of a guard whose command has ended.
+pub(in crate::process) fn leftovers() -> Vec<Leftover> {
+    let parents = parents();
+    let own = own_pid_in_proc();
+    let to_local = local_pids();
+    let leftover = |pid: Pid| {
+        let is_orphan = parents.get(&pid) == Some(&own);
+        Some(Leftover { pid: to_local(pid)?, is_orphan })
+    };
+    descendants(own, &parents).into_iter().filter_map(leftover).collect()
+}
+
+/// Kills all descendants except `spared` and their descendants, and waits until they are gone.
 pub(crate) fn kill_except(spared: &[Pid]) {
     let mut first_kill = None;
     while !reap() {
@@ -74,11 +88,11 @@ pub(crate) fn kill_except(spared: &[Pid]) {
         if now >= *first_kill.get_or_insert(now) + KILL_MAX {
             return;
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_PAUSE);
     }
 }
 
-/// Sends a signal to each of them.
+/// Sends `signal` to each descendant.
 pub(crate) fn signal(signal: Signal) {
     for pid in of(getpid()) {
         let _ = kill(pid, signal);
@@ -87,22 +101,32 @@ pub(crate) fn signal(signal: Signal) {
 
 /// The descendants of `ancestor`, which is this process or one of its descendants.
 pub(crate) fn of(ancestor: Pid) -> Vec<Pid> {
-    // In a PID namespace without its own /proc, the numbers there are not those of kill(2).
     let parents = parents();
-    let own = numbers("self");
-    let Some(depth) = own.len().checked_sub(1).filter(|depth| *depth > 0) else {
-        return descendants(ancestor, &parents);
+    let own = own_pid_in_proc();
+    let to_local = local_pids();
+    let mut ours = [own].into_iter().chain(descendants(own, &parents));
+    let Some(ancestor) = ours.find(|pid| to_local(*pid) == Some(ancestor)) else {
+        return Vec::new();
     };
-    let local = |pid: &Pid| numbers(&pid.to_string()).get(depth).copied();
-    let mut ours = [own[0]].into_iter().chain(descendants(own[0], &parents));
-    let ancestor = ours.find(|pid| local(pid) == Some(ancestor));
-    ancestor.iter().flat_map(|it| descendants(*it, &parents)).filter_map(|it| local(&it)).collect()
+    descendants(ancestor, &parents).into_iter().filter_map(to_local).collect()
+}
+
+/// Reaps the orphans that the kernel hands to process 1 of a container. The children of other
+/// threads are left to those threads, which need their exit codes.
+pub(crate) fn reap_as_process_one() {
+    if std::process::id() == 1 {
+        reap_with(WaitPidFlag::__WNOTHREAD);
+    }
 }
 
 /// Reaps exited processes. Returns whether none is left.
 pub(crate) fn reap() -> bool {
+    reap_with(WaitPidFlag::empty())
+}
+
+fn reap_with(flags: WaitPidFlag) -> bool {
     loop {
-        match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
+        match waitpid(None, Some(flags | WaitPidFlag::WNOHANG)) {
             // nix reports a death by a real-time signal as EINVAL.
             Err(Errno::EINTR | Errno::EINVAL) => {}
             Err(_) => return true,
@@ -112,7 +136,18 @@ pub(crate) fn reap() -> bool {
     }
 }
 
-/// Of each process, its parent.
+/// Our pid as /proc has it. In a PID namespace without its own /proc, that is not `getpid()`.
+fn own_pid_in_proc() -> Pid {
+    numbers("self").first().copied().unwrap_or_else(getpid)
+}
+
+/// Returns a function that translates a pid of /proc into the one that kill(2) takes.
+fn local_pids() -> impl Fn(Pid) -> Option<Pid> {
+    let depth = numbers("self").len().saturating_sub(1);
+    move |pid| if depth == 0 { Some(pid) } else { numbers(&pid.to_string()).get(depth).copied() }
+}
+
+/// The parent of each process in /proc.
 fn parents() -> BTreeMap<Pid, Pid> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
@@ -124,10 +159,11 @@ fn parents() -> BTreeMap<Pid, Pid> {
 fn numbers(process: &str) -> Vec<Pid> {
     let status = read(&format!("/proc/{process}/status"));
     let line = status.lines().find_map(|line| line.strip_prefix("NSpid:")).unwrap_or_default();
-    line.split_whitespace().filter_map(|it| it.parse().ok()).map(Pid::from_raw).collect()
+    line.split_whitespace().filter_map(|number| number.parse().ok()).map(Pid::from_raw).collect()
 }
 
-/// Empty if the process is gone. Its name is cut after 15 bytes, so it need not be UTF-8.
+/// Reads a file of /proc; the result is empty if the process is gone. A process's name is cut after
+/// 15 bytes, so it need not be UTF-8.
 fn read(path: &str) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }

@@ -62,7 +62,7 @@ mod threads;
 
 use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, SyncSender};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use common::key::Key;
@@ -78,8 +78,7 @@ use crate::cmd::jobs::exec::rollout::messages::{RolloutAction, RolloutEvent, Sto
 use crate::cmd::jobs::exec::rollout::reporter::ProcessReporter;
 use crate::cmd::jobs::exec::rollout::threads::{EventBell, LockThread};
 use crate::process::check::RunningCheck;
-use crate::process::shutdown::LOOK_PAUSE;
-use crate::process::signals::UnixSignalReader;
+use crate::process::signals::{self, UnixSignalReader};
 use crate::support::change_watcher::KeyChangeWatcher;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::support::rollout::records::PrefixState;
@@ -93,6 +92,9 @@ use crate::term::output::CliOutputStreams;
 
 /// How long our exit waits for the key of this process to be removed. It also expires.
 const UNLIST_MAX: Duration = Duration::from_millis(500);
+
+/// The pause between two checks whether a thread has ended, for which our exit waits.
+const THREAD_POLL_PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) fn run(
     globals: &GlobalFlags,
@@ -118,6 +120,7 @@ pub(super) fn run(
     let client = store.client().another();
     let bell = EventBell::new()?;
     let signals = UnixSignalReader::catch()?;
+    signals::catch_for_command();
     let command = RestartableCommand::start(args, variables, signals, output)?;
 
     let style = output.style();
@@ -308,10 +311,10 @@ impl RolloutDriver<'_> {
         let limits = self.awaited.iter().chain(&self.crash_writer).map(|it| (it, LEAVE_MAX));
         for (thread, limit) in limits.chain([(&reporter, UNLIST_MAX)]) {
             while !thread.is_finished() && began.elapsed() < limit {
-                thread::sleep(LOOK_PAUSE);
+                self.command.wait(None, Some(Instant::now() + THREAD_POLL_PAUSE));
             }
         }
         let exit = self.command.finish();
-        self.start_error.map_or(Ok(exit), Err)
+        self.start_error.map_or(exit, Err)
     }
 }

@@ -14,6 +14,7 @@ use common::time::millis;
 
 use crate::cmd::jobs::queue::flags::QueueTakeArgs;
 use crate::cmd::jobs::queue::{DELAYED, QueueKeys};
+use crate::process::guarded::UserCommand;
 use crate::process::signals::UnixSignalReader;
 use crate::support::locking::held_lease::HeldLease;
 use crate::support::locking::supervised_child::SupervisedChild;
@@ -22,6 +23,7 @@ use crate::term::answer;
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
+use crate::term::inherited;
 use crate::term::output::CliOutputStreams;
 
 /// A delay stops growing here, so that an item with many tries is not put off for years.
@@ -122,13 +124,12 @@ impl<'a> ClaimedJob<'a> {
         let variables = [("DISTDB_ITEM", self.id.clone()), ("DISTDB_TRY", self.count.to_string())];
         let deadlines = held_lease.deadlines();
         let style = output.style();
-        let supervised = SupervisedChild::begin(
-            &self.take.command,
-            &variables,
-            Some(&self.value),
-            deadlines,
-            style,
-        )?;
+        let command = UserCommand::job(&self.take.command);
+        let supervised =
+            SupervisedChild::begin(command, &variables, Some(&self.value), deadlines, style)?;
+        if !self.take.repeats {
+            inherited::close_kept();
+        }
         supervised.supervise(held_lease, signals)?.exit(&self.key("items/"))
     }
 

@@ -14,7 +14,7 @@ use crate::cmd::jobs::queue::flags::QueueTakeArgs;
 use crate::cmd::jobs::queue::idle_worker::IdleQueueWorker;
 use crate::cmd::jobs::queue::job::ClaimedJob;
 use crate::cmd::jobs::queue::position::IdleWorkerAction;
-use crate::process::signals::{ProcessTermination, UnixSignalReader};
+use crate::process::signals::{self, ProcessTermination, UnixSignalReader};
 use crate::process::{child, waiting};
 use crate::support::change_watcher::ChangeWaitOutcome;
 use crate::support::locking;
@@ -23,6 +23,7 @@ use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
+use crate::term::inherited;
 use crate::term::output::CliOutputStreams;
 
 /// How long a loop without `--retry-after` keeps an item that has failed, so that a short outage
@@ -41,7 +42,10 @@ pub(super) fn take(
     take: &QueueTakeArgs,
     output: &CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    child::close_inherited();
+    inherited::keep_for_command();
+    if take.repeats {
+        signals::become_standby();
+    }
     child::check(&take.command[0])?;
     let queue = QueueKeys::named(&take.name);
     let idle = IdleQueueWorker::new(globals, &queue)?;

@@ -7,9 +7,9 @@ use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
 use crate::cmd::jobs::register::entry::ServiceEvent;
+use crate::process::guarded::GuardedCommand;
 use crate::process::signals::{ReceivedSignal, UnixSignalReader};
 use crate::process::{terminal, waiting};
-use crate::support::locking::supervised_child::{ChildOutcome, SupervisedChild};
 use crate::term::output::CliOutputStreams;
 
 const NOT_DRAINED: &str = "warning: the command ended before --drain was over, probably because \
@@ -44,34 +44,42 @@ impl ServiceDrain {
         Self { sender, has_left, leave_timeout, drain, stage: ServiceDrainStage::Serving }
     }
 
-    /// Forwards signals to the service until it has ended.
+    /// Forwards signals to the service until its command has ended.
     pub(super) fn supervise(
         mut self,
-        mut supervised: SupervisedChild,
+        service: &mut GuardedCommand,
         signals: &UnixSignalReader,
         output: &CliOutputStreams,
-    ) -> ChildOutcome {
+    ) {
         loop {
-            if let Some(ending) = supervised.turn(|| self.next(signals)) {
-                // On a terminal, signals are meant to reach the whole job.
-                if self.is_draining() && !terminal::exists() {
-                    output.note(NOT_DRAINED);
-                }
-                return ending;
+            service.poll(|| self.next(signals));
+            if service.command_exit().is_some() {
+                return self.on_command_ended(service, output);
             }
             let (has_left, until) = match self.stage {
                 ServiceDrainStage::Leaving(_, until) => (Some(self.has_left.as_fd()), Some(until)),
                 ServiceDrainStage::Draining(_, until) => (None, Some(until)),
                 ServiceDrainStage::Serving | ServiceDrainStage::Stopping => (None, None),
             };
-            let fds = [supervised.as_fd(), signals.as_fd()].into_iter().chain(has_left);
+            let fds = [signals.as_fd()].into_iter().chain(service.as_fd()).chain(has_left);
             waiting::until_readable_by(fds, until);
         }
     }
 
-    fn is_draining(&self) -> bool {
-        use ServiceDrainStage::{Draining, Leaving};
-        !self.drain.is_zero() && matches!(self.stage, Leaving(..) | Draining(..))
+    /// Passes on a signal that is still held back, so that the command's descendants get the time
+    /// of a stop.
+    fn on_command_ended(self, service: &mut GuardedCommand, output: &CliOutputStreams) {
+        let mut held = match self.stage {
+            ServiceDrainStage::Leaving(held, _) | ServiceDrainStage::Draining(held, _) => {
+                Some(held)
+            }
+            ServiceDrainStage::Serving | ServiceDrainStage::Stopping => return,
+        };
+        service.poll(|| held.take());
+        // On a terminal, signals are meant to reach the whole job.
+        if !self.drain.is_zero() && !terminal::exists() {
+            output.note(NOT_DRAINED);
+        }
     }
 
     /// The next signal that the service is to get now.

@@ -14,6 +14,7 @@ use crate::term::atomic_file::permissions::{FileOwner, FilePermissions};
 use crate::term::atomic_file::{AtomicFile, sync_name, unwritable};
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
+use crate::term::inherited;
 use crate::term::output::CliOutputStreams;
 
 /// FILE.
@@ -71,7 +72,7 @@ impl<'a> RenderOutputFile<'a> {
             return Err(CliError::usage("--mode and --owner need a regular file as FILE"));
         }
         if kind != RenderOutputFileKind::Stream {
-            child::close_inherited();
+            inherited::close_all();
         }
         Ok(Self {
             args,
@@ -266,7 +267,7 @@ fn run(
     // To nginx, for one, a relative path begins in its own directory.
     let absolute = path::absolute(file).ok().filter(|_| file != Path::new("-"));
     let variables = [("DISTDB_FILE", absolute.as_deref().unwrap_or(file))];
-    runner.run_instead(&child::shell(line), &variables, Vec::new(), Some(limit))
+    runner.run_with_limit(&child::shell(line), &variables, limit)
 }
 
 /// The file that exists while a reload is due, so that it is not lost if we are killed.

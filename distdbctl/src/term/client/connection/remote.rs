@@ -7,7 +7,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::Child;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::flags::GlobalFlags;
+use crate::term::inherited;
 use crate::term::ssh_logins::SshLogins;
 
 /// The first line of the bridge.
@@ -144,7 +145,7 @@ fn start(host: &str, globals: &GlobalFlags) -> io::Result<(Connection, Child, In
     let (ours, theirs) = UnixStream::pair()?;
     ours.set_nonblocking(true)?;
     let theirs = OwnedFd::from(theirs);
-    let mut ssh = Command::new("ssh");
+    let mut ssh = inherited::command_without_kept("ssh");
     ssh.args(["-T", "--", host, &shell_words::join(words)]);
     let ssh = ssh.stdin(theirs.try_clone()?).stdout(theirs).spawn()?;
     Ok((Connection::new(ours, Path::new(host)), ssh, Instant::now()))

@@ -1,0 +1,59 @@
+//! The messages about a run that is slow to end, or whose processes are killed.
+
+use crate::process::stopping::{
+    CommandKind, KillReason, ORPHAN_WAIT_MAX, SLOW_COMMAND_AFTER, StopNotice,
+};
+
+/// Returns the line for stderr, or `None` if the user needs none. `processes` has the names and
+/// pids of the run's processes.
+pub(super) fn message(notice: StopNotice, kind: CommandKind, processes: &str) -> Option<String> {
+    let slow_seconds = SLOW_COMMAND_AFTER.as_secs();
+    Some(match notice {
+        StopNotice::SlowCommand { is_quit: true } => format!(
+            "warning: the command still runs {slow_seconds}s after SIGQUIT, which distdbctl takes \
+             as a request to stop{}; for a thread dump, send SIGQUIT to the program itself: \
+             {processes}",
+            effect_of_stop(kind)
+        ),
+        StopNotice::SlowCommand { is_quit: false } => format!(
+            "the command still runs {slow_seconds}s after it was asked to stop{}; waiting for \
+             {processes}",
+            effect_of_stop(kind)
+        ),
+        StopNotice::SlowLeftovers => format!("the command has ended; waiting for {processes}"),
+        StopNotice::TerminatingLeftovers if kind == CommandKind::Job => format!(
+            "warning: killed what the command left running: {processes}; let the command wait for \
+             unfinished work, and start a server through a service manager"
+        ),
+        StopNotice::TerminatingLeftovers => format!(
+            "warning: killed what the command left running: {processes}; keep a server in the \
+             foreground, or start it through a service manager"
+        ),
+        StopNotice::Killed(KillReason::StopDeadline) if kind == CommandKind::Restartable => {
+            format!(
+                "warning: the command did not end within --kill-after, and was killed: \
+                 {processes}; allow for its shutdown and for any --drain, or set --stop-signal"
+            )
+        }
+        StopNotice::Killed(KillReason::OrphanWaitOver) => format!(
+            "warning: killed what still ran {}s after the command had ended: {processes}",
+            ORPHAN_WAIT_MAX.as_secs()
+        ),
+        // The user has asked for the kill, or gets another message about its cause.
+        StopNotice::Killed(
+            KillReason::LeaseDeadline
+            | KillReason::StopDeadline
+            | KillReason::SecondInterrupt
+            | KillReason::LeftoverTimeOver,
+        ) => return None,
+    })
+}
+
+/// What `distdbctl` no longer does for a command that survives a stop, as the end of a sentence.
+fn effect_of_stop(kind: CommandKind) -> &'static str {
+    match kind {
+        CommandKind::Registered => ", so the service is no longer registered",
+        CommandKind::Restartable => ", so changes of its keys have to wait for its end",
+        CommandKind::Job | CommandKind::Leader | CommandKind::Hook | CommandKind::HealthCheck => "",
+    }
+}

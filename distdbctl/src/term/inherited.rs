@@ -1,0 +1,61 @@
+//! The file descriptors beyond stdin, stdout and stderr that our caller has left open.
+//!
+//! They are meant for the user's command, as with `<(...)`, `make -j` or socket activation. No
+//! other process may keep a copy, because that would hold a pipe open or a file locked.
+
+use std::fs;
+use std::os::fd::RawFd;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::sync::{Mutex, MutexGuard};
+
+/// The first argument of the helper process that [`command_without_kept`] starts.
+pub(crate) const CLOSING_HELPER: &str = "__close";
+
+/// The descriptors that are still open for the user's command. `None` before [`keep_for_command`].
+static KEPT: Mutex<Option<Vec<RawFd>>> = Mutex::new(None);
+
+/// Records the descriptors that are open now as the caller's. Call it before opening any.
+pub(crate) fn keep_for_command() {
+    *kept() = Some(open_descriptors());
+}
+
+/// Closes the descriptors that [`keep_for_command`] has recorded. Call it once the user's command
+/// has started for the last time.
+pub(crate) fn close_kept() {
+    for number in kept().iter_mut().flat_map(std::mem::take) {
+        let _ = nix::unistd::close(number);
+    }
+}
+
+/// Closes every descriptor beyond stderr. Call it before opening any.
+pub(crate) fn close_all() {
+    keep_for_command();
+    close_kept();
+}
+
+/// Builds a command that runs `program` without the descriptors that are kept for the user's
+/// command. Safe Rust can't close descriptors between fork and exec, so a helper process closes
+/// them and then executes `program`. If that fails, the helper prints why.
+pub(crate) fn command_without_kept(program: &str) -> Command {
+    if kept().is_none() {
+        return Command::new(program);
+    }
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0("distdbctl").arg(CLOSING_HELPER).arg(program);
+    command
+}
+
+fn kept() -> MutexGuard<'static, Option<Vec<RawFd>>> {
+    KEPT.lock().expect("no holder panics")
+}
+
+/// The numbers of the open descriptors beyond stderr.
+pub(crate) fn open_descriptors() -> Vec<RawFd> {
+    let entries = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    let mut numbers: Vec<RawFd> = numbers.filter(|number| *number > 2).collect();
+    // The listing includes its own descriptor, which is closed by now.
+    numbers.retain(|number| fs::symlink_metadata(format!("/proc/self/fd/{number}")).is_ok());
+    numbers
+}
