@@ -90,6 +90,30 @@ END
     grep 'lacks the right write for "config/db/host"' 001.log
 }
 
+@test "moving the cluster to new machines fails no write on an agent, and repeats none" {
+    cat >writer.bash <<'END'
+use web1
+until [ -e moved ]; do
+    distdbctl incr name/count --timeout 1m >>counts
+done
+END
+    lines_of cluster '^## Moving the cluster' '^## Creating' | sed "
+        /^\*\*Step 1\./i <!-- test: (source $dir/writer.bash) & writer=\$!; eventually test -s counts -->
+        /^\*\*Step 9\./i <!-- test: touch moved; wait \$writer -->" >page.md
+    pages() { echo "$dir/page.md"; }
+    extract_examples examples
+    run_example "$dir/examples/001"
+    [ -e 001/moved ]
+    seq "$(wc -l <001/counts)" | diff - 001/counts
+}
+
+@test "help leads to moving a cluster, and to finding out who changed a key" {
+    for pair in move=cluster audit=security; do
+        run ctl help "${pair%=*}"
+        [[ $output == *"distdb-${pair#*=}(7)"* || $output == *"distdbctl help ${pair#*=} "* ]]
+    done
+}
+
 @test "Prometheus scrapes a member with the manual's settings, and loads the rules" {
     command -v prometheus >/dev/null || skip 'prometheus is not installed'
     start_single --metrics 0
