@@ -6,6 +6,7 @@ load common
 load agents
 load ../compat/interface
 load ../compat/rollouts
+load ../compat/version_5
 load ../compat/versions
 
 mode=raft
@@ -128,7 +129,16 @@ has_version_4_data() {
     rollouts_go_on node2 new
 }
 
+has_version_5_data() {
+    former_agent_returns old
+    former_agent_returns new
+    shared_rollout_goes_on node1 old
+    shared_rollout_goes_on node2 new
+}
+
 open_data_directories() {
+    # For former_agent_returns.
+    local -x DISTDB_REPLACE_AFTER=${slowness}s DISTDB_ENABLE_FAULTS=true
     reopen node1
     # Until node2 runs, its zone can only come from the data.
     [ "$version" -lt 3 ] || eventually has_zone node1 node2 "$(<node2.zone)"
@@ -140,6 +150,7 @@ open_data_directories() {
     answers_as_recorded node2 durable members
     [ "$version" -lt 3 ] || has_version_3_data
     [ "$version" -lt 4 ] || has_version_4_data
+    [ "$version" -lt 5 ] || has_version_5_data
     works_off_the_queue node2
     [ "$(ctl --node node1 incr new/counter/key --acks all)" = 4 ]
     holds node2 new/counter/key 4
@@ -229,8 +240,10 @@ restore_one_off() {
     ctl backup verify one-off.backup
     restore whole one-off.backup
     answers_as_recorded whole durable broadcast
+    [ "$version" -lt 5 ] || awaits_agents whole
     [ "$version" -lt 3 ] || keeps_leases_unlogged whole
     [ "$version" -lt 4 ] || rollouts_go_on whole new
+    [ "$version" -lt 5 ] || shared_rollout_goes_on whole new
     works_off_the_queue whole
     # It is a new cluster.
     [ "$(of whole status raft.cluster_version)" = "$NEWEST" ]
@@ -244,8 +257,13 @@ restore_followed() {
     ctl backup verify follow
     restore newest follow
     answers_as_recorded newest durable broadcast
+    [ "$version" -lt 5 ] || awaits_agents newest
     restore earlier follow --at "$(<earlier.revision)"
     answers_as_recorded earlier earlier
+    [ "$version" -ge 5 ] || return 0
+    ctl backup verify skewed-follow
+    restore skewed skewed-follow
+    holds skewed key value
 }
 
 @test "the released continuous backups restore the newest and an earlier revision" {
@@ -256,7 +274,7 @@ restore_followed() {
 continues_above_recorded() {
     local node=$1 highest revision token
     highest=$(jq -s '[.. | objects | .mod_revision, .token | numbers] | max' restored.ndjson)
-    [ ${#highest} = 16 ]
+    [ ${#highest} = $((version < 5 ? 16 : 14)) ]
     revision=$(ctl --node "$node" put later v -v)
     [ "$revision" -gt "$highest" ]
     token=$(ctl --node "$node" lock later -- printenv DISTDB_TOKEN)
@@ -285,6 +303,10 @@ open_restored_directories() {
         answers_as_recorded $node restored restored-members
     done
     [ "$(of restored status raft.cluster_version)" = "$version" ]
+    if [ "$version" -ge 5 ]; then
+        awaits_agents restored
+        awaited_agent_enrols restored old
+    fi
     rollout_stays_halted old-observer old restored
     continues_above_recorded new-observer
     [ "$(ctl --node restored upgrade finalize)" = "$(finalized_message)" ]
@@ -301,6 +323,7 @@ restore_again() {
     ctl backup verify restored.backup
     restore whole restored.backup
     answers_as_recorded whole restored
+    [ "$version" -lt 5 ] || awaits_agents whole
     rollout_stays_halted whole new restored
     continues_above_recorded whole
     ctl backup verify restored-follow

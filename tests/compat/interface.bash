@@ -53,6 +53,8 @@ interface_of_cluster() {
 metrics() {
     # The age of a backup is reported only if there was one.
     ctl --node node1 call backup_done >/dev/null
+    # The metrics of causal mode are reported only if a prefix has that mode.
+    ctl --node node1 mode set causal/ causal >/dev/null
     eventually has_peer_metrics
     metric_names <scraped
 }

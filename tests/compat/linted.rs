@@ -18,5 +18,8 @@ mod released_0_4;
 #[expect(clippy::print_stdout, reason = "a program for a terminal")]
 #[path = "releases/6d322d33/program/main.rs"]
 mod released_0_5;
+#[expect(clippy::print_stdout, reason = "a program for a terminal")]
+#[path = "releases/700baa68/program/main.rs"]
+mod released_0_6;
 #[path = "releases/9460991/program/requests.rs"]
 mod requests;

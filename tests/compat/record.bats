@@ -6,6 +6,7 @@ load ../bats/common
 load ../bats/agents
 load interface
 load rollouts
+load version_5
 
 mode=raft
 # The command lines take thousands of probes.
@@ -78,6 +79,7 @@ END
     fill_version_2 "$it" "$lease"
     fill_version_3 "$it"
     fill_version_4 "$it"
+    fill_version_5 "$it"
     fill_queue "$it"
     ctl member invite --name "$it-node"
 }
@@ -213,7 +215,7 @@ questions() {
     local it key
     printf '{"op":"%s"}\n' modes access_list lease_list conflicts
     for it; do
-        printf '{"op":"list","prefix":"%s"}\n' "$it"/{raft/,many/,long} "queue/$it" "once/$it"
+        printf '{"op":"list","prefix":"%s"}\n' "$it"/{raft/,many/,long} "queue/$it" "once/$it" "services/$it/"
         printf '{"op":"history","key":"%s"}\n' "$it"/many/{0,2,5}
         remembered_writes "$it"
         printf '{"op":"history","key":"%s"}\n' "$it"/raft/{name,gone,binary}
@@ -287,7 +289,7 @@ hash_of() {
     ctl backup verify "$1" -o json | jq .hash
 }
 
-# Restores the one-off backup, and adds to it. The new revisions and tokens have 16 digits.
+# Restores the one-off backup, and adds to it. The new revisions and tokens have 14 digits.
 record_restored_cluster() {
     local -x DISTDB_NODE=restored
     local applied follower
@@ -305,7 +307,7 @@ record_restored_cluster() {
     follower=$helper
     eventually ctl backup verify data/restored-follow
     ctl put old/raft/name dave -v >data/restored-earlier.revision
-    grep -xE '[0-9]{16}' data/restored-earlier.revision
+    grep -xE '[0-9]{14}' data/restored-earlier.revision
     printf '{"op":"list","prefix":"%s/raft/"}\n' old new | record_answers restored-earlier
     fill_restored new
     restored_questions old new | record_answers restored
@@ -358,6 +360,7 @@ restored_questions() {
         start_node $node --zone "$(<data/$node.zone)"
         wait_for $node members=2
     done
+    ctl put cache/dropped soon
     background "$bin/distdbctl" backup --follow data/follow
     follower=$helper
     eventually ctl backup verify data/follow
@@ -366,6 +369,7 @@ restored_questions() {
     ctl --node node2 call member_urls '{"urls":["https://127.77.0.2:2379","https://node2.test:2379"]}'
     ctl call leader_zone '{"zone":"a"}'
     fill_prefix new
+    drop_unseen cache/dropped "$follower"
     questions old new | record_answers durable
     echo '{"op":"list","prefix":"cache/"}' | record_answers broadcast
     echo '{"op":"members"}' | record_answers members
@@ -374,6 +378,7 @@ restored_questions() {
     eventually is_followed data/follow data/one-off.backup
     kill -KILL "$follower"
     record_restored_cluster
+    record_skewed_backup
     mode=broadcast start_node lone --bootstrap
     echo '{"op":"members"}' | DISTDB_NODE=lone record_answers lone
     for name in {old,new}-{agent,rebuilt} node1 node2 restored {old,new}-observer lone; do

@@ -6,10 +6,11 @@
 # The service notes each value that it starts with. It exits at once with the value `bad`.
 SERVICE='echo "$V" >>runs; [ "$V" != bad ] && exec tail -f /dev/null'
 
-# start_service IT NAME: with the value `slow`, its turn does not end.
+# start_service IT NAME [SHARED]: with the value `slow`, its turn does not end. With SHARED, the
+# variable of IT-NAME is rolled out under the name IT-SHARED.
 start_service() {
     : >runs
-    background "$bin/distdbctl" exec "$1/rollouts/$2/" --restart --rollout "$1-$2" \
+    background "$bin/distdbctl" exec "$1/rollouts/$2/" --restart --rollout "$1-${3:-$2}" \
         --check '[ "$V" != slow ]' --check-timeout 1h -- sh -c "$SERVICE"
     service=$helper
 }
@@ -36,8 +37,7 @@ is_good_since() {
 
 # Leaves a rollout that is complete, one that is halted, and one whose process has died in its turn.
 fill_rollouts() {
-    local it=$1 leases
-    leases=$(lease_ids)
+    local it=$1
     begin_rollout "$it" good
     roll_out "$it" good 2
     stop_service
@@ -47,28 +47,24 @@ fill_rollouts() {
     eventually has_run '1 slow'
     kill -KILL "$service"
     # The lease of its lock must not end after the answers are recorded.
-    eventually has_leases "$leases"
+    eventually has_no_short_lease
     has_records "$it" interrupted 'good trying'
 }
 
 # fill_halted_rollout IT NAME
 fill_halted_rollout() {
-    local leases
-    leases=$(lease_ids)
     begin_rollout "$1" "$2"
     ctl put "$1/rollouts/$2/V" bad
     eventually has_run '1 bad 1'
     eventually has_records "$1" "$2" 'failed good'
     stop_service
-    eventually has_leases "$leases"
+    eventually has_no_short_lease
 }
 
-lease_ids() {
-    of "$DISTDB_NODE" lease_list 'leases[].lease'
-}
-
-has_leases() {
-    [ "$(lease_ids)" = "$1" ]
+# The leases of a rollout's lock and processes last for seconds. That of a count of crashes lasts ten
+# minutes of the cluster's running time, which is longer than a recording and a test together.
+has_no_short_lease() {
+    ctl call lease_list | jq -e 'all(.result.leases[]; .ttl_ms > 60000)' >/dev/null
 }
 
 # begin_rollout IT NAME

@@ -1,0 +1,1 @@
+# Lines of this release's examples that later programs print differently, each with its reason.
