@@ -122,6 +122,27 @@ mode=raft
     done
 }
 
+@test "--help has only the lists; values and times are topics, and stay in the man page" {
+    ctl --help >index
+    [ "$(ctl help)" = "$(cat index)" ]
+    [ "$(sed -n '/^GUIDES$/,$ { /^[A-Z]/p }' index | paste -sd ,)" = 'GUIDES,GLOBAL FLAGS,EXIT CODES,MORE' ]
+    ctl man .
+    for pair in values=1m30s times=1769860800; do
+        refute grep "${pair#*=}" index
+        grep "${pair#*=}" man1/distdbctl.1
+        [[ $(ctl help distdbctl) == *"${pair#*=}"* ]]
+        [[ $(ctl help "${pair%=*}") == *"${pair#*=}"* ]]
+    done
+}
+
+@test "the word for a task leads to the page that has its steps" {
+    for pair in rotate=cluster move=cluster migration=cluster password=security permissions=security \
+        audit=security rollback=upgrading maintenance=dns migrate=etcdctl; do
+        expect 0 ctl help "${pair%=*}"
+        [[ $output == "distdb-${pair#*=}("* ]]
+    done
+}
+
 @test "distdbctl without a command fits on a screen of 24 lines" {
     expect 2 env NO_COLOR=1 script -qec "stty cols 80 rows 24; $bin/distdbctl" /dev/null </dev/null
     # Two lines are left for the command line and the next prompt.

@@ -19,11 +19,12 @@ pub(crate) fn help(
     help: &HelpArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let topic = help.topic.first().map_or("distdbctl", String::as_str);
     let text = if help.is_short {
         output::terminal().blocks(&pages::short(&help.topic))
-    } else {
+    } else if let Some(topic) = help.topic.first() {
         output::terminal().page(&pages::page(topic).ok_or_else(|| unknown(topic))?)
+    } else {
+        output::terminal().page(&pages::index())
     };
     output.styled(&text).map(|()| CliExitCode::DONE)
 }

@@ -14,7 +14,7 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 28] = files![
+const TOPICS: [&str; 31] = files![
     "tutorial",
     "distdb",
     "distdbctl",
@@ -34,6 +34,9 @@ const TOPICS: [&str; 28] = files![
     "restore",
     "recover",
     "upgrading",
+    "upgrading-early",
+    "values",
+    "times",
     "limits",
     "binary",
     "glossary",
@@ -63,8 +66,12 @@ const EVERYDAY: [&str; 17] = [
     "status", "explain", "member", "apply", "exec", "backup",
 ];
 
-/// So many of them fit on a screen of 24 lines.
+/// How many of the [`EVERYDAY`] commands fit on a screen of 24 lines.
 const ON_ONE_SCREEN: usize = 14;
+
+/// The sections of distdbctl(1) that `--help` leaves out, so that its lists are easy to find.
+const SECTIONS_NOT_IN_INDEX: [&str; 5] =
+    ["Choosing a node", "Values", "Times", "Running as a service", "See also"];
 
 /// All pages: the topics, then the commands.
 pub(crate) fn pages() -> Vec<ManualPage> {
@@ -79,12 +86,35 @@ pub(crate) fn pages() -> Vec<ManualPage> {
     topics.chain(commands.map(|(command, text)| of_command(command, text))).collect()
 }
 
-/// The page about a topic or a command, by any of its names.
+/// What `distdbctl --help` shows: the commands, guides, global flags and exit codes.
+pub(crate) fn index() -> ManualPage {
+    let mut index = page("distdbctl").expect("distdbctl has a page");
+    let mut is_shown = true;
+    index.blocks.retain(|block| {
+        if let MarkdownBlock::Heading(title) = block {
+            is_shown = !SECTIONS_NOT_IN_INDEX.contains(&title.as_str());
+        }
+        is_shown
+    });
+    let more =
+        "`distdbctl help distdbctl` is the full page. It also explains how a node is chosen.";
+    index.blocks.push(MarkdownBlock::heading("More"));
+    index.blocks.push(MarkdownBlock::Paragraph(more.to_owned()));
+    index
+}
+
+/// The page about a topic or a command, by any of its names, or by a task that it describes.
 pub(crate) fn page(word: &str) -> Option<ManualPage> {
     let root = definition();
     let word = match word.split_once('(').map_or(word, |(name, _section)| name) {
         "modes" => "distdb",
-        "upgrades" | "downgrade" => "upgrading",
+        "upgrades" | "downgrade" | "rollback" => "upgrading",
+        "rotate" | "rotation" | "move" | "moving" | "migration" | "migrating" => "cluster",
+        "password" | "passwords" | "permission" | "permissions" => "security",
+        "audit" | "auditing" => "security",
+        "maintenance" => "dns",
+        "duration" | "durations" | "size" | "sizes" => "values",
+        "time" | "date" | "dates" => "times",
         "config" | "undo" => "configuration",
         "templates" => "jinja",
         "zones" => "voters",
@@ -111,8 +141,8 @@ pub(crate) fn page(word: &str) -> Option<ManualPage> {
 /// The topic of the guide that has a word in its summary, or else uses it most often.
 pub(crate) fn guide_to(word: &str) -> Option<String> {
     let uses = |text: &str| {
-        let words = text.split(|it: char| !it.is_alphanumeric() && it != '_');
-        words.filter(|it| !it.is_empty() && it.eq_ignore_ascii_case(word)).count()
+        let words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+        words.filter(|used| !used.is_empty() && used.eq_ignore_ascii_case(word)).count()
     };
     let guides = TOPICS.into_iter().filter(|file| uses(file) > 0).map(title);
     let (name, ..) = guides.max_by_key(|(_, _, summary, text)| (uses(summary), uses(text)))?;
@@ -183,6 +213,8 @@ fn included(root: &Command, part: &str) -> Option<Vec<MarkdownBlock>> {
         "generated/exit-codes.md" => files!["generated/exit-codes"],
         "generated/distdbd-flags.md" => files!["generated/distdbd-flags"],
         "generated/operations.md" => files!["generated/operations"],
+        "values.md" => return Some(as_section(files!["values"])),
+        "times.md" => return Some(as_section(files!["times"])),
         "commands" => return Some(groups(root)),
         "generated/distdbctl-flags.md#global-flags" => {
             return Some(vec![usage::common_flags(root)]);
@@ -192,10 +224,17 @@ fn included(root: &Command, part: &str) -> Option<Vec<MarkdownBlock>> {
     Some(markdown::parse(file, &|_| None))
 }
 
+/// A topic's page as one section of another page, whose heading replaces the topic's first heading.
+fn as_section([file]: [&str; 1]) -> Vec<MarkdownBlock> {
+    let (.., text) = title(file);
+    let blocks = markdown::parse(&text.replace("\n## ", "\n### "), &|_| None);
+    blocks.into_iter().skip(1).collect()
+}
+
 /// The title of a group, and its commands with their texts.
 fn group<'a>(root: &'a Command, file: &'a str) -> (&'a str, Vec<(&'a Command, &'a str)>) {
     let mut sections = file.split("\n## ");
-    let title = sections.next().and_then(|it| it.lines().next()?.strip_prefix("# "));
+    let title = sections.next().and_then(|head| head.lines().next()?.strip_prefix("# "));
     let commands = sections.map(|section| {
         let (name, text) = section.split_once('\n').unwrap_or((section, ""));
         (root.find_subcommand(name).expect("each section is about a command"), text)
@@ -243,7 +282,7 @@ mod tests {
     #[test]
     fn each_command_has_one_page_with_an_example() {
         let pages = pages();
-        for command in definition().get_subcommands().filter(|it| !it.is_hide_set()) {
+        for command in definition().get_subcommands().filter(|command| !command.is_hide_set()) {
             let name = command.get_name();
             let its: Vec<_> = pages.iter().filter(|page| page.topic() == name).collect();
             assert_eq!(its.len(), 1, "{name}");
@@ -313,8 +352,8 @@ mod tests {
         let name = command.get_bin_name().expect("the definition is built");
         *page += &format!("\n### {name}\n\n{}.\n", usage::about(command));
         *page += &table(usage::arguments(command, true));
-        for it in command.get_subcommands().filter(|it| !it.is_hide_set()) {
-            describe(it, page);
+        for inner in command.get_subcommands().filter(|command| !command.is_hide_set()) {
+            describe(inner, page);
         }
     }
 
