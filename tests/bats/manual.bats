@@ -137,7 +137,7 @@ mode=raft
 
 @test "the word for a task leads to the page that has its steps" {
     for pair in rotate=cluster move=cluster migration=cluster password=security permissions=security \
-        audit=security rollback=upgrading maintenance=dns migrate=etcdctl; do
+        audit=security rollback=upgrading maintenance=dns signals=processes stopping=processes migrate=etcdctl; do
         expect 0 ctl help "${pair%=*}"
         [[ $output == "distdb-${pair#*=}("* ]]
     done

@@ -14,7 +14,7 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 31] = files![
+const TOPICS: [&str; 32] = files![
     "tutorial",
     "distdb",
     "distdbctl",
@@ -26,6 +26,7 @@ const TOPICS: [&str; 31] = files![
     "storage",
     "configuration",
     "scripts",
+    "processes",
     "security",
     "agents",
     "voters",
@@ -112,6 +113,7 @@ pub(crate) fn page(word: &str) -> Option<ManualPage> {
         "rotate" | "rotation" | "move" | "moving" | "migration" | "migrating" => "cluster",
         "password" | "passwords" | "permission" | "permissions" => "security",
         "audit" | "auditing" => "security",
+        "signals" | "stopping" => "processes",
         "maintenance" => "dns",
         "duration" | "durations" | "size" | "sizes" => "values",
         "time" | "date" | "dates" => "times",
