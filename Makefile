@@ -71,6 +71,10 @@ BATS := bats --jobs $(JOBS) $(if $(filter-out 1,$(JOBS)),--no-parallelize-within
 SLOW_TESTS := $(patsubst %,tests/bats/%.bats, \
     manual tutorial package check probes copies survive register_render)
 SHELL_TESTS = $(SLOW_TESTS) $(filter-out $(SLOW_TESTS),$(shell ls -S tests/bats/*.bats))
+# Other tools may export ONLY, so it narrows `make test` only if it is on the command line.
+TEST_PATTERNS = $(if $(filter command,$(origin ONLY)),$(strip $(subst $(COMMA), ,$(value ONLY))))
+# Patterns that all end in .bats need no Rust test to be built.
+ONLY_SHELL_TESTS = $(and $(TEST_PATTERNS),$(if $(filter-out %.bats,$(TEST_PATTERNS)),,true))
 DRAWN := $(if $(SEED),--seed $(SEED),--seed $(FIRST) --seeds $(SEEDS))
 # Not known to shellcheck: what bats and common.bash define, and that each test is a process.
 BATS_EXCLUDED := SC2004,SC2016,SC2030,SC2031,SC2034,SC2154,SC2317
@@ -93,13 +97,14 @@ build: ## build the fully optimized binaries in target/release (the default)
 	cargo build --release --locked $(PROGRAMS)
 	@distdbd/licenses.sh "$(RELEASE)"
 
-test: ## run the Rust tests and the shell tests; PART=all runs every seed of the long random ones
+test: ## run the Rust tests and the shell tests, or with ONLY=PATTERN,... the Rust tests and shell files whose names contain one; PART=all runs every seed of the long random ones
 	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age age-keygen rclone dig ip ss ps pgrep kill readelf python3
 	$(OPTIONAL_TOOLS)
-	$(BUILD_COMMON)
-	$(BUILD_DEV) --tests
+	$(if $(and $(ONLY),$(filter environment,$(origin ONLY))),@echo 'warning: ONLY in the environment is ignored; use make test ONLY=PATTERN' >&2)
+	$(if $(ONLY_SHELL_TESTS),,$(BUILD_COMMON))
+	$(if $(ONLY_SHELL_TESTS),$(BUILD_DEV_PROGRAMS) --bins --examples,$(BUILD_DEV) --tests)
 	@$(WRAPPED) DISTDB_BIN="$(BUILT)/debug" $(if $(PART),TEST_PART=$(PART)) \
-	    tests/run.sh $$((($(JOBS) + 1) / 2)) $(BATS) $(SHELL_TESTS)
+	    tests/run.sh '$(subst ','\'',$(TEST_PATTERNS))' $$((($(JOBS) + 1) / 2)) '$(BATS)' $(SHELL_TESTS)
 
 # Cargo writes distdbd.d beside a fully optimized binary: that one is kept, and brought up to date.
 cluster: ## start N=3 nodes under ./run, from a quick build unless `make build` has run; LAB=broadcast|causal|raft; ETCD=1 adds gateways

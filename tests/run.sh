@@ -1,11 +1,16 @@
 #!/usr/bin/env bash
 # Runs the tests for `make test`, which has built them and the programs:
-#   tests/run.sh JOBS BATS...     JOBS integration tests at a time, beside the command BATS
+#   tests/run.sh PATTERNS JOBS BATS FILE...
+# It runs JOBS integration tests at a time, while the command BATS runs the files of shell tests.
+# Unless PATTERNS is empty, it runs only the Rust tests and files whose names contain one of its words.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-jobs=${1:?run it with make test}
-shift
+: "${4:?run it with make test}"
+read -ra patterns <<<"$1"
+jobs=$2
+read -ra bats <<<"$3"
+files=("${@:4}")
 
 # These have time limits, so they run alone.
 TIMED=(the_worst_clients_ _judged_in_time)
@@ -61,14 +66,63 @@ follow() {
     wait "$1" || status=$?
 }
 
-short_tests >"$logs/short-tests.log" 2>&1 &
-short=$!
-# Otherwise the kernel writes the build's output half a minute later, and stalls the nodes' syncs.
-sync --file-system "$logs"
-long_tests >"$logs/long-tests.log" 2>&1 &
-long=$!
-"$@" || status=$?
-follow $short "$logs/short-tests.log"
-follow $long "$logs/long-tests.log"
-"${TEST[@]}" --test all --benches -- "${TIMED[@]}" || status=$?
+run_all() {
+    local short long
+    short_tests >"$logs/short-tests.log" 2>&1 &
+    short=$!
+    # Otherwise the kernel writes the build's output half a minute later, and stalls the nodes' syncs.
+    sync --file-system "$logs"
+    long_tests >"$logs/long-tests.log" 2>&1 &
+    long=$!
+    "${bats[@]}" "${files[@]}" || status=$?
+    follow $short "$logs/short-tests.log"
+    follow $long "$logs/long-tests.log"
+    "${TEST[@]}" --test all --benches -- "${TIMED[@]}" || status=$?
+}
+
+# Prints the names of all Rust tests of a kind: --tests or --doc.
+list_rust_tests() {
+    "${TEST[@]}" --quiet "$1" -- --list --format terse | sed -n 's/: test$//p'
+}
+
+# Prints the lines of stdin that contain one of the arguments.
+containing() {
+    grep -F "${@/#/--regexp=}" || true
+}
+
+# Sets rust_tests, doc_tests and shell_files to the names that match, one to a line. A misspelt
+# pattern must not pass for a success, so each one has to match something.
+select_tests() {
+    local pattern
+    # A shell completes the name of a file with its directory.
+    patterns=("${patterns[@]##*tests/bats/}")
+    shell_files=$(printf '%s\n' "${files[@]##*/}" | containing "${patterns[@]}")
+    rust_tests='' doc_tests=''
+    if [[ $(printf '%s\n' "${patterns[@]}" | grep -cv '\.bats$') != 0 ]]; then
+        rust_tests=$(list_rust_tests --tests | containing "${patterns[@]}")
+        doc_tests=$(list_rust_tests --doc | containing "${patterns[@]}")
+    fi
+    for pattern in "${patterns[@]}"; do
+        [[ -z $pattern || "$rust_tests $doc_tests $shell_files" != *"$pattern"* ]] || continue
+        echo "ONLY: no name of a Rust test or of a file in tests/bats contains '$pattern';" \
+            'a pattern is plain text, such as raft::tests or lock.bats' >&2
+        exit 64
+    done
+}
+
+run_selected() {
+    local rust_tests doc_tests shell_files timed selected
+    select_tests
+    mapfile -t timed < <(containing "${TIMED[@]}" <<<"$rust_tests")
+    mapfile -t selected < <(printf %s "$shell_files")
+    [ -z "$rust_tests" ] ||
+        "${TEST[@]}" --tests -- --test-threads "$jobs" "${TIMED[@]/#/--skip=}" -- "${patterns[@]}" ||
+        status=$?
+    [ ${#timed[@]} = 0 ] || "${TEST[@]}" --test all --benches -- --exact "${timed[@]}" || status=$?
+    [ -z "$doc_tests" ] || "${TEST[@]}" --doc -- -- "${patterns[@]}" || status=$?
+    [ -z "$shell_files" ] || "${bats[@]}" "${selected[@]/#/tests/bats/}" || status=$?
+    echo "Only the tests that match ONLY='${patterns[*]}' have run, and the exit code is $status."
+}
+
+if [ ${#patterns[@]} = 0 ]; then run_all; else run_selected; fi
 exit $status
