@@ -25,6 +25,7 @@ mod linearizability;
 mod model;
 mod mutants;
 mod operator;
+mod process_trees;
 mod properties;
 mod recovery;
 mod reinstalling;

@@ -1,0 +1,107 @@
+//! A stand-in for a server, in the tests of process trees: `stand_in NAME REACTION [SCRIPT...]`.
+//!
+//! It runs each SCRIPT as a child, and appends to the file `log` when it starts, gets a signal, or
+//! exits. REACTION says what it does about TERM, INT and USR2:
+//!
+//! - a number: it exits after that many milliseconds;
+//! - `ignore`: nothing;
+//! - `forward`: it sends TERM to its children, and exits after them;
+//! - `abandon`: it sends TERM to its children, and exits at once.
+//!
+//! USR1 always makes it exit. It ignores HUP, so that a terminal's hangup removes no leftovers.
+
+use std::error::Error;
+use std::fs::{self, File};
+use std::io::Write;
+use std::process::{self, Child, Command};
+use std::time::Duration;
+use std::{env, thread};
+
+use nix::sys::signal::Signal::{self, SIGHUP, SIGINT, SIGTERM, SIGUSR1, SIGUSR2};
+use nix::sys::signal::{SigSet, kill};
+use nix::sys::signalfd::SignalFd;
+use nix::unistd::{Pid, dup2_stdout, getpgrp, getppid};
+
+/// Ends a stand-in whose test was killed. No test runs a tree this long.
+const LIFETIME_MAX: Duration = Duration::from_secs(900);
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let arguments: Vec<String> = env::args().skip(1).collect();
+    let [name, reaction, scripts @ ..] = arguments.as_slice() else {
+        return Err("usage: stand_in NAME REACTION [SCRIPT...]".into());
+    };
+    // The children start before signals are blocked, because they would inherit the mask.
+    let mut children = Vec::new();
+    for script in scripts {
+        children.push(Command::new("sh").arg(script).spawn()?);
+    }
+    let caught = SigSet::from_iter([SIGTERM, SIGINT, SIGUSR1, SIGUSR2]);
+    (caught | SIGHUP).thread_block()?;
+    let signals = SignalFd::new(&caught)?;
+    log(&format!("start {name} {}", getpgrp()));
+    // A script can wait for the start by reading this program's output to its end.
+    dup2_stdout(File::options().write(true).open("/dev/null")?)?;
+    exit_after(LIFETIME_MAX);
+    while let Some(received) = signals.read_signal()? {
+        let signal = Signal::try_from(i32::try_from(received.ssi_signo)?)?;
+        if signal == SIGUSR1 {
+            exit();
+        }
+        log(&format!("signal {signal} {} {} {}", received.ssi_pid, getppid(), is_cmd_running()));
+        match reaction.as_str() {
+            "ignore" => {}
+            "abandon" => {
+                terminate(&children)?;
+                exit();
+            }
+            "forward" if children.is_empty() => {}
+            "forward" => {
+                terminate(&children)?;
+                exit_after_children(std::mem::take(&mut children));
+            }
+            delay_ms => exit_after(Duration::from_millis(delay_ms.parse()?)),
+        }
+    }
+    Ok(())
+}
+
+/// Whether the root of the tree, which `CMD_PID` names, runs. A zombie has no environment.
+fn is_cmd_running() -> bool {
+    let pid = env::var("CMD_PID").expect("the tree's start script sets CMD_PID");
+    fs::read(format!("/proc/{pid}/environ")).is_ok_and(|variables| !variables.is_empty())
+}
+
+fn terminate(children: &[Child]) -> Result<(), Box<dyn Error>> {
+    for child in children {
+        kill(Pid::from_raw(i32::try_from(child.id())?), SIGTERM)?;
+    }
+    Ok(())
+}
+
+fn exit_after(delay: Duration) {
+    thread::spawn(move || {
+        thread::sleep(delay);
+        exit();
+    });
+}
+
+fn exit_after_children(children: Vec<Child>) {
+    thread::spawn(move || {
+        for mut child in children {
+            child.wait().expect("it is our child");
+        }
+        exit();
+    });
+}
+
+fn exit() -> ! {
+    log("exit");
+    process::exit(0)
+}
+
+/// Appends a line with one write, so that the lines of different processes don't mix.
+fn log(event: &str) {
+    let line = format!("{} {event}\n", process::id());
+    let file = File::options().append(true).create(true).open("log");
+    file.and_then(|mut file| file.write_all(line.as_bytes())).expect("the log is writable");
+}
