@@ -9,6 +9,7 @@ pub(crate) mod error;
 pub(crate) mod escape;
 pub(crate) mod exit;
 pub(crate) mod flags;
+pub(crate) mod helper_processes;
 pub(crate) mod inherited;
 pub(crate) mod interrupt;
 pub(crate) mod manual;

@@ -148,6 +148,20 @@ has_got() {
     eventually grep -qs item taken
 }
 
+@test "a standby ends on a HUP that comes after its terminal is gone, as from a nested shell" {
+    job elect e first -- ./work first
+    eventually holds_lock first
+    background env SHELL=bash script -qec \
+        "set -m; $bin/distdbctl elect e second -- true & echo \$! >standby.pid; wait" /dev/null
+    eventually wait_behind e 1
+    helpers+=("$(<standby.pid)")
+    kill -KILL "$helper"
+    has_no_terminal() { [[ $(ps -o tty= -p "$(<standby.pid)") != *pts* ]]; }
+    eventually has_no_terminal
+    kill -HUP "$(<standby.pid)" || true
+    eventually wait_behind e 0
+}
+
 @test "a stop waits for a server inside a script, and says so" {
     for name in "${WRAPPERS[@]}" "exec app/ --restart -- $bin/distdbctl register s v"; do
         wrap "$name" -- sh -c './server a; echo never'
@@ -238,12 +252,80 @@ has_got() {
 }
 
 @test "if exec --restart is killed, its command gets the time to stop" {
-    wrap 'exec app/ --restart' -- sh -c './server a; echo never'
+    wrap 'exec app/ --restart' --stop-signal INT -- ./server a
     eventually test -s pid-a
     kill -KILL "$wrapper"
-    eventually has_got a TERM
+    eventually has_got a INT
     touch go
     eventually test -s finished
+}
+
+@test "a restart ends the command's daemons, but not the logger or the ssh of exec" {
+    mkdir path
+    printf '#!/bin/sh\necho $$ >>ssh.pids\nexec "%s" bridge\n' "$bin/distdbctl" >path/ssh
+    chmod +x path/ssh
+    touch go
+    PATH=$PWD/path:$PATH background sh -c './server logger & exec "$@"' - "$bin/distdbctl" \
+        --host there exec app/ --restart --rollout r -- sh -c 'setsid -f ./server $A; tail -f never'
+    eventually test -s pid-1 -a -s pid-logger
+    eventually ctl get rollout/r/good
+    ctl put app/A 2
+    eventually test -s pid-2
+    helpers+=("$(<pid-2)")
+    [[ $(<finished) == 1 && ! -e got-logger ]]
+    refute is_dead "$(head -n 1 ssh.pids)"
+    ctl wait rollout r
+}
+
+@test "on a terminal, a command below two wrappers gets TERM once" {
+    for inner in 'exec app/ --restart' 'register s v'; do
+        rm -f got-a pid-a go
+        background env SHELL=bash script -qec \
+            "echo \$\$ >wrapper.pid; exec $bin/distdbctl lock l -- $bin/distdbctl $inner -- ./server a" /dev/null
+        eventually test -s pid-a
+        inner_pid=$(pgrep -P "$(pgrep -P "$(<wrapper.pid)")")
+        kill "$(<wrapper.pid)"
+        eventually test -s got-a
+        kill -USR1 "$inner_pid"
+        eventually has_got a 'TERM USR1'
+        touch go
+        end_of "$helper"
+    done
+}
+
+@test "a job that survives QUIT and then succeeds keeps its output" {
+    wrap 'once n --per 1d' -- bash -c 'trap "" QUIT
+        exec > >(cat >raw; read -rt 0.3 <>never; gzip <raw >dump.gz); echo data; ./server a'
+    eventually test -s pid-a
+    kill -QUIT "$wrapper"
+    echo QUIT >got-a
+    eventually eval '[ "$(grep -c "^S..Pnd:.0*$" /proc/$wrapper/status)" = 2 ]'
+    touch go
+    end_of "$helper"
+    [[ $code == 0 && $(gunzip <dump.gz) == data ]]
+}
+
+@test "a hook that times out is stopped, but not the daemon that it has started" {
+    echo text >template
+    expect 124 ctl render template file --once --command-timeout "${slowness}s" --reload \
+        'setsid -f ./server daemon >/dev/null 2>&1; setsid ./server child >/dev/null 2>&1; echo never'
+    helpers+=("$(<pid-daemon)")
+    is_dead "$(<pid-child)"
+    has_got child TERM
+    refute is_dead "$(<pid-daemon)"
+    [ ! -e got-daemon ]
+}
+
+@test "the leftovers of a crashed command end before a rollout starts it again" {
+    wrap 'exec app/ --restart' --rollout r --kill-after 1h -- sh -c '[ $A = 1 ] || {
+        setsid -f ./server a; until [ -s pid-a ]; do :; done; exit 3; }
+        echo 1 >>runs; exec tail -f never'
+    eventually ctl get rollout/r/good
+    ctl put app/A 2
+    eventually has_lines runs 2
+    is_dead "$(<pid-a)"
+    grep -q 'killed what the command left running: server' said
+    refute grep -e --kill-after said
 }
 
 @test "as process 1, a wrapper reaps the orphans of its command and of others" {

@@ -12,7 +12,9 @@ use crate::process::boottime::BootClockInstant;
 use crate::process::child;
 use crate::process::helper::ChildSetup;
 use crate::process::helper::guard::{GuardProcessReport, GuardProcessSettings};
+use crate::process::run::RunSettings;
 use crate::process::stopping::{CommandKind, KillDeadlines};
+use crate::term::helper_processes;
 use crate::term::output::StderrMessageStyle;
 
 /// A check that runs below a guard. The guard kills the check and its descendants at the timeout,
@@ -30,17 +32,18 @@ impl RunningCheck {
         style: StderrMessageStyle,
     ) -> Result<Self, String> {
         let kill_at = BootClockInstant::now() + timeout;
-        let settings = GuardProcessSettings {
-            instructions: STDIN_FILENO,
-            reports: STDOUT_FILENO,
+        let run = RunSettings {
             kind: CommandKind::HealthCheck,
             stop_signal: None,
             deadlines: KillDeadlines { term_at: kill_at, kill_at },
             setup: ChildSetup::apart(style),
         };
+        let settings =
+            GuardProcessSettings { instructions: STDIN_FILENO, reports: STDOUT_FILENO, run };
         let mut command = settings.command(&child::shell(line));
         command.envs(variables).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        Ok(Self { guard: command.spawn().map_err(|error| error.to_string())?, kill_at })
+        let guard = helper_processes::spawn(&mut command).map_err(|error| error.to_string())?;
+        Ok(Self { guard, kill_at })
     }
 
     pub(crate) fn is_running(&mut self) -> bool {
@@ -55,7 +58,7 @@ impl RunningCheck {
     /// Waits for the end of the check, and says why it has failed.
     pub(crate) fn outcome(mut self) -> Result<(), String> {
         let _instructions = self.guard.stdin.take();
-        // As process 1, we may have reaped the guard already, so only its report has the exit code.
+        // The guard may have been reaped with our orphans, so only its report has the exit code.
         let _ = self.guard.wait();
         let reports = self.guard.stdout.take().expect("it was piped");
         let mut lines = BufReader::new(reports).lines().map_while(Result::ok);

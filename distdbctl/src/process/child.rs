@@ -6,20 +6,18 @@ use std::fs::File;
 use std::io::{Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::{env, thread};
 
 use nix::errno::Errno;
-use nix::sys::signal::Signal;
 use nix::unistd::{AccessFlags, access};
 
-use crate::process::forward::ForwardedSignal;
-use crate::process::helper::{
-    ChildLaunchSpec, ChildSetup, LaunchedChild, descendants, dry_run, not_run,
-};
+use crate::process::direct::DirectCommand;
+use crate::process::helper::{ChildSetup, dry_run, not_run};
+use crate::process::run::UserCommand;
 use crate::process::signals::UnixSignalReader;
+use crate::process::stopping::CommandKind;
 use crate::process::time_limit::CommandTimeLimit;
-use crate::process::waiting;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
@@ -97,24 +95,21 @@ impl<'a> ChildCommandRunner<'a> {
         variables: &[(&str, String)],
         input: Vec<u8>,
     ) -> Result<CliExitCode, CliError> {
-        let mut launched = self.launch(ChildSetup::new(self.style), |command| {
-            command.envs(variables.iter().map(|(name, value)| (name, value)));
-            command.stdin(Stdio::piped());
-        })?;
-        if let Some(mut stdin) = launched.process.stdin.take() {
+        let setup = ChildSetup::new(self.style);
+        let mut hook = self.start(self.words, setup, variables, Stdio::piped())?;
+        if let Some(mut stdin) = hook.take_stdin() {
             // A command may close its stdin without reading the input; that is no failure. Nor is
             // the write waited for, because a process that the command leaves may hold stdin open.
             thread::spawn(move || stdin.write_all(&input));
         }
-        let exit = self.supervise(launched);
-        descendants::reap_as_process_one();
-        exit
+        Ok(hook.finish())
     }
 
     /// Runs the command once, with our stdin.
     pub(crate) fn run_interactively(&self) -> Result<CliExitCode, CliError> {
         let setup = ChildSetup::new(self.style).with_callers_descriptors();
-        self.supervise(self.launch(setup, |_| {})?)
+        let no_variables: &[(&str, &str)] = &[];
+        Ok(self.start(self.words, setup, no_variables, Stdio::inherit())?.finish())
     }
 
     /// Runs `words` instead of this runner's command, within `limit`.
@@ -124,34 +119,20 @@ impl<'a> ChildCommandRunner<'a> {
         variables: &[(&str, impl AsRef<OsStr>)],
         limit: CommandTimeLimit,
     ) -> Result<CliExitCode, CliError> {
-        limit.run(words, variables, self.signals, self.style)
+        let mut hook = self.start(words, ChildSetup::new(self.style), variables, Stdio::null())?;
+        Ok(limit.enforce(&mut hook, &CliOutputStreams::with_style(self.style)))
     }
 
-    fn launch(
+    fn start(
         &self,
+        words: &[OsString],
         setup: ChildSetup,
-        configure: impl FnOnce(&mut Command),
-    ) -> Result<LaunchedChild, CliError> {
-        // If we die, the command gets SIGTERM, so that it does not overlap our successor's run.
-        ChildLaunchSpec::spawn(setup, Signal::SIGTERM, self.words, configure)
-            .map_err(|error| not_run(&self.words[0], &error))
-    }
-
-    /// Forwards signals to the command until it has ended.
-    fn supervise(&self, mut launched: LaunchedChild) -> Result<CliExitCode, CliError> {
-        loop {
-            let running = launched.gate.is_none().then_some(launched.pid);
-            while let Some(received) = self.signals.next() {
-                if let Some(forward) = ForwardedSignal::of(received, running) {
-                    forward.send(launched.pid);
-                }
-            }
-            launched.gate = None;
-            match launched.process.try_wait() {
-                Ok(Some(status)) => return Ok(CliExitCode::of_child(status)),
-                Ok(None) => waiting::until_readable([self.signals.as_fd()]),
-                Err(error) => return Err(not_run(&self.words[0], &error)),
-            }
-        }
+        variables: &[(&str, impl AsRef<OsStr>)],
+        stdin: Stdio,
+    ) -> Result<DirectCommand, CliError> {
+        let hook = UserCommand { words, kind: CommandKind::Hook, stop_signal: None };
+        DirectCommand::start(hook, setup, self.signals, |command| {
+            command.envs(variables.iter().map(|(name, value)| (name, value))).stdin(stdin);
+        })
     }
 }

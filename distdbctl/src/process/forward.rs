@@ -27,15 +27,19 @@ pub(crate) struct ForwardedSignal {
 }
 
 impl ForwardedSignal {
-    /// Returns what to send for a signal that we have received, or `None` if the command has got
-    /// it from the terminal already. `running` is the command's pid, or `None` if the signal may
+    /// Returns what to send for a signal that we have received, or `None` if it is not
+    /// forwarded, as when the command has got it from the terminal already.
+    /// `running` is the command's pid, or `None` if the signal may
     /// have arrived before the command's process existed.
     pub(crate) fn of(received: ReceivedSignal, running: Option<Pid>) -> Option<Self> {
         let ReceivedSignal { signal, is_from_terminal, .. } = received;
         // The terminal sends SIGHUP only to the leader of its session.
         let is_only_ours = signal == Signal::SIGHUP && getsid(None) == Ok(getpid());
         let shares_our_group = running.is_some_and(|pid| getpgid(Some(pid)) == Ok(getpgrp()));
-        if signal == Signal::SIGCHLD || is_from_terminal && shares_our_group && !is_only_ours {
+        // A command that has left our group has no use for the window's size; Apache would stop.
+        let is_resize = signal == Signal::SIGWINCH;
+        let is_left_to_terminal = shares_our_group && !is_only_ours || is_resize;
+        if signal == Signal::SIGCHLD || is_from_terminal && is_left_to_terminal {
             return None;
         }
         Some(Self { signal, is_for_group: is_from_terminal || signal.is_among(FOR_GROUP) })
@@ -95,10 +99,11 @@ impl ForwardedSignal {
         }
         let mut pids = vec![command];
         pids.extend(descendants::of(command));
-        // A nested guard has left the group, and forwards the signal to its own command.
         let apart: Vec<_> = pids.extract_if(1.., |pid| getpgid(Some(*pid)) != group).collect();
-        let guarded: Vec<_> = apart.into_iter().flat_map(descendants::of).collect();
-        pids.retain(|pid| !guarded.contains(pid));
+        // A nested `distdbctl` forwards the signal to its own command, which must not get it twice.
+        let wrappers = pids.iter().copied().filter(|pid| descendants::is_distdbctl(*pid));
+        let nested: Vec<_> = apart.into_iter().chain(wrappers).flat_map(descendants::of).collect();
+        pids.retain(|pid| !nested.contains(pid));
         pids
     }
 }

@@ -1,9 +1,6 @@
 //! A user's command that runs below a [guard](super::helper::guard), seen from the `distdbctl` that
 //! has started it. This side sends the guard deadlines and signals, and prints the guard's notices.
 
-mod notices;
-
-use std::ffi::OsString;
 use std::io::{self, PipeReader, PipeWriter, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::process::ExitStatusExt;
@@ -17,38 +14,20 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::process::boottime::BootClockInstant;
-use crate::process::forward::ForwardedSignal;
-use crate::process::helper::guard::{
-    GuardProcessInstruction, GuardProcessReport, GuardProcessSettings,
-};
-use crate::process::helper::{ChildSetup, descendants, not_run, pid_of};
-use crate::process::signal_number::SignalNumber;
+use crate::process::helper::guard::{GuardProcessReport, GuardProcessSettings};
+use crate::process::helper::{ChildSetup, descendants, not_run};
+use crate::process::run::{RunInstruction, RunSettings, UserCommand};
 use crate::process::signals::{ReceivedSignal, UnixSignalReader};
-use crate::process::stopping::{CommandKind, KillDeadlines, StopNotice, UserStopRequest};
+use crate::process::stopping::{CommandKind, KillDeadlines, notices};
 use crate::process::{terminal, waiting};
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
-use crate::term::output::{CliOutputStreams, StderrMessageStyle};
+use crate::term::helper_processes::pid_of;
+use crate::term::output::StderrMessageStyle;
 
 /// A guard that has not reported the run's end this long after the lease's deadline is paused or
 /// hung, and is killed.
 pub(crate) const GUARD_LATE: Duration = Duration::from_millis(200);
-
-/// A command that the user has given, and how it is to be stopped.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct UserCommand<'a> {
-    pub(crate) words: &'a [OsString],
-    pub(crate) kind: CommandKind,
-    /// The value of `--stop-signal`.
-    pub(crate) stop_signal: Option<SignalNumber>,
-}
-
-impl<'a> UserCommand<'a> {
-    /// The command of `lock`, `once` or `queue take`.
-    pub(crate) fn job(words: &'a [OsString]) -> Self {
-        Self { words, kind: CommandKind::Job, stop_signal: None }
-    }
-}
 
 /// How a run has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,12 +71,9 @@ pub(crate) struct GuardedCommand {
     /// Our descendants that are not the command's, such as the logger of `2> >(logger)`: a process
     /// keeps its children when it executes this program.
     bystanders: Vec<Pid>,
-    /// Whether a signal has asked us to stop.
-    is_stop_requested: bool,
-    /// The notices that were read, but not printed yet, each with the processes that it concerns.
-    notices: Vec<(StopNotice, String)>,
     /// The exit code of a command whose descendants have outlived it.
     early_exit: Option<CliExitCode>,
+    has_confirmed_end: bool,
     end: Option<RunEnd>,
     style: StderrMessageStyle,
 }
@@ -120,13 +96,9 @@ impl GuardedCommand {
         style: StderrMessageStyle,
         configure: impl FnOnce(&mut Command),
     ) -> io::Result<Self> {
-        let mut setup = ChildSetup::new(style);
-        // `render` must not adopt the servers that its hooks start.
-        if kind != CommandKind::Hook {
-            // Should the guard be killed, its children become ours, and we can kill them.
-            prctl::set_child_subreaper(true)?;
-            setup = setup.with_callers_descriptors();
-        }
+        let setup = ChildSetup::new(style).with_callers_descriptors();
+        // Should the guard be killed, its children become ours, and we can kill them.
+        prctl::set_child_subreaper(true)?;
         let (their_instructions, instructions) = io::pipe()?;
         let (reports, their_reports) = io::pipe()?;
         for fd in [their_instructions.as_fd(), their_reports.as_fd()] {
@@ -138,10 +110,7 @@ impl GuardedCommand {
         let settings = GuardProcessSettings {
             instructions: their_instructions.as_raw_fd(),
             reports: their_reports.as_raw_fd(),
-            kind,
-            stop_signal,
-            deadlines,
-            setup,
+            run: RunSettings { kind, stop_signal, deadlines, setup },
         };
         let mut guard = settings.command(words);
         configure(&mut guard);
@@ -155,9 +124,8 @@ impl GuardedCommand {
             command: None,
             deadlines,
             bystanders,
-            is_stop_requested: false,
-            notices: Vec::new(),
             early_exit: None,
+            has_confirmed_end: false,
             end: None,
             style,
         })
@@ -175,11 +143,10 @@ impl GuardedCommand {
         while let Some(received) = next_signal() {
             self.on_signal(received, running);
         }
-        self.print_notices();
         match (self.end, running, self.command) {
             (Some(_), ..) if had_ended => {}
             (Some(end), ..) => self.on_ended(end),
-            (None, None, Some(_)) => self.instruct(&GuardProcessInstruction::Begin),
+            (None, None, Some(_)) => self.instruct(&RunInstruction::Begin),
             // If the guard was stopped with our group just as it left, nobody else resumes it.
             (None, None, None) => _ = kill(pid_of(&self.guard), Signal::SIGCONT),
             (None, Some(_), _) => {}
@@ -193,6 +160,7 @@ impl GuardedCommand {
             if let Some(end) = self.poll(|| signals.next()) {
                 return end;
             }
+            self.confirm_command_end();
             waiting::until_readable([self.reports.as_fd(), signals.as_fd()]);
         }
     }
@@ -203,24 +171,19 @@ impl GuardedCommand {
         self.early_exit.or(self.end.map(of_run))
     }
 
-    /// Whether a signal has asked us to stop.
-    pub(crate) fn is_stop_requested(&self) -> bool {
-        self.is_stop_requested
-    }
-
     /// A descriptor that is readable when the guard has reported something. `None` after the run.
     pub(crate) fn as_fd(&self) -> Option<BorrowedFd<'_>> {
         self.end.is_none().then(|| self.reports.as_fd())
     }
 
-    /// Begins a stop, in which the run is killed after `kill_after`.
-    pub(crate) fn stop(&mut self, kill_after: Duration) {
-        self.instruct(&GuardProcessInstruction::StopBy(BootClockInstant::now() + kill_after));
-    }
-
-    /// Lets the run end while leftovers still run, unless a stop has begun.
-    pub(crate) fn allow_leftovers(&mut self) {
-        self.instruct(&GuardProcessInstruction::AllowLeftovers);
+    /// Once the command has ended, lets the guard deal with the leftovers. Call it after each
+    /// [`Self::poll`] that has passed on all signals, because one of them may have ended the
+    /// command, and a stop treats the leftovers differently.
+    pub(crate) fn confirm_command_end(&mut self) {
+        if self.early_exit.is_some() && !self.has_confirmed_end {
+            self.has_confirmed_end = true;
+            self.instruct(&RunInstruction::CommandEndSeen);
+        }
     }
 
     pub(crate) fn deadlines(&self) -> KillDeadlines {
@@ -229,7 +192,7 @@ impl GuardedCommand {
 
     pub(crate) fn set_deadlines(&mut self, deadlines: KillDeadlines) {
         self.deadlines = deadlines;
-        self.instruct(&GuardProcessInstruction::Until(deadlines));
+        self.instruct(&RunInstruction::Until(deadlines));
     }
 
     /// Kills the run if its lease's deadline has passed, in case the guard is paused.
@@ -249,30 +212,13 @@ impl GuardedCommand {
 
     /// `running` is the command's pid, if that was known before the signal arrived.
     fn on_signal(&mut self, received: ReceivedSignal, running: Option<Pid>) {
-        let ReceivedSignal { signal, is_from_terminal, .. } = received;
-        if signal == Signal::SIGCHLD {
-            return descendants::reap_as_process_one();
+        if received.signal == Signal::SIGCHLD {
+            // This keeps the guard's exit code, which the reaping of our orphans would discard.
+            let _ = self.guard.try_wait();
+            descendants::reap_children_of_this_thread();
         }
-        let forward = ForwardedSignal::of(received, running);
-        // A signal that ends `render` leaves a server alone that the hook has just started.
-        if received.asks_to_stop() && self.kind != CommandKind::Hook {
-            self.is_stop_requested = true;
-            let request = UserStopRequest { signal, is_from_terminal, forward };
-            self.instruct(&GuardProcessInstruction::UserStop(request));
-        } else if let Some(forward) = forward {
-            self.instruct(&GuardProcessInstruction::Signal(forward));
-        }
-    }
-
-    fn print_notices(&mut self) {
-        for (notice, processes) in std::mem::take(&mut self.notices) {
-            // The signal that asks us to stop may have ended the command before we could read it.
-            if notice == StopNotice::TerminatingLeftovers && self.is_stop_requested {
-                continue;
-            }
-            if let Some(message) = notices::message(notice, self.kind, &processes) {
-                CliOutputStreams::with_style(self.style).note(&message);
-            }
+        if let Some(instruction) = RunInstruction::for_signal(received, running, self.kind) {
+            self.instruct(&instruction);
         }
     }
 
@@ -285,7 +231,7 @@ impl GuardedCommand {
     }
 
     /// Errors are ignored: a guard that gets no instructions still kills at its deadline.
-    fn instruct(&mut self, instruction: &GuardProcessInstruction) {
+    fn instruct(&mut self, instruction: &RunInstruction) {
         let mut line = serde_json::to_vec(instruction).expect("numbers serialize");
         line.push(b'\n');
         let _ = self.instructions.write_all(&line);
@@ -308,7 +254,9 @@ impl GuardedCommand {
             match serde_json::from_slice(&line) {
                 Ok(GuardProcessReport::Started(pid)) => self.command = Some(Pid::from_raw(pid)),
                 Ok(GuardProcessReport::CommandEnded(code)) => self.early_exit = Some(exit_of(code)),
-                Ok(GuardProcessReport::Notice(notice, names)) => self.notices.push((notice, names)),
+                Ok(GuardProcessReport::Notice(notice, names)) => {
+                    notices::print(notice, self.kind, &names, self.style);
+                }
                 Ok(GuardProcessReport::Ended { is_late: true, .. }) => return Some(RunEnd::Late),
                 Ok(GuardProcessReport::Ended { code, .. }) => {
                     return Some(RunEnd::Exited(exit_of(code)));
@@ -322,9 +270,7 @@ impl GuardedCommand {
     /// The guard has ended without its last report: it was killed, or could not start the command.
     fn on_guard_died(&mut self) -> RunEnd {
         let status = self.guard.wait();
-        if self.kind != CommandKind::Hook {
-            descendants::kill_except(&self.bystanders);
-        }
+        descendants::kill_except(&self.bystanders);
         if BootClockInstant::now() >= self.deadlines.kill_at {
             return RunEnd::Late;
         }

@@ -29,6 +29,7 @@ use crate::process::terminal;
 use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
+use crate::term::helper_processes::pid_of;
 use crate::term::inherited::{self, CLOSING_HELPER};
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
@@ -79,6 +80,10 @@ impl ChildSetup {
         let listen_pid = std::env::var(LISTEN_PID).ok().and_then(|pid| pid.parse().ok());
         let gets_listen_pid = listen_pid == Some(std::process::id());
         Self { gets_descriptors: true, gets_listen_pid, ..self }
+    }
+
+    pub(super) fn style(&self) -> StderrMessageStyle {
+        self.style
     }
 
     /// A command that runs this program as the helper `name`.
@@ -179,10 +184,6 @@ pub(crate) fn dry_run(
     let mut command = setup.command(DRY_RUN, &" ".repeat(SPARE_BYTES), words);
     let status = command.envs(variables).stdin(Stdio::null()).status()?;
     status.success().then_some(()).ok_or_else(|| io::Error::other(status.to_string()))
-}
-
-pub(crate) fn pid_of(child: &Child) -> Pid {
-    Pid::from_raw(i32::try_from(child.id()).expect("a pid fits in an i32"))
 }
 
 /// Turns the inherited pipe `number` into a file that is closed on exec.

@@ -10,10 +10,11 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 
+use crate::process::helper::ChildSetup;
 use crate::process::helper::check_guard::CheckGuardSettings;
 use crate::process::helper::guard::GuardProcessReport;
-use crate::process::helper::{ChildSetup, pid_of};
 use crate::process::{child, waiting};
+use crate::term::helper_processes::pid_of;
 use crate::term::output::StderrMessageStyle;
 
 /// Dropping it ends its guard, and a run that is under way.

@@ -80,13 +80,13 @@ struct SeenSignals {
 impl SeenSignals {
     /// Whether a SIGHUP from the process `sender` is a request to reload, which does not end us.
     fn is_reload(&self, sender: u32) -> bool {
-        let of_keeper = self.hangup.map(|_| self.had_terminal);
-        let Some(had_terminal) = of_keeper.or(STANDBY_HAD_TERMINAL.get().copied()) else {
-            return false;
-        };
-        // The shell, which leads the session, notifies its jobs of a closed terminal with SIGHUP.
+        // A shell notifies its jobs of a closed terminal with SIGHUP.
+        if let Some(had_terminal) = STANDBY_HAD_TERMINAL.get() {
+            return !had_terminal || terminal::exists();
+        }
         let is_leader = getsid(None).is_ok_and(|id| u32::try_from(id.as_raw()) == Ok(sender));
-        !(is_leader && had_terminal && !terminal::exists())
+        let is_hangup = is_leader && self.had_terminal && !terminal::exists();
+        self.hangup.is_some() && !is_hangup
     }
 
     fn record_ending(&mut self, signal: Signal, is_from_terminal: bool) {

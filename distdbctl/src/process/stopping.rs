@@ -1,5 +1,5 @@
 //! The rules by which a user's command and its descendants end. They decide without IO; the
-//! [guard](super::helper::guard) gathers the facts, and sends the signals.
+//! command's parent gathers the facts and sends the signals, in [`run`](super::run).
 //!
 //! A *run* is the command with all its descendants. A *stop* begins when `distdbctl` gets a signal
 //! that asks it to end, when `exec` restarts its command, when a hook times out, or when a lease
@@ -11,13 +11,13 @@
 //!    TERM to the command's process group, unless the user has sent TERM. With `--stop-signal`,
 //!    that signal goes to the command alone instead. A terminal's signals are never translated.
 //! 2. **A stop travels downwards.** Once the command has ended, each orphan that has not had TERM
-//!    gets it. So a master process can stop its own workers, even if it runs inside a script.
+//!    gets it. So a master process can stop its own workers, even if it runs inside a script. If a
+//!    job has succeeded although it got INT or QUIT, its orphans first get the time of rule 4.
 //! 3. **A run ends with its last process.** In a stop, KILL comes only at a deadline: that of the
 //!    lease, of `--kill-after` or of `--command-timeout`. Without one, it comes a minute after the
 //!    command's end, except for `register`. A further Ctrl-C after the command's end kills, too.
 //! 4. **If the command ends without a stop,** [`CommandKind`] says how long the leftovers may run.
-//!    Then all get TERM, and KILL a second later. A stop that begins meanwhile takes over, because
-//!    a signal for a whole job or unit can end the command before `distdbctl` has handled it.
+//!    Then all get TERM, and KILL a second later. A stop that begins meanwhile takes over.
 //! 5. **Nobody waits in silence.** A slow stop is reported, with the processes that it waits for.
 //!
 //! # Properties
@@ -27,8 +27,8 @@
 //!
 //! - No process gets TERM twice, unless the user sends it twice.
 //! - No process is killed earlier than rules 3 and 4 say.
-//! - Every run ends by its deadline, and no process is killed without having been asked to end,
-//!   unless a process above it has been asked and still runs.
+//! - A run that does not end by itself is killed at the time that these rules say.
+//! - An orphan that outlives the command long enough gets TERM before it is killed.
 //!
 //! # Not done
 //!
@@ -36,6 +36,7 @@
 //!   having had TERM. If it survives that signal and is orphaned, it gets a second.
 //! - TERM that another process has sent, such as systemd or a launcher, is not known here.
 
+pub(crate) mod notices;
 #[cfg(test)]
 mod tests;
 
@@ -54,7 +55,7 @@ use crate::process::signal_number::SignalNumber;
 const JOB_LEFTOVER_TIME: Duration = Duration::from_secs(2);
 
 /// The time between TERM and KILL for the leftovers of a command that has ended by itself.
-pub(crate) const LEFTOVER_KILL_AFTER: Duration = Duration::from_secs(1);
+pub(super) const LEFTOVER_KILL_AFTER: Duration = Duration::from_secs(1);
 
 /// In a stop without a deadline, the time between the command's end and KILL for its leftovers.
 pub(super) const ORPHAN_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -81,7 +82,7 @@ pub(crate) enum CommandKind {
     Registered,
     /// The command of `exec --restart`.
     Restartable,
-    /// The `--check` or `--reload` of `render`.
+    /// The command of `watch`, the `--check` or `--reload` of `render`, or the editor of `edit`.
     Hook,
     /// The `--check` of a rollout.
     HealthCheck,
@@ -99,7 +100,7 @@ impl CommandKind {
     }
 
     /// Whether the run is killed at once if `distdbctl` or its guard dies. The other kinds hold no
-    /// lock and no registration, so they get time to stop.
+    /// lock and no registration, so the command only gets its stop signal.
     pub(super) fn dies_with_holder(self) -> bool {
         self.leftover_time().is_some()
     }
@@ -136,11 +137,13 @@ pub(crate) struct UserStopRequest {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Leftover {
     pub(super) pid: Pid,
-    /// Whether its parent has ended, which has made it a child of the guard.
+    /// Whether its parent has ended, which has made it a child of the command's parent.
     pub(super) is_orphan: bool,
+    /// Whether it runs below a nested `distdbctl`, which forwards signals to it.
+    pub(super) is_nested: bool,
 }
 
-/// What the guard is to do next.
+/// What the command's parent is to do next.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum StopStep {
     /// Send this signal to the command, and pass the recipients to [`StopPolicy::on_signalled`].
@@ -151,7 +154,7 @@ pub(super) enum StopStep {
     Kill(KillReason),
     /// Have the user notified.
     Notify(StopNotice),
-    /// Exit, and leave the leftovers running.
+    /// End the run, and leave the leftovers running.
     Leave,
     /// Wait for an instruction, the end of a child, or this time.
     Wait(BootClockInstant),
@@ -194,15 +197,18 @@ pub(super) struct StopPolicy {
     /// Whether the lease's deadline has begun a stop. A later renewal does not undo that.
     is_late: bool,
     command_ended_at: Option<BootClockInstant>,
+    has_command_succeeded: bool,
     stop: Option<Stop>,
     had_term: BTreeSet<Pid>,
+    /// See [`CommandKind::leftover_time`].
+    leftover_time: Option<Duration>,
     leftovers: LeftoverPhase,
 }
 
 /// A stop that is under way.
 #[derive(Debug, Default)]
 struct Stop {
-    /// The signals that the guard has yet to send to the command.
+    /// The signals that have yet to be sent to the command.
     unsent: VecDeque<ForwardedSignal>,
     /// Whether the signal of [`StopPolicy::own_stop_signal`] has been queued, and for whom.
     own_signal: OwnSignal,
@@ -224,11 +230,12 @@ enum OwnSignal {
     SentForUser,
 }
 
-/// What has been decided for the leftovers of a command that has ended without a stop.
+/// How far the leftovers of a command that has ended without a stop have been dealt with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LeftoverPhase {
-    Undecided,
-    MayStay,
+    /// `distdbctl` may still have a signal that has ended the command, and that begins a stop.
+    Unconfirmed,
+    Confirmed,
     Announced,
     TerminatedAt(BootClockInstant),
 }
@@ -239,15 +246,21 @@ impl StopPolicy {
         stop_signal: Option<SignalNumber>,
         lease: KillDeadlines,
     ) -> Self {
+        // No signal is forwarded to a check, so its end needs no confirmation.
+        let is_check = kind == CommandKind::HealthCheck;
+        let leftovers =
+            if is_check { LeftoverPhase::Confirmed } else { LeftoverPhase::Unconfirmed };
         Self {
             kind,
             stop_signal,
             lease,
             is_late: false,
             command_ended_at: None,
+            has_command_succeeded: false,
             stop: None,
             had_term: BTreeSet::new(),
-            leftovers: LeftoverPhase::Undecided,
+            leftover_time: kind.leftover_time(),
+            leftovers,
         }
     }
 
@@ -301,15 +314,21 @@ impl StopPolicy {
         }
     }
 
-    /// Lets the leftovers stay, if the kind of command allows that and no stop begins first.
-    pub(super) fn allow_leftovers(&mut self) {
-        if self.kind.leftover_time().is_none() {
-            self.leftovers = LeftoverPhase::MayStay;
+    pub(super) fn on_command_ended(&mut self, now: BootClockInstant, has_succeeded: bool) {
+        self.command_ended_at.get_or_insert(now);
+        self.has_command_succeeded = has_succeeded;
+    }
+
+    /// `distdbctl` has passed on all signals that may have ended the command.
+    pub(super) fn on_command_end_seen(&mut self) {
+        if self.leftovers == LeftoverPhase::Unconfirmed {
+            self.leftovers = LeftoverPhase::Confirmed;
         }
     }
 
-    pub(super) fn on_command_ended(&mut self, now: BootClockInstant) {
-        self.command_ended_at.get_or_insert(now);
+    /// Has the leftovers terminated at once, because the command is to be started again.
+    pub(super) fn forbid_leftovers(&mut self) {
+        self.leftover_time = Some(Duration::ZERO);
     }
 
     /// Records who has got the signal of a [`StopStep::SignalCommand`].
@@ -319,7 +338,7 @@ impl StopPolicy {
         }
     }
 
-    /// Returns the next step, and assumes that the guard takes it. `leftovers` are the processes
+    /// Returns the next step, and assumes that the caller takes it. `leftovers` are the processes
     /// that still run after the command's end; before that end, they are not looked at.
     pub(super) fn next_step(&mut self, now: BootClockInstant, leftovers: &[Leftover]) -> StopStep {
         if now >= self.lease.term_at.min(self.lease.kill_at) && !self.is_late {
@@ -390,7 +409,12 @@ impl StopPolicy {
         leftovers: &[Leftover],
         wake_at: BootClockInstant,
     ) -> StopStep {
-        let orphans = leftovers.iter().filter(|leftover| leftover.is_orphan);
+        let stop = self.stop.as_ref().expect("a stop is under way");
+        // A job may survive INT or QUIT and then complete, and its output must not be cut off.
+        let has_completed = self.has_command_succeeded && stop.own_signal == OwnSignal::Unsent;
+        let delay = self.leftover_time.filter(|_| has_completed).unwrap_or_default();
+        let is_due = now >= ended_at + delay;
+        let orphans = leftovers.iter().filter(|leftover| leftover.is_orphan && is_due);
         let unasked = self.take_those_without_term(orphans);
         if !unasked.is_empty() {
             return StopStep::Terminate(unasked);
@@ -414,22 +438,23 @@ impl StopPolicy {
         leftovers: &[Leftover],
         wake_at: BootClockInstant,
     ) -> StopStep {
-        let term_at = self.kind.leftover_time().map(|time| ended_at + time);
+        let term_at = self.leftover_time.map(|time| ended_at + time);
         match (self.leftovers, term_at) {
-            (LeftoverPhase::MayStay, _) => StopStep::Leave,
-            (LeftoverPhase::Undecided, Some(term_at)) if now < term_at => {
+            (LeftoverPhase::Unconfirmed | LeftoverPhase::TerminatedAt(_), _) => {
+                StopStep::Wait(wake_at)
+            }
+            (LeftoverPhase::Confirmed, None) => StopStep::Leave,
+            (LeftoverPhase::Confirmed, Some(term_at)) if now < term_at => {
                 StopStep::Wait(term_at.min(wake_at))
             }
-            (LeftoverPhase::Undecided, Some(_)) => {
+            (LeftoverPhase::Confirmed, Some(_)) => {
                 self.leftovers = LeftoverPhase::Announced;
                 StopStep::Notify(StopNotice::TerminatingLeftovers)
             }
             (LeftoverPhase::Announced, _) => {
                 self.leftovers = LeftoverPhase::TerminatedAt(now);
-                StopStep::Terminate(self.take_those_without_term(leftovers.iter()))
-            }
-            (LeftoverPhase::Undecided, None) | (LeftoverPhase::TerminatedAt(_), _) => {
-                StopStep::Wait(wake_at)
+                let unnested = leftovers.iter().filter(|leftover| !leftover.is_nested);
+                StopStep::Terminate(self.take_those_without_term(unnested))
             }
         }
     }

@@ -21,7 +21,7 @@ use common::value::Value;
 use nix::sys::signal::Signal;
 
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
-use crate::process::guarded::UserCommand;
+use crate::process::run::UserCommand;
 use crate::process::signals::{self, UnixSignalReader};
 use crate::process::waiting;
 use crate::support::locking::claim::{LockClaimOutcome, PendingLockClaim};

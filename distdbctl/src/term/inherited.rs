@@ -3,11 +3,11 @@
 //! They are meant for the user's command, as with `<(...)`, `make -j` or socket activation. No
 //! other process may keep a copy, because that would hold a pipe open or a file locked.
 
-use std::fs;
 use std::os::fd::RawFd;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard};
+use std::{env, fs};
 
 /// The first argument of the helper process that [`command_without_kept`] starts.
 pub(crate) const CLOSING_HELPER: &str = "__close";
@@ -36,9 +36,12 @@ pub(crate) fn close_all() {
 
 /// Builds a command that runs `program` without the descriptors that are kept for the user's
 /// command. Safe Rust can't close descriptors between fork and exec, so a helper process closes
-/// them and then executes `program`. If that fails, the helper prints why.
+/// them and then executes `program`.
 pub(crate) fn command_without_kept(program: &str) -> Command {
-    if kept().is_none() {
+    let path = env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
+    let is_installed = env::split_paths(&path).any(|directory| directory.join(program).is_file());
+    // A missing program is left to the caller, whose spawn then fails with the usual error.
+    if kept().is_none() || !is_installed {
         return Command::new(program);
     }
     let mut command = Command::new("/proc/self/exe");

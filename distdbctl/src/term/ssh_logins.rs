@@ -6,6 +6,8 @@ use std::time::Instant;
 
 use distdb_client::raw::Connection;
 
+use crate::term::helper_processes;
+
 /// The processes of `ssh` of one command.
 #[derive(Debug, Default)]
 pub(crate) struct SshLogins(Mutex<SshLoginsState>);
@@ -31,7 +33,7 @@ impl SshLogins {
     /// Ends a login that nobody waits for: it would keep stderr open.
     pub(crate) fn give_up(&self) {
         if let Some((_, mut ssh, _)) = self.lock().pending.take() {
-            let _ = ssh.kill(); // It may have ended by itself.
+            helper_processes::kill_if_running(&mut ssh);
         }
     }
 }

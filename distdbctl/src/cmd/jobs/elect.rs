@@ -6,7 +6,7 @@ use clap::Args as ClapArgs;
 use common::ops::locks::Sharing;
 
 use crate::cmd::jobs::leader;
-use crate::process::guarded::UserCommand;
+use crate::process::run::UserCommand;
 use crate::process::signal_number::{SignalNumber, parse_stop_signal};
 use crate::process::stopping::CommandKind;
 use crate::process::{child, signals};

@@ -130,5 +130,5 @@ pub(crate) fn exec(
     if has_restarted && has_failed && command.started_at().elapsed() < EARLY_FAILURE_MAX {
         output.note(BAD_CHANGE);
     }
-    command.finish()
+    Ok(command.finish())
 }

@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use clap::Args as ClapArgs;
 use common::ops::locks::Sharing;
 
-use crate::process::guarded::UserCommand;
+use crate::process::run::UserCommand;
 use crate::support::locking::flags::LockClaimFlags;
 use crate::support::locking::{LockSpec, hold, host_and_pid};
 use crate::support::operands::value_of;

@@ -19,7 +19,7 @@ use common::ops::request::Request;
 use humantime::{format_rfc3339_millis, parse_rfc3339};
 
 use crate::cmd::jobs::once::period::LastRunPeriods;
-use crate::process::guarded::UserCommand;
+use crate::process::run::UserCommand;
 use crate::support::job_flags::name;
 use crate::support::locking::flags::LockClaimFlags;
 use crate::support::locking::supervised_child::ChildOutcome;

@@ -21,10 +21,11 @@ use serde::{Deserialize, Serialize};
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::forward::ForwardedSignal;
 use crate::process::helper::guard::GuardProcessReport;
-use crate::process::helper::{CHECK_GUARD, ChildSetup, descendants, not_run, pid_of};
+use crate::process::helper::{CHECK_GUARD, ChildSetup, descendants, not_run};
 use crate::process::stopping::LEFTOVER_KILL_AFTER;
 use crate::process::waiting;
 use crate::term::exit::CliExitCode;
+use crate::term::helper_processes::pid_of;
 use crate::term::inherited;
 
 /// The settings that `register` passes to the guard on its command line.

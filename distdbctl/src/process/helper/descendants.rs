@@ -12,6 +12,7 @@ use nix::unistd::{Pid, getpid};
 
 use crate::process::boottime::BootClockInstant;
 use crate::process::stopping::Leftover;
+use crate::term::helper_processes;
 
 /// The pause between two checks whether all descendants have exited.
 const POLL_PAUSE: Duration = Duration::from_millis(2);
@@ -38,13 +39,13 @@ pub(crate) fn end(kill_at: BootClockInstant) {
 
 /// The descendants that exist now. Without children, this does not read /proc.
 pub(crate) fn present() -> Vec<Pid> {
-    let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-    if waitid(Id::All, flags) == Err(Errno::ECHILD) { Vec::new() } else { of(getpid()) }
+    if has_children() { of(getpid()) } else { Vec::new() }
 }
 
-/// The names and pids of the running descendants, for a message. `None` if there are none.
-pub(crate) fn describe() -> Option<String> {
-    let mut running = descendants(own_pid_in_proc(), &parents());
+/// The names and pids of the running processes that [`except`] lists, for a message. `None` if
+/// there are none.
+pub(crate) fn describe(bystanders: &[Pid]) -> Option<String> {
+    let mut running = in_proc_except(bystanders, &parents());
     running.retain(|pid| !read(&format!("/proc/{pid}/status")).contains("\nState:\tZ"));
     let name = |pid: &Pid| {
         // A process chooses its name, so control characters must not reach a terminal or a log.
@@ -58,30 +59,36 @@ pub(crate) fn describe() -> Option<String> {
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// The descendants of a guard whose command has ended.
-pub(in crate::process) fn leftovers() -> Vec<Leftover> {
+/// The descendants of this process, including zombies, except `bystanders`, our own helpers, and
+/// the descendants of both. Without children, this does not read /proc.
+pub(in crate::process) fn except(bystanders: &[Pid]) -> Vec<Leftover> {
+    if !has_children() {
+        return Vec::new();
+    }
     let parents = parents();
     let own = own_pid_in_proc();
     let to_local = local_pids();
-    let leftover = |pid: Pid| {
-        let is_orphan = parents.get(&pid) == Some(&own);
-        Some(Leftover { pid: to_local(pid)?, is_orphan })
+    let run = in_proc_except(bystanders, &parents);
+    let wrappers = run.iter().filter(|pid| is_distdbctl(**pid));
+    let nested: Vec<_> = wrappers.flat_map(|pid| descendants(*pid, &parents)).collect();
+    let leftover = |pid: &Pid| {
+        let is_orphan = parents.get(pid) == Some(&own);
+        Some(Leftover { pid: to_local(*pid)?, is_orphan, is_nested: nested.contains(pid) })
     };
-    descendants(own, &parents).into_iter().filter_map(leftover).collect()
+    run.iter().filter_map(leftover).collect()
 }
 
-/// Kills all descendants except `spared` and their descendants, and waits until they are gone.
-pub(crate) fn kill_except(spared: &[Pid]) {
+/// Kills the processes that [`except`] lists, and waits until they are gone.
+pub(crate) fn kill_except(bystanders: &[Pid]) {
     let mut first_kill = None;
-    while !reap() {
-        let mut doomed = of(getpid());
-        let younger: Vec<_> = spared.iter().flat_map(|pid| of(*pid)).collect();
-        doomed.retain(|pid| !spared.contains(pid) && !younger.contains(pid));
-        if doomed.is_empty() && !spared.is_empty() {
+    loop {
+        reap();
+        let doomed = except(bystanders);
+        if doomed.is_empty() {
             return;
         }
-        for pid in doomed {
-            let _ = kill(pid, Signal::SIGKILL);
+        for process in doomed {
+            let _ = kill(process.pid, Signal::SIGKILL);
         }
         // The limit is checked after the kill, because this process may be paused at any time.
         let now = BootClockInstant::now();
@@ -92,8 +99,12 @@ pub(crate) fn kill_except(spared: &[Pid]) {
     }
 }
 
-/// Sends `signal` to each descendant.
-pub(crate) fn signal(signal: Signal) {
+/// Whether the process is a `distdbctl`, which forwards signals to its own command.
+pub(crate) fn is_distdbctl(pid: Pid) -> bool {
+    read(&format!("/proc/{pid}/comm")).trim_end() == "distdbctl"
+}
+
+fn signal(signal: Signal) {
     for pid in of(getpid()) {
         let _ = kill(pid, signal);
     }
@@ -111,16 +122,14 @@ pub(crate) fn of(ancestor: Pid) -> Vec<Pid> {
     descendants(ancestor, &parents).into_iter().filter_map(to_local).collect()
 }
 
-/// Reaps the orphans that the kernel hands to process 1 of a container. The children of other
-/// threads are left to those threads, which need their exit codes.
-pub(crate) fn reap_as_process_one() {
-    if std::process::id() == 1 {
-        reap_with(WaitPidFlag::__WNOTHREAD);
-    }
+/// Reaps the exited children of the calling thread. On the main thread, these include the orphans
+/// that we have adopted. The children of other threads are left to those threads.
+pub(crate) fn reap_children_of_this_thread() {
+    reap_with(WaitPidFlag::__WNOTHREAD);
 }
 
 /// Reaps exited processes. Returns whether none is left.
-pub(crate) fn reap() -> bool {
+fn reap() -> bool {
     reap_with(WaitPidFlag::empty())
 }
 
@@ -134,6 +143,25 @@ fn reap_with(flags: WaitPidFlag) -> bool {
             Ok(_) => {}
         }
     }
+}
+
+fn has_children() -> bool {
+    let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+    waitid(Id::All, flags) != Err(Errno::ECHILD)
+}
+
+/// What [`except`] lists, with the pids of /proc.
+fn in_proc_except(bystanders: &[Pid], parents: &BTreeMap<Pid, Pid>) -> Vec<Pid> {
+    let helpers = helper_processes::pids();
+    let to_local = local_pids();
+    let is_spared = |pid: &Pid| {
+        to_local(*pid).is_some_and(|pid| bystanders.contains(&pid) || helpers.contains(&pid))
+    };
+    let mut ours = descendants(own_pid_in_proc(), parents);
+    let spared: Vec<_> = ours.extract_if(.., |pid| is_spared(pid)).collect();
+    let below_spared: Vec<_> = spared.iter().flat_map(|pid| descendants(*pid, parents)).collect();
+    ours.retain(|pid| !below_spared.contains(pid));
+    ours
 }
 
 /// Our pid as /proc has it. In a PID namespace without its own /proc, that is not `getpid()`.

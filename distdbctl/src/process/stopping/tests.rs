@@ -60,7 +60,7 @@ fn ctrl_c_kills_only_after_the_command_has_ended() {
     let mut policy = StopPolicy::new(CommandKind::Job, None, KillDeadlines::never());
     policy.on_user_stop(now, ctrl_c());
     policy.on_user_stop(now, ctrl_c());
-    policy.on_command_ended(now);
+    policy.on_command_ended(now, false);
     assert!(matches!(policy.next_step(now, &[]), StopStep::Wait(_)));
     policy.on_user_stop(now, ctrl_c());
     assert_eq!(policy.next_step(now, &[]), StopStep::Kill(KillReason::SecondInterrupt));
@@ -77,6 +77,19 @@ fn a_command_that_outlives_quit_is_reported_once() {
     let notice = StopNotice::SlowCommand { is_quit: true };
     assert_eq!(policy.next_step(later, &[]), StopStep::Notify(notice));
     assert!(matches!(policy.next_step(later, &[]), StopStep::Wait(_)));
+}
+
+#[test]
+fn leftovers_are_left_alone_until_the_command_is_known_to_have_ended_by_itself() {
+    let now = BootClockInstant::now();
+    let master = Leftover { pid: pid(1), is_orphan: true, is_nested: false };
+    let worker = Leftover { pid: pid(2), is_orphan: false, is_nested: false };
+    let mut policy = StopPolicy::new(CommandKind::Registered, None, KillDeadlines::never());
+    policy.on_command_ended(now, false);
+    assert!(matches!(policy.next_step(now, &[master, worker]), StopStep::Wait(_)));
+    policy.on_user_stop(now, ctrl_c());
+    policy.on_command_end_seen();
+    assert_eq!(policy.next_step(now, &[master, worker]), StopStep::Terminate(vec![master.pid]));
 }
 
 fn ctrl_c() -> UserStopRequest {
@@ -143,8 +156,7 @@ impl ModelRun {
         });
         let stop_signals = [None, None, Some(Signal::SIGTERM), Some(Signal::SIGQUIT)];
         let stop_signal = stop_signals[rng.random_range(..stop_signals.len())];
-        let mut policy = StopPolicy::new(kind, stop_signal.map(Into::into), deadlines);
-        policy.allow_leftovers();
+        let policy = StopPolicy::new(kind, stop_signal.map(Into::into), deadlines);
         Self {
             seed,
             start,
@@ -184,11 +196,16 @@ impl ModelRun {
         let now = self.start + time;
         loop {
             if !self.runs(0, time) {
-                self.policy.on_command_ended(now);
+                self.policy.on_command_ended(now, self.seed.is_multiple_of(2));
+                self.policy.on_command_end_seen();
             }
             let running = (0..self.processes.len()).filter(|index| self.runs(*index, time));
             let leftovers: Vec<_> = running
-                .map(|index| Leftover { pid: pid(index), is_orphan: self.is_orphan(index, time) })
+                .map(|index| Leftover {
+                    pid: pid(index),
+                    is_orphan: self.is_orphan(index, time),
+                    is_nested: false,
+                })
                 .collect();
             if leftovers.is_empty() {
                 return None;

@@ -9,8 +9,9 @@ use common::key::Key;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
-use crate::process::guarded::{self, GUARD_LATE, GuardedCommand, RunEnd, UserCommand};
+use crate::process::guarded::{self, GUARD_LATE, GuardedCommand, RunEnd};
 use crate::process::helper::not_run;
+use crate::process::run::UserCommand;
 use crate::process::signals::{self, UnixSignalReader};
 use crate::process::stopping::KillDeadlines;
 use crate::process::waiting;
@@ -85,6 +86,7 @@ impl SupervisedChild {
                 self.renew(held_lease);
             }
             let Some(end) = self.command.poll(|| signals.next()) else {
+                self.command.confirm_command_end();
                 self.sleep(&alarm, held_lease, signals);
                 continue;
             };

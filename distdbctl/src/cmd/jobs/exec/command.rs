@@ -6,10 +6,12 @@ use std::os::fd::BorrowedFd;
 use std::time::Instant;
 
 use crate::cmd::jobs::exec::ExecArgs;
-use crate::process::guarded::{GuardedCommand, UserCommand};
+use crate::process::child;
+use crate::process::direct::DirectCommand;
+use crate::process::helper::ChildSetup;
+use crate::process::run::UserCommand;
 use crate::process::signals::UnixSignalReader;
-use crate::process::stopping::{CommandKind, KillDeadlines, LEFTOVER_KILL_AFTER};
-use crate::process::{child, waiting};
+use crate::process::stopping::CommandKind;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::inherited;
@@ -24,7 +26,7 @@ pub(super) struct RestartableCommand<'a> {
     signals: &'static UnixSignalReader,
     output: &'a CliOutputStreams,
     variables: BTreeMap<String, OsString>,
-    run: GuardedCommand,
+    run: DirectCommand,
     started_at: Instant,
 }
 
@@ -37,10 +39,10 @@ impl<'a> RestartableCommand<'a> {
     ) -> Result<Self, CliError> {
         let kind = CommandKind::Restartable;
         let command = UserCommand { words: &args.command, kind, stop_signal: args.stop_signal };
-        let run =
-            GuardedCommand::start(command, KillDeadlines::never(), output.style(), |guard| {
-                guard.envs(&variables);
-            })?;
+        let setup = ChildSetup::new(output.style()).with_callers_descriptors();
+        let run = DirectCommand::start(command, setup, signals, |command| {
+            command.envs(&variables);
+        })?;
         Ok(Self { args, signals, output, variables, run, started_at: Instant::now() })
     }
 
@@ -73,19 +75,15 @@ impl<'a> RestartableCommand<'a> {
             .map_err(|error| error.message)
     }
 
-    /// Waits for a signal, a report of the command's guard, `fd` or `until`.
+    /// Waits for a signal, the end of a child, the next step of a stop, `fd` or `until`.
     pub(super) fn wait(&mut self, fd: Option<BorrowedFd<'_>>, until: Option<Instant>) {
-        let fds = [self.signals.as_fd()].into_iter().chain(self.run.as_fd()).chain(fd);
-        waiting::until_readable_by(fds, until);
-        self.poll();
+        self.run.wait(fd, until);
     }
 
     /// Ends the command and its descendants, so that the next run finds its ports and files free.
     pub(super) fn stop(&mut self) {
-        // What a crashed command has left behind must not hold up a rollout's repair.
-        let has_crashed = self.exit().is_some();
-        self.run.stop(if has_crashed { LEFTOVER_KILL_AFTER } else { self.args.kill_after });
-        self.run.wait_for_end(self.signals);
+        self.run.stop(self.args.kill_after);
+        self.run.finish();
     }
 
     /// Starts the command again after [`Self::stop`], unless we are ending. Returns whether it has.
@@ -102,15 +100,14 @@ impl<'a> RestartableCommand<'a> {
     }
 
     /// Waits for the command's end, and in a stop for that of its descendants, too.
-    pub(super) fn finish(mut self) -> Result<CliExitCode, CliError> {
+    pub(super) fn finish(mut self) -> CliExitCode {
         inherited::close_kept();
-        self.run.allow_leftovers();
-        self.run.wait_for_end(self.signals).exit_without_lease()
+        self.run.finish()
     }
 
     /// Forwards the signals that have arrived, and notices the command's exit.
     pub(super) fn poll(&mut self) {
-        self.run.poll(|| self.signals.next());
+        self.run.poll();
     }
 }
 

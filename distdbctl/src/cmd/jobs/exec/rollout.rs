@@ -315,6 +315,6 @@ impl RolloutDriver<'_> {
             }
         }
         let exit = self.command.finish();
-        self.start_error.map_or(exit, Err)
+        self.start_error.map_or(Ok(exit), Err)
     }
 }

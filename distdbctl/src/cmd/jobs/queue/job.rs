@@ -14,7 +14,7 @@ use common::time::millis;
 
 use crate::cmd::jobs::queue::flags::QueueTakeArgs;
 use crate::cmd::jobs::queue::{DELAYED, QueueKeys};
-use crate::process::guarded::UserCommand;
+use crate::process::run::UserCommand;
 use crate::process::signals::UnixSignalReader;
 use crate::support::locking::held_lease::HeldLease;
 use crate::support::locking::supervised_child::SupervisedChild;

@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::flags::GlobalFlags;
-use crate::term::inherited;
 use crate::term::ssh_logins::SshLogins;
+use crate::term::{helper_processes, inherited};
 
 /// The first line of the bridge.
 #[derive(Serialize, Deserialize)]
@@ -75,7 +75,7 @@ impl Drop for SshProcess {
         }
         let mut logins = self.logins.lock();
         if self.hangs != logins.hangs {
-            let _ = child.kill(); // It may have ended by itself.
+            helper_processes::kill_if_running(&mut child);
         }
         logins.ended.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         logins.ended.push(child);
@@ -117,7 +117,7 @@ pub(super) fn open(
         ));
     }
     if greeting.is_err() {
-        let _ = ssh.kill(); // It may have ended by itself.
+        helper_processes::kill_if_running(&mut ssh);
     }
     let ssh = SshProcess { logins, child: Some(ssh), unanswered: None, hangs, is_suspect: false };
     let there = |message| format!("on {host}: {message}");
@@ -147,6 +147,6 @@ fn start(host: &str, globals: &GlobalFlags) -> io::Result<(Connection, Child, In
     let theirs = OwnedFd::from(theirs);
     let mut ssh = inherited::command_without_kept("ssh");
     ssh.args(["-T", "--", host, &shell_words::join(words)]);
-    let ssh = ssh.stdin(theirs.try_clone()?).stdout(theirs).spawn()?;
+    let ssh = helper_processes::spawn(ssh.stdin(theirs.try_clone()?).stdout(theirs))?;
     Ok((Connection::new(ours, Path::new(host)), ssh, Instant::now()))
 }

@@ -3,10 +3,22 @@
 use crate::process::stopping::{
     CommandKind, KillReason, ORPHAN_WAIT_MAX, SLOW_COMMAND_AFTER, StopNotice,
 };
+use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
-/// Returns the line for stderr, or `None` if the user needs none. `processes` has the names and
-/// pids of the run's processes.
-pub(super) fn message(notice: StopNotice, kind: CommandKind, processes: &str) -> Option<String> {
+/// Prints the message for `notice`. `processes` has the names and pids of the run's processes.
+pub(crate) fn print(
+    notice: StopNotice,
+    kind: CommandKind,
+    processes: &str,
+    style: StderrMessageStyle,
+) {
+    if let Some(message) = message(notice, kind, processes) {
+        CliOutputStreams::with_style(style).note(&message);
+    }
+}
+
+/// Returns `None` if the user needs no message.
+fn message(notice: StopNotice, kind: CommandKind, processes: &str) -> Option<String> {
     let slow_seconds = SLOW_COMMAND_AFTER.as_secs();
     Some(match notice {
         StopNotice::SlowCommand { is_quit: true } => format!(

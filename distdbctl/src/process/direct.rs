@@ -1,0 +1,131 @@
+//! A user's command that is a child of this process, without a guard in between. That suits the
+//! commands that depend on no lease: those of `exec --restart`, `watch`, `render` and `edit`.
+
+use std::os::fd::BorrowedFd;
+use std::process::{ChildStdin, Command};
+use std::time::{Duration, Instant};
+
+use nix::unistd::Pid;
+
+use crate::process::boottime::BootClockInstant;
+use crate::process::helper::{ChildSetup, not_run};
+use crate::process::run::{CommandRun, RunInstruction, RunProgress, RunSettings, UserCommand};
+use crate::process::signals::UnixSignalReader;
+use crate::process::stopping::{CommandKind, KillDeadlines, notices};
+use crate::process::waiting;
+use crate::term::error::CliError;
+use crate::term::exit::CliExitCode;
+use crate::term::output::StderrMessageStyle;
+
+/// One run of such a command. Our signals are forwarded to it during every wait.
+pub(crate) struct DirectCommand {
+    run: CommandRun,
+    progress: RunProgress,
+    kind: CommandKind,
+    signals: &'static UnixSignalReader,
+    is_stop_requested: bool,
+    style: StderrMessageStyle,
+}
+
+impl DirectCommand {
+    /// Starts the command. `configure` sets the variables and the stdin that it gets.
+    pub(crate) fn start(
+        UserCommand { words, kind, stop_signal }: UserCommand<'_>,
+        setup: ChildSetup,
+        signals: &'static UnixSignalReader,
+        configure: impl FnOnce(&mut Command),
+    ) -> Result<Self, CliError> {
+        let style = setup.style();
+        let settings = RunSettings { kind, stop_signal, deadlines: KillDeadlines::never(), setup };
+        let run = CommandRun::start(settings, words, configure);
+        let run = run.map_err(|error| not_run(&words[0], &error))?;
+        let progress = RunProgress::RunsUntil(BootClockInstant::now());
+        let mut command = Self { run, progress, kind, signals, is_stop_requested: false, style };
+        // These signals may be older than the command's process, which then has not got them.
+        command.forward_signals(None);
+        command.run.instruct(RunInstruction::Begin);
+        command.poll();
+        Ok(command)
+    }
+
+    /// Our end of the command's stdin, if `configure` has made that a pipe.
+    pub(super) fn take_stdin(&mut self) -> Option<ChildStdin> {
+        self.run.take_stdin()
+    }
+
+    /// The command's exit code, as soon as the command itself has ended.
+    pub(crate) fn command_exit(&self) -> Option<CliExitCode> {
+        self.run.command_exit()
+    }
+
+    /// Whether a signal has asked us to stop.
+    pub(crate) fn is_stop_requested(&self) -> bool {
+        self.is_stop_requested
+    }
+
+    /// Forwards the signals that have arrived, takes the due steps of a stop, and reaps children.
+    pub(crate) fn poll(&mut self) {
+        self.forward_signals(Some(self.run.command_pid()));
+        let had_exited = self.command_exit().is_some();
+        self.progress = self.run.advance(|notice, processes| {
+            notices::print(notice, self.kind, &processes, self.style);
+        });
+        if !had_exited && self.command_exit().is_some() {
+            // The signal that has ended the command may have reached us, too.
+            self.poll();
+        }
+    }
+
+    /// Waits for a signal, the end of a child, the next step of a stop, `fd` or `until`.
+    pub(crate) fn wait(&mut self, fd: Option<BorrowedFd<'_>>, until: Option<Instant>) {
+        let next_step_at = match self.progress {
+            RunProgress::RunsUntil(at) => Some(Instant::now() + at.remaining()),
+            RunProgress::Over(_) => None,
+        };
+        let until = until.into_iter().chain(next_step_at).min();
+        waiting::until_readable_by([self.signals.as_fd()].into_iter().chain(fd), until);
+        self.poll();
+    }
+
+    /// Begins to end the whole run. A running command is stopped, and killed after `kill_after`.
+    /// The leftovers of one that has ended are terminated.
+    pub(crate) fn stop(&mut self, kill_after: Duration) {
+        self.run.instruct(match self.command_exit() {
+            None => RunInstruction::StopBy(BootClockInstant::now() + kill_after),
+            Some(_) => RunInstruction::EndLeftovers,
+        });
+    }
+
+    /// Waits for the command's end, and in a stop for that of its descendants, too. Returns the
+    /// command's exit code, or `None` at `deadline`.
+    pub(crate) fn wait_for_end(&mut self, deadline: Option<Instant>) -> Option<CliExitCode> {
+        self.poll();
+        loop {
+            if self.command_exit().is_some() {
+                self.run.instruct(RunInstruction::CommandEndSeen);
+                self.poll();
+            }
+            match self.progress {
+                RunProgress::Over(exit) => return Some(exit),
+                RunProgress::RunsUntil(_) if deadline.is_some_and(|at| at <= Instant::now()) => {
+                    return None;
+                }
+                RunProgress::RunsUntil(_) => self.wait(None, deadline),
+            }
+        }
+    }
+
+    /// Waits as [`Self::wait_for_end`] does, without a deadline.
+    pub(crate) fn finish(&mut self) -> CliExitCode {
+        self.wait_for_end(None).expect("there is no deadline")
+    }
+
+    fn forward_signals(&mut self, running: Option<Pid>) {
+        while let Some(received) = self.signals.next() {
+            self.is_stop_requested |= received.asks_to_stop();
+            if let Some(instruction) = RunInstruction::for_signal(received, running, self.kind) {
+                self.run.instruct(instruction);
+            }
+        }
+    }
+}

@@ -1,0 +1,300 @@
+//! One run of a user's command, seen from the command's parent, which applies the rules of
+//! [`stopping`](super::stopping). That parent is a subreaper, so the run's orphans become its
+//! children. The parent of a hook is one only during a stop, because a hook may start daemons.
+
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{ChildStdin, Command, ExitStatus};
+use std::time::Duration;
+
+use nix::sys::prctl;
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+use rustix::process::WaitOptions;
+use serde::{Deserialize, Serialize};
+
+use crate::process::boottime::BootClockInstant;
+use crate::process::forward::{self, ForwardedSignal};
+use crate::process::helper::{ChildLaunchSpec, ChildSetup, LaunchedChild, descendants};
+use crate::process::signal_number::SignalNumber;
+use crate::process::signals::ReceivedSignal;
+use crate::process::stopping::{
+    CommandKind, KillDeadlines, KillReason, StopNotice, StopPolicy, StopStep, UserStopRequest,
+};
+use crate::term::exit::CliExitCode;
+
+/// The pause before a command that has survived KILL is killed again, with its new descendants.
+const KILL_PAUSE: Duration = Duration::from_millis(5);
+
+/// A command that the user has given, and how it is to be stopped.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct UserCommand<'a> {
+    pub(crate) words: &'a [OsString],
+    pub(crate) kind: CommandKind,
+    /// The value of `--stop-signal`.
+    pub(crate) stop_signal: Option<SignalNumber>,
+}
+
+impl<'a> UserCommand<'a> {
+    /// The command of `lock`, `once` or `queue take`.
+    pub(crate) fn job(words: &'a [OsString]) -> Self {
+        Self { words, kind: CommandKind::Job, stop_signal: None }
+    }
+}
+
+/// How a command is started and stopped.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct RunSettings {
+    pub(crate) kind: CommandKind,
+    /// The value of `--stop-signal`.
+    pub(crate) stop_signal: Option<SignalNumber>,
+    pub(crate) deadlines: KillDeadlines,
+    pub(crate) setup: ChildSetup,
+}
+
+/// Something that `distdbctl` wants done to a run. A guard reads each from a line of JSON.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum RunInstruction {
+    /// The lease has new deadlines.
+    Until(KillDeadlines),
+    /// Send the command a signal that does not ask it to stop.
+    Signal(ForwardedSignal),
+    /// Begin a stop, because `distdbctl` has got a signal that asks for one.
+    UserStop(UserStopRequest),
+    /// Begin a stop, and kill what is left of the run at this time.
+    StopBy(BootClockInstant),
+    /// `distdbctl` has seen the command's end, and has passed on the signals that had arrived by
+    /// then. So unless a stop has begun, the command has ended by itself.
+    CommandEndSeen,
+    /// Terminate the leftovers of the command, even if its kind lets them stay.
+    EndLeftovers,
+    /// The signals from before the start of the command's process are forwarded, so the command
+    /// may be executed; see [`LaunchedChild::gate`].
+    Begin,
+}
+
+impl RunInstruction {
+    /// The instruction for a signal that `distdbctl` has received, if it needs one. `running` is
+    /// the command's pid, if that process existed before the signal arrived.
+    pub(crate) fn for_signal(
+        received: ReceivedSignal,
+        running: Option<Pid>,
+        kind: CommandKind,
+    ) -> Option<Self> {
+        let ReceivedSignal { signal, is_from_terminal, .. } = received;
+        let forward = ForwardedSignal::of(received, running);
+        // A signal that ends `watch` or `render` leaves a server alone that the hook has just started.
+        if received.asks_to_stop() && kind != CommandKind::Hook {
+            return Some(Self::UserStop(UserStopRequest { signal, is_from_terminal, forward }));
+        }
+        forward.map(Self::Signal)
+    }
+}
+
+/// Whether a run goes on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RunProgress {
+    /// Call [`CommandRun::advance`] again at this time, or after SIGCHLD or an instruction.
+    RunsUntil(BootClockInstant),
+    /// The run is over, and the command has ended with this exit code.
+    Over(CliExitCode),
+}
+
+/// A command that this process has started, with the command's descendants.
+pub(crate) struct CommandRun {
+    command: LaunchedChild,
+    kind: CommandKind,
+    policy: StopPolicy,
+    /// Our descendants from before the run, such as the logger of `2> >(logger)`: a process keeps
+    /// its children when it executes this program.
+    bystanders: Vec<Pid>,
+    /// The command's exit code, once the command has been reaped.
+    exit: Option<CliExitCode>,
+    may_begin: bool,
+    has_reported_kill: bool,
+    is_over: bool,
+}
+
+impl CommandRun {
+    /// Starts the command `words`, whose variables `configure` may set. Call it on the main thread.
+    pub(crate) fn start(
+        settings: RunSettings,
+        words: &[OsString],
+        configure: impl FnOnce(&mut Command),
+    ) -> io::Result<Self> {
+        let RunSettings { kind, stop_signal, deadlines, setup } = settings;
+        prctl::set_child_subreaper(kind != CommandKind::Hook)?;
+        let on_orphaned = if kind.dies_with_holder() {
+            Signal::SIGKILL
+        } else {
+            stop_signal.and_then(SignalNumber::named).unwrap_or(Signal::SIGTERM)
+        };
+        let bystanders = descendants::present();
+        Ok(Self {
+            command: ChildLaunchSpec::spawn(setup, on_orphaned, words, configure)?,
+            kind,
+            policy: StopPolicy::new(kind, stop_signal, deadlines),
+            bystanders,
+            exit: None,
+            may_begin: false,
+            has_reported_kill: false,
+            is_over: false,
+        })
+    }
+
+    pub(crate) fn command_pid(&self) -> Pid {
+        self.command.pid
+    }
+
+    pub(super) fn take_stdin(&mut self) -> Option<ChildStdin> {
+        self.command.process.stdin.take()
+    }
+
+    /// The command's exit code, as soon as the command itself has ended.
+    pub(crate) fn command_exit(&self) -> Option<CliExitCode> {
+        self.exit
+    }
+
+    /// Whether the run was stopped because its lease was not renewed in time.
+    pub(super) fn is_late(&self) -> bool {
+        self.policy.is_late()
+    }
+
+    /// Most instructions take effect at the next [`Self::advance`].
+    pub(crate) fn instruct(&mut self, instruction: RunInstruction) {
+        let now = BootClockInstant::now();
+        match instruction {
+            RunInstruction::Until(deadlines) => self.policy.on_lease_deadlines(deadlines),
+            RunInstruction::Signal(signal) => self.signal_command(signal),
+            RunInstruction::UserStop(request) => self.policy.on_user_stop(now, request),
+            RunInstruction::StopBy(kill_at) => {
+                if self.kind == CommandKind::Hook {
+                    self.adopt_only_new_orphans();
+                }
+                self.policy.begin_stop(now, Some(kill_at));
+            }
+            RunInstruction::CommandEndSeen => self.policy.on_command_end_seen(),
+            RunInstruction::EndLeftovers => self.policy.forbid_leftovers(),
+            RunInstruction::Begin => self.may_begin = true,
+        }
+    }
+
+    /// Sends the signals that are due, and reaps the children that have ended. `notify` gets each
+    /// notice for the user, with the names and pids of the run's processes.
+    pub(crate) fn advance(&mut self, mut notify: impl FnMut(StopNotice, String)) -> RunProgress {
+        loop {
+            let had_ended = self.exit.is_some();
+            // The deadlines come before the reaping: a command that has ended late is late.
+            let wake_at = if self.is_over { None } else { self.take_steps(&mut notify) };
+            if self.may_begin && !self.policy.is_late() {
+                self.command.gate = None;
+            }
+            let has_reaped = self.reap();
+            match (wake_at, self.exit) {
+                (None, Some(exit)) => {
+                    self.is_over = true;
+                    return RunProgress::Over(exit);
+                }
+                (Some(_), Some(_)) if has_reaped || !had_ended => {}
+                (Some(wake_at), _) => return RunProgress::RunsUntil(wake_at),
+                (None, None) => unreachable!("a run lasts at least as long as its command"),
+            }
+        }
+    }
+
+    /// Kills the command and all its descendants, and waits until they are gone.
+    pub(super) fn kill(&self) {
+        self.signal_command(ForwardedSignal::to_group(Signal::SIGKILL));
+        descendants::kill_except(&self.bystanders);
+    }
+
+    /// Makes the processes of a hook that are orphaned from now on part of its run. The daemons that
+    /// it has detached before stay out, even if we are process 1 and have adopted them.
+    fn adopt_only_new_orphans(&mut self) {
+        let run = descendants::except(&self.bystanders).into_iter();
+        let orphans = run.filter(|process| process.is_orphan && process.pid != self.command.pid);
+        self.bystanders.extend(orphans.map(|process| process.pid));
+        let _ = prctl::set_child_subreaper(true);
+    }
+
+    /// Takes the steps that are due. Returns when to decide again, or `None` if the run is over.
+    fn take_steps(
+        &mut self,
+        notify: &mut impl FnMut(StopNotice, String),
+    ) -> Option<BootClockInstant> {
+        loop {
+            let mut leftovers = Vec::new();
+            if self.exit.is_some() {
+                leftovers = descendants::except(&self.bystanders);
+                if leftovers.is_empty() {
+                    return None;
+                }
+            }
+            let now = BootClockInstant::now();
+            match self.policy.next_step(now, &leftovers) {
+                StopStep::SignalCommand(signal) => {
+                    let recipients = signal.send_to_stop(self.command.pid);
+                    self.policy.on_signalled(signal, &recipients);
+                }
+                StopStep::Terminate(pids) => {
+                    forward::signal_each(&pids, Signal::SIGTERM.into(), true);
+                }
+                StopStep::Notify(notice) => self.report(notice, notify),
+                StopStep::Kill(reason) => {
+                    // Listing the names takes time, which the lease's deadline does not allow.
+                    if reason != KillReason::LeaseDeadline && !self.has_reported_kill {
+                        self.has_reported_kill = true;
+                        self.report(StopNotice::Killed(reason), notify);
+                    }
+                    return self.kill_at_deadline();
+                }
+                StopStep::Leave => return None,
+                StopStep::Wait(until) => return Some(until),
+            }
+        }
+    }
+
+    /// Returns what [`Self::take_steps`] does. A command that survives KILL, as under sudo, is
+    /// waited for, but leftovers that survive it are given up.
+    fn kill_at_deadline(&self) -> Option<BootClockInstant> {
+        if self.exit.is_some() {
+            self.kill();
+            return None;
+        }
+        self.signal_command(ForwardedSignal::to_group(Signal::SIGKILL));
+        let run = descendants::except(&self.bystanders);
+        let pids: Vec<_> = run.iter().map(|process| process.pid).collect();
+        forward::signal_each(&pids, Signal::SIGKILL.into(), false);
+        Some(BootClockInstant::now() + KILL_PAUSE)
+    }
+
+    fn signal_command(&self, signal: ForwardedSignal) {
+        // Once the command has been reaped, its pid may belong to another process.
+        if self.exit.is_none() {
+            signal.send(self.command.pid);
+        }
+    }
+
+    /// Passes `notice` to `notify`, unless the last process has ended meanwhile.
+    fn report(&self, notice: StopNotice, notify: &mut impl FnMut(StopNotice, String)) {
+        if let Some(names) = descendants::describe(&self.bystanders) {
+            notify(notice, names);
+        }
+    }
+
+    /// Reaps all children that have ended, and notes the command's end. Returns whether any had.
+    fn reap(&mut self) -> bool {
+        let mut has_reaped = false;
+        while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
+            has_reaped = true;
+            if pid.as_raw_pid() == self.command.pid.as_raw() && self.exit.is_none() {
+                let exit = CliExitCode::of_child(ExitStatus::from_raw(status.as_raw()));
+                self.exit = Some(exit);
+                self.policy.on_command_ended(BootClockInstant::now(), exit == CliExitCode::DONE);
+            }
+        }
+        has_reaped
+    }
+}

@@ -1,0 +1,43 @@
+//! The child processes that `distdbctl` starts for its own work, such as ssh and health checks.
+//! When `exec --restart` stops its command, it must tell these from the command's orphans.
+
+use std::io;
+use std::process::{Child, Command};
+use std::sync::{Mutex, MutexGuard};
+
+use nix::sys::signal::kill;
+use nix::unistd::Pid;
+
+static HELPERS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
+
+/// Spawns `command`, and records it as a helper.
+pub(crate) fn spawn(command: &mut Command) -> io::Result<Child> {
+    // The lock is held during the spawn, so that nobody sees the process before its record.
+    let mut helpers = existing();
+    let child = command.spawn()?;
+    helpers.push(pid_of(&child));
+    Ok(child)
+}
+
+/// The pids of the helpers that have not been reaped.
+pub(crate) fn pids() -> Vec<Pid> {
+    existing().clone()
+}
+
+/// Kills a helper, unless it has ended. It may have been reaped together with orphans, and its pid
+/// may then belong to another process.
+pub(crate) fn kill_if_running(helper: &mut Child) {
+    if matches!(helper.try_wait(), Ok(None)) {
+        let _ = helper.kill();
+    }
+}
+
+pub(crate) fn pid_of(child: &Child) -> Pid {
+    Pid::from_raw(i32::try_from(child.id()).expect("a pid fits in an i32"))
+}
+
+fn existing() -> MutexGuard<'static, Vec<Pid>> {
+    let mut helpers = HELPERS.lock().expect("no holder panics");
+    helpers.retain(|pid| kill(*pid, None).is_ok());
+    helpers
+}
