@@ -63,7 +63,7 @@ SCRIPTS := .ci/run .ci/tools .ci/advisories .ci/release .ci/requirements.bash \
     tests/jinja/judge.sh \
     $(wildcard tests/compat/*.sh tests/compat/*.bash distdbd/*.sh distdbd/debian/*.sh) \
     $(wildcard tests/etcd-clients/*.sh tests/etcd-clients/*/*.sh tests/etcd-clients/*.bash tests/etcd-clients/scenarios/*) \
-    $(wildcard tests/*.bash tests/rehearsal/*sh tests/rehearsal/*/*sh) \
+    $(wildcard tests/*.bash tests/services/*sh tests/rehearsal/*sh tests/rehearsal/*/*sh) \
     $(wildcard distdbd/dist/*) $(addprefix distdbd/debian/,config postinst prerm postrm)
 # Within a file, bats waits a second for each free slot. With one job, it refuses that flag.
 BATS := bats --jobs $(JOBS) $(if $(filter-out 1,$(JOBS)),--no-parallelize-within-files)
@@ -88,7 +88,7 @@ OPTIONAL_TOOLS = @.ci/tools dpkg-shlibdeps lintian systemd-analyze promtool prom
     echo 'warning: the tests that need these tools are skipped' >&2
 
 .PHONY: bench-limits build build-quick test cluster cluster-stop verify fix public-items spec spec-quick spec-full sim sim-fleet sim-operator sim-rollout trace-check trace-quick fuzz fuzz-quick \
-    check-all compat soak upgrade nginx haproxy resolvers bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-shell bench-queue bench-agents bench-members measure install uninstall deb deb-check rehearsal static image archive dist arm64-check manual clean help
+    check-all compat soak upgrade nginx services haproxy resolvers bench-dns client-check compare-etcd etcd-clients mutants bench bench-load bench-slow bench-shell bench-queue bench-agents bench-members measure install uninstall deb deb-check rehearsal static image archive dist arm64-check manual clean help
 
 ##@ Everyday
 
@@ -141,6 +141,7 @@ verify: ## check format, lints, docs, public items, licences, shell scripts and 
 	else \
 	    echo 'warning: actionlint is missing; the workflows were not checked' >&2; \
 	fi
+	tests/services/lint.sh
 	tests/tidy.sh
 
 # With sudo, cargo is often out of reach: then what `make build` has built before is installed.
@@ -306,6 +307,13 @@ nginx: ## let a real nginx, configured by register and render, serve through res
 	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats curl jq nginx
 	$(if $(DISTDB_BIN),,$(BUILD_DEV))
 	PATH="$$PATH:/usr/sbin" DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" bats tests/nginx.bats
+
+services: ## reload, restart and stop real nginx, PostgreSQL, gunicorn, Celery and npm under load, with and without distdb; 3 minutes; ONLY=PATTERN
+	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats parallel curl jq nginx initdb node npm venv
+	$(if $(DISTDB_BIN),,$(BUILD_DEV_PROGRAMS) --bin distdbd --bin distdbctl)
+	python_programs=$$(tests/services/install.sh tests/services/requirements.txt); \
+	PATH="$$python_programs:$$PATH:/usr/sbin" DISTDB_BIN="$(or $(DISTDB_BIN),$(BUILT)/debug)" \
+	    bats --jobs 3 --no-parallelize-within-files $(if $(ONLY),--filter '$(ONLY)') tests/services
 
 haproxy: ## let real dig, dnsmasq and HAProxy follow a restart of backends through distdb-dns; as root, also 100 instances
 	@PATH="$$PATH:/usr/sbin" .ci/tools cargo cc bats curl jq dig dnsmasq haproxy ip
