@@ -47,6 +47,8 @@ pub(crate) fn present() -> Vec<Pid> {
 pub(crate) fn describe(bystanders: &[Pid]) -> Option<String> {
     let mut running = in_proc_except(bystanders, &parents());
     running.retain(|pid| !read(&format!("/proc/{pid}/status")).contains("\nState:\tZ"));
+    // The guard of a nested `distdbctl` is called "exe", and says nothing that its holder does not.
+    running.retain(|pid| !read(&format!("/proc/{pid}/cmdline")).starts_with("distdbctl\0__guard"));
     let name = |pid: &Pid| {
         // A process chooses its name, so control characters must not reach a terminal or a log.
         let name = read(&format!("/proc/{pid}/comm")).trim_end().replace(char::is_control, "?");
