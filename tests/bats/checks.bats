@@ -70,7 +70,7 @@ left_out() {
 
 @test "check-all leaves out only the checks that need a missing tool" {
     missing='nginx dnsmasq lintian' expect 0 ci --all
-    [ "$(left_out)" = 'nginx haproxy resolvers' ]
+    [ "$(left_out)" = 'nginx services haproxy resolvers' ]
     [[ $output == *'  nginx: nginx is missing: get it'* ]]
     missing=micromamba expect 0 ci --all
     [ "$(left_out)" = 'etcd-clients etcd-storage rehearsal' ]
