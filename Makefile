@@ -168,7 +168,8 @@ install: ## install below DESTDIR and PREFIX=/usr/local, systemd units included
 	done
 	install -m 0644 distdbd/systemd/distdb.sysusers $(DESTDIR)$(PREFIX)/lib/sysusers.d/distdb.conf
 	install -m 0644 distdbd/systemd/distdb.tmpfiles $(DESTDIR)$(PREFIX)/lib/tmpfiles.d/distdb.conf
-	install -m 0644 distdbd/systemd/node.env.example distdbd/alerts.yml $(DESTDIR)$(PREFIX)/share/distdb
+	install -m 0644 distdbd/systemd/node.env.example distdbd/alerts.yml distdbd/dashboard.json \
+	    $(DESTDIR)$(PREFIX)/share/distdb
 	install -Dm 0644 -t $(DESTDIR)$(PREFIX)/share/distdb/ansible distdbd/ansible/*.*
 	install -Dm 0644 -t $(DESTDIR)$(PREFIX)/share/distdb/ansible/tasks distdbd/ansible/tasks/*
 	install -m 0644 distdbd/CHANGELOG.md distdbd/LICENSE-* distdbd/NOTICE $(DESTDIR)$(PREFIX)/share/doc/distdb

@@ -52,6 +52,12 @@ prepare() {
     [ "$(tar -tvzf "$dist"/*.tar.gz | cut -d ' ' -f 2 | sort -u)" = 0/0 ]
 }
 
+@test "the archive has the alert rules and the dashboard" {
+    for name in alerts.yml dashboard.json; do
+        cmp distdb-*/share/distdb/"$name" "$root/distdbd/$name"
+    done
+}
+
 @test "the installer installs what make install does, whatever the umask" {
     (umask 022 && MAKEFLAGS='' make -s -C "$root" install PREBUILT="$built/static" PREFIX=/opt/db DESTDIR="$dir/made")
     (umask 077 && PREFIX=/opt/db/ DESTDIR='with space' sh "$installer")

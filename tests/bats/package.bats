@@ -62,7 +62,7 @@ maintain() {
     [ "$(dpkg-deb --contents "${deb[0]}" | cut -d ' ' -f 2 | sort -u)" = root/root ]
     cd "$tree/usr"
     [[ $(readelf --sections bin/distdb{d,ctl,-etcd,-dns}) != *.symtab* ]]
-    ls lib/{sysusers,tmpfiles}.d/distdb.conf share/distdb/{alerts.yml,node.env.example} \
+    ls lib/{sysusers,tmpfiles}.d/distdb.conf share/distdb/{alerts.yml,dashboard.json,node.env.example} \
         share/man/{man1/distdbctl-put.1,man8/distdb{d,-etcd,-dns}.8}.gz share/zsh/vendor-completions/_distdbctl \
         share/bash-completion/completions/distdbctl share/fish/vendor_completions.d/distdbctl.fish
     grep -q '^ExecStart=/usr/bin/distdbd ' lib/systemd/system/distdbd@.service
