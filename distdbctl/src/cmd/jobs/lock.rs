@@ -1,8 +1,12 @@
-//! `lock`: holds a lock while a command runs.
+//! `lock`: holds a lock while a command runs, or leaves it to a lease.
+
+mod on_lease;
+mod withdrawable_claim;
 
 use std::ffi::{OsStr, OsString};
 
 use clap::Args as ClapArgs;
+use common::identity::LeaseId;
 use common::ops::locks::Sharing;
 
 use crate::process::run::UserCommand;
@@ -34,6 +38,9 @@ pub(crate) struct LockArgs {
     /// Run this line with $SHELL -c, instead of CMD
     #[arg(short = 'c', long = "command", value_name = "LINE", conflicts_with = "command")]
     pub(crate) line: Option<OsString>,
+    /// Take it on this lease, print the token and exit; it is held until the lease ends
+    #[arg(long, value_name = "ID", conflicts_with_all = ["ttl", "line", "command"])]
+    pub(crate) lease: Option<LeaseId>,
     /// No effect: CMD never inherits the lock
     #[arg(long = "close")]
     _close: bool,
@@ -44,14 +51,28 @@ pub(crate) struct LockArgs {
     pub(crate) command: Vec<OsString>,
 }
 
+impl LockArgs {
+    pub(crate) fn is_held_until_stdin_ends(&self) -> bool {
+        self.has_no_holder() && !self.asks_for_list()
+    }
+
+    /// Whether neither a command nor a lease decides how long the lock is held.
+    fn has_no_holder(&self) -> bool {
+        self.command.is_empty() && self.line.is_none() && self.lease.is_none()
+    }
+
+    /// A user who types `lock list` would otherwise wait for a lock of that name, and hold it.
+    fn asks_for_list(&self) -> bool {
+        self.has_no_holder() && ["list", "ls"].iter().any(|name| self.name == *name)
+    }
+}
+
 pub(crate) fn lock(
     globals: &GlobalFlags,
     lock: &LockArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let command = lock.line.as_deref().map_or_else(|| lock.command.clone(), in_users_shell);
-    // Who wants a list would wait for one, and hold it.
-    if command.is_empty() && ["list", "ls"].iter().any(|name| lock.name == *name) {
+    if lock.asks_for_list() {
         return Err(CliError::usage(
             "locks can't be listed; distdbctl leader NAME shows who holds one",
         )
@@ -67,6 +88,10 @@ pub(crate) fn lock(
         None => host_and_pid(),
     };
     let spec = LockSpec { name: arguments::key(&lock.name)?, sharing, value, is_election: false };
+    if let Some(lease) = lock.lease {
+        return on_lease::acquire(globals, &spec, &lock.claim, lease, output);
+    }
+    let command = lock.line.as_deref().map_or_else(|| lock.command.clone(), in_users_shell);
     hold(globals, spec, &lock.claim, UserCommand::job(&command), output)
 }
 

@@ -12,13 +12,16 @@ use distdb_client::raw::Clock;
 use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::waiting;
 use crate::support::locking::held_lease::{HeldLease, not_renewed};
-use crate::support::locking::holder;
 use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::output::CliOutputStreams;
 
 /// A shorter wait is not worth a message.
-const NOTE_AFTER: Duration = Duration::from_millis(300);
+pub(crate) const NOTE_AFTER: Duration = Duration::from_millis(300);
+
+/// Tells a user who waits through an outage that the lock may not be the reason.
+pub(crate) const NOT_RENEWED_NOTE: &str =
+    "still waiting, but the lease is not renewed; distdbctl explain shows why";
 
 /// What came of a claim.
 #[derive(Debug)]
@@ -107,17 +110,14 @@ impl<'a> PendingLockClaim<'a> {
             }
             let is_overdue = BootClockInstant::now() >= self.held_lease.deadlines().kill_at;
             if !std::mem::replace(&mut was_overdue, is_overdue) && is_overdue && token.is_none() {
-                output.note(
-                    "still waiting, but the lease is not renewed; distdbctl explain shows why",
-                );
+                output.note(NOT_RENEWED_NOTE);
             }
             self.sleep(&alarm, token.is_some(), note_at);
         }
     }
 
     fn note_holder(&self, output: &CliOutputStreams) {
-        let client = self.held_lease.another_client();
-        if let Some(holder) = holder::describe(client, &self.name, self.held_lease.id) {
+        if let Some(holder) = self.held_lease.describe_holder(&self.name) {
             output.note(&format!("{holder}; waiting"));
         }
     }

@@ -19,6 +19,7 @@ use crate::process::boottime::BootClockInstant;
 use crate::process::helper::guard::KillDeadlines;
 use crate::process::signals::UnixSignalReader;
 use crate::process::waiting;
+use crate::support::locking::holder;
 use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::output::CliOutputStreams;
@@ -28,6 +29,10 @@ const CONNECT_MAX: Duration = Duration::from_millis(100);
 
 /// However short the wait for a lock is, a healthy cluster gets this long to grant its lease.
 const GRANT_MIN: Duration = Duration::from_secs(1);
+
+/// A longer lease is renewed as often as one with this TTL, because only an unanswered keep-alive
+/// shows that a node hangs.
+const ADOPTED_TTL_MAX: Duration = Duration::from_secs(10);
 
 /// A lease, with the client that keeps it alive.
 #[derive(Debug)]
@@ -48,16 +53,40 @@ impl HeldLease {
     /// Like [`Self::begin`], but retries through an outage: until `give_up_at`, or a terminating
     /// signal among `signals`.
     pub(super) fn begin_with_retries(
-        mut client: CliNodeClient,
+        client: CliNodeClient,
         ttl: Duration,
         give_up_at: Option<BootClockInstant>,
         signals: Option<&UnixSignalReader>,
+    ) -> Result<Self, CliError> {
+        Self::with_retries(client, give_up_at, signals, |client, deadline| {
+            grant(client, ttl, deadline)
+        })
+    }
+
+    /// Renews a lease that the user has granted, and keeps it alive from then on. It retries
+    /// through an outage until `give_up_at`, or else for the client's timeout.
+    pub(crate) fn adopt(
+        client: CliNodeClient,
+        lease: LeaseId,
+        give_up_at: Option<BootClockInstant>,
+    ) -> Result<Self, CliError> {
+        let give_up_at = give_up_at.unwrap_or_else(|| BootClockInstant::now() + client.timeout());
+        Self::with_retries(client, Some(give_up_at), None, |client, deadline| {
+            renew(client, lease, deadline)
+        })
+    }
+
+    fn with_retries(
+        mut client: CliNodeClient,
+        give_up_at: Option<BootClockInstant>,
+        signals: Option<&UnixSignalReader>,
+        request: impl Fn(&mut CliNodeClient, Deadline) -> Result<(LeaseId, KeepAlive), CliError>,
     ) -> Result<Self, CliError> {
         let left = || give_up_at.map_or(Duration::MAX, BootClockInstant::remaining);
         loop {
             // In rounds, because the lease counts from the start of the request that gets it.
             let deadline = Deadline::after(left().max(GRANT_MIN).min(client.timeout()));
-            let error = match grant(&mut client, ttl, deadline) {
+            let error = match request(&mut client, deadline) {
                 Ok((lease, keep_alive)) => return Ok(Self { client, id: lease, keep_alive }),
                 // Whether a lease was granted that nobody uses is no unknown outcome for the user.
                 Err(error) if error.code == CliErrorCode::Node(ErrorCode::LeaderLost) => {
@@ -137,6 +166,11 @@ impl HeldLease {
         self.client.another()
     }
 
+    /// Says who holds the lock `name`, unless it is free, is held by this lease, or is unknown.
+    pub(crate) fn describe_holder(&self, name: &Key) -> Option<String> {
+        holder::describe(self.another_client(), name, self.id)
+    }
+
     /// Sends and receives keep-alives. Returns whether one was confirmed; fails if the lease ended.
     pub(crate) fn turn(&mut self) -> Result<bool, CliError> {
         let mut is_renewed = false;
@@ -193,6 +227,19 @@ fn grant(
     let sent = Clock::Boot.now();
     let reply: Lease = client.call_until(&request, deadline)?.result.expect("it is good news");
     Ok((reply.lease, KeepAlive::new(sent, &reply, client.policy())))
+}
+
+fn renew(
+    client: &mut CliNodeClient,
+    lease: LeaseId,
+    deadline: Deadline,
+) -> Result<(LeaseId, KeepAlive), CliError> {
+    let request = Request::LeaseKeepAlive(NamedLease { lease });
+    let sent = Clock::Boot.now();
+    let reply = client.call_until::<Lease>(&request, deadline)?;
+    let mut renewed = reply.result.expect("a successful reply has a result");
+    renewed.ttl_ms = renewed.ttl_ms.min(millis(ADOPTED_TTL_MAX));
+    Ok((lease, KeepAlive::new(sent, &renewed, client.policy())))
 }
 
 /// The error for a lock that was lost while held.

@@ -119,11 +119,12 @@ pub(super) fn lock(line: &mut RewritableCommandLine) -> CliTranslationResult {
         line.program.splice(..0, ["sh".into(), "-c".into()]);
         line.suggest("lock runs its command without a shell");
     }
-    // A flag of ours behind the program may be meant for either; but our `-c` takes no program.
-    let is_line = |word: &OsStr| {
-        ["-c", "--command"].iter().any(|it| word.as_encoded_bytes().starts_with(it.as_bytes()))
+    // A flag of ours behind the program may be meant for either, unless it rules out a program.
+    let excludes_program = |word: &OsStr| {
+        let flags = ["-c", "--command", "--lease"];
+        flags.iter().any(|flag| word.as_encoded_bytes().starts_with(flag.as_bytes()))
     };
-    if line.program.iter().any(|word| word == "--" || line.knows(word) && !is_line(word)) {
+    if line.program.iter().any(|word| word == "--" || line.knows(word) && !excludes_program(word)) {
         return separate(line);
     }
     line.accept();
@@ -154,7 +155,8 @@ fn consul_lock(line: &mut RewritableCommandLine) {
 pub(super) fn unlock(line: &mut RewritableCommandLine) -> CliTranslationResult {
     let name = line.operands.first().cloned().unwrap_or_else(|| "NAME".into());
     lacking(
-        "a lock is held while distdbctl lock NAME -- CMD runs, and is released when that ends",
+        "a lock is held while distdbctl lock NAME -- CMD runs, and is released when that ends; \
+         after lock NAME --lease ID, it is released by lease revoke ID",
         format!("to see who holds it, use: {}", line.another("leader").with_operand(name)),
     )
 }

@@ -1,0 +1,299 @@
+//! A claim to a lock that can be given up without revoking its lease.
+//!
+//! `unlock` would also release a lock that was just granted, or that an earlier run has acquired.
+//! So the claim is given up with `cancel`: the node then withdraws it through the log only if it
+//! still waits, and answers the `lock` request with either the token or `busy`. After a lost
+//! connection, the request is repeated first, because `cancel` works only on the same connection.
+//!
+//! All attempts carry one request id. An attempt that a stalled node passes on after the withdrawal
+//! is therefore a duplicate, and does not join the queue again.
+//!
+//! *Not done*: the cluster remembers a request id for [`common::ops::REMEMBERED`]. A node that
+//! stalls for longer with an unread attempt can still add the claim. It ends with its lease.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use common::client::retry::Awaits;
+use common::client::{Error, ErrorKind, Machine, Output, Patience, Policy, decode};
+use common::ops::Id;
+use common::ops::admin::Cancel;
+use common::ops::failure::{Applied, ErrorCode, Failure};
+use common::ops::reply::Claimed;
+use common::ops::request::{Call, Request, RequestTag};
+use common::time::Time;
+use serde::Deserialize;
+
+const LOCK_ID: Id = Id::Unsigned(1);
+const CANCEL_ID: Id = Id::Unsigned(2);
+
+/// The time between an attempt and its `cancel`, and between two of those. A node drops a cancelled
+/// request that it has not yet given to the leader, and then says nothing about earlier attempts.
+const CANCEL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// While giving up, a node that is silent for this long is left for another one, if there is one.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+
+/// How the cluster has decided a claim.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum ClaimDecision {
+    /// The lease holds the lock, under this token.
+    Granted(u64),
+    /// The lock is taken, and the lease is not in its queue.
+    Busy,
+    /// The claim no longer exists: its lease has ended, or another request has withdrawn it.
+    Ended,
+}
+
+/// Sends a `lock` request until the cluster decides it. Its one event is that decision.
+///
+/// Invariant: an error says `applied: unknown` if any attempt may have reached the log.
+#[derive(Debug)]
+pub(super) struct WithdrawableClaim {
+    request: Request,
+    request_id: RequestTag,
+    policy: Policy,
+    attempt: ClaimAttempt,
+    /// Whether an attempt before the current one may have reached the log.
+    may_be_queued: bool,
+    /// Set once the claim is given up: when to stop waiting for the decision.
+    decide_by: Option<Time>,
+    outputs: VecDeque<Output<ClaimDecision>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum ClaimAttempt {
+    Due { at: Time },
+    Waiting,
+    Cancelling { cancel_at: Time, leave_at: Option<Time> },
+}
+
+/// The part of a reply that tells the answers to `lock` and `cancel` apart.
+#[derive(Deserialize)]
+struct ReplyId {
+    id: Option<Id>,
+}
+
+impl WithdrawableClaim {
+    /// `client` must be random. With `decide_by`, the claim is given up from the start.
+    pub(super) fn new(
+        now: Time,
+        request: Request,
+        client: u128,
+        decide_by: Option<Time>,
+        policy: Policy,
+    ) -> Self {
+        Self {
+            request,
+            request_id: RequestTag { client: format!("{client:032x}"), seq: 1 },
+            policy,
+            attempt: ClaimAttempt::Due { at: now },
+            may_be_queued: false,
+            decide_by,
+            outputs: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn is_given_up(&self) -> bool {
+        self.decide_by.is_some()
+    }
+
+    /// Withdraws the claim unless it is granted, and waits at most `limit` for the decision.
+    pub(super) fn give_up(&mut self, now: Time, limit: Duration) {
+        self.decide_by = Some(if self.may_exist() { now + limit } else { now });
+        if matches!(self.attempt, ClaimAttempt::Waiting) {
+            self.attempt = self.cancelling(now, now);
+        }
+    }
+
+    /// The driver has closed the connection, because its node did not answer keep-alives.
+    pub(super) fn on_moved(&mut self, now: Time) {
+        self.may_be_queued = self.may_exist();
+        self.attempt = ClaimAttempt::Due { at: now };
+    }
+
+    /// Whether this or an earlier attempt may have reached the log.
+    fn may_exist(&self) -> bool {
+        self.may_be_queued || !matches!(self.attempt, ClaimAttempt::Due { .. })
+    }
+
+    fn cancelling(&self, now: Time, cancel_at: Time) -> ClaimAttempt {
+        let leave_at = self.policy.has_others.then(|| now + SILENCE_MAX);
+        ClaimAttempt::Cancelling { cancel_at, leave_at }
+    }
+
+    fn send_attempt(&mut self, now: Time) {
+        let tag = Some(self.request_id.clone());
+        let call = Call { id: Some(LOCK_ID), tag, ..Call::new(self.request.clone()) };
+        self.outputs.push_back(Output::Send(Box::new(call), self.policy.timeout));
+        self.attempt = if self.is_given_up() {
+            self.cancelling(now, now + CANCEL_INTERVAL)
+        } else {
+            ClaimAttempt::Waiting
+        };
+    }
+
+    /// Schedules the next attempt after a failed one, unless the error is final.
+    fn retry(&mut self, now: Time, error: Error) -> Result<(), Error> {
+        if !self.policy.may_pass(&error, Patience::Lasting) {
+            let applied = if self.may_be_queued { Applied::Unknown } else { Applied::No };
+            return Err(error.with_applied(applied));
+        }
+        if !self.may_be_queued {
+            // The cluster remembers a refusal under its request id, and would only repeat it.
+            self.request_id.seq += 1;
+        }
+        self.attempt = ClaimAttempt::Due { at: now + self.policy.pause_after(now, &error) };
+        self.outputs.push_back(Output::Disconnect);
+        Ok(())
+    }
+
+    fn timed_out(&self) -> Error {
+        let name = self.request.key().expect("a lock has a name");
+        let message = format!("timed out before learning whether {name} is free");
+        let applied = if self.may_exist() { Applied::Unknown } else { Applied::No };
+        Failure { applied: Some(applied), ..Failure::new(ErrorCode::NotReady, message) }.into()
+    }
+}
+
+impl Machine for WithdrawableClaim {
+    type Event = ClaimDecision;
+
+    fn on_line(&mut self, now: Time, line: &[u8]) -> Result<(), Error> {
+        if serde_json::from_slice(line).is_ok_and(|reply: ReplyId| reply.id == Some(CANCEL_ID)) {
+            return Ok(());
+        }
+        let decision = match decode::result(line) {
+            Ok(Claimed { token, .. }) => ClaimDecision::Granted(token),
+            Err(error) if error.code() == Some(ErrorCode::Busy) => ClaimDecision::Busy,
+            Err(error) if error.is_lease_over() => ClaimDecision::Ended,
+            Err(error) => {
+                let is_unreadable = error.kind() == ErrorKind::Protocol;
+                self.may_be_queued |= is_unreadable || error.applied() != Applied::No;
+                return self.retry(now, error);
+            }
+        };
+        self.outputs.push_back(Output::Event(decision));
+        Ok(())
+    }
+
+    fn on_error(&mut self, now: Time, error: Error) -> Result<(), Error> {
+        let was_not_sent = Awaits::Anyone.is_worth_it(&error);
+        self.may_be_queued |= !was_not_sent;
+        self.retry(now, error)
+    }
+
+    fn on_idle(&mut self, now: Time) -> Result<(), Error> {
+        if self.decide_by.is_some_and(|deadline| now >= deadline) {
+            return Err(self.timed_out());
+        }
+        match self.attempt {
+            ClaimAttempt::Due { at } if now >= at => self.send_attempt(now),
+            ClaimAttempt::Cancelling { leave_at: Some(leave_at), .. } if now >= leave_at => {
+                self.outputs.push_back(Output::Disconnect);
+                self.on_moved(now);
+            }
+            ClaimAttempt::Cancelling { cancel_at, leave_at } if now >= cancel_at => {
+                let cancel = Call::new(Request::Cancel(Cancel::new(LOCK_ID)));
+                let call = Box::new(Call { id: Some(CANCEL_ID), ..cancel });
+                self.outputs.push_back(Output::Send(call, CANCEL_INTERVAL));
+                let cancel_at = now + CANCEL_INTERVAL;
+                self.attempt = ClaimAttempt::Cancelling { cancel_at, leave_at };
+            }
+            ClaimAttempt::Due { .. } | ClaimAttempt::Waiting | ClaimAttempt::Cancelling { .. } => {}
+        }
+        Ok(())
+    }
+
+    fn output(&mut self) -> Option<Output<ClaimDecision>> {
+        self.outputs.pop_front()
+    }
+
+    fn wake_at(&self) -> Option<Time> {
+        let next_step_at = match self.attempt {
+            ClaimAttempt::Due { at } => Some(at),
+            ClaimAttempt::Waiting => None,
+            // The next `cancel` is always due soon, so `leave_at` needs no timer of its own.
+            ClaimAttempt::Cancelling { cancel_at, .. } => Some(cancel_at),
+        };
+        next_step_at.into_iter().chain(self.decide_by).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::identity::LeaseId;
+    use common::key::Key;
+    use common::ops::locks::Lock;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_secs(5);
+
+    #[test]
+    fn an_attempt_after_a_lost_connection_has_the_same_request_id() {
+        let mut claim = claim();
+        let first = sent(&mut claim, at(0));
+        claim.on_error(at(1), Error::new(ErrorKind::Disconnected, "closed")).unwrap();
+        assert_eq!(sent(&mut claim, at(3)), first);
+    }
+
+    #[test]
+    fn an_attempt_after_a_refusal_has_a_new_request_id() {
+        let mut claim = claim();
+        let first = sent(&mut claim, at(0));
+        let error = json!({ "code": "overloaded", "message": "full" });
+        answer(&mut claim, json!({ "id": 1, "ok": false, "error": error }));
+        assert_ne!(sent(&mut claim, at(3))[0].tag, first[0].tag);
+    }
+
+    #[test]
+    fn a_grant_that_overtakes_the_withdrawal_is_reported() {
+        let mut claim = claim();
+        sent(&mut claim, at(0));
+        claim.give_up(at(1), LIMIT);
+        assert_eq!(sent(&mut claim, at(1))[0].request, Request::Cancel(Cancel::new(LOCK_ID)));
+        answer(&mut claim, json!({ "id": 2, "ok": true, "result": { "cancelled": true } }));
+        answer(&mut claim, json!({ "id": 1, "ok": true, "result": { "token": 7, "lease": "1a" } }));
+        assert_eq!(claim.output(), Some(Output::Event(ClaimDecision::Granted(7))));
+    }
+
+    #[test]
+    fn giving_up_is_unknown_only_if_an_attempt_may_have_arrived() {
+        for (kind, is_unknown) in [(ErrorKind::NoDaemon, false), (ErrorKind::Disconnected, true)] {
+            let mut claim = claim();
+            sent(&mut claim, at(0));
+            claim.on_error(at(0), Error::new(kind, "gone")).unwrap();
+            claim.give_up(at(0), LIMIT);
+            let error = claim.on_idle(at(0) + LIMIT).unwrap_err();
+            assert_eq!(error.applied() == Applied::Unknown, is_unknown, "{kind:?}");
+        }
+    }
+
+    fn at(seconds: u64) -> Time {
+        Time(Duration::from_secs(seconds))
+    }
+
+    fn claim() -> WithdrawableClaim {
+        let lock = Lock::new(Key::try_from("l").unwrap(), LeaseId(0x1a));
+        WithdrawableClaim::new(at(0), Request::Lock(lock), 1, None, Policy::new(LIMIT, 1))
+    }
+
+    fn answer(claim: &mut WithdrawableClaim, mut reply: Value) {
+        reply["header"] = json!({ "node": "n" });
+        claim.on_line(at(1), reply.to_string().as_bytes()).unwrap();
+    }
+
+    /// The calls that the claim sends at this time.
+    fn sent(claim: &mut WithdrawableClaim, now: Time) -> Vec<Call> {
+        claim.on_idle(now).unwrap();
+        let mut calls = Vec::new();
+        while let Some(output) = claim.output() {
+            if let Output::Send(call, _) = output {
+                calls.push(*call);
+            }
+        }
+        calls
+    }
+}
