@@ -1,5 +1,6 @@
 //! The command line: the flags of all commands, and how it is read.
 
+mod redaction;
 pub(crate) mod translation;
 mod value_warnings;
 
@@ -290,7 +291,7 @@ pub(crate) fn usage_error(error: &clap::Error) -> CliError {
     if is_missing.contains(&error.kind()) {
         return CliError::usage("a command is missing").with_hint("add -h to list them");
     }
-    let text = error.render().to_string();
+    let text = redaction::render(error);
     let lines = text.lines().map(str::trim).take_while(|line| !line.starts_with("Usage:"));
     let lines: Vec<_> = lines.filter(|line| !line.is_empty()).collect();
     let (tips, lines): (Vec<_>, Vec<_>) =

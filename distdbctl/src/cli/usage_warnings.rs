@@ -5,9 +5,10 @@
 //! from a hint in the argument itself, so ordinary commands send no extra request. The node's local
 //! data must then confirm it, because keys may contain a `*` or end with a slash. If the node is
 //! unreachable, there is no warning. Hints that also occur in ordinary commands count only on a
-//! terminal.
+//! terminal. The warnings of [`stdin`] need no request.
 
 mod rules;
+mod stdin;
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -20,6 +21,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cli::args::CliArgs;
 use crate::cli::args::translation::command_line::RewritableCommandLine;
+use crate::support::operands;
 use crate::term::answer;
 use crate::term::client::{CliNodeClient, Deadline, decode};
 use crate::term::exit::CliExitCode;
@@ -54,6 +56,8 @@ enum UsageWarningTiming {
     End,
     /// After the answer that there is no such key.
     Miss,
+    /// After exit code 0.
+    Success,
 }
 
 #[derive(Debug)]
@@ -63,6 +67,8 @@ enum UsageWarningCondition {
     Empty(String),
     NoKeyBegins(String),
     SomeKeyBegins(String),
+    /// The command has read its value from a pipe that had no data.
+    EmptyPipe,
 }
 
 impl<'a> UsageWarnings<'a> {
@@ -71,7 +77,11 @@ impl<'a> UsageWarnings<'a> {
         let is_watched = output.is_terminal() && !output.is_json();
         // Each look at a remote node is another login.
         let setting = rules::UsageWarningContext { is_watched, is_local: globals.host.is_none() };
-        let all = if globals.quiet { Vec::new() } else { setting.warnings(&args.command) };
+        let mut all = Vec::new();
+        if !globals.quiet {
+            all.extend(setting.warnings(&args.command));
+            all.extend(stdin::warning(&args.command));
+        }
         Self { all, globals, words: words.get(1..).unwrap_or_default() }
     }
 
@@ -80,8 +90,12 @@ impl<'a> UsageWarnings<'a> {
     }
 
     pub(crate) fn warn_after(&self, exit: CliExitCode, output: &CliOutputStreams) {
-        let moments = [UsageWarningTiming::End, UsageWarningTiming::Miss];
-        self.warn(if exit == CliExitCode::NO { &moments } else { &moments[..1] }, output);
+        let moments: &[_] = match exit {
+            CliExitCode::DONE => &[UsageWarningTiming::End, UsageWarningTiming::Success],
+            CliExitCode::NO => &[UsageWarningTiming::End, UsageWarningTiming::Miss],
+            _ => &[UsageWarningTiming::End],
+        };
+        self.warn(moments, output);
     }
 
     fn warn(&self, moments: &[UsageWarningTiming], output: &CliOutputStreams) {
@@ -132,6 +146,7 @@ impl UsageWarningProbe<'_> {
             UsageWarningCondition::Empty(key) => answer::of(&self.get(key)?.item?).ok()?.is_empty(),
             UsageWarningCondition::NoKeyBegins(prefix) => !self.has_keys(prefix)?,
             UsageWarningCondition::SomeKeyBegins(prefix) => self.has_keys(prefix)?,
+            UsageWarningCondition::EmptyPipe => operands::has_read_empty_pipe(),
         })
     }
 

@@ -2,12 +2,15 @@
 
 use std::ffi::{OsStr, OsString};
 use std::io::{IsTerminal, Read, stdin};
+use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args as ClapArgs;
 use common::ops::failure::{ErrorCode, Failure};
 use common::sizes::RAFT_VALUE_BYTES_MAX;
 use common::value::Value;
+use nix::sys::stat::{SFlag, fstat};
 
 use crate::support::flags::ValueSourceArgs;
 use crate::term::arguments;
@@ -54,11 +57,44 @@ fn read_value() -> Result<Vec<u8>, CliError> {
     // One byte past the bound tells a value that is too long from one that just fits.
     let mut limited = stdin().lock().take(RAFT_VALUE_BYTES_MAX as u64 + 1);
     match limited.read_to_end(&mut bytes) {
-        Ok(_) => Ok(bytes),
+        Ok(length) => {
+            HAS_READ_EMPTY_PIPE.store(length == 0 && is_stdin_piped(), Ordering::Relaxed);
+            Ok(bytes)
+        }
         Err(error) => {
             Err(CliError::new(LocalErrorCode::Input, format!("can't read stdin: {error}")))
         }
     }
+}
+
+/// A process has one stdin, and reads at most one value from it.
+static HAS_READ_EMPTY_PIPE: AtomicBool = AtomicBool::new(false);
+
+/// Whether [`value`] has read a pipe without data, which usually means that its writer has failed.
+/// An empty file or `/dev/null` does not count, because the user has chosen that input.
+pub(crate) fn has_read_empty_pipe() -> bool {
+    HAS_READ_EMPTY_PIPE.load(Ordering::Relaxed)
+}
+
+/// Some shells, and sshd, connect commands with sockets instead of pipes.
+fn is_stdin_piped() -> bool {
+    let Ok(file) = fstat(stdin().as_fd()) else { return false };
+    let kind = SFlag::from_bits_truncate(file.st_mode) & SFlag::S_IFMT;
+    kind == SFlag::S_IFIFO || kind == SFlag::S_IFSOCK
+}
+
+/// Messages end up in logs, so they don't repeat a value that is long enough to be a key or a token.
+const REPEATED_CHARS_MAX: usize = 15;
+
+/// How much of such a value is shown, so that the user can still recognize it.
+const EXCERPT_CHARS: usize = 6;
+
+/// A value as a message shows it: all of a short one, or else its first characters.
+pub(crate) fn excerpt(value: &str) -> String {
+    if value.chars().nth(REPEATED_CHARS_MAX).is_none() {
+        return value.to_owned();
+    }
+    format!("{value:.EXCERPT_CHARS$}...")
 }
 
 pub(crate) fn checked_value(bytes: Vec<u8>) -> Result<Value, CliError> {

@@ -22,6 +22,7 @@ use crate::cmd::data::txn::TxnArgs;
 use crate::cmd::data::watch::flags::WatchArgs;
 use crate::cmd::jobs::queue::flags::{QueueCommand, QueuePushArgs};
 use crate::support::flags::ValueSourceArgs;
+use crate::support::operands::excerpt;
 use crate::term::quoting::quoted;
 
 /// Files whose contents are more likely to be a value than their names.
@@ -285,13 +286,14 @@ fn without_value(put: &PutArgs) -> Option<UsageWarning> {
     if pair.is_none() && !(has_contents(word) && Path::new(word).is_file()) {
         return None;
     }
+    let shown = match pair {
+        Some((key, value)) => quoted(format!("{key}={}", excerpt(value)).as_ref()),
+        None => quoted(&put.key),
+    };
     let warning = if stdin().is_terminal() {
-        UsageWarning::new(
-            UsageWarningTiming::Start,
-            format!("{} is taken as the key", quoted(&put.key)),
-        )
+        UsageWarning::new(UsageWarningTiming::Start, format!("{shown} is taken as the key"))
     } else {
-        let message = format!("the key {} now has an empty value, from stdin", quoted(&put.key));
+        let message = format!("the key {shown} now has an empty value, from stdin");
         UsageWarning::new(UsageWarningTiming::End, message)
             .given(UsageWarningCondition::Empty(word.to_owned()))
     };

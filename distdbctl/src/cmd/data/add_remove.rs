@@ -92,6 +92,7 @@ fn half_done(error: CliError, done: usize, element: &OsStr) -> CliError {
     if done == 0 {
         return error;
     }
+    let element = operands::excerpt(&element.to_string_lossy());
     let message = format!("{error}; stopped at {element:?} after {done} elements succeeded");
     let applied = if error.may_be_applied() { error.applied } else { Some(Applied::Yes) };
     CliError { message, applied, ..error }

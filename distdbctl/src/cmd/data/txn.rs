@@ -22,7 +22,6 @@ use common::{client, text};
 use crate::formats::dollar_quote;
 use crate::support::flags::IdempotencyFlag;
 use crate::support::prepared_request::PreparedRequest;
-use crate::term::arguments;
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 
 #[derive(Debug, ClapArgs)]
@@ -52,7 +51,9 @@ impl TxnArgs {
 const TEXT_BYTES_MAX: u64 = 4 * common::sizes::LINE_BYTES_MAX as u64;
 
 pub(crate) fn txn(txn: TxnArgs) -> Result<PreparedRequest, CliError> {
-    let (Call { request, once, .. }, warnings) = parse(&read(&txn)?)?;
+    let text = read(&txn)?;
+    let (Call { request, once, .. }, warnings) = parse(&text)?;
+    let is_etcdctl_syntax = !is_json(&text) && dialect::is_etcdctl_syntax(&text);
     let once = match (txn.once.once, once) {
         (Some(flag), Some(field)) if flag != field => {
             return Err(CliError::usage("--once differs from the transaction's field `once`"));
@@ -65,8 +66,8 @@ pub(crate) fn txn(txn: TxnArgs) -> Result<PreparedRequest, CliError> {
     };
     let sent = request.clone();
     let blamed = request.clone();
-    let prepared =
-        PreparedRequest::viewing(request, Box::new(move |line| results::answer(&sent, line)));
+    let view = move |line: &[u8]| results::answer(&sent, line, is_etcdctl_syntax);
+    let prepared = PreparedRequest::viewing(request, Box::new(view));
     let prepared = prepared.explaining(move |error| blame_version(&blamed, error));
     Ok(PreparedRequest { once, warnings, ..prepared })
 }
@@ -99,7 +100,7 @@ fn blame_version(request: &Request, error: CliError) -> CliError {
 
 /// A text form, or the JSON object of the protocol. Also returns warnings.
 fn parse(text: &str) -> Result<(Call, Vec<String>), CliError> {
-    if !text.trim_start().starts_with('{') {
+    if !is_json(text) {
         let parsed = dialect::parse(text).map_err(|error| Failure::bad_request(error.to_string()));
         let (request, warnings) = parsed?;
         let mut warnings: Vec<_> = warnings.iter().map(ToString::to_string).collect();
@@ -115,6 +116,10 @@ fn parse(text: &str) -> Result<(Call, Vec<String>), CliError> {
     let call = Call::parse(&line).map_err(|error| error.failure)?;
     let warning = warning_of_json(&call.request);
     Ok((call, warning.into_iter().collect()))
+}
+
+fn is_json(text: &str) -> bool {
+    text.trim_start().starts_with('{')
 }
 
 fn warning_of_json(request: &Request) -> Option<String> {
@@ -136,7 +141,11 @@ fn read(txn: &TxnArgs) -> Result<String, CliError> {
         }
         // "$(cat FILE)" brings the file's byte order mark.
         (Some(typed), _) if !txn.is_from_stdin() => {
-            return Ok(arguments::utf8(typed)?.trim_start_matches(text::MARK).to_owned());
+            let typed = typed.to_str().ok_or_else(|| {
+                Failure::bad_request("the transaction is not UTF-8")
+                    .with_hint(r"write other bytes as in $'\xff'")
+            })?;
+            return Ok(typed.trim_start_matches(text::MARK).to_owned());
         }
         (_, Some(path)) if !txn.is_from_stdin() => {
             let read = File::open(path).and_then(|file| text::read_to_string(file, TEXT_BYTES_MAX));

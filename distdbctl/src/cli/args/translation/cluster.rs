@@ -3,6 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
+use crate::cli::args::redaction::looks_secret;
 use crate::cli::args::translation::command_line::RewritableCommandLine;
 use crate::cli::args::translation::{CliTranslationError, CliTranslationResult, TOPIC, lacking};
 use crate::cmd::cluster::backup::flags::BACKUP_VERBS;
@@ -20,6 +21,13 @@ pub(super) fn txn(line: &mut RewritableCommandLine) -> CliTranslationResult {
             "txn has no interactive mode",
             "pass the text, as in: distdbctl txn 'if absent KEY then put KEY VALUE end'",
         );
+    }
+    // The line is only suggested, and the values in its transaction may be secrets.
+    if line.reason().is_some()
+        && let [text] = line.operands.as_mut_slice()
+        && looks_secret(text)
+    {
+        *text = "TEXT".into();
     }
     Ok(())
 }

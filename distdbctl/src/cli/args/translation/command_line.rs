@@ -4,7 +4,9 @@ mod scan;
 
 use std::ffi::{OsStr, OsString};
 use std::fmt;
+use std::os::unix::ffi::OsStrExt;
 
+use crate::cli::args::redaction::looks_secret;
 use crate::term::quoting::quoted;
 
 /// How the words of a line are told apart.
@@ -224,14 +226,37 @@ impl RewritableCommandLine {
         words.extend(self.program.iter().cloned());
         words
     }
+
+    /// The values among the operands and flags that a message must not repeat.
+    fn secrets(&self) -> impl Iterator<Item = &OsString> {
+        let keys = if VALUE_COMMANDS.contains(&&*self.command) { 1 } else { self.operands.len() };
+        let flags = self.flags.iter().filter(|flag| VALUE_FLAGS.contains(&&*flag.name));
+        let of_flags = flags.filter_map(|flag| flag.value.as_ref());
+        self.operands.iter().skip(keys).chain(of_flags).filter(|value| looks_secret(value))
+    }
 }
 
-/// As it is typed into a shell.
+/// Stands for a secret in a suggestion. If that is pasted as it is, the shell refuses to run it.
+const PLACEHOLDER: &str = r#""${VALUE:?}""#;
+
+/// The commands whose operands are values, except for the first.
+const VALUE_COMMANDS: [&str; 7] =
+    ["put", "add", "remove", "queue push", "conflicts resolve", "elect", "register"];
+
+const VALUE_FLAGS: [&str; 2] = ["--if-value", "--value"];
+
+/// As it is typed into a shell, for a message.
 impl fmt::Display for RewritableCommandLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("distdbctl")?;
         for word in &self.words() {
-            write!(f, " {}", quoted(word))?;
+            // In `--flag=VALUE`, the secret is only the end of the word.
+            let mut secrets = self.secrets();
+            match secrets.find_map(|secret| word.as_bytes().strip_suffix(secret.as_bytes())) {
+                Some([]) => write!(f, " {PLACEHOLDER}")?,
+                Some(flag) => write!(f, " {}{PLACEHOLDER}", quoted(OsStr::from_bytes(flag)))?,
+                None => write!(f, " {}", quoted(word))?,
+            }
         }
         f.write_str(&self.tail)
     }

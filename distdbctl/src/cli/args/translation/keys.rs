@@ -3,6 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
+use crate::cli::args::redaction::looks_secret;
 use crate::cli::args::translation::command_line::RewritableCommandLine;
 use crate::cli::args::translation::{CliTranslationError, CliTranslationResult, check, lacking};
 use crate::term::quoting::quoted;
@@ -326,6 +327,7 @@ fn delete_if_value(
     value: &OsStr,
 ) -> CliTranslationResult {
     let (key, value) = key.to_str().zip(value.to_str()).ok_or(CliTranslationError::Unknown)?;
+    let value = if looks_secret(value.as_ref()) { "VALUE" } else { value };
     let [key, value] = [key, value].map(|it| it.replace('\\', r"\\").replace('"', r#"\""#));
     line.become_another("txn");
     line.operands.push(format!(r#"if "{key}" = "{value}" then delete "{key}" end"#).into());

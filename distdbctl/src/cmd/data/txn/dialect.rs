@@ -14,9 +14,7 @@ const PROMPTS: [&str; 3] = ["compares:", "success requests (", "failure requests
 /// Reads a transaction in either form. Also returns warnings.
 pub(super) fn parse(text: &str) -> Result<(Request, Vec<TxnDiagnostic>), TxnDiagnostic> {
     let mut parser = TxnParser::new(text);
-    let (first, after) = parser.words.look_ahead();
-    let is_condition = after == Some('(') && !parser.words.is_at(&["if"]);
-    if is_condition || PROMPTS.contains(&first) {
+    if is_etcdctl_syntax(text) {
         return etcd(text, parser.words.next());
     }
     // A text such as `list # ; get a` is valid without comments, and keeps that meaning.
@@ -32,6 +30,14 @@ pub(super) fn parse(text: &str) -> Result<(Request, Vec<TxnDiagnostic>), TxnDiag
     parser.txn()?;
     check_unambiguous(text, &mut parser)?;
     Ok(parser.finish())
+}
+
+/// Whether the text begins with one of etcdctl's conditions or prompts.
+pub(super) fn is_etcdctl_syntax(text: &str) -> bool {
+    let parser = TxnParser::new(text);
+    let (first, after) = parser.words.look_ahead();
+    let is_condition = after == Some('(') && !parser.words.is_at(&["if"]);
+    is_condition || PROMPTS.contains(&first)
 }
 
 /// Reads etcdctl's form from the line that has the offset `first`.

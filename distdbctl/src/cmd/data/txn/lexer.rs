@@ -4,6 +4,7 @@
 use std::fmt;
 
 use super::{dollar_quote, escapes};
+use crate::support::operands::excerpt;
 
 /// An error or a warning, and the position in the text that it is about. Both numbers begin at 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,9 +59,6 @@ const SIGNS: [&str; 11] = ["&&", "!=", "==", "<=", ">=", "=", "<", ">", ";", "("
 
 /// More would bury the output.
 const WARNINGS_MAX: usize = 8;
-
-/// The most characters of a word that an error repeats.
-const SHOWN_MAX: usize = 40;
 
 pub(super) const LINE_ENDS: [char; 2] = ['\n', '\r'];
 
@@ -191,11 +189,9 @@ impl<'a> TxnLexer<'a> {
         let bare = self.bare(offset);
         let found = match rest.chars().next() {
             None => return self.missing(what),
-            Some('"' | '\'') => {
-                rest.lines().next().unwrap_or(rest).chars().take(SHOWN_MAX).collect()
-            }
+            Some('"' | '\'') => excerpt(rest.lines().next().unwrap_or(rest)),
             Some(sign) if bare.is_empty() => format!("{sign}; quote a word that contains it"),
-            Some(_) => format!("{:?}", bare.chars().take(SHOWN_MAX).collect::<String>()),
+            Some(_) => format!("{:?}", excerpt(bare)),
         };
         self.remark(offset, format!("expected {what}, found {found}"))
     }

@@ -22,7 +22,15 @@ enum TxnJsonOutput {
     General(Transacted),
 }
 
-pub(super) fn answer(request: &Request, line: &[u8]) -> Result<Box<dyn PrintableAnswer>, CliError> {
+/// A script that was written for etcdctl looks for the word `FAILURE`, and not at the exit code.
+const FALSE_IN_ETCDCTL_SYNTAX: &str = "warning: the condition was false; unlike etcdctl, txn prints \
+    neither SUCCESS nor FAILURE on stdout, so check for exit code 3";
+
+pub(super) fn answer(
+    request: &Request,
+    line: &[u8],
+    is_etcdctl_syntax: bool,
+) -> Result<Box<dyn PrintableAnswer>, CliError> {
     let json = if matches!(request, Request::Txn(_)) {
         TxnJsonOutput::Simple(decode::result(line)?)
     } else {
@@ -32,9 +40,13 @@ pub(super) fn answer(request: &Request, line: &[u8]) -> Result<Box<dyn Printable
     let mut lines = Vec::new();
     let operation = txn::general(request).expect("only valid transactions are sent");
     add(operation.branch(done.succeeded), &done.results, &mut lines)?;
-    let warning = truncation::in_results(&done.results);
+    let mut warnings = Vec::from_iter(truncation::in_results(&done.results));
     // Released scripts get a success for the first keys of a list in a `txn`.
-    let is_ok = warning.is_none() || matches!(json, TxnJsonOutput::Simple(_));
+    let is_ok = warnings.is_empty() || matches!(json, TxnJsonOutput::Simple(_));
+    if is_etcdctl_syntax && !done.succeeded {
+        warnings.insert(0, FALSE_IN_ETCDCTL_SYNTAX.to_owned());
+    }
+    let warning = (!warnings.is_empty()).then(|| warnings.join("; "));
     let printed = CommandOutput::new(TextOutput::Cells(lines), json)
         .or(done.succeeded, CliExitCode::CONDITION_FAILED);
     Ok(Box::new(printed.or(is_ok, CliExitCode::BAD_DATA).with_warning(warning)))

@@ -1,0 +1,69 @@
+//! Keeps secrets out of the messages about a refused command line, which end up in logs.
+
+use std::ffi::OsStr;
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
+use crate::support::operands::excerpt;
+
+/// A longer word of lowercase letters is more likely a passphrase than a mistyped flag or command.
+const NAME_BYTES_MAX: usize = 24;
+
+/// How much of a refused argument is shown after its dashes. This shows `-----BEGIN` of a PEM key.
+const SHOWN_CHARS: usize = 5;
+
+/// No duration, time, address or number is longer than this.
+const TYPED_VALUE_BYTES_MAX: usize = 48;
+
+/// The text of the error, with only the first characters of the argument that it is about.
+#[expect(clippy::wildcard_enum_match_arm, reason = "the others repeat only the names of flags")]
+pub(super) fn render(error: &clap::Error) -> String {
+    let text = error.render().to_string();
+    let (context, shorten): (_, fn(&str) -> String) = match error.kind() {
+        ErrorKind::UnknownArgument => (ContextKind::InvalidArg, unless_name),
+        ErrorKind::InvalidSubcommand => (ContextKind::InvalidSubcommand, unless_name),
+        // A value such as `-oXYZ` is read as the flag `-o` with a value of its own.
+        ErrorKind::InvalidValue | ErrorKind::TooManyValues => {
+            (ContextKind::InvalidValue, unless_name)
+        }
+        ErrorKind::ValueValidation => (ContextKind::InvalidValue, unless_typed_value),
+        _ => return text,
+    };
+    let Some(ContextValue::String(refused)) = error.get(context) else { return text };
+    // Rendering strips escape sequences and control characters, also from the argument.
+    let rendered = clap::builder::StyledStr::from(refused).to_string();
+    let shown = shorten(&rendered);
+    if shown == rendered { text } else { text.replace(&rendered, &shown) }
+}
+
+/// Random tokens and the lines of a PEM key are at least this long, and few words are.
+const TOKEN_BYTES_MIN: usize = 16;
+
+/// Whether a value contains what looks like a token, a generated password or a key. A suggested
+/// command repeats all other values exactly, so that it can be pasted.
+pub(super) fn looks_secret(value: &OsStr) -> bool {
+    let is_separator = |byte: &u8| !byte.is_ascii_alphanumeric() && !b"+-_".contains(byte);
+    let is_token = |word: &[u8]| {
+        let is_plain = word.iter().all(|byte| !byte.is_ascii_digit() && !byte.is_ascii_uppercase());
+        word.len() >= TOKEN_BYTES_MIN && !is_plain
+    };
+    let bytes = value.as_encoded_bytes();
+    bytes.starts_with(b"-----BEGIN") || bytes.split(is_separator).any(is_token)
+}
+
+/// The word itself if it looks like the name of a flag or a command, and else its beginning.
+fn unless_name(word: &str) -> String {
+    let is_name_byte = |byte: u8| byte.is_ascii_lowercase() || byte == b'-' || byte == b'_';
+    if word.len() <= NAME_BYTES_MAX && word.bytes().all(is_name_byte) {
+        return word.to_owned();
+    }
+    let dashes = word.bytes().take(SHOWN_CHARS).take_while(|byte| *byte == b'-').count();
+    let first_line = word.chars().take_while(|character| !character.is_control());
+    let beginning: String = first_line.take(dashes + SHOWN_CHARS).collect();
+    if beginning == word { beginning } else { format!("{beginning}...") }
+}
+
+fn unless_typed_value(word: &str) -> String {
+    let is_plausible = word.len() <= TYPED_VALUE_BYTES_MAX && !word.trim().contains('\n');
+    if is_plausible { word.to_owned() } else { excerpt(word) }
+}
