@@ -28,7 +28,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use common::cluster::forming::Step;
 use common::cluster::generation::Generation;
-use common::cluster::greeting::{DaemonIncarnationId, Greeting};
+use common::cluster::greeting::{DaemonIncarnationId, Greeting, StorageLimits};
 use common::cluster::hello::{Hello, HelloError, Purpose, Relation};
 use common::cluster::joining::Reception;
 use common::cluster::members::Member;
@@ -182,6 +182,7 @@ pub(crate) struct PeerLinkClusterView {
     pub(crate) relations: Arc<BTreeMap<NodeId, Relation>>,
     pub(crate) leader: Option<NodeId>,
     pub(crate) generation: Option<Generation>,
+    limits: StorageLimits,
     pub(crate) key: NodeTlsIdentity,
     pub(crate) invitations: Invitations,
     /// Whether it is still joining.
@@ -227,6 +228,7 @@ impl PeerLinkClusterView {
             is_new: hello.incarnation.0 == 1 && !node.is_ready(),
             hello,
             generation: node.generation(),
+            limits: node.storage_limits(),
             key: key.clone(),
             invitations: node.invitations().clone(),
             members: Arc::new(members.collect()),
@@ -245,6 +247,7 @@ impl PeerLinkClusterView {
     pub(crate) fn greeting(&self) -> Greeting {
         let mut greeting = Greeting::of(self.hello.clone());
         greeting.generation = self.generation;
+        greeting.limits = Some(self.limits);
         greeting.process = Some(*twin_detection::PROCESS);
         greeting
     }
@@ -531,6 +534,11 @@ impl PeerLinks {
             .map_or(DuplicateNodeVerdict::Alone, |(link, caller)| {
                 link.twin_detector.judge(Instant::now(), caller, &mut link.pulses)
             })
+    }
+
+    /// The limits in the greeting of `peer`; `None` if it is not connected, or announces none.
+    pub(crate) fn limits_of(&self, peer: NodeId) -> Option<StorageLimits> {
+        self.links.get(&peer)?.limits
     }
 
     /// What was measured of a peer; nothing if it is not connected.

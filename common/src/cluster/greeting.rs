@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::generation::Generation;
 use crate::cluster::hello::Hello;
+use crate::config::Keeping;
 
 /// A number that a daemon draws at its start. It distinguishes two processes of the same member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -11,7 +12,29 @@ use crate::cluster::hello::Hello;
 #[doc(hidden)]
 pub struct DaemonIncarnationId(pub u64);
 
-/// A hello with its optional fields.
+/// A member's limits for history and quota. While a member leads, its limits apply to all members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct StorageLimits {
+    /// The member's `--history-size`, fitted to its disk.
+    pub history_bytes: u64,
+    /// The member's `--history-events`.
+    pub history_events: u64,
+    /// The member's `--quota`, fitted to its disk; `None` means no limit.
+    pub quota_bytes: Option<u64>,
+}
+
+impl From<&Keeping> for StorageLimits {
+    fn from(keeping: &Keeping) -> Self {
+        Self {
+            history_bytes: keeping.bytes,
+            history_events: keeping.events,
+            quota_bytes: keeping.quota_bytes,
+        }
+    }
+}
+
+/// A hello with its optional fields. A node ignores the fields that it does not know.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Greeting {
@@ -32,12 +55,29 @@ pub struct Greeting {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub is_excluded: bool,
+    /// The sender's limits for history and quota; `None` before version 0.7.0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub limits: Option<StorageLimits>,
+    /// Whether the sender understands the messages of incremental repair in broadcast mode. Other
+    /// nodes must not be sent those messages.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[doc(hidden)]
+    pub repairs_incrementally: bool,
 }
 
 impl Greeting {
     /// A plain hello.
     pub fn of(hello: Hello) -> Self {
-        Self { hello, generation: None, asks_knowledge: false, process: None, is_excluded: false }
+        Self {
+            hello,
+            generation: None,
+            asks_knowledge: false,
+            process: None,
+            is_excluded: false,
+            limits: None,
+            repairs_incrementally: false,
+        }
     }
 
     /// Whether its sender is from before a recovery, for a node that has never heard of it.
@@ -97,6 +137,12 @@ mod tests {
             asks_knowledge: true,
             process: Some(DaemonIncarnationId(u64::MAX)),
             is_excluded: true,
+            limits: Some(StorageLimits {
+                history_bytes: u64::MAX,
+                history_events: u64::MAX,
+                quota_bytes: Some(u64::MAX),
+            }),
+            repairs_incrementally: true,
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::cluster::greeting::StorageLimits;
 use crate::identity::NodeName;
 use crate::ops::cluster::{Explain, Fact};
 use crate::ops::status::PeerStatus;
@@ -26,6 +27,9 @@ pub struct HostFacts {
     /// Why the node is not ready, whatever its core's state: it is stopping, or has fenced itself.
     #[doc(hidden)]
     pub out_of_service: Option<String>,
+    /// The limits that the leader has announced; `None` if this node leads, or doesn't know them.
+    #[doc(hidden)]
+    pub leader_limits: Option<StorageLimits>,
 }
 
 impl HostFacts {

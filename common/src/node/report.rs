@@ -1,5 +1,6 @@
 //! What a node reports about itself and its cluster.
 
+use crate::cluster::greeting::StorageLimits;
 use crate::identity::NodeId;
 use crate::modes::Mode;
 use crate::node::host_facts::HostFacts;
@@ -70,6 +71,9 @@ impl Node {
         let Check { ok: ready, reason } = self.readiness(now, host).serves;
         let mut status =
             Status { ready, reason, wal_bytes: host.wal_bytes, ..self.status_of_modes(now) };
+        if let (Some(raft_mode), Some(limits)) = (&self.raft_mode, host.leader_limits) {
+            raft_mode.report_limits(limits, &mut status);
+        }
         let gives_advice = self.raft_mode.is_none() && host.out_of_service.is_none();
         if let Some(advice) = self.membership.upgrade_advice().filter(|_| gives_advice) {
             status.reason = format!("{}; {advice}", status.reason);
@@ -84,6 +88,12 @@ impl Node {
             peer.suspicion.get_or_insert(calm).hears_us = Some(false);
         }
         status
+    }
+
+    /// This node's own limits for history and quota, which apply to all members while it leads.
+    #[doc(hidden)]
+    pub fn storage_limits(&self) -> StorageLimits {
+        StorageLimits::from(&self.config.keeping)
     }
 
     /// The status as far as the core knows it.

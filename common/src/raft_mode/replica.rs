@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::access::Rules;
+use crate::cluster::greeting::StorageLimits;
 use crate::cluster::hello::PROTOCOL;
 use crate::cluster::upgrade::UpgradeReadiness;
 use crate::config::Config;
@@ -217,12 +218,17 @@ impl Replica {
         }
     }
 
-    /// The configured size, unless the quota allows less: a tenth, or what keys leave of nine tenths.
+    /// The size above which this node compacts the history while it leads.
     pub(super) fn history_bytes_max(&self) -> u64 {
-        let keeping = &self.config.keeping;
+        self.history_bytes_max_under(StorageLimits::from(&self.config.keeping))
+    }
+
+    /// The history's size in `limits`, unless their quota allows less: a tenth of the quota, or what
+    /// the keys leave of nine tenths.
+    pub(super) fn history_bytes_max_under(&self, limits: StorageLimits) -> u64 {
         let left_of =
             |quota: u64| (quota / 10 * 9).saturating_sub(self.stored_of(quota)).max(quota / 10);
-        keeping.quota_bytes.map_or(keeping.bytes, left_of).min(keeping.bytes)
+        limits.quota_bytes.map_or(u64::MAX, left_of).min(limits.history_bytes)
     }
 
     /// The time for a read at any node: an estimate of the log's clock.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::cluster::greeting::StorageLimits;
 use crate::cluster::hello::PROTOCOL;
 use crate::identity::NodeId;
 use crate::modes::{Mode, ModeRow};
@@ -51,6 +52,19 @@ impl RaftMode {
         self.state().modes.mode_of(key)
     }
 
+    /// Sets the fields of `status` that compare the history and the keys with `limits`.
+    pub(crate) fn report_limits(&self, limits: StorageLimits, status: &mut Status) {
+        let history = &self.state().history;
+        let events = limits.history_events;
+        let bytes = self.replica.history_bytes_max_under(limits);
+        let is_full = history.len() as u64 >= events || history.bytes() > bytes;
+        status.history_limits = is_full.then(|| HistoryLimits::new(events, bytes));
+        if let Some(raft) = &mut status.raft {
+            raft.quota_bytes = limits.quota_bytes;
+            raft.quota_used_bytes = self.replica.stored_of(limits.quota_bytes.unwrap_or(u64::MAX));
+        }
+    }
+
     /// Adds the status of the log and its state.
     pub fn report(&self, now: Time, status: &mut Status) {
         let raft = self.raft();
@@ -72,19 +86,13 @@ impl RaftMode {
         status.disk_full = raft.free_space() != FreeSpace::Free;
         status.agents = self.replica.presence().count();
         status.clock_set_back = state.history.set_back();
-        let events = self.replica.config().keeping.events;
-        let bytes = self.replica.history_bytes_max();
-        let is_full = state.history.len() as u64 >= events || state.history.bytes() > bytes;
-        status.history_limits = is_full.then(|| HistoryLimits::new(events, bytes));
         let held_back_by = self.replica.upgrade().held_back_by;
         status.raft = Some(RaftStatus {
             floor: state.history.floor(),
             history_events: state.history.len() as u64,
             history_bytes: state.history.bytes(),
-            quota_bytes: self.replica.config().keeping.quota_bytes,
-            quota_used_bytes: self
-                .replica
-                .stored_of(self.replica.config().keeping.quota_bytes.unwrap_or(u64::MAX)),
+            quota_bytes: None,
+            quota_used_bytes: 0,
             leases: state.leases.len() as u64,
             claims: state.locks.claims(),
             once_ids: state.once.len() as u64,
@@ -94,6 +102,7 @@ impl RaftMode {
             node_version: PROTOCOL,
             held_back_by,
         });
+        self.report_limits(StorageLimits::from(&self.replica.config().keeping), status);
         for peer in &mut status.peers {
             let node = raft.configuration().named(&peer.name);
             if let Some(lag) = node.and_then(|node| raft.lag_of(node)) {

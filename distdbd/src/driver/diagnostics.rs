@@ -8,6 +8,7 @@ use common::identity::{NodeId, NodeName};
 use common::node::HostFacts;
 use common::ops::cluster::Fact;
 use common::ops::status::{Check, Health, MemberProgress};
+use common::raft::Raft;
 
 use crate::driver::{Driver, shutdown};
 use crate::peers::link::round_trip::PeerLinkTimings;
@@ -39,6 +40,8 @@ impl Driver {
         let mut host = HostFacts::default();
         host.wal_bytes = self.storage.wal_bytes();
         host.lacks_space_for_snapshot = shared.lacks_space.load(Ordering::Relaxed);
+        let leader = self.node.raft().and_then(Raft::leader);
+        host.leader_limits = leader.and_then(|leader| self.peers.limits_of(leader));
         host.warnings = self.findings();
         host.warnings.extend(self.forgotten_flag());
         let better = shared.addresses.better();

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use common::cluster::greeting::Greeting;
+use common::cluster::greeting::{Greeting, StorageLimits};
 use common::cluster::hello::Hello;
 use common::identity::{NodeId, NodeName};
 use common::node::Message;
@@ -58,6 +58,8 @@ pub(crate) struct PeerLink {
     pub(crate) serial: u64,
     /// This node's end of the connection.
     pub(super) local_ip: Option<IpAddr>,
+    /// The limits that the peer has announced in its greeting.
+    pub(super) limits: Option<StorageLimits>,
     /// Frames that are written together; only while the link is idle.
     piece: Vec<u8>,
     outgoing: Arc<LinkSender>,
@@ -164,7 +166,7 @@ impl PeerLink {
 /// Starts the two tasks of a connection, and reports it to the driver.
 pub(crate) async fn start(
     TlsChannel { stream, tls, rest, .. }: TlsChannel,
-    Greeting { hello, process, .. }: Greeting,
+    Greeting { hello, process, limits, .. }: Greeting,
     ours: &Hello,
     shared: &SharedPeerState,
 ) {
@@ -185,6 +187,7 @@ pub(crate) async fn start(
         name: name.clone(),
         serial,
         local_ip,
+        limits,
         piece: Vec::new(),
         outgoing: Arc::clone(&outgoing),
         pulses: RoundTripMeter::new(Instant::now()),

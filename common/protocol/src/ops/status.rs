@@ -134,7 +134,8 @@ pub struct Status {
     /// The last time that the times in history go backwards by more than 10 s, if they do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_set_back: Option<ClockSetBack>,
-    /// This node's limits for the history, if that has reached one of them.
+    /// The limits for the history, if it has reached one of them. They are the leader's, or this
+    /// node's own if it does not know those.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_limits: Option<HistoryLimits>,
 }
@@ -230,7 +231,8 @@ pub struct RaftStatus {
     pub history_events: u64,
     /// Their size in bytes, without the current keys.
     pub history_bytes: u64,
-    /// The limit for keys and history together, if there is one.
+    /// The limit for keys and history together, if there is one. It is the leader's, or this
+    /// node's own if it does not know the leader's.
     pub quota_bytes: Option<u64>,
     /// How much of the quota is in use, in bytes.
     #[serde(default)]
