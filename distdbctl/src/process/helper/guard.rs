@@ -44,7 +44,6 @@ use crate::process::boottime::{BootClockInstant, BootClockTimer};
 use crate::process::helper::{self, GUARD, take_over};
 use crate::process::run::{CommandRun, RunInstruction, RunProgress, RunSettings};
 use crate::process::signals::UnixSignalReader;
-pub(crate) use crate::process::stopping::KillDeadlines;
 use crate::process::stopping::StopNotice;
 use crate::process::waiting;
 use crate::term::exit::CliExitCode;

@@ -16,8 +16,8 @@ use distdb_client::raw::Clock;
 use serde::de::DeserializeOwned;
 
 use crate::process::boottime::BootClockInstant;
-use crate::process::helper::guard::KillDeadlines;
 use crate::process::signals::UnixSignalReader;
+use crate::process::stopping::KillDeadlines;
 use crate::process::waiting;
 use crate::support::locking::holder;
 use crate::term::client::{CliNodeClient, Deadline};
