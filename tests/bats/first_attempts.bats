@@ -48,21 +48,24 @@ prepare() {
     [ -z "$stderr" ]
 }
 
-@test "a value from an empty pipe is stored with one warning" {
+@test "a value from an empty stdin is stored with one warning" {
     ctl mode set causal/ causal
     for command in 'put k' 'put k -' 'put k --binary' 'put k --ttl 1m' 'set k' 'put k=v' \
         'queue push jobs' 'conflicts resolve causal/k'; do
         expect 0 sh -c "false | $bin/distdbctl $command"
         [[ $stderr == *empty* && $stderr != *$'\n'* ]]
     done
+    for line in 'ctl put k $(false) </dev/null' 'false >file; ctl put k <file'; do
+        expect 0 eval "$line"
+        [[ $stderr == *empty* ]]
+    done
     expect 0 ctl get k
     [ -z "$output" ]
 }
 
 @test "a value that is empty on purpose, or is not stored, gets no such warning" {
-    touch file
-    for line in "false | ctl put k ''" 'false | ctl put k v' 'echo | ctl put k' 'ctl put k <file' \
-        'ctl put k </dev/null' 'false | ctl put k --keep-value' 'false | ctl -q put k' \
+    for line in "false | ctl put k ''" 'false | ctl put k v' 'echo | ctl put k' \
+        'false | ctl put k --keep-value' 'false | ctl -q put k' \
         "echo \"put k ''\" | ctl batch"; do
         expect 0 eval "$line"
         [ -z "$stderr" ]

@@ -67,8 +67,8 @@ enum UsageWarningCondition {
     Empty(String),
     NoKeyBegins(String),
     SomeKeyBegins(String),
-    /// The command has read its value from a pipe that had no data.
-    EmptyPipe,
+    /// The command has read its value from a stdin that had no data.
+    EmptyStdin,
 }
 
 impl<'a> UsageWarnings<'a> {
@@ -146,7 +146,7 @@ impl UsageWarningProbe<'_> {
             UsageWarningCondition::Empty(key) => answer::of(&self.get(key)?.item?).ok()?.is_empty(),
             UsageWarningCondition::NoKeyBegins(prefix) => !self.has_keys(prefix)?,
             UsageWarningCondition::SomeKeyBegins(prefix) => self.has_keys(prefix)?,
-            UsageWarningCondition::EmptyPipe => operands::has_read_empty_pipe(),
+            UsageWarningCondition::EmptyStdin => operands::has_read_empty_stdin(),
         })
     }
 

@@ -2,7 +2,6 @@
 
 use std::ffi::{OsStr, OsString};
 use std::io::{IsTerminal, Read, stdin};
-use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,7 +9,6 @@ use clap::Args as ClapArgs;
 use common::ops::failure::{ErrorCode, Failure};
 use common::sizes::RAFT_VALUE_BYTES_MAX;
 use common::value::Value;
-use nix::sys::stat::{SFlag, fstat};
 
 use crate::support::flags::ValueSourceArgs;
 use crate::term::arguments;
@@ -58,7 +56,7 @@ fn read_value() -> Result<Vec<u8>, CliError> {
     let mut limited = stdin().lock().take(RAFT_VALUE_BYTES_MAX as u64 + 1);
     match limited.read_to_end(&mut bytes) {
         Ok(length) => {
-            HAS_READ_EMPTY_PIPE.store(length == 0 && is_stdin_piped(), Ordering::Relaxed);
+            HAS_READ_EMPTY_STDIN.store(length == 0 && !stdin().is_terminal(), Ordering::Relaxed);
             Ok(bytes)
         }
         Err(error) => {
@@ -68,19 +66,12 @@ fn read_value() -> Result<Vec<u8>, CliError> {
 }
 
 /// A process has one stdin, and reads at most one value from it.
-static HAS_READ_EMPTY_PIPE: AtomicBool = AtomicBool::new(false);
+static HAS_READ_EMPTY_STDIN: AtomicBool = AtomicBool::new(false);
 
-/// Whether [`value`] has read a pipe without data, which usually means that its writer has failed.
-/// An empty file or `/dev/null` does not count, because the user has chosen that input.
-pub(crate) fn has_read_empty_pipe() -> bool {
-    HAS_READ_EMPTY_PIPE.load(Ordering::Relaxed)
-}
-
-/// Some shells, and sshd, connect commands with sockets instead of pipes.
-fn is_stdin_piped() -> bool {
-    let Ok(file) = fstat(stdin().as_fd()) else { return false };
-    let kind = SFlag::from_bits_truncate(file.st_mode) & SFlag::S_IFMT;
-    kind == SFlag::S_IFIFO || kind == SFlag::S_IFSOCK
+/// Whether [`value`] has read an empty stdin that is no terminal. That usually means that a command
+/// has failed: one before the pipe, one that wrote the file, or one in an unquoted `$(...)`.
+pub(crate) fn has_read_empty_stdin() -> bool {
+    HAS_READ_EMPTY_STDIN.load(Ordering::Relaxed)
 }
 
 /// Messages end up in logs, so they don't repeat a value that is long enough to be a key or a token.

@@ -27,13 +27,13 @@ pub(super) fn warning(command: &Command) -> Option<UsageWarning> {
     }
 }
 
-/// For `failing | distdbctl put KEY`.
+/// For `failing | distdbctl put KEY`, and for `distdbctl put KEY $(failing)` under cron.
 fn empty_value(subject: &str) -> UsageWarning {
     let message = format!(
-        "warning: {subject} is empty, because nothing was piped to stdin; check the command \
-         before the pipe, or pass '' as VALUE"
+        "warning: {subject} is empty, because stdin had no data; check the command that \
+         should give the value, or pass '' as VALUE"
     );
-    UsageWarning::new(UsageWarningTiming::Success, message).given(UsageWarningCondition::EmptyPipe)
+    UsageWarning::new(UsageWarningTiming::Success, message).given(UsageWarningCondition::EmptyStdin)
 }
 
 /// For `distdbctl lock NAME &` in a script, and for cron and systemd.
