@@ -1,5 +1,6 @@
 //! `status`, `members` and `nodes`.
 
+mod comparison;
 mod overview;
 
 use std::collections::BTreeSet;
@@ -114,14 +115,18 @@ pub(crate) fn status_of_all(
     let (names, sockets): (Vec<_>, Vec<_>) = sockets::all(globals)?.into_iter().unzip();
     let answers = client::call_each::<Status>(globals, &sockets, &Request::Status, globals.timeout);
     let mut found = Vec::new();
+    let mut found_at = Vec::new();
     let mut issues = Vec::new();
-    for (name, answer) in names.iter().zip(answers) {
+    for ((name, socket), answer) in names.iter().zip(sockets).zip(answers) {
         match answer {
-            Ok(status) => found.push(status),
+            Ok(status) => {
+                found.push(status);
+                found_at.push(socket);
+            }
             Err(error) => issues.push(format!("{name}: {error}")),
         }
     }
-    issues.extend(difference(&found));
+    issues.extend(comparison::difference(globals, &found_at, &found));
     show(found, &issues, output)
 }
 
@@ -174,33 +179,6 @@ fn issues(status: &Status) -> Vec<String> {
     let lag = own_lag(status).map(|progress| is(&status.node, progress));
     let own = [unready.or(lag), status.disk_full.then(|| full(&status.node))];
     own.into_iter().chain(peers).flatten().collect()
-}
-
-/// What to say of nodes that hold different states. Nodes with logs are compared only where they
-/// have applied just as much of them, and have seen the same writes in causal mode; those without
-/// one, whose index is 0, always.
-fn difference(found: &[Status]) -> Option<String> {
-    let pairs = found
-        .iter()
-        .enumerate()
-        .flat_map(|(at, one)| found[at + 1..].iter().map(move |other| (one, other)));
-    let mut differing = pairs.filter(|(one, other)| {
-        one.applied_index == other.applied_index
-            && clock(one) == clock(other)
-            && one.state_hash != other.state_hash
-    });
-    let (one, other) = differing.next()?;
-    Some(if one.applied_index == 0 {
-        "the nodes hold different states; if that lasts, run distdbctl health".to_owned()
-    } else {
-        let index = one.applied_index;
-        format!("{} and {} hold different states at index {index}", one.node, other.node)
-    })
-}
-
-/// What a node has seen in causal mode.
-fn clock(status: &Status) -> Option<&str> {
-    status.causal.as_ref().map(|causal| causal.clock.as_str())
 }
 
 fn is_whole(status: &Status) -> bool {

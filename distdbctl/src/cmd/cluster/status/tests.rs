@@ -1,4 +1,9 @@
+use super::comparison::suspect_pairs;
 use super::*;
+
+fn difference(found: &[Status]) -> Option<String> {
+    suspect_pairs(found).first().map(|pair| pair.describe(found))
+}
 
 fn status(node: &str, applied_index: u64, state_hash: &str) -> Status {
     let status = serde_json::json!({
@@ -23,6 +28,23 @@ fn states_are_compared_at_the_same_index_only() {
     assert!(difference(&damaged).unwrap().starts_with("a and c"));
     let broadcast = [status("a", 0, "x"), status("b", 0, "y")];
     assert!(difference(&broadcast).unwrap().contains("distdbctl health"));
+}
+
+#[test]
+fn a_difference_is_lasting_only_if_later_samples_repeat_it() {
+    let suspect = || suspect_pairs(&[status("a", 7, "1"), status("b", 7, "2")]).remove(0);
+    assert!(!suspect().still_differs(&status("a", 7, "2"), &status("b", 7, "2")));
+
+    // Both nodes have applied a further entry of the raft log, which has flipped one bit.
+    let mut lasting = suspect();
+    assert!(!lasting.is_lasting());
+    assert!(lasting.still_differs(&status("a", 8, "5"), &status("b", 7, "2")));
+    assert!(lasting.still_differs(&status("a", 8, "5"), &status("b", 8, "6")));
+    assert!(lasting.is_lasting());
+
+    let mut in_flight = suspect();
+    assert!(in_flight.still_differs(&status("a", 7, "9"), &status("b", 7, "1")));
+    assert!(!in_flight.is_lasting());
 }
 
 #[test]

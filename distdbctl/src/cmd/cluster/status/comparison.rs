@@ -1,0 +1,131 @@
+//! Finds out whether the nodes of this machine hold different states, for `status --all`.
+//!
+//! Nodes are compared only if they have applied the same part of the raft log, and report the same
+//! clock in causal mode. In raft mode, another hash then proves a difference. In the other modes,
+//! it may be a write that is on its way to a peer or to the disk, so the nodes are sampled again:
+//!
+//! - If their hashes are ever equal, there is no difference.
+//! - If the hashes always differ in the same bits, the difference is lasting.
+//! - Otherwise writes are always in flight, and the nodes' own `health` decides. In broadcast mode,
+//!   that compares consistent cuts of the copies.
+
+use std::path::PathBuf;
+use std::thread;
+use std::time::Duration;
+
+use common::client::retry::modes_of;
+use common::modes::Mode;
+use common::ops::request::Request;
+use common::ops::status::{Health, Status};
+
+use crate::term::client::{self, Deadline};
+use crate::term::flags::GlobalFlags;
+
+/// A write reaches a sound peer and its disk in much less time.
+const SAMPLING_TIME: Duration = Duration::from_secs(2);
+const SAMPLE_PAUSE: Duration = Duration::from_millis(20);
+
+/// Describes a difference between the nodes, if they have one. `sockets` has the socket of each
+/// node in `found`.
+pub(super) fn difference(
+    globals: &GlobalFlags,
+    sockets: &[PathBuf],
+    found: &[Status],
+) -> Option<String> {
+    let mut suspects = suspect_pairs(found);
+    if let Some(pair) = suspects.iter().find(|pair| has_only_raft_keys(&found[pair.first])) {
+        return Some(pair.describe(found));
+    }
+    let deadline = Deadline::after(SAMPLING_TIME);
+    while !suspects.is_empty() && !deadline.remaining().is_zero() {
+        thread::sleep(SAMPLE_PAUSE);
+        let sample = client::call_each(globals, sockets, &Request::Status, globals.timeout);
+        suspects.retain_mut(|pair| match (&sample[pair.first], &sample[pair.second]) {
+            (Ok(first), Ok(second)) => pair.still_differs(first, second),
+            _ => true,
+        });
+    }
+    if let Some(pair) = suspects.iter().find(|pair| pair.is_lasting()) {
+        return Some(pair.describe(found));
+    }
+    let nodes = suspects.iter().flat_map(|pair| [pair.first, pair.second]);
+    let mut nodes: Vec<_> = nodes.collect();
+    nodes.sort_unstable();
+    nodes.dedup();
+    let sockets: Vec<_> = nodes.iter().map(|node| sockets[*node].clone()).collect();
+    let answers = client::call_each::<Health>(globals, &sockets, &Request::Health, globals.timeout);
+    let unhealthy = answers.into_iter().flatten().find(|health| !health.ok)?;
+    Some(format!("the nodes may hold different states: {}", unhealthy.reason))
+}
+
+/// Two nodes whose hashes have never been equal so far.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct SuspectPair {
+    /// The positions of the nodes among the statuses.
+    first: usize,
+    second: usize,
+    /// The bits in which the hashes differed at first. The hashes of the three modes are combined
+    /// by XOR, so writes in another mode than the one that differs leave these bits unchanged.
+    differing_bits: Option<u64>,
+    /// The number of later samples in which the nodes were comparable.
+    samples: u32,
+    /// Whether the hashes have differed in other bits since then.
+    has_changed: bool,
+}
+
+impl SuspectPair {
+    /// Takes a later sample of the two nodes. Returns `false` if their states are equal.
+    pub(super) fn still_differs(&mut self, first: &Status, second: &Status) -> bool {
+        if are_comparable(first, second) {
+            self.samples += 1;
+            self.has_changed |= differing_bits(first, second) != self.differing_bits;
+        }
+        first.state_hash != second.state_hash
+    }
+
+    pub(super) fn is_lasting(&self) -> bool {
+        self.samples > 0 && !self.has_changed
+    }
+
+    pub(super) fn describe(&self, found: &[Status]) -> String {
+        let first = &found[self.first];
+        let second = &found[self.second];
+        match first.applied_index {
+            0 => "the nodes hold different states; if that lasts, run distdbctl health".to_owned(),
+            index => {
+                format!("{} and {} hold different states at index {index}", first.node, second.node)
+            }
+        }
+    }
+}
+
+/// The pairs of nodes that are comparable, and have different hashes.
+pub(super) fn suspect_pairs(found: &[Status]) -> Vec<SuspectPair> {
+    let mut pairs = Vec::new();
+    for (first, one) in found.iter().enumerate() {
+        for (second, other) in found.iter().enumerate().skip(first + 1) {
+            if are_comparable(one, other) && one.state_hash != other.state_hash {
+                let differing_bits = differing_bits(one, other);
+                let has_changed = false;
+                pairs.push(SuspectPair { first, second, differing_bits, samples: 0, has_changed });
+            }
+        }
+    }
+    pairs
+}
+
+/// Nodes without a raft log have the index 0, so they are always comparable.
+fn are_comparable(one: &Status, other: &Status) -> bool {
+    let clock = |status: &Status| status.causal.as_ref().map(|causal| causal.clock.clone());
+    one.applied_index == other.applied_index && clock(one) == clock(other)
+}
+
+fn differing_bits(one: &Status, other: &Status) -> Option<u64> {
+    let hash = |status: &Status| u64::from_str_radix(&status.state_hash, 16).ok();
+    Some(hash(one)? ^ hash(other)?)
+}
+
+fn has_only_raft_keys(status: &Status) -> bool {
+    let modes = modes_of(status);
+    modes.is_some_and(|modes| modes.rows().iter().all(|(_, rule)| rule.mode() == Mode::Raft))
+}
