@@ -23,6 +23,10 @@ pub(crate) enum ImportWarning {
         from: Mode,
         to: Mode,
     },
+    /// Keys of another mode were stored in a cluster that has only broadcast mode.
+    MovedForGood {
+        from: Mode,
+    },
     Unfit,
     Lease,
     NoValue,
@@ -71,6 +75,10 @@ impl ImportWarning {
                  run distdbctl mode set PREFIX {from}, and import again",
                 from = from.as_str(),
                 to = to.as_str()
+            ),
+            Self::MovedForGood { from } => format!(
+                "{keys} from {} mode were stored in broadcast mode, the only mode of this cluster",
+                from.as_str()
             ),
             Self::Unfit => format!("left out {keys} that distdb can't store"),
             Self::Lease => format!("{keys} had leases, but no ttl_ms: they won't expire"),

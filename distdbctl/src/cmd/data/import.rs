@@ -12,6 +12,7 @@ mod existing_keys;
 pub(crate) mod flags;
 mod reader;
 mod record;
+mod skipped_sets;
 mod target;
 
 use std::fs;
@@ -52,6 +53,9 @@ struct ImportSummary {
     refusal: Option<CliError>,
     #[serde(skip)]
     remarks: ImportWarnings,
+    /// See [`ImportTarget::has_fixed_mode`].
+    #[serde(skip)]
+    has_fixed_mode: bool,
 }
 
 impl PrintableAnswer for ImportSummary {
@@ -76,6 +80,7 @@ pub(crate) fn import(
     let mut entries = ImportEntries::new(prefix.clone(), import.partial);
     let target = ImportTarget::new(CliNodeClient::new(globals)?, on_conflict, prefix)?;
     entries.takes_binary = target.takes_binary;
+    let has_fixed_mode = target.has_fixed_mode;
     let documents =
         ImportDocumentSplitter::new(pipeline::open(file)?, import.from == Some(ImportFormat::Env));
     if let Some(warning) = file.and_then(dotenv::properties_warning)
@@ -88,7 +93,7 @@ pub(crate) fn import(
     let shared = Arc::new(Mutex::new((ImportDocumentReader::new(import.from, entries), target)));
     let source =
         KeyImporter { documents, shared: shared.clone(), bar: bar.clone(), is_over: false };
-    let mut done = ImportSummary::default();
+    let mut done = ImportSummary { has_fixed_mode, ..ImportSummary::default() };
     let outcome = pipeline::run(globals, source, output, |outcome, _| match outcome {
         PipelineLineOutcome::Answered(pending, reply) => done.take(&pending, &reply, on_conflict),
         PipelineLineOutcome::Refused(InvalidInputLine { error, .. }) => {
@@ -99,8 +104,9 @@ pub(crate) fn import(
     bar.finish_and_clear();
     let (reader, target) = &*shared.lock().expect("no holder panics");
     if outcome.is_ok() || done.stored > 0 {
-        for it in reader.warnings().chain(done.remarks.warnings()) {
-            output.note(&it);
+        let warnings = reader.warnings().chain(done.remarks.warnings());
+        for warning in warnings.chain(target.skipped_sets.warnings()) {
+            output.note(&warning);
         }
     }
     outcome?;
@@ -181,7 +187,12 @@ impl ImportSummary {
         let Err(error) = decode::result::<reply::Written>(reply) else {
             self.stored += 1;
             if let Some((from, to)) = *moved {
-                self.remarks.add(ImportWarning::Moved { from, to }, key.as_str());
+                let warning = if self.has_fixed_mode {
+                    ImportWarning::MovedForGood { from }
+                } else {
+                    ImportWarning::Moved { from, to }
+                };
+                self.remarks.add(warning, key.as_str());
             }
             return Ok(());
         };

@@ -16,6 +16,7 @@ use common::value::Value;
 
 use crate::cmd::data::import::existing_keys::ExistingKeyLookup;
 use crate::cmd::data::import::flags::ImportConflictPolicy;
+use crate::cmd::data::import::skipped_sets::SkippedSets;
 use crate::formats::entries::ImportEntry;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
@@ -25,11 +26,16 @@ pub(super) struct ImportTarget {
     client: CliNodeClient,
     on_conflict: ImportConflictPolicy,
     modes: ModeTable,
-    /// The keys that are there in causal and broadcast mode, which have no conditions.
-    there: BTreeSet<Key>,
+    /// The keys in causal and broadcast mode that existed at the start. A put in these modes can't
+    /// have a condition, so conflicts are looked up here.
+    existing_at_start: BTreeSet<Key>,
     existing: ExistingKeyLookup,
     skipped: u64,
+    pub(super) skipped_sets: SkippedSets,
+    /// Whether the cluster can store binary keys.
     pub(super) takes_binary: bool,
+    /// Whether the cluster was created in broadcast mode, so that its modes can't be changed.
+    pub(super) has_fixed_mode: bool,
 }
 
 /// What a request is about.
@@ -49,13 +55,14 @@ impl ImportTarget {
         client.connect(Awaits::Known, client.deadline())?;
         let status: Status = client.call(&Request::Status)?;
         let modes = modes_of(&status).ok_or_else(decode::contradictory)?;
-        let mut there = BTreeSet::new();
+        let mut existing_at_start = BTreeSet::new();
+        let has_fixed_mode = status.raft.is_none();
         let takes_binary = status.raft.is_some_and(|raft| raft.cluster_version >= 3);
         let rows = modes.rows().iter().filter(|(_, rule)| rule.mode() != Mode::Raft);
         for (prefix, _) in rows.filter(|_| on_conflict != ImportConflictPolicy::Overwrite) {
             let range = Range { prefix: prefix.clone(), keys_only: true, ..Range::new() };
             let listed = client.pages(Request::List(range), |_, page: reply::List| {
-                there.extend(page.items.into_iter().map(|item| item.key));
+                existing_at_start.extend(page.items.into_iter().map(|item| item.key));
                 Ok(())
             });
             listed.or_else(|it| {
@@ -66,10 +73,12 @@ impl ImportTarget {
             client,
             on_conflict,
             modes,
-            there,
+            existing_at_start,
             existing: ExistingKeyLookup::new(prefix),
             skipped: 0,
+            skipped_sets: SkippedSets::default(),
             takes_binary,
+            has_fixed_mode,
         })
     }
 
@@ -81,7 +90,7 @@ impl ImportTarget {
     /// Whether a conflict is known before the request is sent.
     fn is_conflict(&mut self, key: &Key, mode: Mode) -> Result<bool, CliError> {
         if mode != Mode::Raft {
-            return Ok(self.there.contains(key));
+            return Ok(self.existing_at_start.contains(key));
         }
         Ok(self.on_conflict == ImportConflictPolicy::Fail
             && !self.existing.insert(&mut self.client, key)?)
@@ -94,9 +103,20 @@ impl ImportTarget {
     ) -> Result<Option<(Asked, InFlightImportKey)>, CliError> {
         let ImportEntry { line, key, value, mode, element, ttl_ms } = entry;
         let rule = self.modes.rule_of(key.as_str());
+        let is_set = rule.resolver() == Some(Resolver::Set);
+        if is_set
+            && self.on_conflict == ImportConflictPolicy::Skip
+            && self.existing_at_start.contains(&key)
+        {
+            self.skipped += 1;
+            let lines = value.as_bytes().split(|byte| *byte == b'\n');
+            let elements = if element { vec![value.as_bytes()] } else { lines.collect() };
+            self.skipped_sets.compare(&mut self.client, key, &elements)?;
+            return Ok(None);
+        }
         let request = if element {
             Request::Add(Element::new(key.clone(), value))
-        } else if rule.resolver() == Some(Resolver::Set) {
+        } else if is_set {
             // `list` shows a set as lines. The pipeline takes one request for each key.
             let part = |line: &[u8]| Value::try_from(line.to_vec()).expect("it is a part of one");
             let add = |line| Request::Add(Element::new(key.clone(), part(line)));

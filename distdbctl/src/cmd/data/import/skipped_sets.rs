@@ -1,0 +1,64 @@
+//! Counts the elements of the input that are not imported, because `--on-conflict skip` leaves an
+//! existing set unchanged. Adding them could bring back elements that were removed on purpose.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use common::key::Key;
+use common::ops::reply::Get;
+use common::ops::request::Request;
+
+use crate::formats::import_warnings::shown;
+use crate::term::answer;
+use crate::term::client::CliNodeClient;
+use crate::term::error::CliError;
+
+/// The sets that were skipped.
+#[derive(Default)]
+pub(super) struct SkippedSets {
+    /// The number of elements of the input that each set lacks. Sets that lack none are left out.
+    lacking: BTreeMap<Key, usize>,
+    /// The set that was read last, with its elements. An export lists those one after the other.
+    current: Option<(Key, BTreeSet<Vec<u8>>)>,
+}
+
+impl SkippedSets {
+    /// Counts those of `elements` that the set `key` lacks.
+    pub(super) fn compare(
+        &mut self,
+        client: &mut CliNodeClient,
+        key: Key,
+        elements: &[&[u8]],
+    ) -> Result<(), CliError> {
+        let existing = match self.current.take() {
+            Some((current_key, existing)) if current_key == key => existing,
+            Some(_) | None => read_elements(client, &key)?,
+        };
+        let lacking = elements.iter().filter(|element| !existing.contains(**element)).count();
+        if lacking > 0 {
+            *self.lacking.entry(key.clone()).or_default() += lacking;
+        }
+        self.current = Some((key, existing));
+        Ok(())
+    }
+
+    /// One warning for each set that lacks elements of the input.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.lacking.iter().map(|(key, count)| {
+            let noun = if *count == 1 { "element" } else { "elements" };
+            format!(
+                "warning: skipped the existing set {}, which lacks {count} {noun} of the input; \
+                 distdbctl add adds those that you want",
+                shown(key.as_str())
+            )
+        })
+    }
+}
+
+fn read_elements(client: &mut CliNodeClient, key: &Key) -> Result<BTreeSet<Vec<u8>>, CliError> {
+    let set: Get = client.call(&Request::get(key.clone(), None))?;
+    let mut elements = BTreeSet::new();
+    for sibling in &set.siblings {
+        elements.extend(answer::value(&sibling.value, &sibling.value_b64)?);
+    }
+    Ok(elements)
+}
