@@ -107,6 +107,14 @@ check_mode() {
     [ "$mode" = "$LAB" ] || die "$run has a cluster in $mode mode; run make cluster-stop, and delete it"
 }
 
+# The gateway would only refuse the cluster after all nodes have started.
+check_gateway_mode() {
+    local mode=${LAB:-${DISTDB_MODE:-raft}}
+    ! compgen -G "$run/*/data/node" >/dev/null || mode=$(cat "$run/mode" 2>/dev/null || echo raft)
+    [ "${ETCD:-0}" = 0 ] || [ "$mode" = raft ] ||
+        die "ETCD=1 needs a cluster in raft mode, not in $mode mode; leave out ETCD=1, or use LAB=raft"
+}
+
 is_live() {
     ctl "$1" live >/dev/null 2>&1
 }
@@ -249,6 +257,7 @@ main() {
             [[ ${LAB:-raft} =~ ^(broadcast|causal|raft)$ ]] || die "LAB is $LAB; expected broadcast, causal or raft"
             open_run
             check_mode
+            check_gateway_mode
             start "$count"
             [ "${ETCD:-0}" = 0 ] || start_gateways "$count"
             describe "$count"

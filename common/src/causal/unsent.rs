@@ -66,11 +66,13 @@ impl Causal {
         self.removed_by = Some(member);
     }
 
-    /// The most writes that are lost if this node was removed. The member that has said so is left,
-    /// or will count them itself. Any other may be gone as well, such as all members of a site.
-    pub(crate) fn writes_lost_by_removal(&self) -> u64 {
+    /// The most writes that are lost if this node was removed, of those by the writers that
+    /// `counts`. The member that has reported the removal is still in the cluster, or will count
+    /// them itself. Any other may be gone as well, such as all members of a site.
+    pub(crate) fn writes_lost_by_removal(&self, counts: impl Fn(NodeId) -> bool) -> u64 {
         let lacked_by = |member| {
-            self.clock.iter().map(|dot| dot.counter.saturating_sub(self.held_by(member, dot))).sum()
+            let dots = self.clock.iter().filter(|dot| counts(dot.node));
+            dots.map(|dot| dot.counter.saturating_sub(self.held_by(member, dot))).sum()
         };
         match self.removed_by {
             Some(member) => lacked_by(member),

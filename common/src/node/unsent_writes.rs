@@ -22,7 +22,14 @@ impl Node {
     /// The most causal writes that the cluster lacks, now that it has removed this node.
     #[doc(hidden)]
     pub fn causal_writes_lost_by_removal(&self) -> u64 {
-        self.causal.as_ref().map_or(0, Causal::writes_lost_by_removal)
+        self.causal.as_ref().map_or(0, |causal| causal.writes_lost_by_removal(|_| true))
+    }
+
+    /// The part of [`Self::causal_writes_lost_by_removal`] that this node has written itself.
+    #[doc(hidden)]
+    pub fn own_causal_writes_lost_by_removal(&self) -> u64 {
+        let is_own = |writer| writer == self.config.node;
+        self.causal.as_ref().map_or(0, |causal| causal.writes_lost_by_removal(is_own))
     }
 
     /// This node and the connected members, if they have overdue writes, in words.

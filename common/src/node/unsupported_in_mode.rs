@@ -67,9 +67,15 @@ impl Node {
                 "broadcast mode does not acknowledge writes"
             }
         };
-        Err(Failure::new(ErrorCode::ModeMismatch, message).with_hint(
-            "only causal mode supports any number of acks; see distdbctl mode set --help",
-        ))
+        let hint = "only causal mode supports any number of acks; see distdbctl mode set --help";
+        Err(self.mode_mismatch(message, hint))
+    }
+
+    /// The failure for a request that its key's mode does not support. `hint` names a `mode`
+    /// command, so it is replaced in a cluster created in broadcast mode, which refuses those.
+    fn mode_mismatch(&self, message: impl Into<String>, hint: &str) -> Failure {
+        let hint = if self.raft_mode.is_some() { hint } else { ONLY_BROADCAST };
+        Failure::new(ErrorCode::ModeMismatch, message).with_hint(hint)
     }
 
     fn majority(&self) -> usize {
@@ -92,7 +98,7 @@ impl Node {
             other @ (Mode::Broadcast | Mode::Raft) => {
                 let other = other.as_str();
                 let message = format!("{op} needs a key in causal mode; {key} is in {other} mode");
-                Err(Failure::new(ErrorCode::ModeMismatch, message).with_hint(TO_CAUSAL))
+                Err(self.mode_mismatch(message, TO_CAUSAL))
             }
         }
     }
@@ -110,7 +116,7 @@ impl Node {
             return Ok(Mode::Causal);
         }
         let message = format!("{op} needs causal mode, but no key with that prefix is in it");
-        Err(Failure::new(ErrorCode::ModeMismatch, message).with_hint(TO_CAUSAL))
+        Err(self.mode_mismatch(message, TO_CAUSAL))
     }
 
     /// The mode to sync: causal mode with a prefix or in a dry run; if not, broadcast mode if keys
@@ -144,7 +150,11 @@ impl Node {
                 Selection::Prefix(prefix) => (self.mode_of_all(prefix)?, prefix),
             };
             if mode != Mode::Raft {
-                return Err(needs_raft(what, mode));
+                let mode = mode.as_str();
+                let message =
+                    format!("this operation needs keys in raft mode; {what:?} is in {mode} mode");
+                let hint = "distdbctl mode list shows which prefixes are in which mode";
+                return Err(self.mode_mismatch(message, hint));
             }
         }
         self.check_raft()
@@ -173,6 +183,10 @@ impl Node {
 /// The hint for a key that is not in causal mode.
 const TO_CAUSAL: &str = "run distdbctl mode set PREFIX causal on an unused prefix; add --resolver \
                          set for sets, --resolver counter for counters";
+
+/// The hint in a cluster that has no other mode than broadcast mode.
+const ONLY_BROADCAST: &str = "this cluster was created in broadcast mode, and has no other; for \
+                              this operation, create a cluster without --mode broadcast";
 
 /// Only raft mode can guarantee that a write happens once.
 pub(super) fn check_once(mode: Mode, is_once: bool) -> Result<Mode, Failure> {
@@ -216,13 +230,6 @@ pub(super) fn check_text(request: &Request, mode: Mode) -> Result<(), Failure> {
     let Some(key) = request.key().filter(|key| key.is_binary()) else { return Ok(()) };
     let message = format!("a binary key needs raft mode, not {} mode: {key:?}", mode.as_str());
     Err(Failure::new(ErrorCode::ModeMismatch, message))
-}
-
-fn needs_raft(what: &dyn Debug, mode: Mode) -> Failure {
-    let mode = mode.as_str();
-    let message = format!("this operation needs keys in raft mode; {what:?} is in {mode} mode");
-    Failure::new(ErrorCode::ModeMismatch, message)
-        .with_hint("distdbctl mode list shows which prefixes are in which mode")
 }
 
 #[cfg(test)]
