@@ -1,4 +1,5 @@
-//! etcd's services, in terms of the daemon's operations. A handler knows neither gRPC nor JSON.
+//! The handlers of etcd's services, which translate each call into operations of the daemon.
+//! Handlers work on decoded messages, so the same handler serves gRPC and JSON.
 
 pub(crate) mod auth;
 pub(crate) mod cluster;

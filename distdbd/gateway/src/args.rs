@@ -1,4 +1,4 @@
-//! The command line.
+//! The flags of the gateway, `distdb-etcd`, and their validation.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -136,19 +136,20 @@ pub struct Args {
     pub log_level: tracing::Level,
 }
 
-/// What the command line and the environment say.
+/// The result of parsing the gateway's command line and environment variables.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ParsedGatewayArgs {
     pub args: Result<Args, clap::Error>,
-    /// Warnings about what may be meant otherwise.
+    /// Warnings about settings that are probably mistakes.
     pub warnings: Vec<String>,
     pub variables: Variables,
-    /// Whether the error is a host name that could not be looked up. That may work later.
+    /// Whether `args` failed because a host name could not be resolved. A later start may succeed.
     pub is_unresolved: bool,
 }
 
-/// Reads a command line, and the variables of the flags that it lacks.
+/// Parses the gateway's command line. A flag that is missing there is read from its environment
+/// variable.
 pub fn read(words: &[OsString]) -> ParsedGatewayArgs {
     let (args, warnings, variables) = flags::read::<Args>(words, |args, matches| {
         args.socket.take_if(|_| flags::is_socket_overridden(matches));
@@ -178,7 +179,8 @@ impl Args {
             self.listen
         );
         ensure!(self.advertise.len() <= URLS_MAX, "--advertise takes at most {URLS_MAX} URLs");
-        let is_shared = |it: SocketAddr| it.port() != 0 && it.port() == self.listen.port();
+        let is_shared =
+            |metrics: SocketAddr| metrics.port() != 0 && metrics.port() == self.listen.port();
         ensure!(
             !self.metrics.is_some_and(is_shared),
             "--listen and --metrics have the same port; give --metrics another, such as 2381"
@@ -186,7 +188,7 @@ impl Args {
         Ok(())
     }
 
-    /// Whether other machines get in without a certificate.
+    /// Whether clients on other machines can connect without a certificate.
     pub(crate) fn is_exposed(&self) -> bool {
         self.client_ca.is_none() && !self.listen.ip().to_canonical().is_loopback()
     }
@@ -229,7 +231,7 @@ fn url(text: &str) -> Result<String, String> {
 
 fn interval(text: &str) -> Result<Duration, String> {
     let allowed = Duration::from_millis(100)..=Duration::from_mins(10);
-    let read = Some(duration::read(text)?).filter(|it| allowed.contains(it));
+    let read = Some(duration::read(text)?).filter(|time| allowed.contains(time));
     read.ok_or_else(|| duration::refusal(text, "expected a duration from 100ms to 10m"))
 }
 
@@ -242,14 +244,14 @@ fn switch(text: &str) -> Result<bool, String> {
 }
 
 fn txn_ops(text: &str) -> Result<usize, String> {
-    let read = text.trim().parse().ok().filter(|it| (1..=PLAIN_STEPS_MAX).contains(it));
+    let read = text.trim().parse().ok().filter(|count| (1..=PLAIN_STEPS_MAX).contains(count));
     read.ok_or(format!(
         "expected a number from 1 to {PLAIN_STEPS_MAX}, the most that distdbd takes"
     ))
 }
 
 fn token_ttl(text: &str) -> Result<Duration, String> {
-    let read = Some(duration::read(text)?).filter(|it| it.as_secs() > 0);
+    let read = Some(duration::read(text)?).filter(|ttl| ttl.as_secs() > 0);
     read.ok_or_else(|| duration::refusal(text, "expected at least 1s"))
 }
 

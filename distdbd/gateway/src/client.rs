@@ -1,4 +1,5 @@
-//! A small gRPC client of etcd, for `migrate` and for the comparison with etcd.
+//! A small gRPC client for etcd. `distdb-etcd migrate` uses it, and so does the example that
+//! compares the gateway with etcd.
 
 mod dial;
 
@@ -17,27 +18,28 @@ use crate::client::dial::EtcdEndpoint;
 pub(crate) use crate::client::dial::TlsSettings;
 use crate::proto::{AuthenticateRequest, AuthenticateResponse, Message};
 
-/// The longest wait for a connection, and for the next bytes of an answer.
+/// The longest wait for a connection, and for the next bytes of a response.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(30);
 
-/// etcd's own limit for what it sends.
+/// The longest message that the client accepts. etcd sends none longer.
 const MESSAGE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// So that a long round trip does not limit the rate.
+/// The flow-control window of HTTP/2. It is large, so that a long round trip does not limit the
+/// throughput.
 const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
-/// A flag and a length stand before each message.
+/// The length of the prefix of a gRPC message: a compression flag and the message's length.
 const PREFIX_BYTES: usize = 5;
 
-/// The files for TLS. With any of them, an address without a scheme means `https`.
+/// The certificate files for TLS. If any is set, an address without a scheme means `https`.
 #[derive(Debug, Clone, Default)]
 pub struct TlsFiles {
     pub authority: Option<PathBuf>,
-    /// The client's certificate and key.
+    /// The paths of the client's certificate and private key.
     pub identity: Option<(PathBuf, PathBuf)>,
 }
 
-/// A call that the server has failed.
+/// The gRPC status code and message with which the server has failed a call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct EtcdCallError {
@@ -45,7 +47,7 @@ pub struct EtcdCallError {
     pub message: String,
 }
 
-/// One connection.
+/// A gRPC client with one connection to an etcd server.
 #[derive(Debug, Clone)]
 pub struct Client {
     sender: SendRequest<Bytes>,
@@ -61,7 +63,8 @@ impl Client {
         in_time(SILENCE_MAX, Self::dial(url, &security, SILENCE_MAX)).await?
     }
 
-    /// Connects without a time limit. Calls fail if the server is silent for `idle_timeout`.
+    /// Connects to `url`; the caller must limit how long that takes. Later calls fail if the server
+    /// is silent for `idle_timeout`.
     pub(crate) async fn dial(
         url: &str,
         security: &TlsSettings,
@@ -72,7 +75,8 @@ impl Client {
         Ok(Self { sender, origin: endpoint.origin(), token: None, idle_timeout })
     }
 
-    /// Logs in. A server without authentication accepts any user.
+    /// Logs in, so that later calls carry the user's token. If the server has authentication
+    /// disabled, this succeeds for any user.
     pub async fn authenticate(&mut self, name: String, password: String) -> Result<()> {
         const NOT_ENABLED: u32 = 9;
         let request = AuthenticateRequest { name, password };
@@ -81,13 +85,14 @@ impl Client {
             Err(error)
                 if error
                     .downcast_ref()
-                    .is_some_and(|it: &EtcdCallError| it.code == NOT_ENABLED) => {}
+                    .is_some_and(|refusal: &EtcdCallError| refusal.code == NOT_ENABLED) => {}
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
-    /// Calls a method of `etcdserverpb`, such as `KV/Range`. The error may be a [`EtcdCallError`].
+    /// Calls a unary method of `etcdserverpb`, such as `KV/Range`. If the server fails the call,
+    /// the error is an [`EtcdCallError`].
     pub async fn unary<R: Message + Default>(
         &self,
         method: &str,
@@ -99,7 +104,7 @@ impl Client {
         call.next::<R>().await.map(|_| response)
     }
 
-    /// Begins a call with streams.
+    /// Starts a call of a method of `etcdserverpb`, on which messages can be streamed both ways.
     pub async fn open(&self, method: &str) -> Result<InFlightEtcdCall> {
         let mut request = Request::post(format!("{}/etcdserverpb.{method}", self.origin))
             .header("content-type", "application/grpc")
@@ -119,19 +124,19 @@ impl Client {
     }
 }
 
-/// A call that is under way.
+/// A gRPC call in progress, which sends requests and receives responses.
 #[derive(Debug)]
 pub struct InFlightEtcdCall {
     requests: SendStream<Bytes>,
     head: ResponseFuture,
-    /// `None` until the head has come.
+    /// The response body; `None` until the response headers have arrived.
     body: Option<RecvStream>,
     buffer: BytesMut,
     idle_timeout: Duration,
 }
 
 impl InFlightEtcdCall {
-    /// Sends a message.
+    /// Sends a request message. `is_last` closes the client's side of the stream.
     pub fn send(&mut self, message: &impl Message, is_last: bool) -> Result<()> {
         let mut bytes = BytesMut::with_capacity(PREFIX_BYTES + message.encoded_len());
         bytes.put_u8(0);
@@ -140,7 +145,7 @@ impl InFlightEtcdCall {
         Ok(self.requests.send_data(bytes.freeze(), is_last)?)
     }
 
-    /// The next message; `None` once the call has succeeded.
+    /// Waits for the next response message. Returns `None` once the call has ended successfully.
     pub async fn next<R: Message + Default>(&mut self) -> Result<Option<R>> {
         let body = match &mut self.body {
             Some(body) => body,
@@ -195,6 +200,6 @@ async fn handshake(
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
     let (sender, connection) = builder.handshake(stream).await?;
-    tokio::spawn(connection); // Its error reaches the calls.
+    tokio::spawn(connection); // If the connection fails, its calls report the error.
     Ok(sender)
 }

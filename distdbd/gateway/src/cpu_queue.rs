@@ -1,11 +1,13 @@
-//! Runs cryptography on other threads than the one that serves the clients.
+//! Runs cryptography on worker threads, so that it does not block the thread that serves clients.
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The limit on guesses needs this to be less than its burst.
+/// The most permits of one queue. This must be less than `BURST` in `login_limits.rs`, or
+/// concurrent correct logins would trigger the rate limit.
 const THREADS_MAX: usize = 8;
 
-/// A queue with a permit for each of half of the cores.
+/// A first-come, first-served queue for CPU-heavy work. It has half as many permits as there are
+/// cores.
 #[derive(Debug)]
 pub(crate) struct CpuQueue(Semaphore);
 
@@ -15,12 +17,13 @@ impl CpuQueue {
         Self(Semaphore::new((cores / 2).clamp(1, THREADS_MAX)))
     }
 
-    /// Waits for those who came earlier.
+    /// Waits for a permit, behind all earlier callers.
     pub(crate) async fn enter(&self) -> SemaphorePermit<'_> {
         self.0.acquire().await.expect("it is never closed")
     }
 
-    /// Runs `work` on another thread. It keeps its permit even if its caller leaves.
+    /// Waits for a permit, and runs `work` on another thread. The permit is held until `work` ends,
+    /// even if the caller's future is dropped.
     pub(crate) async fn run<T: Send + 'static>(
         &'static self,
         work: impl FnOnce() -> T + Send + 'static,

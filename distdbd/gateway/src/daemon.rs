@@ -1,4 +1,4 @@
-//! Finds out whether the daemon serves, and whether it has a leader.
+//! Monitors the daemon: whether it is serving, and whether it has a leader.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -25,42 +25,49 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::node::{CallContext, NodeHandle, TIMEOUT, stopping};
 
-/// How often a daemon with a leader is polled for its status. Its end shows at once, without that.
+/// How often the status of a daemon with a leader is polled. If the daemon exits, the closed
+/// connection shows that at once, without a poll.
 const POLL: Duration = Duration::from_millis(500);
 
-/// How often a daemon is polled that is absent, not ready, or without a leader.
+/// How often the daemon is polled while it is absent, not ready, or without a leader.
 pub(crate) const POLL_EAGER: Duration = Duration::from_millis(50);
 
-/// A daemon never waits for a disk or a peer before it reports its status. After this time it
-/// hangs.
+/// A daemon that takes this long to answer is considered hung. It never waits for a disk or a peer
+/// before it reports its status.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// A node that has been cut off counts as leaderless for this much longer, in case it lacks little.
+/// After a partition heals, a node that is catching up counts as merely leaderless for this long.
+/// If it is only slightly behind, the gateway's port then stays open.
 const RETURN_GRACE: Duration = Duration::from_millis(500);
 
-/// How often to try again to publish the client URLs.
+/// The delay before another attempt to publish the gateway's client URLs.
 const PUBLISH_PAUSE: Duration = Duration::from_secs(2);
 
-/// The daemon serves for 2 s after its notice. A later write would wait for it until it is cut off.
+/// How long the gateway still sends writes after the daemon has announced that it is stopping. The
+/// daemon serves for only 2 s more, so a later write would hang until it is cut off.
 const WRITES_AFTER_NOTICE: Duration = Duration::from_millis(1_500);
 
-/// The id of the wait for `stopping`. No other request of this connection has one.
+/// The request id of the wait for the daemon's `stopping` notice. No other request on the
+/// monitoring connection has an id.
 const STOP_NOTICE: u64 = 1;
 
-/// A connection to a daemon that serves. One that is told to stop waits until this is dropped.
+/// The connection on which the gateway monitors a serving daemon. A daemon that is told to stop
+/// waits until this connection is dropped.
 #[derive(Debug)]
 pub(crate) struct DaemonConnection {
     lines: NodeLineReader,
     writer: OwnedWriteHalf,
     is_stopping: bool,
-    /// Whether it accepts frames. One that does not also counts each watch as an open request.
+    /// Whether the daemon accepts binary frames. An older daemon without frames also counts each
+    /// watch towards its limit of open requests.
     pub(crate) has_frames: bool,
     pub(crate) has_binary_keys: bool,
-    /// Whether it checks the permissions of etcd users.
+    /// Whether requests must name their etcd user, so that the daemon checks that user's
+    /// permissions.
     pub(crate) has_auth: bool,
-    /// Whether it is an agent, which has no client URLs.
+    /// Whether the daemon is an agent, which has no client URLs to publish.
     pub(crate) is_agent: bool,
-    /// Since when it has been catching up with a leader that it has met again.
+    /// When the node began to catch up after regaining its leader; `None` if it is not catching up.
     returned_at: Option<Instant>,
 }
 
@@ -87,15 +94,18 @@ impl DaemonConnection {
         }
         let hello: Hello = daemon.request(Request::Hello).await?;
         daemon.has_frames = hello.features.iter().any(|feature| feature == frame::FEATURE);
-        daemon.has_binary_keys = hello.features.iter().any(|it| it == common::key::FEATURE);
+        daemon.has_binary_keys =
+            hello.features.iter().any(|feature| feature == common::key::FEATURE);
         daemon.is_agent = status.role == AGENT;
-        // Where there can be users, a daemon that can't check them must refuse the requests.
+        // From cluster version 3 on there may be etcd users. Name them even to a daemon that can't
+        // check them, so that it refuses the requests instead of serving them unchecked.
         daemon.has_auth = hello.features.iter().any(|feature| feature == etcd_auth::FEATURE)
             || status.raft.as_ref().is_some_and(|raft| raft.cluster_version >= 3);
         Ok((daemon, status))
     }
 
-    /// Waits until the node has all that is committed. That of 0.3.0 is ready before then.
+    /// Waits until the node has applied all committed writes. A daemon of 0.3.0 reports that it is
+    /// ready before then.
     async fn catch_up(&mut self) -> Result<(), Error> {
         use ErrorCode::{Denied, ModeMismatch, UnknownOp};
         match self.read(Read::Linearizable).await {
@@ -104,7 +114,8 @@ impl DaemonConnection {
         }
     }
 
-    /// Waits until the daemon has ended. Notifies `node` if it announces that.
+    /// Waits until the daemon closes the connection. If the daemon announces that it is stopping,
+    /// this sets the deadline for writes in `node`.
     pub(crate) async fn ended(&mut self, node: &NodeHandle) {
         loop {
             if self.is_stopping {
@@ -116,18 +127,22 @@ impl DaemonConnection {
         }
     }
 
-    /// Whether the daemon exempts this process from its limits for users.
+    /// Whether the daemon exempts this process from its per-user limits, because the process runs
+    /// as root or as the daemon's user.
     pub(crate) fn is_trusting(&self) -> bool {
         let ours = nix::unistd::geteuid();
-        ours.is_root() || self.writer.as_ref().peer_cred().is_ok_and(|it| it.uid() == ours.as_raw())
+        ours.is_root()
+            || self.writer.as_ref().peer_cred().is_ok_and(|peer| peer.uid() == ours.as_raw())
     }
 
-    /// Keeps `node` up to date. Returns why the daemon no longer serves.
+    /// Polls the daemon's status, and records its term, version, revision and leader in `node`.
+    /// Returns the reason when the daemon stops serving.
     pub(crate) async fn follow(&mut self, node: &NodeHandle) -> Error {
         loop {
             let status = match self.status().await {
                 Ok(status) => status,
-                // Our own clients have taken all requests that the daemon allows this user.
+                // The gateway's clients have used up the requests that the daemon allows this Unix
+                // user. The daemon is still serving, so poll again.
                 Err(error) if error.code() == Some(ErrorCode::Overloaded) => {
                     sleep(POLL_EAGER).await;
                     continue;
@@ -147,8 +162,8 @@ impl DaemonConnection {
         }
     }
 
-    /// The status of a daemon that still serves. One without a leader does, if it answers local
-    /// reads; one that was removed from its cluster does not.
+    /// Returns the daemon's status, or an error if it has stopped serving. A daemon without a
+    /// leader counts as serving if it answers local reads; a removed member does not.
     async fn status(&mut self) -> Result<Status, Error> {
         let status: Status = self.request(Request::Status).await?;
         let is_returning = is_unfit(&status) && status.progress == Some(MemberProgress::CatchingUp);
@@ -165,7 +180,7 @@ impl DaemonConnection {
         }
     }
 
-    /// Reads an empty range.
+    /// Reads an empty range, to test whether the daemon serves reads of the consistency `read`.
     async fn read(&mut self, read: Read) -> Result<(), Error> {
         let mut scan = Scan::new(Span::Range { start: String::new(), end: Some(String::new()) });
         scan.read = Some(read);
@@ -173,11 +188,12 @@ impl DaemonConnection {
     }
 
     async fn send(&mut self, call: &Call) {
-        // If this fails, there may still be a line that says why.
+        // Ignore a write error: the daemon may have sent an error line that explains it.
         let _ = self.writer.write_all(&call.to_line()).await;
     }
 
-    /// The next line; `None` for the answer to the wait, which a daemon of 0.3.0 refuses.
+    /// Returns the daemon's next line, or `None` if that line answers the wait for `stopping`. A
+    /// daemon of 0.3.0 refuses that wait, which does not mean that it is stopping.
     async fn receive(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let line = self.lines.next().await.map_err(|_| closed())?;
         if id_of(&line) != Some(STOP_NOTICE) {
@@ -204,7 +220,8 @@ impl DaemonConnection {
     }
 }
 
-/// Whether the node is not ready for a reason of its own, so that another may serve better.
+/// Whether the node is not ready because of its own state rather than a missing leader, so that
+/// clients may be better served by another member.
 pub(crate) fn is_unfit(status: &Status) -> bool {
     !status.ready && (status.leader.is_some() || status.progress == Some(MemberProgress::Stalled))
 }
@@ -217,7 +234,8 @@ fn if_ready(status: Status) -> Result<Status, Error> {
     Err(Error::new(ErrorKind::Node(ErrorCode::NotReady), message))
 }
 
-/// Transactions, and so all writes, need cluster version 2.
+/// Fails with advice if the cluster version is below 2. The gateway writes through transactions,
+/// which need version 2.
 pub(crate) fn check_version(status: &Status) -> Result<(), &'static str> {
     let advice = "the cluster is not at version 2; upgrade it, and run distdbctl upgrade finalize";
     if status.raft.as_ref().is_some_and(|raft| raft.cluster_version >= 2) {
@@ -231,8 +249,8 @@ fn closed() -> Error {
     Error::new(ErrorKind::Disconnected, "the daemon has closed the connection")
 }
 
-/// Publishes where clients reach this gateway. It tries until that is done, since a
-/// missing permission may be granted later.
+/// Publishes the gateway's client URLs for the cluster's member list, and never returns. It retries
+/// until it succeeds, because a missing permission may be granted later.
 pub(crate) async fn publish_urls(node: &Arc<NodeHandle>, is_agent: bool) -> Infallible {
     if is_agent {
         tracing::warn!("the daemon is an agent, so no other gateway lists this one; use a member");

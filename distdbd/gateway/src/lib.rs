@@ -1,5 +1,5 @@
 //! The gateway that lets etcd's clients use distdb. It serves etcd's v3 API, as gRPC and as JSON on
-//! one port, from the control socket of one node.
+//! one port, by sending requests to the control socket of one node.
 //!
 //! ```text
 //!  client ─▶ server ────▶ wire ───────▶ api ─────────────▶ node ─▶ control socket
@@ -7,7 +7,7 @@
 //! ```
 //!
 //! - [`proto`] has etcd's messages, and [`status`] its errors.
-//! - [`args`] is the command line. [`serve`] opens the port whenever the daemon serves.
+//! - [`args`] parses the command line. [`serve`] keeps the port open while the daemon is serving.
 //! - [`migrate`] copies a running etcd into a backup, through the gRPC [`client`].
 //!
 //! # Invariants
@@ -29,7 +29,7 @@ mod log_throttle;
 mod metrics;
 pub mod migrate;
 mod node;
-#[doc(hidden)] // Only for the program.
+#[doc(hidden)] // Public only so that `main.rs` can use it.
 pub mod passwd;
 mod password;
 mod prompt;

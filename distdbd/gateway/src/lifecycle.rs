@@ -1,4 +1,5 @@
-//! Opens the port while the daemon serves, and closes it while it does not.
+//! The gateway's main loop. It keeps the client port open while the daemon is serving, and closed
+//! at all other times.
 
 use std::io;
 use std::net::SocketAddr;
@@ -30,38 +31,38 @@ use crate::node::{GatewaySettings, NodeHandle};
 use crate::server::{self, SharedServerState};
 use crate::tls::ReloadingTls;
 
-/// After a signal to the gateway or its daemon, calls get this long to finish.
+/// After the gateway or its daemon is told to stop, calls in progress get this long to finish.
 const STOP_GRACE: Duration = Duration::from_secs(5);
 
-/// Calls get this long to finish if the daemon is no longer ready. It may still forward writes, but
-/// reads would hang.
+/// If the daemon is no longer ready, calls in progress get this long to finish. The daemon may
+/// still forward writes, but reads would hang.
 const STALL_GRACE: Duration = Duration::from_secs(1);
 
-/// After the daemon's end, streams get this long to say so.
+/// After the connection to the daemon is lost, streams get this long to notify their clients.
 const LOSS_GRACE: Duration = Duration::from_millis(100);
 
-/// The kernel lowers it to `net.core.somaxconn`.
+/// The listen backlog of a port. The kernel caps it at `net.core.somaxconn`.
 const ACCEPT_QUEUE: u32 = 4_096;
 
-/// The most watches, by default.
+/// The default of `--max-watches`.
 const WATCHES_MAX: usize = 131_072;
 
-/// The most watches that count for the daemon's `--user-limit`: other calls need some of its
-/// 4,096 connections and requests.
+/// The default limit for watches that count towards the daemon's `--user-limit`. It leaves some of
+/// that limit's 4,096 connections and requests for other calls.
 const WATCHES_OF_USER_MAX: usize = 3_072;
 
 /// Why the gateway can't run. The exit codes are those of `distdbd`.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum GatewayRunError {
-    /// 78: a person must correct flags, files or the cluster.
+    /// An administrator must correct the flags, the files or the cluster. The exit code is 78.
     Configuration(anyhow::Error),
-    /// 71: the system is not ready yet.
+    /// The system is not ready yet, so a later start may succeed. The exit code is 71.
     Unready(anyhow::Error),
 }
 
 impl GatewayRunError {
-    /// The exit code, and the reason.
+    /// Returns the process's exit code, and the error to print.
     pub fn into_parts(self) -> (ExitCode, anyhow::Error) {
         match self {
             Self::Configuration(error) => (78.into(), error),
@@ -70,7 +71,8 @@ impl GatewayRunError {
     }
 }
 
-/// Runs the gateway until SIGTERM or SIGINT. A second signal ends it at once.
+/// Runs the gateway until SIGTERM or SIGINT, and then lets calls finish. A second signal ends the
+/// gateway at once.
 pub async fn serve(args: &Args) -> Result<(), GatewayRunError> {
     let signals = ShutdownSignals::listen().context("can't handle signals");
     let mut signals = signals.map_err(GatewayRunError::Unready)?;
@@ -140,7 +142,8 @@ async fn serve_until(args: &Args, stop: &CancellationToken) -> Result<(), Gatewa
     }
 }
 
-/// Serves until the daemon no longer does, or until `stop`. Then it drains the connections.
+/// Serves clients until the daemon stops serving or `stop` is cancelled. Then closes the port, and
+/// drains the connections.
 async fn serve_node(
     server: &Arc<SharedServerState>,
     listener: TcpListener,
@@ -169,7 +172,8 @@ async fn serve_node(
     connections.shutdown().await;
 }
 
-/// Logs why the port closes. Returns how long calls may still take.
+/// Logs the daemon's error because of which the port closes. Returns how long calls in progress get
+/// to finish.
 fn report_loss(error: &Error) -> Duration {
     metrics::DAEMON_LOSSES.add(1);
     if error.code() == Some(ErrorCode::ShuttingDown) {
@@ -180,7 +184,8 @@ fn report_loss(error: &Error) -> Duration {
     if error.code() == Some(ErrorCode::NotReady) { STALL_GRACE } else { LOSS_GRACE }
 }
 
-/// Waits for a daemon that is ready. At the start, settings that can't reach one are an error.
+/// Waits until the daemon is ready. On the first connection (`is_first`), a wrong configuration or
+/// denied access is an error instead of a reason to wait.
 async fn await_daemon(
     config: &Config,
     is_first: bool,
@@ -200,7 +205,8 @@ async fn await_daemon(
         if reported.replace(kind) != Some(kind) {
             let text = format!("waiting for the daemon: {}", error.message());
             tracing::info!("{text}");
-            // A cluster may take any time to get its majority, and systemd would give up.
+            // Report readiness to systemd now: a cluster may take any time to reach a majority, and
+            // the unit's start would time out.
             notify(&[NotifyState::Ready, NotifyState::Status(&text)]);
         }
         sleep(POLL_EAGER).await;
@@ -228,7 +234,8 @@ fn settings(
     let mut client_urls = args.advertise.clone();
     if client_urls.is_empty() {
         let scheme = if args.cert.is_some() { "https" } else { "http" };
-        // Nobody can connect to a wildcard. Where peers reach the machine, clients probably do.
+        // Clients can't connect to a wildcard address. Advertise the host at which peers reach this
+        // node instead, since clients can probably reach that, too.
         let of_peers = status.address.rsplit_once(':').filter(|_| address.ip().is_unspecified());
         client_urls.push(match of_peers.map(|(host, _)| host).or(args.listen_name.as_deref()) {
             Some(host) => format!("{scheme}://{host}:{}", address.port()),
@@ -267,13 +274,14 @@ fn warn_of_risks(args: &Args) {
     }
 }
 
-/// Returns how many files the process may open.
+/// Raises the soft limit of open files to the hard limit, and returns the limit that then applies.
 fn raise_file_limit() -> u64 {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return u64::MAX };
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map_or(soft, |()| hard)
 }
 
-/// A TCP port. While it is closed it stays bound, so that no outgoing connection takes its number.
+/// A TCP port that stays bound while it is not listening, so that no outgoing connection takes its
+/// number.
 #[derive(Debug)]
 struct ReservedPort {
     address: SocketAddr,
@@ -284,7 +292,7 @@ impl ReservedPort {
     fn reserve(address: SocketAddr) -> Result<Self, GatewayRunError> {
         let bound = bind(address).and_then(|socket| Ok((socket.local_addr()?, socket)));
         bound.map(|(address, socket)| Self { address, bound: Some(socket) }).map_err(|error| {
-            // An interface may get its address later.
+            // A missing address is worth a retry: the network interface may get it later.
             let is_early = error.kind() == io::ErrorKind::AddrNotAvailable;
             let error = anyhow!(error).context(format!("can't listen on {address}"));
             if is_early {
@@ -299,7 +307,7 @@ impl ReservedPort {
         self.bound = bind(self.address).ok();
     }
 
-    /// Listens, as soon as that is possible.
+    /// Starts listening on the port, and retries until that succeeds.
     async fn open(&mut self) -> TcpListener {
         let mut is_reported = false;
         loop {

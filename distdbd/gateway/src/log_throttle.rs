@@ -1,14 +1,15 @@
-//! Limits the warnings that any client can cause.
+//! Rate-limits the warnings that clients can trigger, so that a client can't flood the log.
 
 use std::fmt::Display;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The most warnings of one kind in a period. Further ones are logged at the level `debug`.
+/// The most warnings of one kind in each `PERIOD`. Further ones are logged at the level `debug`.
 const LINES_MAX: u64 = 16;
 const PERIOD: Duration = Duration::from_mins(10);
 
-/// One kind of warning, with the start of its period and its count since then.
+/// One kind of rate-limited warning: its text, the start of the current period, and the number of
+/// warnings in that period.
 pub(crate) struct ThrottledWarning(&'static str, Mutex<Option<(Instant, u64)>>);
 
 impl ThrottledWarning {
@@ -20,7 +21,7 @@ impl ThrottledWarning {
         self.write(Some(&client), &reason);
     }
 
-    /// For a cause that no single client has.
+    /// Logs the warning for a cause that can't be attributed to one client.
     pub(crate) fn log_without_client(&self, reason: impl Display) {
         self.write(None, &reason);
     }
@@ -31,7 +32,7 @@ impl ThrottledWarning {
         period.take_if(|(start, _)| start.elapsed() >= PERIOD);
         let (_, count) = period.get_or_insert_with(|| (Instant::now(), 0));
         *count += 1;
-        // The reason may quote the client.
+        // Replace control characters, because the reason may quote text from the client.
         let line = || format!("{}: {reason}", self.0).replace(char::is_control, " ");
         if *count <= LINES_MAX {
             tracing::warn!(client, "{}", line());

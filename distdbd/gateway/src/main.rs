@@ -11,7 +11,7 @@ use distdb_etcd::passwd::PasswdArgs;
 use distdb_etcd::{GatewayRunError, logging};
 use distdb_process::{huge_pages, server, signals};
 
-/// Returns memory to the system after clients have disconnected.
+/// mimalloc is used because it returns memory to the system after clients have disconnected.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -41,7 +41,7 @@ fn serve(words: &[OsString]) -> ExitCode {
             return ExitCode::from(if is_unresolved { 71 } else { 78 });
         }
         Err(error) => {
-            // If this fails, nobody reads the output of --help.
+            // Ignore a write error: it means that nobody is reading the output of --help.
             let _ = error.print();
             return ExitCode::SUCCESS;
         }
@@ -50,7 +50,8 @@ fn serve(words: &[OsString]) -> ExitCode {
     let Err(failure) = run(&args) else { return ExitCode::SUCCESS };
     let (code, error) = failure.into_parts();
     let message = format!("{error:#}");
-    let sources = variables.sources(&message).map(|it| format!(" ({it})")).unwrap_or_default();
+    let sources =
+        variables.sources(&message).map(|names| format!(" ({names})")).unwrap_or_default();
     logging::last_words(&format!("distdb-etcd: {message}{sources}\n"));
     code
 }

@@ -14,7 +14,7 @@ pub(crate) use calls::{begin_call, count_call};
 #[derive(Debug, Default)]
 pub(crate) struct AtomicMetric(AtomicUsize);
 
-/// A part of a gauge, until it is dropped.
+/// Holds an amount that was added to a gauge, and subtracts it again when dropped.
 #[derive(Debug)]
 pub(crate) struct GaugeIncrementGuard(&'static AtomicMetric, usize);
 
@@ -35,7 +35,8 @@ impl AtomicMetric {
         self.0.fetch_sub(amount, Ordering::Relaxed);
     }
 
-    /// Adds `amount`, unless the sum would exceed `max`.
+    /// Adds `amount` until the returned guard is dropped. Returns `None`, and leaves the gauge as
+    /// it was, if the sum would exceed `max`.
     pub(crate) fn hold(&'static self, amount: usize, max: usize) -> Option<GaugeIncrementGuard> {
         let before = self.0.fetch_add(amount, Ordering::Relaxed);
         Some(GaugeIncrementGuard(self, amount)).filter(|_| before + amount <= max)
@@ -100,12 +101,13 @@ numbers! {
 
 static EXPIRIES: Mutex<Vec<(&str, Duration)>> = Mutex::new(Vec::new());
 
-/// Takes the flags with certificates, each with the Unix time at which the first of those expires.
+/// Records the certificate expiry times for `/metrics`. Each entry has a flag's name, and the Unix
+/// time at which the first certificate in that flag's file expires.
 pub(crate) fn note_expiries(expiries: Vec<(&'static str, Duration)>) {
     *EXPIRIES.lock().unwrap_or_else(PoisonError::into_inner) = expiries;
 }
 
-/// All that the gateway measures itself.
+/// Renders the metrics that the gateway measures itself, without those of the daemon.
 pub(crate) fn render(is_serving: bool, has_leader: bool) -> MetricsPage {
     let mut page = MetricsPage::default();
     page.gauge("distdb_etcd_serving", "Whether the daemon serves.", u8::from(is_serving));

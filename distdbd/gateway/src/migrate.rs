@@ -20,7 +20,7 @@ use crate::migrate::endpoints::EndpointArgs;
 use crate::migrate::source::EtcdContents;
 use crate::prompt;
 
-/// The exit codes, from the table in the manual.
+/// The exit codes of `migrate`, as listed in the manual's table of exit codes.
 const USAGE: u8 = 2;
 const BAD_DATA: u8 = 65;
 const UNAVAILABLE: u8 = 69;
@@ -48,14 +48,15 @@ pub struct MigrateArgs {
     file: PathBuf,
 }
 
-/// Where the backup goes. A file appears complete or not at all, and only its owner can read it.
+/// Where the backup is written. A file appears complete or not at all, and only its owner can read
+/// it.
 enum BackupTarget {
     File(NamedTempFile, PathBuf),
     Stream(Box<dyn Write>),
 }
 
 impl MigrateArgs {
-    /// Runs it, and reports on stderr.
+    /// Runs the migration, reports the result on stderr, and returns the exit code.
     pub async fn run(mut self) -> ExitCode {
         if let Some(warning) = distdb_input::path::warning(&self.file) {
             eprintln!("distdb-etcd: warning: {warning}");
@@ -114,8 +115,10 @@ impl MigrateArgs {
         };
         both.await.map_err(|error| {
             let hint = match error.downcast_ref::<EtcdCallError>() {
-                Some(it) if it.message.contains("compacted") => " (stop etcd's clients first)",
-                Some(it) if it.message.ends_with("user name is empty") => " (add --user)",
+                Some(refusal) if refusal.message.contains("compacted") => {
+                    " (stop etcd's clients first)"
+                }
+                Some(refusal) if refusal.message.ends_with("user name is empty") => " (add --user)",
                 Some(_) | None => "",
             };
             error.context(format!("can't read {url}{hint}"))
@@ -142,7 +145,8 @@ fn user_name(text: &str) -> Result<String, String> {
 }
 
 fn code_of(error: &anyhow::Error) -> u8 {
-    // gRPC's InvalidArgument is etcd's code for a missing user and a wrong password.
+    // These gRPC codes are InvalidArgument, PermissionDenied and Unauthenticated. etcd uses the
+    // first for a missing user and for a wrong password.
     let is_denied = |refusal: &EtcdCallError| [3, 7, 16].contains(&refusal.code);
     if error.downcast_ref().is_some_and(is_denied) { NOT_PERMITTED } else { UNAVAILABLE }
 }
@@ -152,10 +156,10 @@ impl BackupTarget {
         if path == Path::new("-") {
             return Ok(Self::Stream(Box::new(io::stdout())));
         }
-        if path.metadata().is_ok_and(|it| !it.is_file()) {
+        if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
             return Ok(Self::Stream(Box::new(File::options().write(true).open(path)?)));
         }
-        // A link stays one.
+        // Resolve symbolic links, so that the backup replaces a link's target and not the link.
         let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
         Ok(Self::File(NamedTempFile::new_in(path.parent().unwrap_or(&path))?, path))
     }

@@ -1,4 +1,5 @@
-//! The node behind the gateway, for as long as its daemon is serving.
+//! The gateway's handle to its distdb node, through which handlers send requests. A new handle is
+//! made each time the daemon starts serving.
 
 pub(crate) mod batching;
 pub(crate) mod caller;
@@ -36,23 +37,26 @@ use crate::proto::ResponseHeader;
 use crate::status::{Code, Status};
 use crate::wire::read_budget::ReadMemoryBudget;
 
-/// How long a request is retried if its client names no deadline. It is etcd's default.
+/// How long a request to the daemon is retried if the client has set no deadline. This is etcd's
+/// default timeout.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(7);
 
-/// How long a call that needs no majority waits for a follower to catch up.
+/// How long a call that needs no majority waits for a lagging follower to catch up.
 pub(crate) const LAG_MAX: Duration = Duration::from_millis(500);
 
-/// What the gateway's flags say about its work.
+/// The gateway's settings, from its flags and from the features of the daemon.
 #[derive(Debug, Clone)]
 pub(crate) struct GatewaySettings {
     pub(crate) config: Config,
     pub(crate) client_urls: Vec<String>,
-    /// Whether the daemon checks the permissions of etcd users. If not, the cluster has none.
+    /// Whether the daemon checks the permissions of etcd users. If not, the cluster has no etcd
+    /// users.
     pub(crate) has_auth: bool,
     pub(crate) token_ttl: Duration,
     pub(crate) txn_ops_max: usize,
     pub(crate) watches_max: usize,
-    /// How many of them may be for locks and elections, which have a connection each.
+    /// How many of the `watches_max` watches may belong to waiting locks and elections. Each of
+    /// those needs its own connection to the daemon.
     pub(crate) waiters_max: usize,
     pub(crate) progress_interval: Duration,
     /// Whether the daemon lets a paused watch continue after a compaction.
@@ -61,7 +65,9 @@ pub(crate) struct GatewaySettings {
     pub(crate) has_binary_keys: bool,
 }
 
-/// Invariant: term and revision only grow. They are the latest that any answer has shown.
+/// The gateway's connections to its node, and what it knows of the node's state.
+///
+/// Invariant: `term` and `revision` only grow. They are the latest that the daemon has reported.
 #[derive(Debug)]
 pub(crate) struct NodeHandle {
     pub(crate) settings: GatewaySettings,
@@ -70,19 +76,21 @@ pub(crate) struct NodeHandle {
     term: AtomicU64,
     revision: AtomicU64,
     cluster_version: AtomicU32,
-    /// Whether the last request that would store something was refused for lack of space.
-    was_refused: AtomicBool,
-    /// The daemon stops reading a connection while many long answers are due on it. So each kind of
-    /// request has its own: see [`lane_of`].
+    /// Whether the daemon refused the last request that stores data because of the quota.
+    was_quota_refused: AtomicBool,
+    /// One connection for each kind of request, as chosen by [`lane_of`]. The daemon stops reading
+    /// a connection while many long answers are pending on it, which must not delay the other
+    /// kinds.
     lanes: [Client; 6],
     puts: PendingBatches<PlainPut>,
     reads: PendingBatches<Scan>,
-    pub(crate) hub: WatchFeedPool,
+    pub(crate) feed_pool: WatchFeedPool,
     pub(crate) budget: ReadMemoryBudget,
     pub(crate) leader: LeaderMonitor,
-    /// Cancelled when the port closes.
+    /// Cancelled when the gateway closes its client port.
     pub(crate) stopping: CancellationToken,
-    /// Set when the daemon is stopping: later writes are refused.
+    /// The time after which the gateway refuses writes. It is set when the daemon announces that it
+    /// is stopping.
     pub(crate) writes_until: OnceLock<Instant>,
 }
 
@@ -98,11 +106,11 @@ impl NodeHandle {
             term: status.term.into(),
             revision: status.revision.into(),
             cluster_version: version_of(status).into(),
-            was_refused: AtomicBool::new(false),
+            was_quota_refused: AtomicBool::new(false),
             lanes: std::array::from_fn(|_| Client::new(settings.config.clone())),
             puts: PendingBatches::default(),
             reads: PendingBatches::default(),
-            hub: WatchFeedPool::new(settings.config.clone(), settings.progress_interval),
+            feed_pool: WatchFeedPool::new(settings.config.clone(), settings.progress_interval),
             budget,
             leader: LeaderMonitor::new(),
             stopping: CancellationToken::new(),
@@ -111,8 +119,8 @@ impl NodeHandle {
         }
     }
 
-    /// The latest revision that a client of this gateway can know. A follower answers writes before
-    /// it has applied them, so its own state may be older.
+    /// The latest revision that a client of this gateway can have seen. The node's own state may be
+    /// older, because a follower answers writes before it has applied them.
     pub(crate) fn revision(&self) -> u64 {
         self.revision.load(Ordering::Relaxed)
     }
@@ -121,7 +129,9 @@ impl NodeHandle {
         self.revision.fetch_max(revision, Ordering::Relaxed);
     }
 
-    /// Patroni takes data with the latest term for current, so a node that may lag keeps its old one.
+    /// Records the Raft term for response headers, unless the node may be lagging. Patroni treats
+    /// any data with the latest term as current, so a lagging node must keep reporting its old
+    /// term.
     pub(crate) fn note_term(&self, term: u64, is_current: bool) {
         if is_current {
             self.term.fetch_max(term, Ordering::Relaxed);
@@ -136,17 +146,18 @@ impl NodeHandle {
         self.cluster_version.load(Ordering::Relaxed)
     }
 
-    /// Whether the cluster's version allows a request.
+    /// Whether the cluster version is high enough for `request`.
     pub(crate) fn supports(&self, request: &Request) -> bool {
         request.version() <= self.cluster_version()
     }
 
-    /// The span for a watch, in a form that the daemon accepts.
+    /// Converts the span of a watch to a form that the daemon accepts. An older daemon accepts only
+    /// text bounds.
     pub(crate) fn to_watch(&self, span: Span) -> Span {
         if self.settings.has_binary_keys { span } else { text_only::span(&span) }
     }
 
-    /// The header of an answer at this revision.
+    /// Builds the header of an etcd response at `revision`.
     pub(crate) fn header(&self, revision: u64) -> Option<ResponseHeader> {
         Some(ResponseHeader {
             cluster_id: self.cluster,
@@ -156,16 +167,18 @@ impl NodeHandle {
         })
     }
 
-    /// The header of an answer that has no revision of its own.
+    /// Builds a header with the latest known revision, for a response that has no revision of its
+    /// own.
     pub(crate) fn latest_header(&self) -> Option<ResponseHeader> {
         self.header(self.revision())
     }
 
     /// Whether the disk or the quota is full. The daemon refuses a write that would exceed the
-    /// quota, so a full one may have almost the longest value left.
+    /// quota, so after a refusal the quota counts as full if less than the longest value still
+    /// fits.
     pub(crate) fn lacks_space(&self, status: &NodeStatus) -> bool {
         let margin =
-            if self.was_refused.load(Ordering::Relaxed) { RAFT_VALUE_BYTES_MAX } else { 0 };
+            if self.was_quota_refused.load(Ordering::Relaxed) { RAFT_VALUE_BYTES_MAX } else { 0 };
         let is_full = |raft: &RaftStatus| {
             raft.quota_bytes.is_some_and(|quota| raft.quota_used_bytes + margin as u64 >= quota)
         };
@@ -173,40 +186,42 @@ impl NodeHandle {
     }
 
     pub(crate) fn forget_refusal(&self) {
-        self.was_refused.store(false, Ordering::Relaxed);
+        self.was_quota_refused.store(false, Ordering::Relaxed);
     }
 
-    /// Counts a watch for as long as the result is kept.
+    /// Counts a watch towards `--max-watches` until the guard is dropped. Fails at the limit.
     pub(crate) fn admit_watch(&self) -> Result<GaugeIncrementGuard, Status> {
         metrics::WATCHES.hold(1, self.settings.watches_max).ok_or(Status::TOO_MANY_REQUESTS)
     }
 
-    /// Counts the watch of a lock or an election for as long as the result is kept.
+    /// Counts the watch of a waiting lock or election towards `waiters_max` and `watches_max`,
+    /// until the guards are dropped. Fails at either limit.
     pub(crate) fn admit_waiter(&self) -> Result<[GaugeIncrementGuard; 2], Status> {
         static WAITERS: metrics::AtomicMetric = metrics::AtomicMetric::new();
         let waiter = WAITERS.hold(1, self.settings.waiters_max).ok_or(Status::TOO_MANY_REQUESTS)?;
         Ok([waiter, self.admit_watch()?])
     }
 
-    /// A client for the watches of locks and elections, which open connections of their own.
+    /// A client of the daemon for probes, and for the watches of locks and elections. Each of those
+    /// watches opens its own connection.
     pub(crate) fn client(&self) -> &Client {
         &self.lanes[0]
     }
 }
 
-/// What one call needs to send requests to the node.
+/// What the handler of one etcd call needs to send requests to the node.
 #[derive(Debug, Clone)]
 pub(crate) struct CallContext {
     pub(crate) node: Arc<NodeHandle>,
-    /// For each request to the daemon.
+    /// The timeout of each single request to the daemon.
     pub(crate) timeout: Duration,
-    /// When the client stops waiting, if it has said so.
+    /// When the client stops waiting for the call; `None` if it has set no deadline.
     pub(crate) deadline: Option<Instant>,
     pub(crate) caller: CallPrincipal,
 }
 
 impl CallContext {
-    /// For the gateway's own requests.
+    /// Makes a context for the gateway's own requests, which belong to no etcd user.
     pub(crate) fn new(node: &Arc<NodeHandle>, timeout: Duration) -> Self {
         Self { node: Arc::clone(node), timeout, deadline: None, caller: CallPrincipal::Gateway }
     }
@@ -215,23 +230,24 @@ impl CallContext {
         Self { timeout, ..self.clone() }
     }
 
-    /// For requests that the client's permissions do not limit.
+    /// Returns a context for requests to which the client's etcd permissions do not apply.
     pub(crate) fn as_gateway(&self) -> Self {
         Self::new(&self.node, self.timeout)
     }
 
-    /// Limits a wait that has no timeout of its own.
+    /// Awaits `wait`, which has no timeout of its own, but fails when the client's deadline passes.
     pub(crate) async fn until_deadline<F: Future>(&self, wait: F) -> Result<F::Output, Status> {
         let Some(deadline) = self.deadline else { return Ok(wait.await) };
         timeout_at(deadline, wait).await.map_err(|_| Status::DEADLINE_EXCEEDED)
     }
 
-    /// Sends a request, with retries.
+    /// Sends a request to the daemon on behalf of the caller, with retries, and returns its result.
     pub(crate) async fn request<R: DeserializeOwned>(&self, request: Request) -> Result<R, Error> {
         self.request_at(request).await.map(|(result, _)| result)
     }
 
-    /// Sends a request, and returns its result with the revision of the state that has answered.
+    /// Sends a request to the daemon, and returns its result with the revision of the store that
+    /// answered.
     pub(crate) async fn request_at<R: DeserializeOwned>(
         &self,
         request: Request,
@@ -242,7 +258,9 @@ impl CallContext {
         self.send(request).await
     }
 
-    /// Only the leader knows whether the cluster still has no binary keys, so it is queried first.
+    /// Sends a request to a cluster that was last seen at a version without binary keys. Only the
+    /// leader knows whether that is still so. The request is therefore tried unchanged first, and
+    /// rewritten for text keys if the version refuses it.
     async fn request_of_old_cluster<R: DeserializeOwned>(
         &self,
         request: Request,
@@ -252,8 +270,9 @@ impl CallContext {
                 return self.send(request).await;
             }
             match self.send(request.clone()).await {
-                Err(it) if it.code() == Some(ErrorCode::Version) && it.applied() == Applied::No => {
-                }
+                Err(error)
+                    if error.code() == Some(ErrorCode::Version)
+                        && error.applied() == Applied::No => {}
                 outcome => return outcome,
             }
         }
@@ -273,11 +292,12 @@ impl CallContext {
             metrics::WRITES_FAILED.add(1);
         }
         if stores {
-            let is_refused = outcome.as_ref().is_err_and(|it| it.code() == Some(ErrorCode::Quota));
-            self.node.was_refused.store(is_refused, Ordering::Relaxed);
+            let is_refused =
+                outcome.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::Quota));
+            self.node.was_quota_refused.store(is_refused, Ordering::Relaxed);
         }
         let (reply, _) = outcome?;
-        // Only raft mode has terms.
+        // A reply has a term only in raft mode. The default of 0 changes neither counter.
         let (term, revision) = reply.header.term.zip(reply.header.revision).unwrap_or_default();
         self.node.note_term(term, reply.header.served != Some(Served::Stale));
         self.node.note_revision(revision);
@@ -299,7 +319,7 @@ fn lane_of(request: &Request) -> usize {
 }
 
 fn is_unavailable(error: &Error) -> bool {
-    // Converting a denial would log it.
+    // Test for a denial first, because converting it to a `Status` would log a warning.
     error.code() != Some(ErrorCode::Denied) && Status::from(error.clone()).code == Code::Unavailable
 }
 

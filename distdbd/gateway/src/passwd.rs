@@ -40,7 +40,7 @@ pub struct PasswdArgs {
 }
 
 impl PasswdArgs {
-    /// Runs it, and reports on stderr.
+    /// Sets the password, reports any error on stderr, and returns the exit code.
     pub async fn run(self) -> ExitCode {
         let Err(error) = self.set().await else { return ExitCode::SUCCESS };
         eprintln!("distdb-etcd: {}", format!("{error:#}").replace(char::is_control, " "));
@@ -62,7 +62,8 @@ impl PasswdArgs {
     }
 }
 
-/// The user's hash, if it is of this password. A new salt would fail the logins that are under way.
+/// Returns the user's stored hash if `password` is already the user's password. Reusing that hash
+/// keeps the salt; a new salt would fail the logins that are in progress.
 async fn stored_hash(client: &Client, user: &str, password: &str) -> Option<String> {
     let ask = async |question| {
         let call = Call::new(Request::EtcdAuth(AuthQuery::new(question)));
@@ -76,9 +77,10 @@ async fn stored_hash(client: &Client, user: &str, password: &str) -> Option<Stri
         .map(|_| hash)
 }
 
-/// From the table in the manual. Without an error of the daemon, the input was wrong.
+/// Chooses the exit code of a failure, from the manual's table. `None` means that the input was
+/// wrong, as opposed to an error from the daemon.
 fn exit_code(error: Option<&Error>) -> u8 {
-    match error.map(|it| (it.applied(), it.code())) {
+    match error.map(|error| (error.applied(), error.code())) {
         None => 2,
         Some((Applied::Yes | Applied::Unknown, _)) => 74,
         Some((_, Some(ErrorCode::NotFound))) => 1,

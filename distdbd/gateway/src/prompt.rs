@@ -7,10 +7,10 @@ use std::io::{BufRead, Read, stdin};
 use anyhow::{Context, Result};
 use nix::sys::termios::{LocalFlags, SetArg, tcgetattr, tcsetattr};
 
-/// Far more than a password may have.
+/// The most bytes that are read for one password. This is far more than a valid password has.
 const LINE_BYTES_MAX: u64 = 4_096;
 
-/// Reads a line for each prompt from the terminal, without an echo.
+/// Prints each prompt on stderr and reads a line for it from the terminal, with echo turned off.
 pub(crate) fn read_passwords<const N: usize>(prompts: [&str; N]) -> Result<[Result<String>; N]> {
     let before = tcgetattr(stdin())?;
     let mut silent = before.clone();

@@ -1,9 +1,10 @@
-//! The messages of etcd's v3 API, with etcd's names and field numbers. Each is a [`Message`] of
-//! protobuf, and has the form of etcd's JSON gateway through [`Json`].
+//! The messages of etcd's v3 API, with etcd's names and field numbers. Each implements [`Message`]
+//! for protobuf, and [`Json`] for the format of etcd's JSON gateway.
 //!
-//! The members of a `oneof` are optional fields side by side, as they are in JSON.
+//! The members of a protobuf `oneof` are separate optional fields, as they are in JSON.
 
-/// Defines messages. A field is `NUMBER name: Type`, with `as "name"` if JSON spells it otherwise.
+/// Defines message structs with their protobuf and JSON encodings. A field is written `NUMBER name:
+/// Type`, or `NUMBER name as "jsonName": Type` if its name differs in JSON.
 macro_rules! messages {
     ($($(#[$about:meta])* $name:ident {
         $($(#[$of:meta])* $tag:literal $field:ident $(as $json:literal)?: $type:ty,)*
@@ -70,10 +71,12 @@ macro_rules! messages {
             impl chunked::ChunkedProtobufEncode for $name {
                 #[inline]
                 fn long_length(&self) -> Option<usize> {
-                    Some(prost::Message::encoded_len(self)).filter(|it| *it > chunked::PIECE_BYTES)
+                    let length = prost::Message::encoded_len(self);
+                    (length > chunked::PIECE_BYTES).then_some(length)
                 }
 
-                #[inline] // So it is compiled only for answers.
+                // An inline function is compiled only if it is used, which is only for responses.
+                #[inline]
                 fn split(self, to: &mut chunked::ChunkedProtobufEncoder) -> chunked::ProtobufEncodeFuture<'_> {
                     Box::pin(async move {
                         $(to.field(self.$field, $tag, json_name!($field $($json)?)).await;)*
@@ -95,7 +98,7 @@ macro_rules! json_name {
     };
 }
 
-/// Defines enumerations. They are open, as in protobuf: any number can arrive.
+/// Defines protobuf enumerations. Each wraps an `i32`, because a client may send any number.
 macro_rules! enumerations {
     ($($(#[$about:meta])* $name:ident { $($value:ident = $number:literal),* })*) => {$(
         $(#[$about])*
@@ -123,7 +126,7 @@ macro_rules! enumerations {
     )*};
 }
 
-/// Lets a type be the value of a field, through a module of `prost::encoding`.
+/// Implements `ProtobufFieldElement` for a type, using the named module of `prost::encoding`.
 macro_rules! element {
     ($module:ident: $type:ty $(, .$inner:tt)?) => {
         impl crate::proto::field::ProtobufFieldElement for $type {
@@ -194,7 +197,7 @@ mod tests {
     #[test]
     fn filters_are_read_packed_or_not_and_unknown_fields_are_skipped() {
         for bytes in [&b"\x2a\x02\x00\x01"[..], b"\x28\x00\x78\x07\x28\x01"] {
-            let filters = WatchCreateRequest::decode(bytes).map(|it| it.filters);
+            let filters = WatchCreateRequest::decode(bytes).map(|request| request.filters);
             assert_eq!(filters, Ok(vec![FilterType::NOPUT, FilterType::NODELETE]));
         }
     }

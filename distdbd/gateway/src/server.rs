@@ -1,6 +1,7 @@
-//! The port: connections, TLS and HTTP.
+//! The gateway's HTTP server: accepts connections, and handles TLS, HTTP/1 and HTTP/2.
 //!
-//! [`methods`] routes a request, and a [`call`] runs its handler. [`probes`] answers plain GETs.
+//! [`methods`] routes a request, and [`call`] runs its handler. [`probes`] answers plain GET
+//! requests, such as health checks.
 
 mod call;
 mod http2_repair;
@@ -45,42 +46,50 @@ use crate::wire::backlog::UnsentResponseBacklog;
 use crate::wire::read_budget::ReadMemoryBudget;
 use crate::wire::response::HttpResponse;
 
-/// The most connections, if there are enough file descriptors.
+/// The most client connections. The limit is lower if the process may not open enough files.
 const CONNECTIONS_MAX: usize = 16_384;
 
-/// The descriptors for everything but clients.
-const FILES_KEPT: u64 = 64;
+/// The file descriptors that are reserved for everything other than client connections.
+const RESERVED_FILES: u64 = 64;
 
-/// The most calls and streams at a time, of one connection and of all.
+/// The most concurrent calls and streams. The limit applies to each connection, and to the whole
+/// gateway.
 const CALLS_MAX: u16 = 16_384;
 
-/// A client waits when one of its streams has this much that the gateway has not read.
+/// The HTTP/2 window of a stream: a client must wait once it has sent this many bytes that the
+/// gateway has not read.
 const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
 
-/// h2 closes a connection with more than one short unread frame for each 512 bytes of this. In a
-/// burst, the stream's window must fill first: it holds 35,000 renewals, or 105,000 empty messages.
+/// The HTTP/2 window of a connection. `h2` closes a connection that has more than one short unread
+/// frame per 512 bytes of this window. So it must be large enough that, in a burst, a stream's own
+/// window fills first: that holds 35,000 lease renewals, or 105,000 empty messages.
 const CONNECTION_WINDOW_BYTES: u32 = 256 * STREAM_WINDOW_BYTES;
 
-/// Above this, no stream gets further messages, and those that are not read lose their connection.
+/// The budget for the unsent messages of all streams. Above it, streams produce no further
+/// messages, and clients that don't read are disconnected.
 const STREAM_BYTES_MAX: usize = 128 * 1024 * 1024;
 const STREAM_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Above this, clients that don't read their long answers lose their connection.
+/// The budget for the unsent long responses of unary calls. Above it, clients that don't read their
+/// responses are disconnected.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 const ANSWER_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// HTTP/1 has no GOAWAY, and closing an idle connection may cross a request. So after the port has
-/// closed, a client has this long for one more, whose response ends the connection.
+/// How long an HTTP/1 client may still send one more request after the port has closed; the
+/// response then ends the connection. HTTP/1 has no GOAWAY, so closing an idle connection at once
+/// could race with a request.
 const LAST_REQUEST_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// Finds the watchers whose machine is gone, within two minutes.
+/// TCP keepalive detects within two minutes that the machine of an idle client, such as a watcher,
+/// is gone.
 const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(30)).with_interval(Duration::from_secs(10));
 
-/// `accept` fails again at once while descriptors or memory are short.
+/// The delay after `accept` has failed. Without it, the loop would spin while file descriptors or
+/// memory are exhausted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The most connections to the port of `--metrics`, and how long each may last.
+/// The most connections to the port of `--metrics`. Each may last for `PROBE_TIME_MAX`.
 const PROBES_MAX: usize = 32;
 const PROBE_TIME_MAX: Duration = Duration::from_secs(10);
 
@@ -88,7 +97,7 @@ static REFUSED: ThrottledWarning = ThrottledWarning::new("refusing a connection"
 static HANDSHAKE_FAILED: ThrottledWarning = ThrottledWarning::new("a TLS handshake has failed");
 static CLOSED: ThrottledWarning = ThrottledWarning::new("closing a connection");
 
-/// What all connections share.
+/// The state that all client connections share. It outlives restarts of the daemon.
 pub(crate) struct SharedServerState {
     http: Builder<TokioExecutor>,
     tls: Option<Arc<ReloadingTls>>,
@@ -98,24 +107,28 @@ pub(crate) struct SharedServerState {
     answers: Arc<UnsentResponseBacklog>,
 }
 
-/// One client's connection, as its calls see it.
+/// The state of one client connection, which all calls on that connection share.
 struct ClientConnection {
     server: Arc<SharedServerState>,
     node: Arc<NodeHandle>,
     client: SocketAddr,
-    /// The user whom its certificate names.
+    /// The etcd user that the client's TLS certificate names, if it has presented one.
     certified: OnceLock<Arc<ClientIdentity>>,
-    /// Closes it at once.
+    /// Cancelling this token closes the connection at once, to free responses that the client does
+    /// not read.
     evicted: Arc<CancellationToken>,
-    /// Notified by each request of HTTP/2.
+    /// Notified on each HTTP/2 request. At shutdown, this shows that the connection can take a
+    /// GOAWAY.
     uses_http2: Notify,
 }
 
 impl SharedServerState {
-    /// For a process that may open so many files.
+    /// Builds the server's state. `files_max` is the process's limit of open files, which bounds
+    /// the number of connections.
     pub(crate) fn new(tls: Option<Arc<ReloadingTls>>, files_max: u64) -> Self {
         let mut http = Builder::new(TokioExecutor::new());
-        // Without `writev`, hyper would copy answers out of the backlog's sight.
+        // Use `writev`, or hyper would copy responses into its own buffer, where the backlog's
+        // accounting can't see them.
         http.http1().writev(true).max_buf_size(64 * 1024);
         http.http2()
             .auto_date_header(false)
@@ -124,8 +137,9 @@ impl SharedServerState {
             .max_send_buf_size(64 * 1024)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-        // A client that waits for a lock takes a connection to the daemon, too.
-        let pairs = usize::try_from(files_max.saturating_sub(FILES_KEPT) / 2);
+        // Allow two descriptors per client: one that waits for a lock also needs a connection to
+        // the daemon.
+        let pairs = usize::try_from(files_max.saturating_sub(RESERVED_FILES) / 2);
         Self {
             http,
             tls,
@@ -144,12 +158,13 @@ impl SharedServerState {
         }
     }
 
-    /// A budget for long reads that makes them wait for this server's unsent answers.
+    /// Makes the memory budget for long reads. It pauses them while this server has too many unsent
+    /// responses.
     pub(crate) fn read_budget(&self) -> ReadMemoryBudget {
         ReadMemoryBudget::new(Arc::clone(&self.answers))
     }
 
-    /// Serves each client in a task of `connections`.
+    /// Accepts clients forever, and serves each in a new task in `connections`.
     pub(crate) async fn accept(
         self: &Arc<Self>,
         listener: &TcpListener,
@@ -161,7 +176,8 @@ impl SharedServerState {
         }
     }
 
-    /// Closes the port. The clients in its queue may have sent a request, so they are still served.
+    /// Closes the port. Clients in the kernel's accept queue are still served, because they may
+    /// already have sent a request.
     pub(crate) fn close(
         self: &Arc<Self>,
         listener: TcpListener,
@@ -238,19 +254,19 @@ impl ClientConnection {
         let mut http = pin!(self.server.http.serve_connection(io, service));
         let outcome = tokio::select! {
             biased;
-            outcome = poll_fn(|it| transport.poll_then_flush(http.as_mut(), it)) => outcome,
+            outcome = poll_fn(|task| transport.poll_then_flush(http.as_mut(), task)) => outcome,
             () = self.evicted.cancelled() => {
                 metrics::EVICTED.add(1);
                 return tracing::warn!(%client, "disconnecting a client that does not read");
             }
             () = self.shutdown_due() => {
                 http.as_mut().graceful_shutdown();
-                poll_fn(|it| transport.poll_then_flush(http.as_mut(), it)).await
+                poll_fn(|task| transport.poll_then_flush(http.as_mut(), task)).await
             }
         };
         if let Err(error) = outcome {
             report_end(client, &*error);
-            // After an error, hyper does not shut the connection down, which would flush it.
+            // Flush the buffered output: after an error, hyper skips the shutdown that would do so.
             let _ = timeout(ANSWER_STALL_TIMEOUT, transport.flushed()).await;
         }
     }
@@ -274,7 +290,8 @@ impl ClientConnection {
         }
     }
 
-    /// Waits until it is time to send GOAWAY, or to close an idle connection of HTTP/1.
+    /// Waits until the connection should shut down gracefully. For HTTP/2 that is when the port
+    /// closes, and for HTTP/1 `LAST_REQUEST_TIME_MAX` later.
     async fn shutdown_due(&self) {
         self.node.stopping.cancelled().await;
         let _ = timeout(LAST_REQUEST_TIME_MAX, self.uses_http2.notified()).await;
@@ -282,8 +299,8 @@ impl ClientConnection {
 }
 
 fn report_handshake(client: SocketAddr, error: &io::Error) {
-    // Load balancers connect and leave.
-    if !has_left(error) {
+    // Don't report a client that just disconnected: the health checks of load balancers do that.
+    if !is_disconnect(error) {
         metrics::HANDSHAKES_FAILED.add(1);
         HANDSHAKE_FAILED.log(client, error);
     }
@@ -292,15 +309,15 @@ fn report_handshake(client: SocketAddr, error: &io::Error) {
 fn report_end(client: SocketAddr, error: &(dyn Error + 'static)) {
     let causes = || std::iter::successors(Some(error), |error| (*error).source());
     let reason = causes().map(ToString::to_string).collect::<Vec<_>>().join(": ");
-    if causes().any(has_left) {
+    if causes().any(is_disconnect) {
         tracing::debug!(%client, reason, "a client has left");
     } else {
         CLOSED.log(client, reason);
     }
 }
 
-/// Whether the error says only that the connection has ended.
-fn has_left(error: &(dyn Error + 'static)) -> bool {
+/// Whether an error means only that the client has closed or reset the connection.
+fn is_disconnect(error: &(dyn Error + 'static)) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, Interrupted, NotConnected, UnexpectedEof};
     let kind = error.downcast_ref().map(io::Error::kind);
     matches!(kind, Some(BrokenPipe | ConnectionReset | Interrupted | NotConnected | UnexpectedEof))
@@ -321,7 +338,8 @@ async fn next_client(listener: &TcpListener) -> (TcpStream, SocketAddr) {
     }
 }
 
-/// Serves the port of `--metrics`, which stays open without a daemon.
+/// Serves metrics and health probes on the port of `--metrics`, which stays open even while the
+/// daemon is down.
 pub(crate) async fn serve_probes(
     listener: TcpListener,
     daemon: Client,

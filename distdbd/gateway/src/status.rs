@@ -1,4 +1,5 @@
-//! The errors of a call. Clients match etcd's messages exactly, so those must not change.
+//! The errors that the gateway returns to etcd's clients. Clients match the text of etcd's error
+//! messages exactly, so those texts must not change.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -32,7 +33,7 @@ pub enum Code {
 }
 
 impl Code {
-    /// What the JSON gateway answers with.
+    /// Returns the HTTP status that etcd's JSON gateway uses for this code.
     pub fn http(self) -> StatusCode {
         match self {
             Self::Ok => StatusCode::OK,
@@ -52,7 +53,7 @@ impl Code {
     }
 }
 
-/// A call that failed.
+/// The error of a failed call: a gRPC status code and a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
     pub code: Code,
@@ -90,11 +91,11 @@ errors_of_etcd! {
     TOO_MANY_REQUESTS: ResourceExhausted "too many requests",
     DENIED: PermissionDenied "permission denied",
     CORRUPT: DataLoss "corrupt cluster",
-    /// Nothing was done.
+    /// The cluster has no leader. The request was not applied.
     NO_LEADER: Unavailable "no leader",
-    /// Nothing was done.
+    /// The gateway or its daemon is stopping or not ready. The request was not applied.
     STOPPED: Unavailable "server stopped",
-    /// A write may have taken effect.
+    /// The outcome is unknown: a write may have taken effect.
     TIMED_OUT: Unavailable "request timed out",
 }
 
@@ -104,16 +105,17 @@ static ADMIN_DENIED: ThrottledWarning = ThrottledWarning::new(
 );
 
 impl Status {
-    /// etcd passes on this error of Go.
+    /// The client's deadline has passed. The text is that of Go's `context` package, which etcd
+    /// passes on.
     pub(crate) const DEADLINE_EXCEEDED: Self =
         Self { code: Code::DeadlineExceeded, message: Cow::Borrowed("context deadline exceeded") };
 
-    /// An error with exactly this text.
+    /// Makes an error whose message is exactly `message`, without a prefix.
     pub fn new(code: Code, message: impl Into<Cow<'static, str>>) -> Self {
         Self { code, message: message.into() }
     }
 
-    /// An error that etcd does not have.
+    /// Makes an error that has no equivalent in etcd. Its message gets the prefix `distdb: `.
     pub(crate) fn own(code: Code, message: impl fmt::Display) -> Self {
         Self::new(code, format!("distdb: {message}"))
     }
@@ -140,7 +142,8 @@ impl From<Error> for Status {
         match code {
             ErrorCode::NotFound => Self::KEY_NOT_FOUND,
             ErrorCode::LeaseLost => Self::LEASE_NOT_FOUND,
-            // Only `lease_grant` has a condition that fails so.
+            // Of the gateway's requests, only `lease_grant` fails with this code, if its id is
+            // taken.
             ErrorCode::ConditionFailed => Self::LEASE_EXISTS,
             ErrorCode::Compacted => Self::COMPACTED,
             ErrorCode::Future => Self::FUTURE_REVISION,
@@ -152,7 +155,8 @@ impl From<Error> for Status {
             ErrorCode::Quota => Self::NO_SPACE,
             ErrorCode::Corrupt => Self::CORRUPT,
             ErrorCode::Denied => {
-                // Ordinary denials must not use up the warnings about the rare calls.
+                // Throttle the two kinds of denial separately, so that frequent ordinary denials
+                // don't suppress the warnings about rare administrative calls.
                 let warning = if lacks_admin(&error) { &ADMIN_DENIED } else { &DENIED };
                 let advice = advice_on_denial(&error);
                 warning.log_without_client(advice.as_deref().unwrap_or(error.message()));
@@ -172,7 +176,8 @@ impl From<Error> for Status {
     }
 }
 
-/// If the gateway's Unix user or role lacks a permission: which one, and the command that grants it.
+/// If `error` says that the gateway's Unix user or role lacks a permission, returns that message
+/// with the command that grants the permission.
 pub(crate) fn advice_on_denial(error: &Error) -> Option<String> {
     let message = Some(error.message()).filter(|_| error.code() == Some(ErrorCode::Denied))?;
     let who = message.split_once(" lacks the right ")?.0.rsplit(' ').next()?;

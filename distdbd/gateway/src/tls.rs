@@ -1,5 +1,5 @@
-//! TLS 1.2 and 1.3 for the port. The files are read for each connection, so a change takes effect
-//! at once.
+//! TLS 1.2 and 1.3 for the client port. The certificate files are read again for each connection,
+//! so a change takes effect at once.
 
 pub(crate) mod certificate;
 mod client_certificate;
@@ -26,15 +26,17 @@ use crate::tls::certificate::{CertificateSummary, PemFile, identity, provider};
 use crate::tls::client_certificate::CertRecordingVerifier;
 use crate::tls::handshake_errors::NEW_KEY;
 
-/// How often the files are read without a connection, so that the metrics follow a renewal.
+/// How often the certificate files are read even if no client connects, so that the expiry metrics
+/// reflect a renewal.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How often the log repeats that a certificate expires.
+/// How often the warning about an expiring certificate is repeated.
 const REMINDER_INTERVAL: Duration = Duration::from_hours(24);
 
 static EXPIRING: ThrottledWarning = ThrottledWarning::new("a client will soon be refused");
 
-/// The files of `--cert`, `--key`, `--client-ca` and `--client-crl`: their paths, or contents.
+/// The files of `--cert`, `--key`, `--client-ca` and `--client-crl`. `F` is a file's path, or its
+/// contents.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct TlsFileSet<F = PathBuf> {
     pub(crate) cert: F,
@@ -43,22 +45,25 @@ pub(crate) struct TlsFileSet<F = PathBuf> {
     pub(crate) client_crl: Option<F>,
 }
 
-/// The last configuration that was valid.
+/// The server's TLS configuration, which follows changes of its files. If the new files are
+/// invalid, the last valid configuration stays in use.
 pub(crate) struct ReloadingTls {
     files: TlsFileSet,
-    /// With what the files held when they were last read; `None` if that failed.
+    /// The configuration in use, and the files' contents when they were last read. The contents are
+    /// `None` if that read failed.
     current: Mutex<(LoadedTlsConfig, Option<TlsFileSet<PemFile>>)>,
 }
 
 struct LoadedTlsConfig {
     config: Arc<ServerConfig>,
-    /// For each flag: its file, and the certificate there that expires first.
+    /// For each certificate flag: the flag's name, its file's name, and the certificate in that
+    /// file that expires first.
     expiries: Vec<(&'static str, String, CertificateSummary)>,
     reported_at: Option<Instant>,
 }
 
 impl ReloadingTls {
-    /// Also starts the task that reloads the files.
+    /// Loads the configuration from `files`, and starts the task that reloads them periodically.
     pub(crate) fn load(files: TlsFileSet) -> Result<Arc<Self>> {
         let contents = files.read()?;
         let mut loaded = contents.load()?;
@@ -74,7 +79,8 @@ impl ReloadingTls {
         Ok(tls)
     }
 
-    /// Runs the handshake. An error names the client's certificate, the defect and its fix.
+    /// Runs the server's side of the handshake. An error names the client's certificate, what is
+    /// wrong, and how to fix it.
     pub(crate) async fn accept(
         self: &Arc<Self>,
         stream: TcpStream,
@@ -92,14 +98,14 @@ impl ReloadingTls {
         let (outcome, presented) = client_certificate::during(handshake).await;
         let stream = outcome.map_err(|error| {
             let Some(defect) = handshake_errors::of(&error) else { return error };
-            let name = presented.as_ref().map(|it| format!("{:?}: ", it.subject));
+            let name = presented.as_ref().map(|certificate| format!("{:?}: ", certificate.subject));
             io::Error::other(
                 name.unwrap_or_default() + &handshake_errors::explain(defect, "--client-ca"),
             )
         })?;
         if let Some(warning) = presented
             .filter(CertificateSummary::is_due_for_renewal)
-            .and_then(|it| it.expiry_warning())
+            .and_then(|certificate| certificate.expiry_warning())
         {
             EXPIRING.log(client, warning);
         }
@@ -116,7 +122,8 @@ impl ReloadingTls {
                     tracing::info!("reloaded the certificates");
                     *loaded = new;
                 }
-                // A renewal replaces one file after the other.
+                // Only warn: a renewal replaces the files one after the other, so they may briefly
+                // not match.
                 Err(error) => tracing::warn!("keeping the previous certificates: {error:#}"),
             }
         }
@@ -131,7 +138,10 @@ impl LoadedTlsConfig {
             return;
         }
         self.reported_at = Some(Instant::now());
-        let times = self.expiries.iter().map(|(flag, _, it)| (*flag, it.expiry.to_unix_duration()));
+        let times = self
+            .expiries
+            .iter()
+            .map(|(flag, _, certificate)| (*flag, certificate.expiry.to_unix_duration()));
         metrics::note_expiries(times.collect());
         for (_, file, certificate) in &self.expiries {
             if let Some(warning) = certificate.expiry_warning() {
@@ -178,7 +188,8 @@ impl TlsFileSet<PemFile> {
         };
         let builder = builder.with_crls(crl.revocation_lists(ca));
         let name = &crl.name;
-        // As in etcd, an authority needs no list, and an outdated list still applies.
+        // As in etcd, an authority does not need a revocation list, and an outdated list still
+        // applies.
         let verifier = builder.allow_unknown_revocation_status().build().map_err(|_| {
             anyhow!(
                 "{name} is no complete revocation list of version 2, in PEM or DER; make one with \

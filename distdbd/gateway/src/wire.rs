@@ -1,7 +1,7 @@
-//! Messages in the bodies of HTTP, as gRPC or as JSON.
+//! Encodes and decodes etcd's messages in HTTP bodies, as gRPC or as JSON.
 //!
-//! [`requests`] reads them, [`response`] writes them, and [`backlog`] limits what clients leave
-//! unread.
+//! [`requests`] reads the messages, and [`response`] writes them. [`backlog`] limits the memory for
+//! responses that clients have not read.
 
 pub(crate) mod backlog;
 pub(crate) mod read_budget;

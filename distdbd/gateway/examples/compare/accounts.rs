@@ -1,4 +1,5 @@
-//! Random changes of users and roles, and rounds in which random users send the requests.
+//! Compares authentication in etcd and the gateway: makes random changes to users and roles, and
+//! sends random requests as random users.
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -8,12 +9,14 @@ use serde_json::Value;
 
 use crate::{ComparedServers, ComparedWatchStream, assert_alike, json_of};
 
-/// The first three log in, with their names as passwords.
+/// The user names that requests choose from. The first three users log in, with their names as
+/// passwords.
 const USERS: [&str; 5] = ["root", "ann", "bob", "ghost", ""];
 
 const ROLES: [&str; 5] = ["one", "two", "three", "root", ""];
 
-/// The valid ones have different keys: etcd can hold a range twice if another has the same key.
+/// The key ranges that permissions choose from. No two valid ranges start at the same key, because
+/// etcd can then store one range twice in a role.
 const RANGES: [(&[u8], &[u8]); 10] = [
     (b"\0", b"a/"),
     (b"/", b"\0"),
@@ -27,10 +30,11 @@ const RANGES: [(&[u8], &[u8]); 10] = [
     (b"c", b"b"),
 ];
 
-/// Sends the requests for which etcd would overlook a missing permission.
+/// Clients that are logged in as root. They send the requests for which etcd would overlook a
+/// missing permission, so that both servers answer alike.
 pub(crate) struct RootUserClients {
     pub(crate) servers: [Client; 2],
-    /// Whether etcd lacks the checks of later patch releases, as Debian's 3.5.16 does.
+    /// Whether etcd lacks the permission checks of later patch releases, as Debian's 3.5.16 does.
     is_lax: bool,
 }
 
@@ -48,16 +52,19 @@ impl RootUserClients {
     }
 }
 
-/// Whether etcd permits such a range depends on the shape of its interval tree.
+/// Whether a request has a range that ends before its start. etcd permits or denies a reversed
+/// range depending on the shape of its interval tree.
 fn has_reversed_range(json: &Value) -> bool {
-    let [key, end] = ["key", "range_end"].map(|it| Bytes::from_json(&json[it]).unwrap_or_default());
+    let [key, end] =
+        ["key", "range_end"].map(|field| Bytes::from_json(&json[field]).unwrap_or_default());
     let members = json.as_object().into_iter().flat_map(serde_json::Map::values);
     !matches!(end[..], [] | [0]) && end < key
         || members.chain(json.as_array().into_iter().flatten()).any(has_reversed_range)
 }
 
 impl ComparedServers {
-    /// Enables authentication for so many requests.
+    /// Enables authentication, compares `count` random requests of random users, and disables
+    /// authentication again.
     pub(crate) async fn steps_with_users(&mut self, count: usize) -> Result<()> {
         for name in &USERS[..3] {
             self.add_user(name).await?;
@@ -78,7 +85,7 @@ impl ComparedServers {
             match self.generator.below(1_000) {
                 0..4 if who < 3 => log_in(&mut logins[who], USERS[who]).await?,
                 0..20 => self.create_watch().await?,
-                20..300 => self.manage().await?,
+                20..300 => self.compare_auth_call().await?,
                 _ => self.step().await?,
             }
         }
@@ -89,8 +96,9 @@ impl ComparedServers {
         Ok(())
     }
 
-    /// One call of the Auth service. Those that hash a password are rare, since they are slow.
-    pub(crate) async fn manage(&mut self) -> Result<()> {
+    /// Compares one random call of the Auth service. Calls that hash a password are chosen rarely,
+    /// because they are slow.
+    pub(crate) async fn compare_auth_call(&mut self) -> Result<()> {
         let name = self.generator.pick(&USERS).to_owned();
         let role = self.generator.pick(&ROLES).to_owned();
         let (key, range_end) = self.generator.pick(&RANGES);
@@ -127,16 +135,16 @@ impl ComparedServers {
                 let request = AuthRoleRevokePermissionRequest { role, key, range_end };
                 self.change("RoleRevokePermission", &request).await
             }
-            _ => self.inquire(name, role).await.map(drop),
+            _ => self.compare_auth_query(name, role).await.map(drop),
         }
     }
 
-    async fn inquire(&mut self, name: String, role: String) -> Result<bool> {
+    async fn compare_auth_query(&mut self, name: String, role: String) -> Result<bool> {
         match self.generator.below(7) {
             0 => self.compare_call::<AuthStatusResponse>("Auth/AuthStatus", &AuthRequest {}).await,
             1 => self.compare_call::<AuthUserListResponse>("Auth/UserList", &AuthRequest {}).await,
             2 => self.compare_call::<AuthRolesResponse>("Auth/RoleList", &AuthRequest {}).await,
-            // etcd takes an anonymous client for the user without a name.
+            // Skip the empty user name: etcd treats an anonymous client as the user with that name.
             3..5 if !name.is_empty() => {
                 self.compare_call::<AuthRolesResponse>("Auth/UserGet", &AuthNameRequest { name })
                     .await
@@ -148,7 +156,9 @@ impl ComparedServers {
         }
     }
 
-    /// For a range without an end, etcd 3.5.30 checks only the first key. An empty one has two faults.
+    /// Compares the creation of a random watch. Two kinds of range are skipped: for a range without
+    /// an end, etcd 3.5.30 checks only the permission for the first key, and an empty range can be
+    /// refused for two different reasons.
     async fn create_watch(&mut self) -> Result<()> {
         let watch = [self.generator.watch(false)];
         let [etcd, gateway] = &self.servers;

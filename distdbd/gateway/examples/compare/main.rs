@@ -16,16 +16,17 @@ use serde_json::{Value, json};
 
 use crate::requests::RequestGenerator;
 
-/// The requests of a round. Watches that follow it are compared at its end.
-const ROUND: usize = 2_000;
+/// The number of requests in a round. The watches that are open during a round are compared at its
+/// end.
+const REQUESTS_PER_ROUND: usize = 2_000;
 
-/// How many watches follow a round, and how many replay its history afterwards.
+/// How many watches are open during a round, and how many replay its history afterwards.
 const WATCHES: usize = 8;
 
 struct ComparedServers {
     servers: [Client; 2],
     generator: RequestGenerator,
-    /// While authentication is enabled.
+    /// The clients of the user root; `None` while authentication is disabled.
     root: Option<accounts::RootUserClients>,
 }
 
@@ -40,8 +41,8 @@ async fn main() -> Result<()> {
     let servers = [Client::connect(etcd, &files).await?, Client::connect(gateway, &files).await?];
     let mut pair =
         ComparedServers { servers, root: None, generator: RequestGenerator::new(seed.parse()?) };
-    for done in (0..count).step_by(ROUND) {
-        let round = pair.round(ROUND.min(count - done)).await;
+    for done in (0..count).step_by(REQUESTS_PER_ROUND) {
+        let round = pair.round(REQUESTS_PER_ROUND.min(count - done)).await;
         round.with_context(|| format!("seed {seed}, after at least {done} requests"))?;
     }
     println!("{count} gRPC requests from seed {seed} were answered alike");
@@ -60,7 +61,7 @@ impl ComparedServers {
         self.steps_with_users(count / 2).await?;
         for _ in count / 2..count {
             match self.generator.below(20) {
-                0 => self.manage().await?,
+                0 => self.compare_auth_call().await?,
                 _ => self.step().await?,
             }
         }
@@ -109,14 +110,15 @@ impl ComparedServers {
             _ => {
                 let request = generator.compaction();
                 if self.compare_call::<CompactionResponse>("KV/Compact", &request).await? {
-                    self.generator.floor = request.revision;
+                    self.generator.compaction_revision = request.revision;
                 }
                 Ok(())
             }
         }
     }
 
-    /// Returns whether both have accepted the request.
+    /// Sends a request to both servers, and fails if their answers differ. Returns whether both
+    /// accepted the request.
     async fn compare_call<R: Message + Json + Default>(
         &mut self,
         method: &str,
@@ -124,20 +126,22 @@ impl ComparedServers {
     ) -> Result<bool> {
         let call = async |server: &Client| match server.unary::<R>(method, request).await {
             Ok(response) => Ok(comparable(json_of(&response))),
-            Err(error) => error.downcast().map(|it: EtcdCallError| json!([it.code, it.message])),
+            Err(error) => error
+                .downcast()
+                .map(|refusal: EtcdCallError| json!([refusal.code, refusal.message])),
         };
-        let root = self.root.as_ref().filter(|it| it.must_send(method, request));
-        let [etcd, gateway] = root.map_or(&self.servers, |it| &it.servers);
+        let root = self.root.as_ref().filter(|root| root.must_send(method, request));
+        let [etcd, gateway] = root.map_or(&self.servers, |root| &root.servers);
         let (theirs, ours) = tokio::try_join!(call(etcd), call(gateway))?;
         let is_alike = theirs == ours || may_have_two_faults(method, [&theirs, &ours]);
         ensure!(is_alike, "{method} {}\netcd:   {theirs}\ndistdb: {ours}", json_of(request));
-        let revision = theirs["header"]["revision"].as_str().and_then(|it| it.parse().ok());
+        let revision = theirs["header"]["revision"].as_str().and_then(|text| text.parse().ok());
         self.generator.revision = revision.unwrap_or(0).max(self.generator.revision);
         Ok(theirs.is_object())
     }
 }
 
-/// A stream of watches, and what each has delivered, by its id.
+/// A watch stream on one server, with the responses that each watch has delivered, by watch id.
 struct ComparedWatchStream {
     call: distdb_etcd::client::InFlightEtcdCall,
     delivered: BTreeMap<i64, Vec<Value>>,
@@ -156,7 +160,8 @@ impl ComparedWatchStream {
         Ok(stream)
     }
 
-    /// Reads until the stream is at `revision`. etcd ignores the question while a watch catches up.
+    /// Reads events until the stream reports progress at `revision`. The progress request is
+    /// repeated, because etcd ignores it while a watch catches up.
     async fn finish(mut self, revision: i64) -> Result<BTreeMap<i64, Vec<Value>>> {
         let progress =
             WatchRequest { progress_request: Some(WatchProgressRequest {}), ..Default::default() };
@@ -166,7 +171,10 @@ impl ComparedWatchStream {
                 tokio::time::timeout(Duration::from_millis(50), self.next()).await
             {
                 let WatchResponse { watch_id, header, created, .. } = response?;
-                if watch_id == -1 && !created && header.is_some_and(|it| it.revision == revision) {
+                if watch_id == -1
+                    && !created
+                    && header.is_some_and(|header| header.revision == revision)
+                {
                     return Ok(self.delivered);
                 }
             }
@@ -178,7 +186,7 @@ impl ComparedWatchStream {
         let response: WatchResponse = self.call.next().await?.context("the stream has ended")?;
         let WatchResponse { created, canceled, compact_revision, cancel_reason, .. } = &response;
         if *compact_revision > 0 {
-            // etcd reports no progress until the client has cancelled such a watch.
+            // etcd reports no progress until the client has cancelled the compacted watch.
             let cancel_request = Some(WatchCancelRequest { watch_id: response.watch_id });
             self.call.send(&WatchRequest { cancel_request, ..Default::default() }, false)?;
         } else if *canceled && !*created {
@@ -193,8 +201,8 @@ impl ComparedWatchStream {
     }
 }
 
-/// Whether each server may have named another fault of the request, which they check in different
-/// orders.
+/// Whether the errors may differ only because the request has two faults, which etcd and the
+/// gateway check in different orders.
 fn may_have_two_faults(method: &str, errors: [&Value; 2]) -> bool {
     let faults = ["key not found", "lease not found", "has been compacted", "future revision"];
     let is_fault = |error: &&Value| {
@@ -232,8 +240,8 @@ fn json_of(message: &impl Json) -> Value {
     serde_json::from_slice(&text).expect("messages are written as JSON")
 }
 
-/// Removes what differs between any two servers: ids, terms, the seconds that have passed, and the
-/// order of what etcd keeps in hash maps.
+/// Removes from a response what differs between any two servers: ids, terms, the remaining TTL of a
+/// lease, and the order of the lists that etcd keeps in hash maps.
 fn comparable(mut value: Value) -> Value {
     if let Value::Array(all) = value {
         return all.into_iter().map(comparable).collect();

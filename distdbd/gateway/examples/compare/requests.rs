@@ -1,11 +1,13 @@
-//! Random requests that use all fields, with so few keys and leases that they collide.
+//! Generates random etcd requests that use all fields. There are only a few keys and leases, so
+//! that the requests often affect each other.
 
 use bytes::Bytes;
 use distdb_etcd::proto::*;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-/// etcd's sort keeps the order of equal items only for up to twelve.
+/// The keys that requests use. There are only twelve, because etcd's sort is stable only for up to
+/// twelve items.
 const KEYS: [&[u8]; 12] = [
     b"\0",
     b"a",
@@ -21,7 +23,7 @@ const KEYS: [&[u8]; 12] = [
     b"\xff\xff",
 ];
 
-/// Further bounds.
+/// Bounds of ranges that are used in addition to the keys in `KEYS`.
 const BOUNDS: [&[u8]; 7] = [b"\0", b"\0", b"a0", b"a\xff\0", b"\xc3", b"\xff", b"b0"];
 
 const VALUES: [&[u8]; 5] = [b"", b"1", b"10", b"\"text\"\n", b"\xff\0"];
@@ -31,11 +33,11 @@ const LEASES: [i64; 3] = [1, 0x7abc_0000_0000_0001, 7];
 pub(crate) struct RequestGenerator {
     rng: ChaCha8Rng,
     pub(crate) revision: i64,
-    /// The revision up to which history was compacted.
-    pub(crate) floor: i64,
-    /// The revision at which the round's watches began.
+    pub(crate) compaction_revision: i64,
+    /// The revision at which the current round, and so its watches, began.
     round: i64,
-    /// With even seeds. Leases are then compared only for equality: distdb orders them unsigned.
+    /// Whether requests use a negative lease id, which they do for even seeds. Transactions then
+    /// compare lease ids only for equality, because distdb orders them as unsigned numbers.
     has_negative_lease: bool,
 }
 
@@ -44,7 +46,7 @@ impl RequestGenerator {
         Self {
             rng: ChaCha8Rng::seed_from_u64(seed),
             revision: 1,
-            floor: 0,
+            compaction_revision: 0,
             round: 1,
             has_negative_lease: seed.is_multiple_of(2),
         }
@@ -63,7 +65,7 @@ impl RequestGenerator {
         RangeRequest {
             key,
             range_end,
-            limit: self.sometimes(2, |it| it.between(-1, 4)),
+            limit: self.sometimes(2, |generator| generator.between(-1, 4)),
             revision: self.sometimes(4, Self::any_revision),
             sort_order: SortOrder(self.pick(&[0, 0, 1, 2])),
             sort_target: SortTarget(self.pick(&[0, 0, 0, 1, 2, 3, 4])),
@@ -98,12 +100,13 @@ impl RequestGenerator {
         DeleteRangeRequest { key, range_end, prev_kv: self.one_in(2) }
     }
 
-    /// etcd refuses to put and delete a key in one branch, but overlooks it in a range without an
-    /// end and in nested transactions. Those are left out.
+    /// Returns a random transaction. etcd refuses to put and delete one key in the same branch, but
+    /// overlooks that conflict in a range without an end and in nested transactions. Transactions
+    /// with an overlooked conflict are never returned.
     pub(crate) fn txn(&mut self) -> TxnRequest {
         loop {
             let txn = self.any_txn(2);
-            if !is_overlooked(&txn.success) && !is_overlooked(&txn.failure) {
+            if !has_overlooked_conflict(&txn.success) && !has_overlooked_conflict(&txn.failure) {
                 return txn;
             }
         }
@@ -119,10 +122,14 @@ impl RequestGenerator {
         let mut op = RequestOp::default();
         match self.below(if depth > 0 { 8 } else { 7 }) {
             0..3 => {
-                // Until its first compaction, etcd takes revision -1 for the latest here.
+                // Until its first compaction, etcd treats revision -1 in a transaction as the
+                // latest revision.
                 let range = self.range();
-                let revision =
-                    if self.floor == 0 && range.revision == -1 { 0 } else { range.revision };
+                let revision = if self.compaction_revision == 0 && range.revision == -1 {
+                    0
+                } else {
+                    range.revision
+                };
                 op.request_range = Some(RangeRequest { revision, ..range }.into());
             }
             3..6 => op.request_put = Some(self.put().into()),
@@ -155,7 +162,7 @@ impl RequestGenerator {
         compare
     }
 
-    /// No lease expires during a run.
+    /// Returns a random lease grant. The TTLs are so long that no lease expires during a run.
     pub(crate) fn grant(&mut self) -> LeaseGrantRequest {
         LeaseGrantRequest { id: self.lease(), ttl: self.pick(&[100_000, 200_000, i64::MAX]) }
     }
@@ -164,22 +171,24 @@ impl RequestGenerator {
         LeaseTimeToLiveRequest { id: self.lease(), keys: self.one_in(2) }
     }
 
-    /// A compaction that spares the current round: etcd reads an event's previous pair only when it
-    /// sends the event.
+    /// Returns a random compaction that keeps the history of the current round. etcd reads an
+    /// event's previous value only when it sends the event, so open watches need that history.
     pub(crate) fn compaction(&mut self) -> CompactionRequest {
-        let near = self.between(self.floor - 1, self.floor + 200).max(2);
+        let near =
+            self.between(self.compaction_revision - 1, self.compaction_revision + 200).max(2);
         let revision =
             if self.one_in(8) || self.round < 2 { self.revision + 1 } else { near.min(self.round) };
         CompactionRequest { revision, physical: self.one_in(2) }
     }
 
-    /// None begins at the compaction revision, where etcd loses deletions.
+    /// Returns a random watch, which starts in the history if `is_past`. No watch starts at the
+    /// compaction revision, because etcd loses the deletions of that revision.
     pub(crate) fn watch(&mut self, is_past: bool) -> WatchCreateRequest {
         let (key, range_end) = self.bounds();
         let past = if self.one_in(8) {
-            self.floor - 1
+            self.compaction_revision - 1
         } else {
-            self.between(self.floor + 1, self.revision)
+            self.between(self.compaction_revision + 1, self.revision)
         };
         let filters = [FilterType::NOPUT, FilterType::NODELETE];
         WatchCreateRequest {
@@ -189,8 +198,13 @@ impl RequestGenerator {
             progress_notify: false,
             filters: filters.into_iter().filter(|_| self.one_in(5)).collect(),
             prev_kv: self.one_in(2),
-            // etcd keeps the id of a compacted watch until its client cancels it.
-            watch_id: if is_past { 0 } else { self.sometimes(4, |it| it.between(1, 12)) },
+            // Let the server choose the ids of watches in the history: etcd keeps the id of a
+            // compacted watch reserved until the client cancels that watch.
+            watch_id: if is_past {
+                0
+            } else {
+                self.sometimes(4, |generator| generator.between(1, 12))
+            },
             fragment: self.one_in(4),
         }
     }
@@ -219,7 +233,11 @@ impl RequestGenerator {
     }
 
     fn any_revision(&mut self) -> i64 {
-        if self.one_in(4) { self.between(self.floor - 2, self.floor + 2) } else { self.recent() }
+        if self.one_in(4) {
+            self.between(self.compaction_revision - 2, self.compaction_revision + 2)
+        } else {
+            self.recent()
+        }
     }
 
     fn sometimes(&mut self, one_in: u32, draw: impl FnOnce(&mut Self) -> i64) -> i64 {
@@ -239,11 +257,11 @@ impl RequestGenerator {
     }
 }
 
-fn is_overlooked(branch: &[RequestOp]) -> bool {
+fn has_overlooked_conflict(branch: &[RequestOp]) -> bool {
     let mut all = Vec::from_iter(branch);
     let mut at = 0;
     while let Some(op) = all.get(at) {
-        all.extend(op.request_txn.iter().flat_map(|it| it.success.iter().chain(&it.failure)));
+        all.extend(op.request_txn.iter().flat_map(|txn| txn.success.iter().chain(&txn.failure)));
         at += 1;
     }
     let is_nested = all.len() > branch.len();

@@ -1,4 +1,5 @@
-//! etcd's Auth service. The users and roles are in the daemon, which checks each request.
+//! etcd's Auth service. The daemon stores the users and roles, and checks the permissions of each
+//! request.
 
 pub(crate) mod login;
 mod login_cache;
@@ -11,7 +12,7 @@ use common::ops::etcd_auth::{AuthRefusal, Binary, EtcdAccess, EtcdLogin, EtcdPer
 use common::ops::keys::Read;
 use common::ops::request::Request;
 
-use crate::api::auth::login::off_the_loop;
+use crate::api::auth::login::run_on_hash_thread;
 use crate::node::caller::CallPrincipal;
 use crate::node::{CallContext, LAG_MAX};
 use crate::password;
@@ -26,18 +27,19 @@ use crate::status::{Code, Status};
 
 type AuthChangeResult = Result<AuthResponse, Status>;
 
-/// What a method requires before its handler runs, while authentication is enabled.
+/// What an etcd method requires of its caller before the handler runs, while authentication is
+/// enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MethodAuthRequirement {
-    /// Nothing, and the client stays anonymous.
+    /// Anybody may call the method. Tokens and certificates are ignored.
     Open,
-    /// Nothing, because the daemon checks all of its requests.
+    /// The gateway checks nothing, because the daemon checks every request of the handler.
     Checked,
     Login,
     Root,
 }
 
-/// As in etcd, this needs no majority.
+/// Fails unless the caller meets `rule`. As in etcd, the check works without a majority.
 pub(crate) async fn require(
     context: &CallContext,
     rule: MethodAuthRequirement,
@@ -49,7 +51,8 @@ pub(crate) async fn require(
         MethodAuthRequirement::Root => AuthQuestion::Status,
     };
     match query_locally(context, question.clone()).await {
-        // The node may have yet to apply the change that allows it.
+        // This node may not yet have applied the change that permits the call, so check again with
+        // a linearizable read.
         Err(refusal) if refusal.code != Code::Unavailable => {
             query(&context.with_timeout(LAG_MAX), question).await.map(drop).or(Err(refusal))
         }
@@ -57,8 +60,11 @@ pub(crate) async fn require(
     }
 }
 
-/// Whose token it is. The node first catches up, so that its local checks know all that was granted
-/// before the login. Without a majority, it accepts the tokens that it can verify.
+/// Returns the login that `token` belongs to, or `None` if there is none.
+///
+/// The node first catches up with the leader, so that its later local checks know every permission
+/// that was granted before the login. Without a majority, the node accepts the tokens that it can
+/// verify from its own state.
 pub(crate) async fn login_of(
     context: &CallContext,
     token: String,
@@ -96,7 +102,7 @@ pub(crate) async fn add_user(
     context: CallContext,
     request: AuthUserAddRequest,
 ) -> AuthChangeResult {
-    let hash = if request.options.is_some_and(|it| it.no_password) {
+    let hash = if request.options.is_some_and(|options| options.no_password) {
         None
     } else {
         Some(hash(request.password).await?)
@@ -135,7 +141,7 @@ pub(crate) async fn set_password(
         ("", "") => None,
         ("", hashed) => {
             let message = "hashedPassword must be a bcrypt hash in base64, with a cost of up to 14";
-            let hash = STANDARD.decode(hashed).ok().and_then(|it| password::adopt(&it));
+            let hash = STANDARD.decode(hashed).ok().and_then(|bytes| password::adopt(&bytes));
             Some(hash.ok_or_else(|| Status::own(Code::InvalidArgument, message))?)
         }
         _ => match stored_hash(&context, &request.name, &request.password).await {
@@ -146,12 +152,13 @@ pub(crate) async fn set_password(
     change(context, AuthChange::SetPassword { user: request.name, hash, force: false }).await
 }
 
-/// The user's hash, if it is of this password. A new salt would fail the logins that are under way.
+/// Returns the user's stored hash if `password` is already the user's password. Reusing that hash
+/// keeps the salt; a new salt would fail the logins that are in progress.
 async fn stored_hash(context: &CallContext, user: &str, password: &str) -> Option<String> {
     let own = context.as_gateway();
     let salt = query(&own, AuthQuestion::Salt(user.to_owned())).await.ok()?.salt?;
     let password = password.to_owned();
-    let hash = off_the_loop(move || password::hash_again(&password, &salt)).await.ok()??;
+    let hash = run_on_hash_thread(move || password::hash_again(&password, &salt)).await.ok()??;
     let login = AuthQuestion::Login { user: user.to_owned(), hash: hash.clone() };
     query_locally(&own, login).await.ok()?.login.map(|_| hash)
 }
@@ -234,12 +241,13 @@ pub(crate) fn permission_of(given: Permission) -> Result<EtcdPermission, AuthRef
 }
 
 async fn hash(password: String) -> Result<String, Status> {
-    off_the_loop(move || password::hash(&password)).await?
+    run_on_hash_thread(move || password::hash(&password)).await?
 }
 
 async fn change(context: CallContext, change: AuthChange) -> AuthChangeResult {
     context.request::<AuthChanged>(Request::EtcdAuthChange(change)).await?;
-    // A follower answers before it has applied the change, which its local checks need.
+    // A follower answers before it has applied the change. Wait for that with a linearizable read,
+    // because local permission checks must see the change.
     let _ = query(&context.as_gateway(), AuthQuestion::Identity).await;
     Ok(AuthResponse { header: context.node.latest_header() })
 }

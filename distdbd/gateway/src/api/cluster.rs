@@ -15,7 +15,8 @@ use crate::proto::{DefragmentRequest, DefragmentResponse, MoveLeaderRequest, Mov
 use crate::proto::{Member, MemberListRequest, MemberListResponse, StatusRequest, StatusResponse};
 use crate::status::{Code, Status};
 
-/// etcd's file is never empty, and clients divide by its size.
+/// The smallest database size that the gateway reports. etcd's file is never empty, and clients
+/// divide by its size.
 const DB_BYTES_MIN: u64 = 4_096;
 
 pub(crate) async fn member_list(
@@ -30,11 +31,12 @@ pub(crate) async fn member_list(
         id: member.id.0,
         name: member.name.to_string(),
         peer_urls: vec![format!("http://{}", member.address)],
-        // Ours may not be published yet.
+        // Take this member's URLs from the settings, because they may not be published yet.
         client_urls: if member.id.0 == node.id && !node.settings.client_urls.is_empty() {
             node.settings.client_urls.clone()
         } else if stale_urls {
-            // Patroni tries every listed URL, and demotes its primary if that takes too long.
+            // Omit stale URLs: Patroni tries every listed URL, and demotes its primary if that
+            // takes too long.
             Vec::new()
         } else {
             client_urls
@@ -43,7 +45,7 @@ pub(crate) async fn member_list(
     };
     let mut members: Vec<_> = members(&context).await?.into_iter().map(member).collect();
     members.sort_by_key(|member| member.id);
-    // etcd leaves the revision out.
+    // As in etcd, the header of a member list has no revision.
     Ok(MemberListResponse { header: node.header(0), members })
 }
 
@@ -53,7 +55,7 @@ pub(crate) async fn status(
 ) -> Result<StatusResponse, Status> {
     let status = node_status(&context).await?;
     let members = members(&context).await?;
-    let leader = members.iter().find(|it| Some(&it.member.name) == status.leader.as_ref());
+    let leader = members.iter().find(|listed| Some(&listed.member.name) == status.leader.as_ref());
     let mut errors = Vec::from_iter(leader.is_none().then(|| Status::NO_LEADER.to_string()));
     let alarm = || format!("memberID:{} alarm:NOSPACE ", context.node.id);
     errors.extend(context.node.lacks_space(&status).then(alarm));
@@ -78,12 +80,14 @@ pub(crate) async fn status(
     })
 }
 
-/// What stands for the size of etcd's file.
+/// The number that the gateway reports as the size of etcd's database file: the used part of the
+/// quota.
 pub(crate) fn db_bytes(status: &NodeStatus) -> u64 {
     status.raft.as_ref().map_or(0, |raft| raft.quota_used_bytes).max(DB_BYTES_MIN)
 }
 
-/// The only alarm is NOSPACE. It ends with its cause, so there is no need to disarm it.
+/// Handles etcd's Alarm call. The only alarm is NOSPACE, which clears by itself when there is space
+/// again, so clients need not disarm it.
 pub(crate) async fn alarm(
     context: CallContext,
     request: AlarmRequest,
@@ -110,7 +114,8 @@ pub(crate) async fn alarm(
     Ok(AlarmResponse { header: context.node.latest_header(), alarms })
 }
 
-/// There is no file to defragment. As in etcd, the answer has no header.
+/// Handles Defragment by doing nothing, because distdb has no file to defragment. As in etcd, the
+/// response has no header.
 pub(crate) async fn defragment(
     _: CallContext,
     _: DefragmentRequest,
@@ -118,16 +123,18 @@ pub(crate) async fn defragment(
     Ok(DefragmentResponse::default())
 }
 
-/// As in etcd, only the leader does it, and the answer has no header.
+/// Transfers leadership to another voter. As in etcd, only the leader accepts the call, and the
+/// response has no header.
 pub(crate) async fn move_leader(
     context: CallContext,
     request: MoveLeaderRequest,
 ) -> Result<MoveLeaderResponse, Status> {
     let members = members(&context).await?;
-    let find = |id| members.iter().map(|it| &it.member).find(|it| it.id.0 == id);
+    let find = |id| members.iter().map(|listed| &listed.member).find(|member| member.id.0 == id);
     find(context.node.id).filter(|own| own.role == "leader").ok_or(Status::NOT_LEADER)?;
-    let target =
-        find(request.target_id).filter(|it| votes(&it.role)).ok_or(Status::BAD_TRANSFEREE)?;
+    let target = find(request.target_id)
+        .filter(|member| votes(&member.role))
+        .ok_or(Status::BAD_TRANSFEREE)?;
     if target.id.0 != context.node.id {
         let transfer = TransferLeader { member: Some(target.name.to_string()) };
         context.request::<Transferred>(Request::TransferLeader(transfer)).await?;

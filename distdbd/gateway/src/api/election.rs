@@ -50,7 +50,8 @@ pub(crate) async fn leader(
     Some(found).filter(|found| found.kv.is_some()).ok_or_else(none)
 }
 
-/// Sends the leader, and then each new leader and each new value.
+/// Streams the current leader of an election, and then each new leader and each new value that a
+/// leader proclaims.
 pub(crate) async fn observe(
     context: CallContext,
     mut requests: RequestReader,
@@ -78,7 +79,8 @@ pub(crate) async fn observe(
     }
 }
 
-/// The leader at a revision, which its header has; 0 means the latest.
+/// Reads the leader of the election `name` at `revision`; 0 means the latest revision. The
+/// response's header has the revision that was read.
 async fn leader_at(
     context: &CallContext,
     name: &[u8],

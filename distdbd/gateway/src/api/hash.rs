@@ -12,10 +12,11 @@ use crate::node::CallContext;
 use crate::proto::{HashKvRequest, HashKvResponse, HashRequest, HashResponse};
 use crate::status::Status;
 
-/// The compaction revision of a store that was never compacted.
-const NEVER: i64 = -1;
+/// The compaction revision that etcd reports for a store that was never compacted.
+const NEVER_COMPACTED: i64 = -1;
 
-/// As in etcd, the hash of an empty store is not 0, which JSON would omit.
+/// The checksum's initial value. As in etcd, an empty store must not hash to 0, because JSON would
+/// omit that field.
 const INITIAL_HASH: u32 = 1;
 
 pub(crate) async fn hash(context: CallContext, _: HashRequest) -> Result<HashResponse, Status> {
@@ -23,7 +24,7 @@ pub(crate) async fn hash(context: CallContext, _: HashRequest) -> Result<HashRes
     Ok(HashResponse { header, hash })
 }
 
-/// Hashes the pairs at one revision, a page at a time.
+/// Computes the checksum of all keys and values at one revision, reading a page at a time.
 pub(crate) async fn hash_kv(
     context: CallContext,
     HashKvRequest { revision }: HashKvRequest,
@@ -42,12 +43,15 @@ pub(crate) async fn hash_kv(
     Ok(HashKvResponse {
         header: context.node.header(latest),
         hash: page.checksum.unwrap_or(INITIAL_HASH),
-        compact_revision: floor.filter(|floor| *floor > 1).map_or(NEVER, u64::cast_signed),
+        compact_revision: floor
+            .filter(|floor| *floor > 1)
+            .map_or(NEVER_COMPACTED, u64::cast_signed),
         hash_revision: if is_3_6 { hashed.cast_signed() } else { 0 },
     })
 }
 
-/// A daemon before 0.5.0 refuses `checksum`, and has to send the pairs.
+/// Reads the checksum of one page. A daemon before 0.5.0 refuses the field `checksum`; the gateway
+/// then fetches the pairs and computes the checksum itself.
 async fn checksum_page(context: &CallContext, mut scan: Scan) -> Result<(Page, u64), Error> {
     match kv::read_locally(context, scan.clone()).await {
         Err(error) if error.code() == Some(ErrorCode::BadRequest) => {

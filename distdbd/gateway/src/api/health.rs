@@ -1,4 +1,5 @@
-//! gRPC's health service. As in etcd, it knows only the server as a whole, and needs no majority.
+//! gRPC's standard health service. As in etcd, it reports only on the server as a whole, not on
+//! single services, and it works without a majority.
 
 use crate::node::CallContext;
 use crate::proto::{HealthCheckRequest, HealthCheckResponse, ServingStatus};

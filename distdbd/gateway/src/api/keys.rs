@@ -1,4 +1,4 @@
-//! Converts keys, ranges and pairs between etcd's form and distdb's.
+//! Converts keys, ranges and key-value pairs between etcd's form and distdb's.
 
 use bytes::Bytes;
 use common::identity::LeaseId;
@@ -11,10 +11,11 @@ use common::sizes::BINARY_KEY_BYTES_MAX;
 use crate::proto::KeyValue;
 use crate::status::{Code, Status};
 
-/// As a key, it stands for the first of all keys; as the end of a range, for none.
+/// A single zero byte. As the start of a range it means the smallest key, and as the end of a range
+/// it means that the range is unbounded.
 pub(super) const ZERO: &[u8] = b"\0";
 
-/// A key that distdb can hold.
+/// Converts an etcd key to a distdb key. Fails if the key is empty or too long.
 pub(super) fn key(bytes: &[u8]) -> Result<Key, Status> {
     if bytes.is_empty() {
         return Err(Status::EMPTY_KEY);
@@ -22,22 +23,24 @@ pub(super) fn key(bytes: &[u8]) -> Result<Key, Status> {
     Key::from_bytes(bytes).map_err(|error| Status::own(Code::InvalidArgument, error))
 }
 
-/// The keys that `key` and `range_end` name. The bounds of a range may be any bytes.
+/// Converts a request's `key` and `range_end` to a span. An empty `end` means the single key
+/// `start`. The bounds of a range need not be valid keys.
 pub(super) fn span(start: &[u8], end: &[u8]) -> Result<Span, Status> {
     if end.is_empty() {
         return key(start).map(Span::Key);
     }
-    // No key is long enough to tell the rest apart.
+    // Truncate each bound to one byte more than the longest key. The remaining bytes can't change
+    // how the bound compares with any key.
     let cut = |bound: &[u8]| bound[..bound.len().min(BINARY_KEY_BYTES_MAX + 1)].to_vec();
     Ok(Span::Bytes { start: cut(start), end: (end != ZERO).then(|| cut(end)) })
 }
 
-/// A range without keys.
+/// An empty range, for reads that only check a revision or wait for the node to catch up.
 pub(super) fn nothing() -> Span {
     Span::Range { start: String::new(), end: Some(String::new()) }
 }
 
-/// Ids are signed in etcd, and 0 means no lease.
+/// Converts an etcd lease id, which is signed. The id 0 means no lease, and gives `None`.
 pub(super) fn lease(id: i64) -> Option<LeaseId> {
     LeaseId(id.cast_unsigned()).or_none()
 }
@@ -50,7 +53,7 @@ pub(super) fn key_bytes(key: &Key) -> Bytes {
     Bytes::copy_from_slice(key.as_bytes())
 }
 
-/// The value in the two fields of an answer.
+/// Takes a value from whichever of its two fields the daemon has set: text or base64.
 fn value(text: Option<TextBytes>, base64: Option<Base64Bytes>) -> Bytes {
     join(text, base64).ok().flatten().map(Bytes::from).unwrap_or_default()
 }

@@ -23,7 +23,7 @@ use crate::proto::{
 };
 use crate::status::Status;
 
-/// How often a read of the latest state begins again if a compaction overtakes its pages.
+/// How often a read of the latest state restarts if its revision is compacted between two pages.
 const RESTARTS_MAX: usize = 3;
 
 pub(crate) async fn range(
@@ -38,7 +38,8 @@ pub(crate) async fn range(
         if page.cut
             && let Some(expected) = reader.must_queue(&scan_of(&request)?, &page)
         {
-            // A read that waits holds no page, and no revision that may be compacted meanwhile.
+            // Drop the page, and start again after waiting for memory. A queued read must hold no
+            // memory, and its revision might be compacted during the wait.
             drop(page);
             Box::pin(context.until_deadline(reader.queue(expected))).await?;
             continue;
@@ -59,8 +60,8 @@ fn scan_of(request: &RangeRequest) -> Result<Scan, Status> {
     Ok(scan)
 }
 
-/// With the revision of the state that has answered. The rare ways are boxed, because each call's
-/// future is copied several times.
+/// Reads the first page of a range, and returns it with the revision of the store that answered.
+/// The futures of the rare paths are boxed, because each call's future is copied several times.
 async fn first_page(context: &CallContext, request: &RangeRequest) -> Result<(Page, u64), Status> {
     let scan = scan_of(request)?;
     if request.serializable {
@@ -69,7 +70,8 @@ async fn first_page(context: &CallContext, request: &RangeRequest) -> Result<(Pa
     if scan.span.key().is_some()
         && scan.revision.is_none()
         && let Some(outcome) = batching::join(context, scan).await
-        // The rest of a cut page could be compacted meanwhile. Alone, one key always fits.
+        // If the batch's size limit has cut the page, read the key again in its own request, where
+        // one key always fits. Fetching the rest of the page instead could fail after a compaction.
         && !outcome.as_ref().is_ok_and(|(page, _)| page.cut)
     {
         return Ok(outcome?);
@@ -78,7 +80,8 @@ async fn first_page(context: &CallContext, request: &RangeRequest) -> Result<(Pa
     Ok(alone.await?)
 }
 
-/// Reads without a majority. As in etcd, it sees the writes that this member has answered.
+/// Reads from this node's own state, without a majority. If the node is behind the writes that this
+/// gateway has answered, the read waits up to `LAG_MAX` for them, since etcd's reads see them.
 pub(super) async fn read_locally(
     context: &CallContext,
     mut scan: Scan,
@@ -97,7 +100,7 @@ pub(super) async fn read_locally(
     context.with_timeout(LAG_MAX).request_at(Request::Scan(scan)).await.or(stale)
 }
 
-/// Whether this node has lost the state at a revision.
+/// Whether this node has compacted `revision`, so that it can't be read any more.
 pub(super) async fn is_compacted(context: &CallContext, revision: u64) -> Result<bool, Status> {
     let mut probe = Scan::new(keys::nothing());
     probe.revision = Some(revision);
@@ -105,15 +108,16 @@ pub(super) async fn is_compacted(context: &CallContext, revision: u64) -> Result
     match context.request::<Page>(Request::Scan(probe)).await {
         Ok(_) => Ok(false),
         Err(error) if error.code() == Some(ErrorCode::Compacted) => Ok(true),
-        // Clients resume a stream only after such an error.
+        // Report any other failure as a timeout, because clients resume a watch stream only after
+        // an error with the code Unavailable.
         Err(_) => Err(Status::TIMED_OUT),
     }
 }
 
-/// Waits until the node has applied all that is committed. That takes a majority.
+/// Waits until the node has applied all committed writes, which needs a majority.
 pub(crate) async fn catch_up(context: &CallContext) -> Result<(), Status> {
     match context.as_gateway().request::<Page>(Request::Scan(Scan::new(keys::nothing()))).await {
-        // A user who may read nothing has no way to ask.
+        // Ignore a denial: a Unix user who may read no key has no request with which to wait.
         Err(error) if error.code() != Some(ErrorCode::Denied) => Err(error.into()),
         Ok(_) | Err(_) => Ok(()),
     }
@@ -129,7 +133,8 @@ pub(crate) async fn put(context: CallContext, request: PutRequest) -> Result<Put
     Box::pin(put_alone(context, request)).await
 }
 
-/// The put for a batch, if it can be in one.
+/// Converts a put for batching. Returns `None` if it has options or a long value, and so can't be
+/// batched.
 fn plain_put(request: &PutRequest) -> Result<Option<PlainPut>, Status> {
     let has_options = request.prev_kv || request.ignore_value || request.ignore_lease;
     if has_options || request.value.len() > batching::VALUE_BYTES_MAX {
@@ -142,7 +147,8 @@ fn plain_put(request: &PutRequest) -> Result<Option<PlainPut>, Status> {
 }
 
 async fn put_alone(context: CallContext, request: PutRequest) -> Result<PutResponse, Status> {
-    // The operation `put` would also write to keys that are not in raft mode.
+    // Use a transaction, because the daemon's `put` would also write keys that are not in raft
+    // mode.
     let transaction = Transaction::of([put_step(&request)?]);
     let mut done: Transacted = match context.request(Request::Transact(transaction)).await {
         Ok(done) => done,
@@ -158,7 +164,8 @@ async fn put_alone(context: CallContext, request: PutRequest) -> Result<PutRespo
     Ok(PutResponse { header: context.node.header(done.revision), prev_kv })
 }
 
-/// If both the key and the lease are missing, etcd names the lease; in a transaction, the key.
+/// Adjusts the error of a failed put to match etcd. If both the key and the lease are missing, etcd
+/// reports the lease for a single put, but the key for a put in a transaction.
 async fn refusal_of_put(context: &CallContext, request: &PutRequest, status: Status) -> Status {
     if status != Status::KEY_NOT_FOUND || request.lease == 0 {
         return status;
@@ -200,7 +207,8 @@ pub(super) fn deletion(request: &DeleteRangeRequest) -> Result<DeleteRange, Stat
     Ok(delete)
 }
 
-/// All pairs that a write has replaced, from their first page on.
+/// Returns all key-value pairs that a write has replaced or deleted. `page` is their first page,
+/// from the write's answer; any further pages are fetched.
 pub(super) async fn previous(
     reader: &mut PagedRangeReader<'_>,
     page: Option<Page>,
@@ -211,8 +219,9 @@ pub(super) async fn previous(
     Ok(reader.complete(page, || keys::span(key, range_end).map(Scan::new)).await?.kvs)
 }
 
-/// The error for a write that was done, but whose answer can't be read. No other one leaves open
-/// that it took effect.
+/// The error for a write that was applied, but whose result can't be read completely. It is a
+/// timeout, because that is the only error after which clients assume that the write may have taken
+/// effect.
 pub(super) fn after_write(status: Status) -> Status {
     tracing::warn!("a write was done, but the rest of its answer can't be read: {status}");
     Status::TIMED_OUT
@@ -223,7 +232,8 @@ pub(crate) async fn compact(
     request: CompactionRequest,
 ) -> Result<CompactionResponse, Status> {
     let revision = u64::try_from(request.revision).map_err(|_| Status::COMPACTED)?;
-    // The daemon accepts a compaction that removes nothing, so check the revision before it.
+    // etcd refuses to compact a revision twice, but the daemon accepts a compaction that removes
+    // nothing. To detect that case, first read at the preceding revision.
     let mut probe = Scan::new(keys::nothing());
     probe.revision = Some(revision.saturating_sub(1).max(1));
     let (_, latest) = context.request_at::<Page>(Request::Scan(probe)).await?;
@@ -231,7 +241,8 @@ pub(crate) async fn compact(
         return Err(Status::FUTURE_REVISION);
     }
     context.request::<Compacted>(Request::Compact(Compact::To(revision.max(1)))).await?;
-    // A follower answers before it has applied the compaction. That is done even if this fails.
+    // A follower answers before it has applied the compaction, so wait for that. Ignore a failure
+    // to wait: the compaction is already committed.
     let _ = catch_up(&CallContext::new(&context.node, LAG_MAX)).await;
     Ok(CompactionResponse { header: context.node.latest_header() })
 }

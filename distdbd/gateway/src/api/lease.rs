@@ -22,13 +22,15 @@ use crate::status::{Code, Status};
 use crate::wire::requests::RequestReader;
 use crate::wire::response::ResponseSink;
 
-/// A shorter lease is raised to this many seconds, as by an etcd with its default timeouts.
+/// The shortest TTL, in seconds. A shorter one is raised to this, as etcd does with its default
+/// timeouts.
 const TTL_MIN: i64 = 2;
 
-/// The daemon's limit: one year.
+/// The longest TTL that the daemon accepts, in seconds: one year.
 const TTL_MAX: i64 = 366 * 24 * 3_600;
 
-/// The renewals of one stream that are under way at a time. They share messages or syncs.
+/// The most concurrent renewals of one keep-alive stream. Concurrent renewals share peer messages
+/// or disk syncs.
 const RENEWALS_MAX: usize = 256;
 
 pub(crate) async fn grant(
@@ -39,7 +41,8 @@ pub(crate) async fn grant(
         return Err(Status::TTL_TOO_LARGE);
     }
     let ttl = request.ttl.max(TTL_MIN);
-    // The daemon would choose small numbers, which clients with ids of their own may want.
+    // If the client names no id, choose a large random one. The daemon would choose small ids,
+    // which clients that pick their own may want.
     let drawn = || LeaseId(distdb_client::raw::random() >> 2 | 1 << 62);
     let lease = Some(keys::lease(request.id).unwrap_or_else(drawn));
     let grant = LeaseGrant { lease, ..LeaseGrant::new(ttl.cast_unsigned() * 1_000) };
@@ -64,7 +67,8 @@ pub(crate) async fn revoke(
     Ok(LeaseRevokeResponse { header: context.node.header(revision) })
 }
 
-/// Answers the renewals of a stream in their order.
+/// Renews the leases that a keep-alive stream names, concurrently, and answers in the order of the
+/// requests.
 pub(crate) async fn keep_alive(
     context: CallContext,
     mut requests: RequestReader,
@@ -99,7 +103,8 @@ async fn renew(
     context: CallContext,
     LeaseKeepAliveRequest { id }: LeaseKeepAliveRequest,
 ) -> Result<LeaseKeepAliveResponse, Status> {
-    // Taken before, so that it never has a revision at which the lease was gone.
+    // Take the header before the renewal, so that a successful response never has a revision at
+    // which the lease was already gone.
     let header = context.node.latest_header();
     let renewed: Option<Lease> = match keys::lease(id).map(NamedLease::new) {
         Some(lease) => {
@@ -109,14 +114,15 @@ async fn renew(
             Box::pin(auth::require(&context, MethodAuthRequirement::Login)).await.map(|()| None)?
         }
     };
-    Ok(LeaseKeepAliveResponse { header, id, ttl: renewed.as_ref().map_or(0, granted) })
+    Ok(LeaseKeepAliveResponse { header, id, ttl: renewed.as_ref().map_or(0, granted_seconds) })
 }
 
 pub(crate) async fn time_to_live(
     context: CallContext,
     request: LeaseTimeToLiveRequest,
 ) -> Result<LeaseTimeToLiveResponse, Status> {
-    // Any user may see the time.
+    // Any user may see a lease's TTL, so the client's permissions apply only if it requests the
+    // keys.
     let context = if request.keys { context } else { context.as_gateway() };
     let gone = LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..Default::default() };
     let mut response = gone.clone();
@@ -128,9 +134,10 @@ pub(crate) async fn time_to_live(
             response = gone;
             break;
         };
-        // Some time has passed since any renewal, and etcd rounds down.
+        // Subtract a millisecond so that a lease that was just renewed shows less than its full
+        // TTL, as in etcd, which rounds down.
         response.ttl = (lease.remaining_ms.saturating_sub(1) / 1_000).cast_signed();
-        response.granted_ttl = granted(&lease);
+        response.granted_ttl = granted_seconds(&lease);
         let attached = lease.keys.iter().flatten().filter(|_| request.keys);
         response.keys.extend(attached.map(keys::key_bytes));
         let start = lease.next.filter(|_| request.keys);
@@ -139,7 +146,7 @@ pub(crate) async fn time_to_live(
     Ok(LeaseTimeToLiveResponse { header: context.node.latest_header(), ..response })
 }
 
-/// Lists the leases; as in etcd, those that end first come first.
+/// Lists all leases. As in etcd, they are sorted by their remaining time, shortest first.
 pub(crate) async fn leases(
     context: CallContext,
     _: LeaseLeasesRequest,
@@ -148,7 +155,7 @@ pub(crate) async fn leases(
     let mut next = Some(LeaseList::new());
     while let Some(list) = next {
         let page: Leases = context.request(Request::LeaseList(list)).await?;
-        all.extend(page.leases.iter().map(|it| (it.remaining_ms, it.lease)));
+        all.extend(page.leases.iter().map(|lease| (lease.remaining_ms, lease.lease)));
         next = page.next.map(|start| LeaseList { start: Some(start), ..LeaseList::new() });
     }
     all.sort_unstable();
@@ -156,17 +163,19 @@ pub(crate) async fn leases(
     Ok(LeaseLeasesResponse { header: context.node.latest_header(), leases: leases.collect() })
 }
 
-/// As in etcd, a renewal writes nothing to the disks, once the cluster's version allows that.
+/// Returns the variant of a lease request that avoids the Raft log, if the cluster version supports
+/// it. A renewal then writes nothing to disk, as in etcd.
 fn unlogged(context: &CallContext, request: Request) -> Request {
-    request.to_unlogged().filter(|it| context.node.supports(it)).unwrap_or(request)
+    request.to_unlogged().filter(|variant| context.node.supports(variant)).unwrap_or(request)
 }
 
-/// In seconds. A lease from `distdbctl` may be shorter than one, but 0 would mean that it is gone.
-fn granted(lease: &Lease) -> i64 {
+/// The lease's granted TTL in seconds, at least 1. A lease from `distdbctl` may be shorter than a
+/// second, but to etcd's clients 0 means that the lease is gone.
+fn granted_seconds(lease: &Lease) -> i64 {
     (lease.ttl_ms / 1_000).max(1).cast_signed()
 }
 
-/// `None` if the lease is gone.
+/// Turns the error for an expired or revoked lease into `None`.
 fn if_alive<T>(outcome: Result<T, Error>) -> Result<Option<T>, Status> {
     match outcome.map_err(Status::from) {
         Err(status) if [Status::LEASE_NOT_FOUND, Status::KEY_NOT_FOUND].contains(&status) => {

@@ -1,5 +1,5 @@
-//! The queue behind locks and elections. It uses the same keys as etcd's Go client, so the two
-//! exclude each other.
+//! The queue behind etcd's locks and elections. It uses the same keys as the locks that etcd's Go
+//! client implements itself, so the two kinds of lock exclude each other.
 //!
 //! A claim is the key `NAME/LEASE`, with the lease in hexadecimal, and expires with that lease. The
 //! claim that was created first holds the lock. Every other claim waits until its predecessor is
@@ -16,22 +16,23 @@ use crate::proto::{PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseH
 use crate::proto::{SortOrder, SortTarget, TxnRequest, TxnResponse};
 use crate::status::{Code, Status};
 
-/// The seconds of the lease that a claim gets if it names none, as in etcd.
+/// The TTL, in seconds, of the lease that is granted for a request without one, as in etcd.
 const TTL_DEFAULT: i64 = 60;
 
-/// A key in a queue.
+/// One client's entry in the queue of a lock or an election: a key that is attached to its lease.
 #[derive(Debug, Clone)]
 pub(super) struct LockClaim {
     pub(super) key: Bytes,
     /// The revision that created the key.
     pub(super) revision: i64,
     pub(super) lease: i64,
-    /// Whether this call has created it. If not, it may hold the lock already.
+    /// Whether this call created the key. An older claim may already hold the lock.
     pub(super) is_new: bool,
 }
 
 impl LockClaim {
-    /// Joins the queue, unless the lease is in it. Returns the header of that step, too.
+    /// Adds a claim to the queue `name`, or reuses the claim that `lease` already has there. Also
+    /// returns the response header of that transaction.
     pub(super) async fn make(
         context: &CallContext,
         name: &[u8],
@@ -53,7 +54,7 @@ impl LockClaim {
         let get = RangeRequest { key: claim.key.clone(), ..RangeRequest::default() };
         let get = RequestOp { request_range: Some(get.into()), ..RequestOp::default() };
         let done = claim.guarded(context, claim.put(value.clone()), Some(get)).await?;
-        let found = done.responses.first().and_then(|it| it.response_range.as_ref()?.kvs.first());
+        let found = done.responses.first().and_then(|op| op.response_range.as_ref()?.kvs.first());
         claim.revision = found.map_or(revision_of(&done.header), |pair| pair.create_revision);
         claim.is_new = found.is_none();
         if found.is_some_and(|pair| pair.value != value) {
@@ -62,8 +63,9 @@ impl LockClaim {
         Ok((claim, done.header))
     }
 
-    /// Waits until no claim is before this one. Returns the header of the read that has shown that,
-    /// or `None` if the claim itself is gone by then. Dropping the future withdraws the claim.
+    /// Waits until this claim is the first in the queue `name`. Returns the header of the read that
+    /// showed this, or `None` if the claim itself is gone by then. Dropping the future withdraws
+    /// the claim.
     pub(super) async fn wait(
         &self,
         context: &CallContext,
@@ -92,7 +94,7 @@ impl LockClaim {
         }
     }
 
-    /// Replaces its value, if it still exists.
+    /// Replaces the value of the claim's key, if the claim still exists.
     pub(super) async fn publish(
         &self,
         context: &CallContext,
@@ -101,7 +103,7 @@ impl LockClaim {
         self.guarded(context, self.put(value), None).await
     }
 
-    /// Deletes it, if it still exists.
+    /// Deletes the claim's key, if the claim still exists.
     pub(super) async fn withdraw(&self, context: &CallContext) -> Result<TxnResponse, Status> {
         let delete = DeleteRangeRequest { key: self.key.clone(), ..DeleteRangeRequest::default() };
         let delete =
@@ -115,7 +117,8 @@ impl LockClaim {
         RequestOp { request_put: Some(put.into()), ..RequestOp::default() }
     }
 
-    /// Does `then` if the key has the claim's revision.
+    /// Runs `then` if the key's create revision is the claim's revision, and `otherwise` if it is
+    /// not.
     async fn guarded(
         &self,
         context: &CallContext,
@@ -134,22 +137,24 @@ impl LockClaim {
     }
 }
 
-/// Withdraws a claim that nobody waits for any more.
+/// Withdraws a claim when dropped, so that a cancelled call leaves no entry in the queue.
 struct LockClaimGuard(Option<(CallContext, LockClaim)>);
 
 impl Drop for LockClaimGuard {
     fn drop(&mut self) {
-        // When the port closes, the client asks another member for the same claim.
-        let Some((context, claim)) = self.0.take().filter(|it| !it.0.node.stopping.is_cancelled())
+        // Keep the claim if the gateway's port is closing: the client will request the same claim
+        // from another member.
+        let Some((context, claim)) =
+            self.0.take().filter(|(context, _)| !context.node.stopping.is_cancelled())
         else {
             return;
         };
-        // If this fails, the claim ends with its lease.
+        // If the withdrawal fails, the claim still expires with its lease.
         tokio::spawn(async move { claim.withdraw(&context).await });
     }
 }
 
-/// The request for the first claim of a queue.
+/// Builds the request that reads the oldest claim in the queue `name`.
 pub(super) fn first_of(name: &[u8]) -> RangeRequest {
     RangeRequest {
         key: [name, b"/"].concat().into(),
@@ -161,7 +166,8 @@ pub(super) fn first_of(name: &[u8]) -> RangeRequest {
     }
 }
 
-/// Waits for the first change after a read, and returns its revision; 0 if it was compacted.
+/// Waits for the first change in `span` after the read that has the header `read`. Returns the
+/// revision of that change, or 0 if the history since the read was compacted.
 pub(super) async fn next_change(
     context: &CallContext,
     span: Span,
@@ -187,7 +193,8 @@ fn revision_of(header: &Option<ResponseHeader>) -> i64 {
     header.as_ref().map_or(0, |header| header.revision)
 }
 
-/// etcd's services for locks and elections pass on the texts of errors, but not their codes.
+/// Replaces an error's code with Unknown, because etcd's lock and election services pass on only
+/// the text of an error. Transient errors and the gateway's own errors keep their codes.
 pub(super) fn without_code(status: Status) -> Status {
     let is_transient = matches!(status.code, Code::Unavailable | Code::ResourceExhausted);
     if is_transient || !status.message.starts_with("etcdserver: ") {

@@ -1,6 +1,7 @@
-//! Joins the pages of a scan into one answer, within the memory budget.
+//! Joins the pages of a scan into one etcd response, within the memory budget.
 //!
-//! A list that seems to exceed the limit of a call is measured first, without keeping its data.
+//! If the result is estimated to exceed `ANSWER_BYTES_MAX`, its exact size is measured first, in a
+//! pass that keeps no data.
 
 #[cfg(test)]
 mod tests;
@@ -15,10 +16,11 @@ use crate::proto::{KeyValue, Message, RangeResponse};
 use crate::status::{Code, Status};
 use crate::wire::read_budget::{ReadMemoryBudget, ReadMemoryReservation};
 
-/// The most pairs that one call reads, in bytes. They are in memory until they are sent.
+/// The most bytes of key-value pairs that one call may read. They stay in memory until they are
+/// sent.
 pub(super) const ANSWER_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// Where pages come from: the daemon, or a test.
+/// A source of the pages of a scan: the daemon, or a fake in tests.
 pub(super) trait RangePageSource: Sync {
     fn budget(&self) -> &ReadMemoryBudget;
 
@@ -30,18 +32,19 @@ impl RangePageSource for CallContext {
         &self.node.budget
     }
 
-    /// The client's permissions were checked with the first page, which has fixed the revision.
+    /// Reads a further page as the gateway. The client's permissions were checked with the first
+    /// page, which also fixed the revision.
     async fn page(&self, scan: Scan) -> Result<Page, Status> {
         Ok(self.as_gateway().request(Request::Scan(scan)).await?)
     }
 }
 
-/// Reads the pages of one call.
+/// Reads the remaining pages of one call's scans, and holds the call's memory reservation.
 #[derive(Debug)]
 pub(super) struct PagedRangeReader<'a, S = CallContext> {
     source: &'a S,
     reservation: ReadMemoryReservation<'a>,
-    /// The call's earlier results that had several pages.
+    /// The total size of this call's earlier results that needed several pages.
     held: RangeResponseSize,
 }
 
@@ -50,18 +53,20 @@ impl<'a, S: RangePageSource> PagedRangeReader<'a, S> {
         Self { source, reservation: source.budget().open(), held: RangeResponseSize::default() }
     }
 
-    /// Reserves memory for the scan of this first page. If that is not free, returns its amount.
+    /// Tries to reserve the memory that `scan` will need, estimated from its first page. Returns
+    /// `None` on success, or else the number of bytes to wait for with [`Self::queue`].
     pub(super) fn must_queue(&mut self, scan: &Scan, page: &Page) -> Option<usize> {
         let expected = sample(page).scaled_to(wanted(scan, page)).memory();
         (!self.reservation.try_reserve(expected)).then_some(expected)
     }
 
-    /// Waits for that amount.
+    /// Waits until `expected` bytes of the memory budget are reserved for this call.
     pub(super) async fn queue(&mut self, expected: usize) {
         self.reservation.admit(0, expected).await;
     }
 
-    /// All that a scan finds, from its first page on. `scan` is called only if that was cut.
+    /// Returns the complete result of a scan, given its first page. `scan` is called only if that
+    /// page was cut short, so that more pages must be fetched.
     pub(super) async fn complete(
         &mut self,
         page: Page,
@@ -69,20 +74,22 @@ impl<'a, S: RangePageSource> PagedRangeReader<'a, S> {
     ) -> Result<RangeResponse, Status> {
         let count = page.count.unwrap_or(0).cast_signed();
         let (kvs, more) = if page.cut {
-            Box::pin(self.read_on(scan()?, page)).await?
+            Box::pin(self.read_remaining_pages(scan()?, page)).await?
         } else {
             (pairs(page.items), page.more)
         };
         Ok(RangeResponse { header: None, kvs, more, count })
     }
 
-    /// The pairs, and whether the limit has left some out.
-    async fn read_on(
+    /// Fetches the pages after `page`. Returns the pairs of all pages, and whether the scan's limit
+    /// has left some out.
+    async fn read_remaining_pages(
         &mut self,
         mut scan: Scan,
         mut page: Page,
     ) -> Result<(Vec<KeyValue>, bool), Status> {
-        // Earlier steps of a transaction may have filled its answer.
+        // The first page can be empty, if earlier steps of a transaction have filled the daemon's
+        // answer.
         if let Some(rest) = scan.rest(&page).filter(|_| page.items.is_empty()) {
             page = self.source.page(rest.clone()).await?;
             scan = rest;
@@ -112,7 +119,8 @@ impl<'a, S: RangePageSource> PagedRangeReader<'a, S> {
         }
     }
 
-    /// Checks that the rest of a scan fits, without keeping it. An estimate must refuse nothing.
+    /// Checks that the rest of a scan, added to the `bytes` read so far, fits in one response,
+    /// without keeping the data. This avoids refusing a read because of a wrong estimate.
     async fn measure(&self, mut scan: Scan, mut bytes: usize) -> Result<(), Status> {
         while bytes <= ANSWER_BYTES_MAX {
             let page = self.source.page(scan.clone()).await?;
@@ -124,7 +132,7 @@ impl<'a, S: RangePageSource> PagedRangeReader<'a, S> {
     }
 }
 
-/// The most pairs that a scan finds; filters may leave fewer.
+/// The most pairs that a scan can return. Its filters may leave fewer.
 fn wanted(scan: &Scan, first: &Page) -> usize {
     count_of(first).min(limit_of(scan))
 }
@@ -137,7 +145,7 @@ fn limit_of(scan: &Scan) -> usize {
     scan.limit.try_into().ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
 }
 
-/// The size of a few items from all over a page.
+/// Measures up to 32 items that are spread evenly over a page, to estimate the size of the rest.
 fn sample(page: &Page) -> RangeResponseSize {
     RangeResponseSize::of(&pairs(page.items.iter().step_by(page.items.len() / 32 + 1).cloned()))
 }
@@ -151,7 +159,7 @@ fn too_long() -> Status {
     Status::own(Code::ResourceExhausted, message)
 }
 
-/// A number of pairs, and their length in protobuf.
+/// A number of key-value pairs, and their total length in protobuf.
 #[derive(Debug, Clone, Copy, Default)]
 struct RangeResponseSize {
     pairs: usize,
@@ -167,7 +175,7 @@ impl RangeResponseSize {
         Self { pairs: self.pairs + other.pairs, bytes: self.bytes.saturating_add(other.bytes) }
     }
 
-    /// The size of so many pairs that are like these.
+    /// Estimates the size of `pairs` pairs that have the same average length as these.
     fn scaled_to(self, pairs: usize) -> Self {
         Self { pairs, bytes: self.bytes.div_ceil(self.pairs.max(1)).saturating_mul(pairs) }
     }

@@ -1,4 +1,5 @@
-//! Warns if the access rules give the gateway's Unix user nothing, or if nothing limits it.
+//! Warns if the access rules give the gateway's Unix user no permission at all, or if nothing
+//! restricts what the gateway's clients can do.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -13,18 +14,20 @@ use common::ops::request::Request;
 use crate::node::{CallContext, NodeHandle, TIMEOUT};
 use crate::status::advice_on_denial;
 
-/// How often the permissions are checked without a probe.
+/// How often the gateway checks its Unix user's permissions in the background, apart from health
+/// probes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Fails, with the cause and the fix, while the user may neither read nor write any key.
+/// Fails if the gateway's Unix user may neither read nor write any key. The error gives the cause
+/// and the fix.
 pub(crate) async fn check_any(context: &CallContext) -> Result<(), String> {
-    // Only such a user may not ask about a token.
+    // The daemon denies a query about a token only to a Unix user who may use no key.
     let outcome = query_locally(context, AuthQuestion::Token(String::new())).await;
     let advice = outcome.err().and_then(|error| advice_on_denial(&error));
-    advice.map_or(Ok(()), |it| Err(format!("the gateway's user may use no key: {it}")))
+    advice.map_or(Ok(()), |advice| Err(format!("the gateway's user may use no key: {advice}")))
 }
 
-/// Logs when [`check_any`] begins to fail, and when that ends.
+/// Runs [`check_any`] periodically, and logs when it begins to fail and when it passes again.
 pub(crate) async fn monitor(node: &Arc<NodeHandle>) -> Infallible {
     let context = CallContext::new(node, TIMEOUT);
     let mut was_denied = false;
@@ -40,9 +43,10 @@ pub(crate) async fn monitor(node: &Arc<NodeHandle>) -> Infallible {
     }
 }
 
-/// For a port on loopback that needs no certificate.
+/// Warns if every local user can act as an administrator through the gateway. Call this if the port
+/// is on loopback and needs no client certificate.
 pub(crate) async fn warn_if_unrestricted(node: &Arc<NodeHandle>) {
-    // Only an administrator may list the roles.
+    // Only an administrator may list the roles, so a denial shows that the Unix user is restricted.
     let is_restricted =
         match query_locally(&CallContext::new(node, TIMEOUT), AuthQuestion::Roles).await {
             Ok(facts) => facts.enabled,

@@ -1,4 +1,5 @@
-//! Converts an etcd range to a scan, and the pairs that this finds to an answer.
+//! Converts an etcd range request to a scan of the daemon, and the scan's result to etcd's
+//! response.
 
 use common::ops::scan::{Scan, Sort};
 
@@ -6,7 +7,7 @@ use crate::api::keys;
 use crate::proto::{RangeRequest, RangeResponse, SortOrder, SortTarget};
 use crate::status::Status;
 
-/// The scan for a request that was checked.
+/// Converts a range request, which must already be validated, to a scan.
 pub(super) fn scan_of(request: &RangeRequest) -> Result<Scan, Status> {
     let positive = |number: i64| u64::try_from(number).unwrap_or(0);
     let mut scan = Scan::new(keys::span(&request.key, &request.range_end)?);
@@ -36,8 +37,8 @@ pub(super) fn scan_of(request: &RangeRequest) -> Result<Scan, Status> {
     Ok(scan)
 }
 
-/// With a sort target but no order and no filter, etcd reads the first keys, one more than the
-/// limit, and sorts only these.
+/// Whether the gateway must sort the result after the scan, to match a quirk of etcd. Given a sort
+/// target but no order and no filter, etcd reads the first `limit + 1` keys, and sorts only those.
 fn sorts_afterwards(request: &RangeRequest) -> bool {
     let by_creation = [request.min_create_revision, request.max_create_revision];
     request.limit > 0
@@ -46,7 +47,7 @@ fn sorts_afterwards(request: &RangeRequest) -> bool {
         && [by_creation, [request.min_mod_revision, request.max_mod_revision]] == [[0; 2]; 2]
 }
 
-/// The answer, without a header, from all that [`scan_of`] has found.
+/// Builds the response, without a header, from the complete result of the scan from [`scan_of`].
 pub(super) fn response_of(request: &RangeRequest, mut found: RangeResponse) -> RangeResponse {
     if sorts_afterwards(request) {
         found.kvs.sort_by(|one, other| match request.sort_target {

@@ -1,7 +1,7 @@
-//! etcd's Snapshot call. It streams a distdb backup, which ends as etcd's clients expect.
+//! etcd's Snapshot call. It streams a distdb backup instead of a bbolt file, and ends it with the
+//! padding and SHA-256 hash that etcd's clients expect.
 //!
-//! There is no bbolt file. The size is unknown in advance, because the backup is compressed while
-//! it is sent.
+//! The size is unknown in advance, because the backup is compressed while it is sent.
 
 use std::time::Duration;
 
@@ -29,13 +29,14 @@ use crate::status::{Code, Status};
 use crate::wire::requests::RequestReader;
 use crate::wire::response::ResponseSink;
 
-/// The daemon makes four backups at a time, and a continuous backup must not wait for ours.
+/// Limits the gateway to two snapshots at a time. The daemon makes only four backups at a time, and
+/// a continuous backup must not have to wait for the gateway's.
 static RUNNING: Semaphore = Semaphore::const_new(2);
 
-/// How long the daemon may take to make a piece, and the client to read it.
+/// How long the daemon may take to produce one piece of the backup, and the client to read it.
 const PIECE_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// How long to wait for a majority. An election takes less.
+/// How long a snapshot waits for a majority. This is longer than an election takes.
 const MAJORITY_TIME_MAX: Duration = Duration::from_secs(2);
 
 const UNHASHED_PIECES_MAX: usize = 8;
@@ -53,7 +54,8 @@ pub(crate) async fn snapshot(
     let (mut piece, is_current) = source.begin().await?;
     let header = context.node.header(piece.revision);
     let version = EtcdVersion::of(context.node.cluster_version()).storage.unwrap_or_default();
-    // The length is not known in advance. Clients stop at 0, so this is a lower bound.
+    // `remaining_bytes` is only a lower bound, because the total is unknown. It must be above 0
+    // until the last message, since clients stop reading at 0.
     let response = |blob: &[u8], remaining_bytes: usize| SnapshotResponse {
         header: header.clone(),
         remaining_bytes: remaining_bytes as u64,
@@ -77,7 +79,7 @@ pub(crate) async fn snapshot(
     let mut hash = hasher.finish().await?;
     hash.update(padding);
     if is_current {
-        // This only resets the age of the last backup.
+        // Ignore a failure: this request only resets the reported age of the last backup.
         let context = CallContext::new(&context.node, MAJORITY_TIME_MAX);
         let _ = context.request::<BackedUp>(Request::BackupDone).await;
     }
@@ -85,7 +87,8 @@ pub(crate) async fn snapshot(
     Ok(())
 }
 
-/// Computes SHA-256 on another thread: it takes longer than all other work on a piece.
+/// Computes a snapshot's SHA-256 on another thread, because hashing takes longer than all other
+/// work on a piece.
 struct BackgroundHasher {
     pieces: mpsc::Sender<Base64Bytes>,
     thread: JoinHandle<digest::Context>,
@@ -114,7 +117,8 @@ impl BackgroundHasher {
     }
 }
 
-/// A backup belongs to one connection. Nothing is retried, because that could skip a piece.
+/// Reads a backup from the daemon over a dedicated connection, because the daemon ties a backup to
+/// one connection. Requests are never retried, since a retry could skip a piece.
 struct BackupChunkReader<'a> {
     config: &'a Config,
     lines: NodeLineReader,
@@ -122,8 +126,8 @@ struct BackupChunkReader<'a> {
 }
 
 impl BackupChunkReader<'_> {
-    /// The first piece, and whether the backup has all that is committed. As in etcd, the last
-    /// member of a cluster still gives what it has.
+    /// Starts the backup. Returns its first piece, and whether the backup has all committed writes.
+    /// Without a majority, the node backs up its own state, as an etcd member does.
     async fn begin(&mut self) -> Result<(BackupPiece, bool), Status> {
         let backup = |read| Call::new(Request::Backup(Backup { read, ..Backup::new() }));
         match self.fetch(Call { timeout: Some(MAJORITY_TIME_MAX), ..backup(None) }).await {
@@ -137,7 +141,7 @@ impl BackupChunkReader<'_> {
     }
 
     async fn fetch(&mut self, call: Call) -> Result<BackupPiece, Status> {
-        // If this fails, there may still be a line that says why.
+        // Ignore a write error: the daemon may have sent an error line that explains it.
         let _ = self.writer.write_all(&self.config.encode(&call)).await;
         let hangs = |_| Status::own(Code::DeadlineExceeded, "the daemon is not responding");
         let line = timeout(PIECE_TIME_MAX, self.lines.next()).await.map_err(hangs)?;

@@ -1,6 +1,6 @@
-//! Transactions. Each is one `transact`, so it is atomic.
+//! etcd's Txn call. Each transaction becomes one `transact` request to the daemon, so it is atomic.
 //!
-//! Even one that only reads needs a majority, because the daemon has only linearizable
+//! Even a read-only transaction needs a majority, because the daemon has only linearizable
 //! transactions.
 
 use common::ops::compare::{Relation, Target};
@@ -19,11 +19,12 @@ use crate::proto::{Compare, CompareResult, CompareTarget, DeleteRangeResponse, P
 use crate::proto::{RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse};
 use crate::status::{Code, Status};
 
-/// With its nested ones, a transaction has at most so many times `--max-txn-ops`, or 512.
+/// A transaction, including its nested ones, may have this many times `--max-txn-ops` operations in
+/// all. Up to `STEPS_MAX` are always allowed.
 const FULL_BRANCHES_MAX: usize = 4;
 
-/// The cluster version from which the daemon takes more than [`STEPS_MAX`] steps.
-const LONG_VERSION: u32 = 4;
+/// The first cluster version in which a transaction may have more than [`STEPS_MAX`] steps.
+const LONG_TXN_VERSION: u32 = 4;
 
 pub(crate) async fn txn(context: CallContext, request: TxnRequest) -> Result<TxnResponse, Status> {
     check_txn(&request, context.node.settings.txn_ops_max)?;
@@ -46,7 +47,8 @@ pub(crate) async fn txn(context: CallContext, request: TxnRequest) -> Result<Txn
     }
 }
 
-/// Checks the limits for all branches together, which etcd does not have.
+/// Checks distdb's limits on the operations and comparisons of all branches together. etcd has no
+/// such limits.
 fn check_total(transaction: &Transaction, node: &NodeHandle) -> Result<(), Status> {
     let count = transaction.steps().count().max(transaction.comparisons().count());
     if count <= STEPS_MAX {
@@ -55,14 +57,15 @@ fn check_total(transaction: &Transaction, node: &NodeHandle) -> Result<(), Statu
     if count > FULL_BRANCHES_MAX * node.settings.txn_ops_max {
         return Err(Status::TOO_MANY_OPS);
     }
-    // All else that `check` refuses was refused before.
+    // The request has passed validation, so `check` can fail only because of the transaction's
+    // size.
     let limit = if transaction.check().is_err() {
         format!(
             "{STEPS_MAX} comparisons and as many operations, or {PLAIN_STEPS_MAX} operations \
              without ranges, prev_kv and ignore_value"
         )
-    } else if node.cluster_version() < LONG_VERSION {
-        format!("{STEPS_MAX} until 'distdbctl upgrade finalize' enables version {LONG_VERSION}")
+    } else if node.cluster_version() < LONG_TXN_VERSION {
+        format!("{STEPS_MAX} until 'distdbctl upgrade finalize' enables version {LONG_TXN_VERSION}")
     } else {
         return Ok(());
     };
@@ -82,7 +85,8 @@ fn step_of(op: &RequestOp) -> Result<Step, Status> {
     match TxnOperation::of(op)? {
         TxnOperation::Range(request) => {
             let mut scan = range::scan_of(request)?;
-            // In a transaction, etcd finds a negative revision compacted. So is revision 0 here.
+            // In a transaction, etcd reports a negative revision as compacted. Revision 0 gets the
+            // same error from the daemon.
             scan.revision = scan.revision.or((request.revision < 0).then_some(0));
             Ok(Step::Scan(scan))
         }
@@ -114,7 +118,9 @@ fn comparison_of(compare: &Compare) -> Result<Comparison, Status> {
         }
         _ => return Err(unknown("target")),
     };
-    // The daemon's numbers have no sign. A negative one is below all; as unsigned, it equals none.
+    // The daemon compares unsigned numbers, so translate a negative operand: every value is
+    // greater, and none is less. For equality, the cast gives a number that no version or revision
+    // has.
     let (relation, number) = match (relation, number.unwrap_or(0)) {
         (Relation::Greater, ..0) => (Relation::AtLeast, 0),
         (Relation::Less, ..0) => (Relation::Less, 0),
@@ -132,10 +138,11 @@ fn has_written(result: &StepDone) -> bool {
     }
 }
 
-/// Turns the results of steps into etcd's, in their order.
+/// Converts the results of a transaction's steps to etcd's responses, in the order of the steps.
 struct TxnResponseConverter<'a> {
     reader: PagedRangeReader<'a>,
-    /// What the header of an operation has: the revision before the transaction, until it writes.
+    /// The revision for the header of the next operation's response: the revision before the
+    /// transaction, until an operation has written, and then `last`.
     revision: u64,
     last: u64,
 }
@@ -177,8 +184,9 @@ impl TxnResponseConverter<'_> {
                 let prev_kv = kv::previous(reader, previous, &request.key, b"").await?.pop();
                 answer.response_put = Some(PutResponse { header, prev_kv }.into());
             }
-            (TxnOperation::Delete(it), StepDone::DeleteRange { deleted, previous }) => {
-                let prev_kvs = kv::previous(reader, previous, &it.key, &it.range_end).await?;
+            (TxnOperation::Delete(delete), StepDone::DeleteRange { deleted, previous }) => {
+                let prev_kvs =
+                    kv::previous(reader, previous, &delete.key, &delete.range_end).await?;
                 let response =
                     DeleteRangeResponse { header, deleted: deleted.cast_signed(), prev_kvs };
                 answer.response_delete_range = Some(response.into());

@@ -1,7 +1,7 @@
-//! Rejects the requests that etcd rejects without looking at its keys.
+//! Rejects the requests that etcd rejects without looking at the stored keys.
 //!
-//! The daemon checks the rest afterwards, so a request with several errors may get another one than
-//! from etcd.
+//! The daemon checks everything else afterwards. So a request with several faults may get a
+//! different error than it would from etcd.
 
 use std::collections::BTreeSet;
 
@@ -12,10 +12,11 @@ use crate::proto::{DeleteRangeRequest, Message, PutRequest, RangeRequest, Reques
 use crate::proto::{SortOrder, SortTarget};
 use crate::status::{Code, Status};
 
-/// etcd's limit includes the envelope of a log entry, which has about so many bytes.
+/// The approximate size of the log entry that etcd wraps around a request. etcd counts it towards
+/// its size limit, so the gateway does, too.
 const ENVELOPE_BYTES: usize = 17;
 
-/// The operation in a [`RequestOp`].
+/// A reference to the one operation that a [`RequestOp`] holds.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum TxnOperation<'a> {
     Range(&'a RangeRequest),
@@ -33,7 +34,7 @@ impl<'a> TxnOperation<'a> {
             .ok_or(Status::KEY_NOT_FOUND)
     }
 
-    /// Checks its own fields. A transaction also needs [`check_txn`].
+    /// Validates the fields of a range, put or delete. A transaction needs [`check_txn`] instead.
     pub(super) fn check(self) -> Result<(), Status> {
         match self {
             Self::Range(RangeRequest { key, .. })
@@ -57,7 +58,8 @@ impl<'a> TxnOperation<'a> {
     }
 }
 
-/// `ops_max` limits its compares, and the operations of each branch. A nested one has what is left.
+/// Validates a transaction and its nested ones. `ops_max` limits the number of comparisons, and of
+/// operations in each branch. A nested transaction may use what its parent leaves of that limit.
 pub(super) fn check_txn(txn: &TxnRequest, ops_max: usize) -> Result<(), Status> {
     check_level(txn, ops_max, 1)?;
     TxnBranchWriteSet::of(&txn.success).and(TxnBranchWriteSet::of(&txn.failure)).map(drop)
@@ -82,13 +84,14 @@ fn check_level(txn: &TxnRequest, ops_max: usize, depth: usize) -> Result<(), Sta
     })
 }
 
-/// Checks the size of a request that writes.
+/// Fails if a write request exceeds etcd's size limit.
 pub(super) fn check_size(request: &impl Message) -> Result<(), Status> {
     let fits = request.encoded_len() + ENVELOPE_BYTES <= RAFT_VALUE_BYTES_MAX;
     fits.then_some(()).ok_or(Status::TOO_LARGE)
 }
 
-/// What a branch may write, whichever way its nested transactions go.
+/// The keys that one branch of a transaction may write, whichever branches its nested transactions
+/// take.
 #[derive(Debug, Default)]
 struct TxnBranchWriteSet<'a> {
     puts: BTreeSet<&'a [u8]>,
@@ -96,8 +99,8 @@ struct TxnBranchWriteSet<'a> {
 }
 
 impl<'a> TxnBranchWriteSet<'a> {
-    /// Fails if a key is put twice, or put and deleted. As in etcd, a nested put is not compared
-    /// with the deletions of later nested transactions.
+    /// Collects the writes of a branch. Fails if a key is put twice, or both put and deleted. As in
+    /// etcd, a nested put is not compared with the deletions of later nested transactions.
     fn of(branch: &'a [RequestOp]) -> Result<Self, Status> {
         let ops = branch.iter().map(TxnOperation::of).collect::<Result<Vec<_>, _>>()?;
         let mut writes = Self::default();
@@ -106,13 +109,14 @@ impl<'a> TxnBranchWriteSet<'a> {
                 writes.put(&put.key)?;
             }
         }
-        // Each deletion looks up the puts, so that long transactions take no quadratic time.
+        // Visit nested transactions in reverse, so that each deletion can look up the conflicting
+        // puts in a sorted set. Comparing all pairs would take quadratic time.
         for op in ops.iter().rev() {
             let TxnOperation::Txn(inner) = op else { continue };
             let success = Self::of(&inner.success)?;
             let failure = Self::of(&inner.failure)?;
-            for it in success.deletes.iter().chain(&failure.deletes) {
-                writes.delete(it)?;
+            for delete in success.deletes.iter().chain(&failure.deletes) {
+                writes.delete(delete)?;
             }
             for key in success.puts.union(&failure.puts) {
                 writes.put(key)?;
@@ -133,7 +137,8 @@ impl<'a> TxnBranchWriteSet<'a> {
     fn delete(&mut self, delete: &'a DeleteRangeRequest) -> Result<(), Status> {
         let start = &delete.key[..];
         let end = &delete.range_end[..];
-        // etcd takes the end literally here, also the zero byte that means no end.
+        // In this check, etcd compares with `range_end` literally, even if it is the zero byte that
+        // elsewhere means an unbounded range.
         let covers = |key: &&[u8]| if end.is_empty() { *key == start } else { *key < end };
         let is_put = self.puts.range(start..).next().is_some_and(covers);
         self.deletes.push(delete);
@@ -153,7 +158,7 @@ mod tests {
         assert_eq!(check(vec![put("a"), nested(vec![], vec![put("a")])]), duplicate);
         assert_eq!(check(vec![put("c"), delete("a", "c"), delete("a", "")]), Ok(()));
         assert_eq!(check(vec![nested(vec![put("a")], vec![put("a")])]), Ok(()));
-        let [putting, deleting] = [put("a"), delete("a", "")].map(|it| nested(vec![it], vec![]));
+        let [putting, deleting] = [put("a"), delete("a", "")].map(|op| nested(vec![op], vec![]));
         assert_eq!(check(vec![deleting.clone(), putting.clone()]), duplicate);
         assert_eq!(check(vec![putting, deleting]), Ok(()));
     }

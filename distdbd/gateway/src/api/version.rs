@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-/// In the form of `/version`.
+/// The etcd versions that the gateway reports. They serialize to the JSON of `/version`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(crate) struct EtcdVersion {
     #[serde(rename = "etcdserver")]
@@ -14,12 +14,13 @@ pub(crate) struct EtcdVersion {
 }
 
 impl EtcdVersion {
-    /// Kubernetes trusts progress requests from 3.5.13 on.
+    /// The patch version matters: Kubernetes trusts progress requests only from etcd 3.5.13 on.
     const V3_5: Self = Self { server: "3.5.30", cluster: "3.5.0", storage: None };
     pub(crate) const V3_6: Self =
         Self { server: "3.6.14", cluster: "3.6.0", storage: Some("3.6.0") };
 
-    /// Before cluster version 3, other members may have a gateway that only knows 3.5.
+    /// The etcd version to report for a distdb cluster version. Before cluster version 3 it is 3.5,
+    /// because the gateways of other members may support only that.
     pub(crate) fn of(cluster_version: u32) -> Self {
         if cluster_version >= 3 { Self::V3_6 } else { Self::V3_5 }
     }

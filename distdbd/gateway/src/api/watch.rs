@@ -1,24 +1,25 @@
-//! etcd's Watch service: many watches on one stream.
+//! etcd's Watch service, which multiplexes many watches on one stream.
 //!
-//! Each watch of the client is a [`watcher`]. It is served by a *subscription*: a `watch_range` on
-//! one of the [`feeds`], which are connections to the daemon that many streams share.
+//! Each watch of the client is a [`watcher`]. It is served by a *subscription*: a `watch_range`
+//! request on one of the [`feeds`], which are connections to the daemon that many streams share. A
+//! watcher's *position* is the next revision that it has to deliver.
 //!
-//! # Creates
+//! # Create requests
 //!
-//! Consecutive creates are sent to the daemon together, on the assumption that it accepts them in
-//! order. If it does not, the later ones are taken back, and then sent one at a time.
+//! Consecutive create requests are pipelined to the daemon, on the assumption that it accepts them
+//! in order. If it does not, the later ones are cancelled, and then sent again one at a time.
 //!
 //! # Slow clients
 //!
-//! While the client has not read the last messages, events wait in the stream's inbox. If that
+//! While the client has not read the last messages, events wait in the stream's inbox. If the inbox
 //! overflows, or the client stalls, each watcher that gets an event is *paused*: its subscription
-//! ends, and it keeps only its position. When there is buffer space again, it catches up from the
-//! history.
+//! ends, and it keeps only its position. When there is buffer space again, the watcher catches up
+//! from the history.
 //!
 //! # Invariants
 //!
-//! - A watcher was sent all its changes below its position, each once, and none from there on.
-//! - Creates are answered in their order, and before any event of their watch.
+//! - A watcher has sent each of its changes below its position exactly once, and no later change.
+//! - Create requests are answered in their order, and before any event of their watch.
 //! - A progress notification names a revision up to which all events were sent, and after which
 //!   none was.
 
@@ -46,19 +47,22 @@ use crate::status::{Code, Status};
 use crate::wire::requests::RequestReader;
 use crate::wire::response::ResponseSink;
 
-/// The id in an answer that concerns no single watch.
+/// The watch id in a response that concerns no single watch.
 const NO_ID: i64 = -1;
 
-/// The pause before a paused watcher resumes, and before progress is requested again.
+/// The delay before a paused watcher subscribes again, and before the daemon is queried again for
+/// an unanswered progress request.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// How long a progress request waits for the watchers to catch up. etcd drops it at once.
+/// How long a client's progress request waits for the watchers to catch up. etcd does not wait: it
+/// drops the request at once.
 const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// The most progress requests that wait. Further ones get no answer of their own.
+/// The most unanswered progress requests of one stream. Further ones get no response of their own.
 const PROGRESS_REQUESTS_MAX: usize = 64;
 
-/// The most creates that are under way together, and the size of each after the first.
+/// The most create requests that are pipelined to the daemon. A request above `CREATE_BYTES_MAX` is
+/// not pipelined: it waits until the earlier ones are answered.
 const CREATES_MAX: usize = 64;
 const CREATE_BYTES_MAX: usize = 1024;
 
@@ -70,7 +74,7 @@ pub(crate) async fn watch(
     let mut stream = WatchStream::new(context, sink);
     let account = Arc::clone(&stream.sink.account);
     let inbox = Arc::clone(&stream.feeds.inbox);
-    // A stream goes on after the client's last request.
+    // Whether the client may send more requests. The stream keeps delivering events after the last.
     let mut is_open = true;
     loop {
         let request = async {
@@ -98,7 +102,7 @@ pub(crate) async fn watch(
             },
             Some(()) = retry => stream.on_retry()?,
         }
-        stream.serve_held()?;
+        stream.serve_deferred_requests()?;
         if inbox.is_empty() {
             stream.sink.flush();
         }
@@ -112,13 +116,13 @@ struct WatchStream {
     feeds: WatchFeedSubscriptions,
     watchers: BTreeMap<i64, Box<EtcdWatchState>>,
     paused: BTreeSet<i64>,
-    /// The watches whose creates were not answered yet, in their order.
+    /// The watches whose create requests are not answered yet, oldest first.
     creating: VecDeque<PendingWatch>,
-    /// The requests that wait for these answers.
-    held: VecDeque<WatchRequest>,
-    /// Where the search for a free id begins.
+    /// The client's requests that must wait until all in `creating` are answered.
+    deferred_requests: VecDeque<WatchRequest>,
+    /// Where the search for a free watch id begins, if the client lets the server choose.
     next_id: i64,
-    owed: Option<PendingProgressRequests>,
+    pending_progress: Option<PendingProgressRequests>,
     retry_at: Option<Instant>,
 }
 
@@ -126,20 +130,20 @@ struct WatchStream {
 struct PendingWatch {
     id: i64,
     request: WatchCreateRequest,
-    /// The stream's `next_id` if the watch is created.
+    /// The value that the stream's `next_id` gets if this watch is created successfully.
     next_id: i64,
-    /// The latest revision that the client could know when it sent the request.
-    known: u64,
+    /// The latest revision that the client could have seen when it sent the create request.
+    known_revision: u64,
 }
 
-/// Progress requests that were not answered yet.
+/// The client's progress requests that are not answered yet.
 #[derive(Debug)]
 struct PendingProgressRequests {
     count: usize,
-    /// The answer must not be older than this.
+    /// The lowest revision that the response may report.
     revision: u64,
-    until: Instant,
-    /// The feeds that have reached it, each with the revision that it has reported.
+    deadline: Instant,
+    /// The feeds that have reached `revision`, each with the revision that it has reported.
     reached: BTreeMap<WatchFeedId, u64>,
 }
 
@@ -153,33 +157,35 @@ impl WatchStream {
             watchers: BTreeMap::new(),
             paused: BTreeSet::new(),
             creating: VecDeque::new(),
-            held: VecDeque::new(),
+            deferred_requests: VecDeque::new(),
             next_id: 0,
-            owed: None,
+            pending_progress: None,
             retry_at: None,
         }
     }
 
     fn takes_requests(&self) -> bool {
-        self.held.is_empty() && self.creating.len() < CREATES_MAX
+        self.deferred_requests.is_empty() && self.creating.len() < CREATES_MAX
     }
 
     fn on_request(&mut self, request: WatchRequest) -> Result<(), Status> {
-        let short =
-            request.create_request.as_ref().filter(|it| it.encoded_len() <= CREATE_BYTES_MAX);
+        let short = request
+            .create_request
+            .as_ref()
+            .filter(|create| create.encoded_len() <= CREATE_BYTES_MAX);
         if let Some(id) = short.and_then(|create| self.admit(create.clone()).ok()) {
             return self.subscribe(id);
         }
-        self.held.push_back(request);
+        self.deferred_requests.push_back(request);
         Ok(())
     }
 
-    fn serve_held(&mut self) -> Result<(), Status> {
+    fn serve_deferred_requests(&mut self) -> Result<(), Status> {
         while self.creating.is_empty() {
-            let Some(request) = self.held.pop_front() else {
-                // An idle stream keeps no memory for them.
+            let Some(request) = self.deferred_requests.pop_front() else {
+                // Free the buffers of both queues, so that an idle stream holds no memory for them.
                 self.creating = VecDeque::new();
-                self.held = VecDeque::new();
+                self.deferred_requests = VecDeque::new();
                 break;
             };
             self.serve(request)?;
@@ -187,21 +193,24 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Takes back the creates after the first.
-    fn take_back_creates(&mut self) {
+    /// Cancels all pipelined create requests except the first, and queues them to be sent again one
+    /// at a time.
+    fn requeue_later_creates(&mut self) {
         for PendingWatch { id, request, .. } in self.creating.split_off(1).into_iter().rev() {
             self.remove(id);
             let create_request = Some(request);
-            self.held.push_front(WatchRequest { create_request, ..WatchRequest::default() });
+            self.deferred_requests
+                .push_front(WatchRequest { create_request, ..WatchRequest::default() });
         }
     }
 
-    /// The number of unanswered creates before that of this watch, if that is unanswered.
+    /// The number of unanswered create requests before that of watch `id`; `None` if the watch's
+    /// own create request is not pending.
     fn creates_before(&self, id: i64) -> Option<usize> {
-        self.creating.iter().position(|it| it.id == id)
+        self.creating.iter().position(|pending| pending.id == id)
     }
 
-    /// Serves a request after all earlier ones were answered.
+    /// Handles one request of the client. All earlier create requests must already be answered.
     fn serve(&mut self, request: WatchRequest) -> Result<(), Status> {
         if let Some(create) = request.create_request {
             match self.admit(create) {
@@ -214,11 +223,12 @@ impl WatchStream {
                 self.sink.push(&WatchResponse { canceled: true, ..response });
             }
         } else if request.progress_request.is_some() && !self.watchers.is_empty() {
-            let earlier = self.owed.as_ref().map_or(0, |owed| owed.count);
-            self.owed = Some(PendingProgressRequests {
+            let earlier =
+                self.pending_progress.as_ref().map_or(0, |pending_progress| pending_progress.count);
+            self.pending_progress = Some(PendingProgressRequests {
                 count: PROGRESS_REQUESTS_MAX.min(earlier + 1),
                 revision: self.node.revision(),
-                until: Instant::now() + PROGRESS_WAIT_MAX,
+                deadline: Instant::now() + PROGRESS_WAIT_MAX,
                 reached: BTreeMap::new(),
             });
             self.retry_soon();
@@ -227,13 +237,14 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Adds a watcher. An error is the reason for the client.
+    /// Adds a watcher for a create request, and returns its id. An error is the `cancel_reason` to
+    /// send to the client.
     fn admit(&mut self, request: WatchCreateRequest) -> Result<i64, String> {
         if request.progress_notify {
             self.feeds.inbox.want_ticks();
         }
         let is_free = |id: &i64| !self.watchers.contains_key(id);
-        let next_id = self.creating.back().map_or(self.next_id, |it| it.next_id);
+        let next_id = self.creating.back().map_or(self.next_id, |pending| pending.next_id);
         let chosen = (request.watch_id == 0).then(|| (next_id..).find(is_free)).flatten();
         let id = chosen.unwrap_or(request.watch_id);
         let watcher = EtcdWatchState::new(&self.node, id, &request)?;
@@ -242,24 +253,30 @@ impl WatchStream {
         }
         self.watchers.insert(id, Box::new(watcher));
         let next_id = chosen.map_or(next_id, |id| id + 1);
-        self.creating.push_back(PendingWatch { id, request, next_id, known: self.node.revision() });
+        self.creating.push_back(PendingWatch {
+            id,
+            request,
+            next_id,
+            known_revision: self.node.revision(),
+        });
         Ok(id)
     }
 
     fn subscribe(&mut self, id: i64) -> Result<(), Status> {
-        // As in etcd, the user's permissions count only when the watch is created.
+        // As in etcd, the user's permissions are checked only when the watch is created, not when
+        // it resumes.
         let is_new = self.creates_before(id).is_some();
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
         let request = Request::WatchRange(watcher.request());
         let request = if is_new { self.caller.wrap(request) } else { request };
-        watcher.subscription = Some(self.feeds.subscribe(&self.node.hub, id, request)?);
+        watcher.subscription = Some(self.feeds.subscribe(&self.node.feed_pool, id, request)?);
         Ok(())
     }
 
     fn remove(&mut self, id: i64) -> bool {
         let Some(watcher) = self.watchers.remove(&id) else { return false };
-        if let Some(it) = watcher.subscription {
-            self.feeds.unsubscribe(it);
+        if let Some(subscription) = watcher.subscription {
+            self.feeds.unsubscribe(subscription);
         }
         self.paused.remove(&id);
         true
@@ -267,8 +284,8 @@ impl WatchStream {
 
     fn pause(&mut self, id: i64) {
         let Some(watcher) = self.watchers.get_mut(&id) else { return };
-        if let Some(it) = watcher.pause() {
-            self.feeds.unsubscribe(it);
+        if let Some(subscription) = watcher.pause() {
+            self.feeds.unsubscribe(subscription);
         }
         self.paused.insert(id);
         self.retry_soon();
@@ -284,19 +301,21 @@ impl WatchStream {
         for id in std::mem::take(&mut self.paused) {
             self.subscribe(id)?;
         }
-        self.owed.take_if(|owed| owed.until < Instant::now());
-        if self.owed.is_some() {
+        self.pending_progress
+            .take_if(|pending_progress| pending_progress.deadline < Instant::now());
+        if self.pending_progress.is_some() {
             self.retry_soon();
             self.feeds.request_progress();
         }
         Ok(())
     }
 
-    /// Handles the next item of the inbox. Without capacity, the client has stalled.
+    /// Handles the next update in the inbox. `has_capacity` is false if the client has stalled, so
+    /// that no further events may be sent.
     async fn on_update(&mut self, has_capacity: bool) -> Result<(), Status> {
-        let Some((ticket, update)) = self.feeds.inbox.pop() else { return Ok(()) };
-        match (update, self.feeds.watch_of(ticket)) {
-            (_, Some(id)) if self.creates_before(id) > Some(0) => self.take_back_creates(),
+        let Some((request_id, update)) = self.feeds.inbox.pop() else { return Ok(()) };
+        match (update, self.feeds.watch_of(request_id)) {
+            (_, Some(id)) if self.creates_before(id) > Some(0) => self.requeue_later_creates(),
             (WatchUpdate::Begun(revision), Some(id)) => self.on_begun(id, revision),
             (WatchUpdate::Events { events, revision, more }, Some(id)) if has_capacity => {
                 self.on_events(id, events, (revision, more)).await?;
@@ -306,11 +325,11 @@ impl WatchStream {
                 self.pause(id);
             }
             (WatchUpdate::Ended(failure), Some(id)) => self.on_ended(id, failure)?,
-            (WatchUpdate::Ended(_), None) => self.feeds.on_answered(ticket),
+            (WatchUpdate::Ended(_), None) => self.feeds.on_answered(request_id),
             (WatchUpdate::Progress(progress), _) => {
-                self.on_progress(ticket, &progress, has_capacity);
+                self.on_progress(request_id, &progress, has_capacity);
             }
-            (WatchUpdate::Tick(progress), _) => self.on_tick(ticket, &progress, has_capacity),
+            (WatchUpdate::Tick(progress), _) => self.on_tick(request_id, &progress, has_capacity),
             (WatchUpdate::Begun(_) | WatchUpdate::Events { .. } | WatchUpdate::Missed(_), None) => {
             }
         }
@@ -323,17 +342,18 @@ impl WatchStream {
         self.watchers.entry(id).and_modify(|watcher| watcher.on_begun(revision, &self.node));
     }
 
-    /// Answers the create of a watch, if that is due. Returns the revision of the answer.
+    /// Answers the create request of watch `id`, if it is the oldest unanswered one. Returns the
+    /// revision in the response, or `None` if nothing was sent.
     fn confirm(&mut self, id: i64, revision: u64) -> Option<u64> {
-        self.creating.front().filter(|it| it.id == id)?;
+        self.creating.front().filter(|pending| pending.id == id)?;
         let creating = self.creating.pop_front()?;
         self.next_id = creating.next_id;
-        let revision = revision.max(creating.known);
+        let revision = revision.max(creating.known_revision);
         self.sink.push(&WatchResponse { created: true, ..self.response(id, revision) });
         Some(revision)
     }
 
-    /// Answers a create that has failed.
+    /// Tells the client that its create request has failed.
     fn refuse(&mut self, cancel_reason: String) {
         let response = self.response(NO_ID, self.node.revision());
         self.sink.push(&WatchResponse { created: true, canceled: true, cancel_reason, ..response });
@@ -352,7 +372,7 @@ impl WatchStream {
             .await
     }
 
-    /// The daemon has refused a subscription, or ended it.
+    /// Handles a subscription that the daemon has refused or ended. An error ends the whole stream.
     fn on_ended(&mut self, id: i64, failure: Failure) -> Result<(), Status> {
         let code = failure.code;
         let floor = failure.floor;
@@ -362,7 +382,8 @@ impl WatchStream {
             self.pause(id);
             return Ok(());
         }
-        // Clients resume a stream elsewhere, but never a watch that was cancelled.
+        // End the whole stream: clients resume a failed stream on another member, but never resume
+        // a cancelled watch.
         if status.code == Code::Unavailable {
             return Err(status);
         }
@@ -373,7 +394,7 @@ impl WatchStream {
             let response = self.response(id, 0);
             self.sink.push(&WatchResponse { canceled: true, compact_revision, ..response });
         } else if is_new {
-            self.take_back_creates();
+            self.requeue_later_creates();
             self.creating.clear();
             self.refuse(watcher::reason(&status));
         } else {
@@ -384,66 +405,83 @@ impl WatchStream {
         Ok(())
     }
 
-    fn on_tick(&mut self, ticket: WatchFeedRequestId, progress: &Progressed, has_capacity: bool) {
-        for id in self.feeds.watches_before(ticket) {
+    fn on_tick(
+        &mut self,
+        request_id: WatchFeedRequestId,
+        progress: &Progressed,
+        has_capacity: bool,
+    ) {
+        for id in self.feeds.watches_before(request_id) {
             self.watchers.entry(*id).and_modify(|watcher| watcher.on_tick());
         }
-        self.on_progress(ticket, progress, has_capacity);
-        // The watch that is catching up may belong to another stream.
+        self.on_progress(request_id, progress, has_capacity);
+        // Some watch on the feed is catching up, perhaps one of another stream. Request the
+        // progress of this stream's subscriptions alone.
         if progress.revision < progress.latest {
             self.feeds.request_progress();
         }
     }
 
-    /// Progress also moves the positions of quiet watchers, so that they can resume.
+    /// Handles a feed's progress report. It advances the positions of watchers without events, so
+    /// that they can resume later, and sends the progress notifications that are due.
     fn on_progress(
         &mut self,
-        ticket: WatchFeedRequestId,
+        request_id: WatchFeedRequestId,
         progress: &Progressed,
         has_capacity: bool,
     ) {
         let revision = progress.revision;
         let latest = progress.latest;
         self.node.note_revision(latest);
-        self.feeds.on_answered(ticket);
-        // While one watcher catches up, the others are ahead of `revision`.
+        self.feeds.on_answered(request_id);
+        // Report progress only if no watcher is catching up. Otherwise the other watchers have
+        // already sent events beyond `revision`.
         let may_report = has_capacity && revision == latest;
-        for id in self.feeds.watches_before(ticket) {
-            let Some(watcher) = self.watchers.get_mut(id).filter(|it| it.is_running()) else {
+        for id in self.feeds.watches_before(request_id) {
+            let Some(watcher) = self.watchers.get_mut(id).filter(|watcher| watcher.is_running())
+            else {
                 continue;
             };
             watcher.advance(revision);
-            if may_report && watcher.is_at(latest) && watcher.is_due() {
+            if may_report && watcher.is_at(latest) && watcher.is_progress_due() {
                 watcher.report_progress(&self.node, &mut self.sink);
             }
         }
-        if let Some(owed) = self.owed.as_mut().filter(|it| may_report && latest >= it.revision) {
-            owed.reached.insert(ticket.feed, latest);
+        if let Some(pending_progress) = self
+            .pending_progress
+            .as_mut()
+            .filter(|requests| may_report && latest >= requests.revision)
+        {
+            pending_progress.reached.insert(request_id.feed, latest);
             self.answer_progress();
         }
     }
 
-    /// Answers the progress requests, if all feeds have reported and no watcher is behind.
+    /// Answers the client's progress requests, if all feeds have reported and no watcher is behind.
     fn answer_progress(&mut self) {
-        let Some(PendingProgressRequests { count, reached, .. }) = &self.owed else { return };
+        let Some(PendingProgressRequests { count, reached, .. }) = &self.pending_progress else {
+            return;
+        };
         let lowest = self.feeds.ids().map(|feed| reached.get(&feed).copied()).min().flatten();
         let Some(revision) = lowest else { return };
-        if !self.watchers.values().all(|it| it.is_running() && it.is_past(revision)) {
+        if !self.watchers.values().all(|watcher| watcher.is_running() && watcher.is_past(revision))
+        {
             return;
         }
-        if self.watchers.values().all(|it| it.may_hear_of(revision)) {
+        if self.watchers.values().all(|watcher| watcher.may_report_progress_at(revision)) {
             let response = self.response(NO_ID, revision);
             for _ in 0..*count {
                 self.sink.push(&response);
             }
         } else if self.feeds.ids().count() > 1 {
-            // One feed has overtaken another, so each watcher gets an answer of its own.
+            // The feeds are at different revisions, so no single revision is right for the stream.
+            // Report the progress of each watcher separately.
             let future = self.node.revision() + 1;
-            for watcher in self.watchers.values_mut().filter(|it| !it.is_past(future)) {
+            for watcher in self.watchers.values_mut().filter(|watcher| !watcher.is_past(future)) {
                 watcher.report_progress(&self.node, &mut self.sink);
             }
         }
-        self.owed = None;
+        self.pending_progress = None;
     }
 
     fn response(&self, watch_id: i64, revision: u64) -> WatchResponse {

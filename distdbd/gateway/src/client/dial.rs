@@ -1,4 +1,4 @@
-//! Opens a connection to an endpoint, in the forms that etcdctl accepts.
+//! Opens a connection to an etcd endpoint, whose URL may have any form that etcdctl accepts.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,11 +23,11 @@ const SYSTEM_ROOTS: [&str; 2] =
 
 type ClientSocket = Either<TcpStream, UnixStream>;
 
-/// How to secure a connection.
+/// Whether and how the etcd client uses TLS.
 #[derive(Debug, Default)]
 pub(crate) struct TlsSettings {
     pub(crate) files: TlsFiles,
-    /// Whether an endpoint without a scheme has TLS, even without files.
+    /// Whether an endpoint without a scheme uses TLS even if no certificate files are given.
     pub(crate) is_default: bool,
     pub(crate) skips_verification: bool,
 }
@@ -47,7 +47,7 @@ impl EtcdEndpoint {
         let prefers_tls = has_files || *is_default || *skips_verification;
         if let Some((scheme @ ("unix" | "unixs"), path)) = url.split_once(':') {
             let path = path.strip_prefix("//").unwrap_or(path);
-            // etcd names its sockets HOST:PORT, and has a certificate for that host.
+            // etcd names its Unix sockets HOST:PORT, and its certificate is for that host.
             let name = path.rsplit('/').next().and_then(|name| name.parse::<Uri>().ok());
             let (host, port) = host_and_port(&name.unwrap_or_default());
             let has_tls = prefers_tls || scheme == "unixs";
@@ -65,7 +65,7 @@ impl EtcdEndpoint {
         Ok(Self { host, port, socket: None, has_tls })
     }
 
-    /// How the URLs of its methods begin.
+    /// The scheme, host and port with which the URL of each gRPC method begins.
     pub(super) fn origin(&self) -> String {
         format!("http{}://{}:{}", if self.has_tls { "s" } else { "" }, self.host, self.port)
     }
@@ -132,8 +132,9 @@ impl TlsSettings {
     }
 }
 
-/// For `--insecure-skip-tls-verify`. A signature by an unknown key proves nothing, so it is not
-/// checked either. That admits P-521, which `etcd --auto-tls` uses.
+/// Accepts any server certificate, for `--insecure-skip-tls-verify`. Handshake signatures are not
+/// checked either, since a signature by an unverified key proves nothing. That also admits the
+/// curve P-521, which `etcd --auto-tls` uses.
 #[derive(Debug)]
 struct InsecureCertVerifier;
 

@@ -1,4 +1,5 @@
-//! Counts calls by method, under the gateway's names and under those of Go's gRPC.
+//! Counts calls by method. The counts are exported twice: as `distdb_etcd_*`, and as the
+//! `grpc_server_*` metrics that etcd has from Go's gRPC library.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -9,14 +10,14 @@ use distdb_process::metrics::MetricsPage;
 
 use crate::status::Code;
 
-/// The calls of one method.
+/// The counters and the latency histogram of one etcd method.
 #[derive(Debug)]
 struct MethodCallMetrics {
-    /// The labels of gRPC; `None` for unknown methods.
+    /// The labels for the `grpc_server_*` metrics; `None` for calls of unknown methods.
     labels: Option<String>,
     started: u64,
     ended: BTreeMap<Code, u64>,
-    /// Without streams.
+    /// The durations of unary calls. Streams are not timed.
     histogram: Histogram,
 }
 
@@ -25,7 +26,8 @@ fn methods() -> MutexGuard<'static, BTreeMap<&'static str, MethodCallMetrics>> {
     METHODS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Counts a call that begins, by its path in gRPC. Returns the name for [`count_call`].
+/// Counts the start of a call to the gRPC method `path`. Returns the method's name, to be passed to
+/// [`count_call`] when the call ends.
 pub(crate) fn begin_call(path: &'static str) -> &'static str {
     let parts = path.trim_start_matches('/').rsplit_once('/');
     let name = match parts {
@@ -42,7 +44,8 @@ pub(crate) fn begin_call(path: &'static str) -> &'static str {
         };
         format!(r#"grpc_method="{method}",grpc_service="{service}",grpc_type="{kind}""#)
     };
-    // Dashboards subtract the ended streams from the started ones, so both series must exist.
+    // Start with a count of 0 ended calls: dashboards subtract the ended streams from the started
+    // ones, so both series must exist.
     let first = || MethodCallMetrics {
         labels: parts.map(labels),
         started: 0,
@@ -53,7 +56,8 @@ pub(crate) fn begin_call(path: &'static str) -> &'static str {
     name
 }
 
-/// Counts a call that has ended.
+/// Counts the end of a call with the status `code`. `took` is `None` for calls that are not timed,
+/// such as streams.
 pub(crate) fn count_call(method: &'static str, code: Code, took: Option<Duration>) {
     methods().entry(method).and_modify(|MethodCallMetrics { ended, histogram, .. }| {
         *ended.entry(code).or_default() += 1;
@@ -72,17 +76,18 @@ pub(super) fn write_own(page: &mut MetricsPage) {
         }
     }
     page.family("distdb_etcd_call_seconds", "histogram", "How long calls took, except streams.");
-    for (method, calls) in methods.iter().filter(|(_, it)| it.histogram.count() > 0) {
+    for (method, calls) in methods.iter().filter(|(_, calls)| calls.histogram.count() > 0) {
         page.histogram(&format!(r#"method="{method}""#), &calls.histogram);
     }
 }
 
 pub(super) fn write_grpc(page: &mut MetricsPage) {
     let methods = methods();
-    let known = || methods.iter().filter_map(|(name, it)| Some((*name, it.labels.as_ref()?, it)));
+    let known =
+        || methods.iter().filter_map(|(name, calls)| Some((*name, calls.labels.as_ref()?, calls)));
     page.family("grpc_server_started_total", "counter", "Calls and streams that have begun.");
-    for (_, labels, it) in known() {
-        page.sample(format_args!("{{{labels}}}"), it.started);
+    for (_, labels, calls) in known() {
+        page.sample(format_args!("{{{labels}}}"), calls.started);
     }
     page.family("grpc_server_handled_total", "counter", "Calls and streams that have ended.");
     for (_, labels, calls) in known() {

@@ -1,4 +1,5 @@
-//! Reads the users and roles of etcd. No call returns their passwords.
+//! Copies the users and roles of etcd. Passwords can't be copied, because no call of etcd returns
+//! them.
 
 use anyhow::Result;
 use common::kv::accounts::Accounts;
@@ -12,22 +13,27 @@ use crate::proto::{AuthRolesResponse, AuthStatusResponse, AuthUserListResponse};
 use crate::proto::{AuthenticateRequest, AuthenticateResponse, PermissionType};
 use crate::status::Code;
 
-/// Invariant: authentication is enabled if it is in etcd, however little else could be read.
+/// The users and roles that were copied from etcd.
+///
+/// Invariant: if authentication is enabled in etcd, it is enabled in `accounts`, even if few users
+/// or roles could be read.
 #[derive(Default)]
 pub(super) struct MigratedEtcdAccounts {
     pub(super) accounts: Accounts,
-    /// For the administrator.
+    /// Messages for the administrator about what was and was not copied.
     pub(super) notices: Vec<String>,
 }
 
-/// `login` has the name and the password with which `client` has logged in.
+/// Copies the users and roles that `client` may see. `login` is the name and password with which
+/// `client` has logged in; that user keeps the password.
 pub(super) async fn copy(
     client: &Client,
     login: Option<(&str, &str)>,
 ) -> Result<MigratedEtcdAccounts> {
     let mut copied = MigratedEtcdAccounts::default();
     let is_enabled = is_enabled(client).await?;
-    // Otherwise etcd has not checked it.
+    // Keep the login's password only if etcd has verified it, which it does only with
+    // authentication enabled.
     let login = login.filter(|_| is_enabled);
     let (mut users, roles) = copied.names(client, login.map(|(name, _)| name)).await?;
     for role in &roles {
@@ -38,7 +44,9 @@ pub(super) async fn copy(
     }
     let mut locked = Vec::new();
     for (user, roles) in &users {
-        let hash = login.filter(|it| it.0 == user).map(|it| password::hash_like(it.1, None));
+        let hash = login
+            .filter(|(name, _)| *name == user)
+            .map(|(_, secret)| password::hash_like(secret, None));
         locked.extend(hash.is_none().then(|| format!("{user:?}")));
         let added = copied.add_user(user, hash, roles);
         copied.note(added, &format!("the user {user:?}"));
@@ -64,11 +72,12 @@ pub(super) async fn copy(
     Ok(copied)
 }
 
-/// A user's name and roles.
+/// A user's name, and the names of the user's roles.
 type UserRoles = (String, Vec<String>);
 
 impl MigratedEtcdAccounts {
-    /// The users and the roles that the client may see.
+    /// Lists the users and the role names. A client that may not list them gets only its `own` user
+    /// and that user's roles.
     async fn names(
         &mut self,
         client: &Client,
@@ -78,8 +87,8 @@ impl MigratedEtcdAccounts {
             .unary("Auth/UserList", &AuthRequest {})
             .await
         {
-            Err(error) if is(&error, Code::Unimplemented) => return Ok(Default::default()),
-            Err(error) if is(&error, Code::PermissionDenied) => {
+            Err(error) if has_code(&error, Code::Unimplemented) => return Ok(Default::default()),
+            Err(error) if has_code(&error, Code::PermissionDenied) => {
                 let notice = "warning: the other users and roles are not copied, since only the \
                               role root can list them; to copy them, run this again with --user root";
                 self.notices.push(notice.to_owned());
@@ -106,12 +115,16 @@ impl MigratedEtcdAccounts {
         let added = self.change(AuthChange::AddRole { role: role() });
         self.note(added, &format!("the role {name:?}"));
         for mut given in found.perm.iter().filter(|_| added.is_ok()).cloned() {
-            // etcd can hold a range twice, and then both count.
-            let mut twins = found.perm.iter().filter(|it| it.key == given.key);
-            if twins.any(|it| it.range_end == given.range_end && it.perm_type != given.perm_type) {
+            // A role in etcd can have the same range twice, with different permission types. Both
+            // apply, so merge them.
+            let mut twins = found.perm.iter().filter(|twin| twin.key == given.key);
+            if twins
+                .any(|twin| twin.range_end == given.range_end && twin.perm_type != given.perm_type)
+            {
                 given.perm_type = PermissionType::READWRITE;
             }
-            // Older versions begin all keys with the empty one.
+            // Older versions of etcd start the range of all keys at the empty key, not at a zero
+            // byte.
             if given.key.is_empty() && !given.range_end.is_empty() {
                 given.key = "\0".into();
             }
@@ -155,7 +168,8 @@ async fn read_user(client: &Client, name: String) -> Result<UserRoles> {
     Ok((request.name, found.roles))
 }
 
-/// Only root gets the status, and etcd 3.4 has none. Then the answer to an empty login shows it.
+/// Finds out whether etcd has authentication enabled. Only root may call AuthStatus, and etcd 3.4
+/// lacks that call, so the fallback is the error that an empty login gets.
 async fn is_enabled(client: &Client) -> Result<bool> {
     if let Ok(AuthStatusResponse { enabled, .. }) =
         client.unary("Auth/AuthStatus", &AuthRequest {}).await
@@ -166,12 +180,17 @@ async fn is_enabled(client: &Client) -> Result<bool> {
         .unary::<AuthenticateResponse>("Auth/Authenticate", &AuthenticateRequest::default())
         .await
     {
-        Err(it) if is(&it, Code::FailedPrecondition) || is(&it, Code::Unimplemented) => Ok(false),
-        Err(it) if !is(&it, Code::InvalidArgument) => Err(it),
+        Err(error)
+            if has_code(&error, Code::FailedPrecondition)
+                || has_code(&error, Code::Unimplemented) =>
+        {
+            Ok(false)
+        }
+        Err(error) if !has_code(&error, Code::InvalidArgument) => Err(error),
         Ok(_) | Err(_) => Ok(true),
     }
 }
 
-fn is(error: &anyhow::Error, code: Code) -> bool {
-    error.downcast_ref().is_some_and(|it: &EtcdCallError| it.code == code as u32)
+fn has_code(error: &anyhow::Error, code: Code) -> bool {
+    error.downcast_ref().is_some_and(|refusal: &EtcdCallError| refusal.code == code as u32)
 }

@@ -1,4 +1,5 @@
-//! etcdctl's flags for reaching etcd, and the choice of a member.
+//! The flags with which `migrate` reaches etcd, which are those of etcdctl, and the choice of the
+//! member to read from.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -62,7 +63,7 @@ impl EndpointArgs {
         Ok(())
     }
 
-    /// The first member that can serve reads, with its URL.
+    /// Connects to the first endpoint that can serve reads. Returns its URL and the client.
     pub(super) async fn connect(&self) -> Result<(&str, Client)> {
         let mut failures = Vec::new();
         for url in &self.from {
@@ -88,14 +89,14 @@ impl EndpointArgs {
         let client = Client::dial(url, &security, self.command_timeout.max(SILENCE_MAX)).await?;
         let status: StatusResponse =
             match client.unary("Maintenance/Status", &StatusRequest {}).await {
-                // The status may need a login.
+                // Accept a member that refuses the Status call, because the call may need a login.
                 Err(error) if error.is::<EtcdCallError>() => return Ok(client),
                 answer => {
                     answer.context("is it etcd's client port, and does it need https or --cert?")?
                 }
             };
         ensure!(!status.is_learner, "it is a learner");
-        // The last member may still finish an election.
+        // Accept the last endpoint even without a leader: an election may finish in time.
         let is_last = self.from.last().is_some_and(|last| last == url);
         ensure!(status.leader != 0 || is_last, "it has no leader");
         Ok(client)

@@ -1,4 +1,4 @@
-//! Reads the keys and leases of etcd.
+//! Reads the keys and leases of a running etcd into a backup.
 
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -22,23 +22,24 @@ use crate::proto::{
     LeaseTimeToLiveResponse, RangeRequest, RangeResponse,
 };
 
-/// etcd counts the whole rest of the range for each page, so pages are as long as their size allows.
+/// The target size of a page of keys. Pages are large because etcd counts the whole rest of the
+/// range for each page. `PAGE_KEYS` is the fewest and the most keys to request.
 const PAGE_BYTES: usize = 16 * 1024 * 1024;
 const PAGE_KEYS: (usize, usize) = (16, 10_000);
 
-/// How many leases are requested at a time.
+/// How many leases are fetched from etcd concurrently.
 const LEASES_AT_ONCE: usize = 64;
 
-/// The longest lease of distdb, in seconds.
+/// The longest lease TTL that distdb allows, in seconds.
 const TTL_MAX: i64 = 366 * 24 * 3_600;
 
-/// The most keys or leases that are named if they can't be copied as they are.
+/// The most keys or leases that are listed by name in a report about what can't be copied as it is.
 const NAMED_MAX: usize = 1_000;
 
-/// A longer key is named by its beginning.
+/// In messages, a longer key is truncated to this many bytes.
 const SHOWN_BYTES_MAX: usize = 256;
 
-/// What etcd has at one revision.
+/// The keys and leases that were read from etcd at one revision, with the figures to report.
 pub(super) struct EtcdContents {
     pub(super) builder: Builder,
     pub(super) revision: i64,
@@ -46,12 +47,12 @@ pub(super) struct EtcdContents {
     pub(super) latest: i64,
     pub(super) keys: usize,
     pub(super) leases: usize,
-    /// The leases that are longer than distdb allows, with their TTLs.
+    /// The id and TTL of each lease that was shortened, because its TTL exceeds distdb's limit.
     pub(super) shortened: Vec<(i64, i64)>,
     pub(super) refused: UnmigratableKeys,
 }
 
-/// The keys that distdb can't hold.
+/// The keys of etcd that distdb can't store, with a line of explanation for the first of them.
 #[derive(Default)]
 pub(super) struct UnmigratableKeys {
     lines: Vec<String>,
@@ -68,7 +69,7 @@ impl UnmigratableKeys {
         }
     }
 
-    /// Prints them, and fails if there are any.
+    /// Prints the keys that can't be stored to stderr, and fails if there are any.
     pub(super) fn report(&self) -> Result<()> {
         for line in &self.lines {
             eprintln!("{line}");
@@ -92,7 +93,8 @@ pub(super) async fn copy(client: &Client, lease_owner: &str) -> Result<EtcdConte
     let unix_ms = millis(SystemTime::now().duration_since(UNIX_EPOCH)?);
     let mut source =
         Source::new(ClusterId(header.cluster_id), "etcd".parse()?, Mode::Raft, unix_ms);
-    let uid = User::from_name(lease_owner).ok().flatten().map_or(u32::MAX, |it| it.uid.as_raw());
+    let uid =
+        User::from_name(lease_owner).ok().flatten().map_or(u32::MAX, |user| user.uid.as_raw());
     source.lease_owner = Some(Actor::new(uid, lease_owner, &source.node));
     source.revision = header.revision.try_into()?;
     let builder = Builder::new(source);
@@ -194,8 +196,9 @@ pub(super) fn report_shortened(leases: &[(i64, i64)]) {
     }
 }
 
-/// A lease keeps the time that it has left, which etcd rounds down to seconds. One that has ended
-/// since the revision ends a second after the restore.
+/// Converts an etcd lease to an item of the backup. The lease keeps its remaining time, plus a
+/// second because etcd rounds down. A lease that has expired since the keys were read expires one
+/// second after the restore.
 fn lease(found: &LeaseTimeToLiveResponse) -> Item {
     let ms = |seconds: i64| seconds.clamp(1, TTL_MAX).cast_unsigned() * 1_000;
     let ttl_ms = ms(found.granted_ttl);

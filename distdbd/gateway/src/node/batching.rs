@@ -1,11 +1,12 @@
-//! Sends the plain puts, or the reads of one key, of concurrent calls as one request.
+//! Batches the plain puts, or the single-key reads, of concurrent calls into one request to the
+//! daemon.
 //!
-//! That saves the daemons a log entry, or a line, for each call. No call waits for company: a batch
-//! has the calls that were ready in the same round of the runtime. A call that is alone, or whose
-//! batch is refused because of one of its parts, makes a request of its own.
-//! A batch has the calls of only one etcd user, whose permissions apply to all of it.
+//! Batching saves a log entry for each put, and a request line for each read. It adds no delay: a
+//! batch has only the calls that were ready in the same round of the async runtime. A call sends
+//! its own request if it is alone, or if its batch is refused because of one part. All calls of a
+//! batch belong to one etcd user, whose permissions apply to the whole batch.
 //!
-//! The daemon therefore counts fewer requests than `distdb_etcd_calls_total`.
+//! Because of batching, the daemon counts fewer requests than `distdb_etcd_calls_total`.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -24,19 +25,23 @@ use tokio::sync::oneshot;
 
 use crate::node::{CallContext, NodeHandle};
 
-/// The most calls of a batch.
+/// The most calls in one batch.
 const CALLS_MAX: usize = 64;
 
-/// The longest value in a batch. A full one fits into a line, even if each byte is escaped.
+/// The longest value of a put that is batched. With this limit, a full batch fits in one request
+/// line, even if every byte must be escaped.
 pub(crate) const VALUE_BYTES_MAX: usize = 4 * 1024;
 
-/// The timeouts of the calls in a batch differ by less than this. The batch has the longest.
+/// Calls share a batch only if their timeouts differ by less than this. The batch uses the longest
+/// of their timeouts.
 const TIMEOUT_STEP: Duration = Duration::from_millis(100);
 
-/// What the calls of a batch share: their timeout in steps, and their user.
+/// What all calls of a batch have in common: their timeout in units of `TIMEOUT_STEP`, and their
+/// etcd user.
 type CallBatchGroupKey = (u128, Option<EtcdUser>);
 
-/// The calls that wait for the end of the round.
+/// The batches that are still collecting calls. Each is sent once the runtime has run the tasks
+/// that were ready when the batch began.
 #[derive(Debug)]
 pub(crate) struct PendingBatches<P: BatchableCall>(
     Mutex<BTreeMap<CallBatchGroupKey, CallBatch<P>>>,
@@ -49,16 +54,17 @@ struct CallBatch<P: BatchableCall> {
     timeout: Duration,
 }
 
-/// `None` if nothing was done, and the call has to send its own request.
+/// One call's result from a batch. `None` means that nothing was applied, and that the call must
+/// send its own request.
 type BatchedCallOutcome<P> = Option<Result<<P as BatchableCall>::Done, Error>>;
 
-/// What one call adds to a batch.
+/// The part that one call contributes to a batch: a put or a read.
 pub(crate) trait BatchableCall: Sized + Send + 'static {
     type Done: std::fmt::Debug + Send;
 
     fn batches(node: &NodeHandle) -> &PendingBatches<Self>;
 
-    /// Makes the request. Returns the results in the order of the parts.
+    /// Sends `parts` to the daemon as one request. Returns their results in the same order.
     fn request(
         context: &CallContext,
         parts: Vec<Self>,
@@ -88,7 +94,8 @@ pub(crate) async fn join<P: BatchableCall>(
     context: &CallContext,
     part: P,
 ) -> BatchedCallOutcome<P> {
-    // The sender is dropped only if the task has panicked, or the process ends.
+    // The sender is dropped without a result only if the batch's task has panicked, or the process
+    // is exiting.
     let lost = || Error::new(ErrorKind::Interrupted, "the gateway has dropped the request");
     add(context, part).await.unwrap_or_else(|_| Some(Err(lost().with_applied(Applied::Unknown))))
 }
@@ -101,7 +108,8 @@ fn add<P: BatchableCall>(
     let step = context.timeout.as_millis() / TIMEOUT_STEP.as_millis();
     let mut batches = P::batches(&context.node).lock();
     let batch = batches.entry((step, context.caller.user())).or_insert_with_key(|group| {
-        // A new task runs after those that are ready already.
+        // A new task runs after the tasks that are already ready, so their calls can join the
+        // batch.
         tokio::spawn(end_round::<P>(context.clone(), group.clone()));
         CallBatch::default()
     });
@@ -143,20 +151,21 @@ impl<P: BatchableCall> CallBatch<P> {
             Err(error) => (Vec::new().into_iter(), Some(error).filter(concerns_all)),
         };
         for caller in callers {
-            // It may have left.
+            // Sending fails if the call was cancelled in the meantime, which needs no handling.
             let _ = caller.send(results.next().map(Ok).or_else(|| error.clone().map(Err)));
         }
     }
 }
 
-/// Whether no part would fare better alone, or must not be sent again.
+/// Whether a batch's error is the result of all its calls. It is if the batch may have been
+/// applied, or if no call would succeed alone. Otherwise each call sends its own request.
 fn concerns_all(error: &Error) -> bool {
     use ErrorCode::{Denied, LeaseLost, ModeMismatch, Quota, TooLarge, UnknownOp, Version};
     let of_a_part = [Denied, LeaseLost, ModeMismatch, Quota, TooLarge, UnknownOp, Version];
     error.applied() != Applied::No || !error.code().is_some_and(|code| of_a_part.contains(&code))
 }
 
-/// A put results in its revision.
+/// The result of a batched put is the revision of its write.
 impl BatchableCall for PlainPut {
     type Done = u64;
 
@@ -171,7 +180,7 @@ impl BatchableCall for PlainPut {
     }
 }
 
-/// A linearizable read results in its first page, and the revision of the state.
+/// The result of a batched linearizable read is its first page, and the store's revision.
 impl BatchableCall for Scan {
     type Done = (Page, u64);
 

@@ -1,6 +1,7 @@
-//! For whom the gateway sends a request. The daemon checks the permissions.
+//! Identifies the etcd user on whose behalf the gateway sends a request. The daemon checks that
+//! user's permissions.
 //!
-//! Requests name their client even while authentication is disabled, since another member may
+//! Requests name their user even while authentication is disabled, because another member may
 //! enable it before they are applied.
 
 use std::net::IpAddr;
@@ -12,13 +13,13 @@ use common::ops::request::Request;
 
 #[derive(Debug, Clone)]
 pub(crate) enum CallPrincipal {
-    /// The gateway itself, which only the access rules limit.
+    /// The gateway itself. Only distdb's access rules limit it, not etcd's permissions.
     Gateway,
     Anonymous(IpAddr),
     Known(Arc<ClientIdentity>),
 }
 
-/// What a token or a certificate has shown.
+/// The etcd user that a client's token or certificate identifies, and when it was last used.
 #[derive(Debug)]
 pub(crate) struct ClientIdentity {
     user: EtcdUser,
@@ -26,7 +27,8 @@ pub(crate) struct ClientIdentity {
 }
 
 impl CallPrincipal {
-    /// This counts as a use of its token.
+    /// Returns the etcd user to name in a request; `None` for the gateway itself. Calling this
+    /// counts as a use of the client's token, which delays its expiry.
     pub(crate) fn user(&self) -> Option<EtcdUser> {
         match self {
             Self::Gateway => None,
@@ -38,8 +40,9 @@ impl CallPrincipal {
         }
     }
 
-    /// Names the client in a request about keys, leases or users. The daemon refuses any that it
-    /// can't check. Requests about the cluster are covered by the rule of their method.
+    /// Adds the client's etcd user to a request about keys, leases or users. The daemon refuses the
+    /// request if it can't check that user. Requests about the cluster stay unchanged: the gateway
+    /// checks those through the `MethodAuthRequirement` of their method.
     pub(crate) fn wrap(&self, request: Request) -> Request {
         match self.user() {
             Some(user) if request.takes_consensus() || request.view().only().is_some() => {

@@ -1,4 +1,4 @@
-//! Whether the node knows a leader, for the calls and streams that require one.
+//! Tracks whether the node knows a leader, for the calls and streams whose clients require one.
 
 use std::time::Duration;
 
@@ -8,15 +8,18 @@ use tokio_util::sync::CancellationToken;
 
 use crate::status::Status;
 
-/// Streams that require a leader end after this time without one, as in etcd.
+/// Streams that require a leader end when the node has had none for this long, as in etcd.
 const ELECTION_MAX: Duration = Duration::from_secs(3);
 
-/// For this long after the loss, new calls wait for the next leader. A node notices a crash at
-/// once, so the clients of a crashed leader arrive during the election, and a refusal would end
-/// their watches. etcd's members still believe in the old leader then.
+/// For this long after the leader is lost, new calls wait for the next leader instead of failing.
+///
+/// A node notices a leader's crash at once, so that leader's clients arrive here during the
+/// election, and a refusal would end their watches. etcd has no such gap, because its members still
+/// believe in the old leader at that point.
 const FAILOVER_GRACE: Duration = Duration::from_millis(500);
 
-/// A new call does not rely on an older status, unless the next one takes [`POLL_TIME_MAX`].
+/// If the daemon's last status is older than this, a new call that requires a leader waits for a
+/// fresh status, for up to [`POLL_TIME_MAX`].
 const STATUS_AGE_MAX: Duration = Duration::from_millis(50);
 const POLL_TIME_MAX: Duration = Duration::from_millis(500);
 
@@ -26,7 +29,7 @@ pub(crate) enum LeaderPresence {
     Electing {
         since: Instant,
     },
-    /// There was none for longer than elections take.
+    /// The node has had no leader for longer than an election takes.
     Lost,
 }
 
@@ -34,12 +37,12 @@ pub(crate) enum LeaderPresence {
 pub(crate) struct LeaderMonitor {
     presence: watch::Sender<LeaderPresence>,
     polled_at: watch::Sender<Instant>,
-    /// Notified when a call waits for the daemon's next status.
+    /// Notified when a call needs a fresh status, so that the daemon is polled at once.
     pub(crate) poll_wanted: Notify,
 }
 
 impl LeaderMonitor {
-    /// For a node that has a leader.
+    /// Makes a monitor for a node that currently has a leader.
     pub(super) fn new() -> Self {
         Self {
             presence: watch::Sender::new(LeaderPresence::Known),
@@ -59,17 +62,19 @@ impl LeaderMonitor {
             same @ LeaderPresence::Electing { since } if since.elapsed() < ELECTION_MAX => same,
             LeaderPresence::Electing { .. } | LeaderPresence::Lost => LeaderPresence::Lost,
         };
-        self.presence.send_if_modified(|it| std::mem::replace(it, next) != next);
+        self.presence.send_if_modified(|current| std::mem::replace(current, next) != next);
         self.polled_at.send_replace(Instant::now());
     }
 
-    /// Admits a new call. No further status comes once the port is `stopping`.
+    /// Fails unless the node has a leader, after waiting briefly for a fresh status or an election.
+    /// The wait ends when `stopping` is cancelled, because the daemon is not polled after that.
     pub(crate) async fn require(&self, stopping: &CancellationToken) -> Result<(), Status> {
         stopping.run_until_cancelled(self.settled()).await;
         (self.presence() == LeaderPresence::Known).then_some(()).ok_or(Status::NO_LEADER)
     }
 
-    /// Waits for a recent status, and for an election that has just begun.
+    /// Waits until the daemon's status is recent, and then for the end of an election that has just
+    /// begun. Both waits have a time limit.
     async fn settled(&self) {
         let mut polls = self.polled_at.subscribe();
         let mut changes = self.presence.subscribe();
@@ -78,13 +83,14 @@ impl LeaderMonitor {
             let _ = timeout(POLL_TIME_MAX, polls.changed()).await;
         }
         if let LeaderPresence::Electing { since } = self.presence() {
-            let elected = changes.wait_for(|it| *it == LeaderPresence::Known);
+            let elected = changes.wait_for(|presence| *presence == LeaderPresence::Known);
             let _ = timeout_at(since + FAILOVER_GRACE, elected).await;
         }
     }
 
-    /// Waits until open streams must end.
+    /// Waits until the leader has been missing for so long that streams which require one must end.
     pub(crate) async fn lost(&self) {
-        let _ = self.presence.subscribe().wait_for(|it| *it == LeaderPresence::Lost).await;
+        let _ =
+            self.presence.subscribe().wait_for(|presence| *presence == LeaderPresence::Lost).await;
     }
 }

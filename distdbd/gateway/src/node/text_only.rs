@@ -1,5 +1,5 @@
-//! Rewrites requests for a cluster before version 3. It has no binary keys, so ranges of texts find
-//! the same there.
+//! Rewrites byte ranges as text ranges, for a cluster before version 3. Such a cluster has no
+//! binary keys, so the rewritten request finds the same keys.
 
 use common::modes::end_of;
 use common::ops::failure::Failure;
@@ -11,16 +11,16 @@ use common::sizes::KEY_BYTES_MAX;
 /// The last cluster version without binary keys.
 pub(super) const VERSION_MAX: u32 = 2;
 
-/// Fails if the request stores a binary key.
+/// Rewrites the ranges in a request as text ranges. Fails if the request stores a binary key.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no ranges")]
 pub(super) fn request(mut request: Request) -> Result<Request, Failure> {
     match &mut request {
-        Request::Scan(it) => it.span = span(&it.span),
-        Request::DeleteRange(it) => it.span = span(&it.span),
-        Request::Transact(it) => transaction(it),
-        Request::LeaseShow(it) => {
-            if let Some(start) = it.start_bytes() {
-                it.start = text_from(&start);
+        Request::Scan(scan) => scan.span = span(&scan.span),
+        Request::DeleteRange(delete) => delete.span = span(&delete.span),
+        Request::Transact(steps) => transaction(steps),
+        Request::LeaseShow(show) => {
+            if let Some(start) = show.start_bytes() {
+                show.start = text_from(&start);
             }
         }
         _ => {}
@@ -32,20 +32,20 @@ pub(super) fn request(mut request: Request) -> Result<Request, Failure> {
 }
 
 fn transaction(all: &mut Transaction) {
-    for it in &mut all.compares {
-        it.span = span(&it.span);
+    for comparison in &mut all.compares {
+        comparison.span = span(&comparison.span);
     }
     for step in all.then.iter_mut().chain(&mut all.otherwise) {
         match step {
-            Step::Scan(it) => it.span = span(&it.span),
-            Step::DeleteRange(it) => it.span = span(&it.span),
+            Step::Scan(scan) => scan.span = span(&scan.span),
+            Step::DeleteRange(delete) => delete.span = span(&delete.span),
             Step::Transact(inner) => transaction(inner),
             Step::Put(_) | Step::Incr(_) => {}
         }
     }
 }
 
-/// A span with the same text keys.
+/// Returns a span with text bounds that contains the same text keys as `span`.
 pub(super) fn span(span: &Span) -> Span {
     let (start, end) = match span.bounds() {
         Ok(bounds) => bounds,
@@ -58,9 +58,11 @@ pub(super) fn span(span: &Span) -> Span {
     }
 }
 
-/// A text that divides the possible keys as `bound` does; `None` if all are below it.
+/// Converts a bound in bytes to a text that has the same text keys below it. Returns `None` if
+/// every text key is below `bound`.
 fn text_from(bound: &[u8]) -> Option<String> {
-    // No key is long enough to tell the rest apart.
+    // Truncate the bound to one byte more than the longest key. The remaining bytes can't change
+    // how the bound compares with any key.
     let bound = &bound[..bound.len().min(KEY_BYTES_MAX + 1)];
     let valid = bound.utf8_chunks().next().map_or("", |chunk| chunk.valid());
     match &bound[valid.len()..] {
@@ -72,9 +74,10 @@ fn text_from(bound: &[u8]) -> Option<String> {
     }
 }
 
-/// A binary search: UTF-8 keeps the order of characters.
+/// Returns the smallest character whose UTF-8 encoding is greater than `bytes`. A binary search
+/// works because UTF-8 preserves the order of characters.
 fn first_letter_above(bytes: &[u8]) -> Option<char> {
-    // The numbers of surrogates stand for the first character after them.
+    // Surrogate code points are not characters, so map them to the first character after them.
     let letter = |number| char::from_u32(number).unwrap_or('\u{e000}');
     let mut low = 0;
     let mut high = u32::from(char::MAX) + 1;

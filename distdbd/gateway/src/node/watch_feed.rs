@@ -1,7 +1,9 @@
-//! The connections to the daemon that watch streams share, each with one progress timer.
+//! Feeds: the connections to the daemon that watch streams share. Each feed has one timer for
+//! progress notifications.
 //!
-//! A feed never waits for a stream. It sorts its lines into their [`WatchInbox`]es, in order, and
-//! cancels a subscription whose events don't fit. It closes when nobody holds it any more.
+//! A feed never waits for a slow stream. It delivers the daemon's lines, in order, to the
+//! [`WatchInbox`] of each stream, and cancels a subscription whose events don't fit there. A feed
+//! closes when no stream holds it any more.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -28,19 +30,21 @@ use crate::node::watch_inbox::{WatchFeedId, WatchFeedRequestId, WatchInbox, Watc
 use crate::node::watch_message::{WatchFeedDecoder, WatchFeedMessage};
 use crate::proto::Event;
 
-/// With so many open requests, a feed takes no subscription: the daemon must still read others.
+/// A feed with this many open requests takes no further subscription. The margin below the daemon's
+/// limit lets the daemon still read other requests, such as cancellations.
 const REQUESTS_MAX: usize = OUTSTANDING_MAX - 24;
 
-/// With so many, it takes no further stream, so that those which it has can grow.
+/// A feed with this many open requests takes no further stream, so that its current streams can add
+/// subscriptions.
 const SHARED_MAX: usize = 128;
 
-/// After so many bytes, the streams get time to send them.
+/// After reading this many bytes, a feed yields, so that the streams can send the events.
 const SLICE_BYTES: usize = 64 * 1024;
 
-/// The id of each `cancel`, whose answer nobody needs.
+/// The request id of every `cancel`. They share one id, because their answers are ignored.
 const CANCEL_ID: u64 = 0;
 
-/// Hands out feeds.
+/// Opens feeds (connections to the daemon for watches), and keeps track of the shared ones.
 #[derive(Debug)]
 pub(crate) struct WatchFeedPool {
     config: Config,
@@ -54,7 +58,7 @@ impl WatchFeedPool {
         Self { config, progress_interval, last_id: AtomicU64::new(0), shared: Mutex::default() }
     }
 
-    /// A feed that other streams may use, too.
+    /// Returns a feed that is shared with other streams. Opens one if all shared feeds are full.
     pub(crate) fn join(&self) -> Result<Arc<WatchFeed>, Error> {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         let mut open = shared.iter().rev().filter_map(Weak::upgrade);
@@ -65,7 +69,7 @@ impl WatchFeedPool {
         self.open().inspect(|feed| shared.push(Arc::downgrade(feed)))
     }
 
-    /// A feed for one stream.
+    /// Opens a new feed, which the pool does not offer to other streams.
     pub(crate) fn open(&self) -> Result<Arc<WatchFeed>, Error> {
         let (lines, writer) = NodeLineReader::open(&self.config, &mut 0)?;
         let id = WatchFeedId(self.last_id.fetch_add(1, Ordering::Relaxed));
@@ -80,7 +84,8 @@ impl WatchFeedPool {
     }
 }
 
-/// A connection, and the task that serves it until this is dropped.
+/// A connection to the daemon that carries watch subscriptions. Dropping this ends the task that
+/// serves the connection.
 #[derive(Debug)]
 pub(crate) struct WatchFeed {
     router: Arc<WatchFeedRouter>,
@@ -88,7 +93,7 @@ pub(crate) struct WatchFeed {
 }
 
 impl WatchFeed {
-    /// Whether it takes another subscription.
+    /// Whether the feed is still connected, and can take another subscription.
     pub(crate) fn has_space(&self) -> bool {
         self.has_fewer_than(REQUESTS_MAX)
     }
@@ -98,7 +103,7 @@ impl WatchFeed {
         state.end.is_none() && state.routes.len() < requests
     }
 
-    /// Sends a `watch_range` or a `progress`, whose updates go to `inbox`.
+    /// Sends a `watch_range` or `progress` request. The daemon's replies are delivered to `inbox`.
     pub(crate) fn submit(&self, request: Request, inbox: &Arc<WatchInbox>) -> WatchFeedRequestId {
         let route = if request.is_watch() {
             WatchReplyDestination::Subscription
@@ -108,7 +113,7 @@ impl WatchFeed {
         self.router.submit(&mut self.router.state(), request, route(Arc::clone(inbox)))
     }
 
-    /// Ends a subscription, unless it has ended. Its further lines are ignored.
+    /// Cancels the subscription `id`, unless it has already ended. Its further lines are ignored.
     pub(crate) fn cancel(&self, id: u64) {
         self.router.cancel(&mut self.router.state(), id);
     }
@@ -130,16 +135,17 @@ struct WatchFeedRouter {
 
 #[derive(Debug, Default)]
 struct WatchFeedRouterState {
-    /// The requests whose last line has not come.
+    /// Where to deliver the replies to each open request, by request id.
     routes: BTreeMap<u64, WatchReplyDestination>,
     last_id: u64,
-    /// At most two lines for each of them.
+    /// The encoded requests that are not written yet. This is bounded: each open request adds at
+    /// most its own line and a `cancel`.
     unsent: Vec<u8>,
-    /// Why the connection has ended.
+    /// Why the connection has ended; `None` while it is open.
     end: Option<Failure>,
 }
 
-/// Where the lines of a request go.
+/// Where a feed delivers the daemon's replies to one request.
 #[derive(Debug)]
 enum WatchReplyDestination {
     Subscription(Arc<WatchInbox>),
@@ -158,7 +164,7 @@ impl WatchFeedRouter {
         let failure = tokio::select! {
             failure = self.read(lines) => failure,
             never = self.write(writer) => match never {},
-            never = self.keep_time(interval) => match never {},
+            never = self.request_progress_periodically(interval) => match never {},
         };
         let mut state = self.state();
         for (id, route) in std::mem::take(&mut state.routes) {
@@ -167,16 +173,19 @@ impl WatchFeedRouter {
         state.end = Some(failure);
     }
 
-    /// Returns why it has ended, as the streams are to take it.
+    /// Delivers the daemon's lines until the connection ends. Returns the failure to report to the
+    /// streams: `SlowConsumer` makes them subscribe again, and `ShuttingDown` ends them.
     async fn read(&self, mut lines: NodeLineReader) -> Failure {
-        // If the daemon turns the connection away, another would fare no better.
+        // If the connection ends before any reply, the daemon has refused it, and would refuse a
+        // new one, too.
         let mut code = ErrorCode::ShuttingDown;
         let mut bytes = 0;
         let mut decoder = WatchFeedDecoder::default();
         while let Ok(line) = lines.next().await {
             let length = line.len();
             match decoder.decode(line).and_then(|message| self.on_message(message, length)) {
-                // It disconnects clients that read too slowly. If it is gone, resuming fails.
+                // After a reply, assume that a disconnect means that the gateway read too slowly.
+                // If the daemon has exited instead, subscribing again will fail.
                 Ok(true) => code = ErrorCode::SlowConsumer,
                 Ok(false) => {}
                 Err(error) => {
@@ -194,19 +203,20 @@ impl WatchFeedRouter {
         Failure::new(code, "the connection to the daemon has ended")
     }
 
-    /// Returns whether the message, of so many bytes, answers a request.
+    /// Delivers a message whose line had `length` bytes. Returns whether the message is a reply to
+    /// a request, as opposed to an error about the connection.
     fn on_message(&self, message: WatchFeedMessage, length: usize) -> serde_json::Result<bool> {
         let WatchFeedMessage { id, result, error, events, revision, more, end, resume } = message;
         let (Some(id), mut state) = (id, self.state()) else { return Ok(false) };
         let Some(route) = state.routes.get(&id) else { return Ok(true) };
-        let ticket = WatchFeedRequestId { feed: self.id, id };
+        let request_id = WatchFeedRequestId { feed: self.id, id };
         let has_one_line =
             matches!(route, WatchReplyDestination::Progress(_) | WatchReplyDestination::Tick);
-        let is_slow = error.as_ref().is_some_and(|it| it.code == ErrorCode::SlowConsumer);
+        let is_slow = error.as_ref().is_some_and(|failure| failure.code == ErrorCode::SlowConsumer);
         if let (WatchReplyDestination::Subscription(inbox), Some(resume), true) =
             (route, resume, is_slow)
         {
-            inbox.push(ticket, WatchUpdate::Missed(resume), 0);
+            inbox.push(request_id, WatchUpdate::Missed(resume), 0);
         }
         if let Some(failure) = &error {
             self.end(id, route, failure);
@@ -214,19 +224,23 @@ impl WatchFeedRouter {
         match (route, result, events) {
             (WatchReplyDestination::Subscription(inbox), Some(result), _) => {
                 let begun: WatchBegun = serde_json::from_str(result.get())?;
-                inbox.push(ticket, WatchUpdate::Begun(begun.revision.unwrap_or(0)), 0);
+                inbox.push(request_id, WatchUpdate::Begun(begun.revision.unwrap_or(0)), 0);
             }
             (WatchReplyDestination::Subscription(inbox), None, Some(events)) => {
                 let size = length + events.capacity() * size_of::<Event>();
-                if !inbox.push(ticket, WatchUpdate::Events { events, revision, more }, size) {
+                if !inbox.push(request_id, WatchUpdate::Events { events, revision, more }, size) {
                     self.cancel(&mut state, id);
                 }
             }
             (WatchReplyDestination::Progress(inbox), Some(result), _) => {
-                inbox.push(ticket, WatchUpdate::Progress(serde_json::from_str(result.get())?), 0);
+                inbox.push(
+                    request_id,
+                    WatchUpdate::Progress(serde_json::from_str(result.get())?),
+                    0,
+                );
             }
             (WatchReplyDestination::Tick, Some(result), _) => {
-                state.on_tick(ticket, &serde_json::from_str(result.get())?);
+                state.on_tick(request_id, &serde_json::from_str(result.get())?);
             }
             (WatchReplyDestination::Cancelled, ..) | (_, None, _) => {}
         }
@@ -252,12 +266,13 @@ impl WatchFeedRouter {
         loop {
             self.has_unsent.notified().await;
             let unsent = std::mem::take(&mut self.state().unsent);
-            // If this fails, the reader gets the last lines, and then finds the end.
+            // Ignore a write error: the reader still gets the last lines, and then detects the
+            // disconnect.
             let _ = writer.write_all(&unsent).await;
         }
     }
 
-    async fn keep_time(&self, interval: Duration) -> Infallible {
+    async fn request_progress_periodically(&self, interval: Duration) -> Infallible {
         let mut last = CANCEL_ID;
         loop {
             sleep(interval).await;
@@ -305,15 +320,16 @@ impl WatchFeedRouter {
 }
 
 impl WatchFeedRouterState {
-    fn on_tick(&self, ticket: WatchFeedRequestId, progress: &Progressed) {
-        // While a watch catches up, the other streams must request their progress.
+    fn on_tick(&self, request_id: WatchFeedRequestId, progress: &Progressed) {
+        // While one watch is catching up, the feed's progress is too old for the others. Wake all
+        // streams, so that each requests the progress of its own subscriptions.
         let wakes_all = progress.revision < progress.latest;
         let mut notified = BTreeSet::new();
         for route in self.routes.values() {
             if let WatchReplyDestination::Subscription(inbox) = route
                 && notified.insert(Arc::as_ptr(inbox))
             {
-                inbox.tick(ticket, progress.clone(), wakes_all);
+                inbox.tick(request_id, progress.clone(), wakes_all);
             }
         }
     }

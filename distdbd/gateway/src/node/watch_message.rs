@@ -1,7 +1,7 @@
-//! Decodes the lines of a feed.
+//! Decodes the lines that the daemon sends on a feed, which is a connection that carries watches.
 //!
-//! The daemon sends a change to the watches of a connection in consecutive lines that differ only
-//! in their ids. Those are decoded once, and share their events.
+//! When several watches of a connection match one change, the daemon sends consecutive lines that
+//! differ only in their request ids. Only the first is decoded; the others share its events.
 
 use std::sync::Arc;
 
@@ -18,10 +18,12 @@ use serde_json::value::RawValue;
 
 use crate::proto::{Event, EventType, KeyValue};
 
-/// A longer line is not kept for comparison, because an idle feed would hold its memory.
+/// The longest line that the decoder keeps to compare with the next. An idle feed holds that line's
+/// memory indefinitely.
 const KEPT_BYTES_MAX: usize = 128 * 1024;
 
-/// The fields of replies and of `WatchLine`. As untagged enums they would be parsed several times.
+/// Any line on a feed: the union of the fields of replies and of `WatchLine`. This is one struct,
+/// because serde would parse an untagged enum several times.
 #[derive(Debug, Clone, Deserialize)]
 pub(super) struct WatchFeedMessage {
     pub(super) id: Option<u64>,
@@ -38,7 +40,8 @@ pub(super) struct WatchFeedMessage {
     pub(super) resume: Option<u64>,
 }
 
-/// Has the last line, if that had events.
+/// Decodes a feed's lines. It remembers the last line with its decoded events, to reuse them if the
+/// next line differs only in its id.
 #[derive(Debug, Default)]
 pub(super) struct WatchFeedDecoder(Option<(Vec<u8>, WatchFeedMessage)>);
 
@@ -58,15 +61,17 @@ impl WatchFeedDecoder {
     }
 }
 
-/// The id with which a message begins, and all that follows it, with any attachments.
+/// Splits a message into its leading request id and everything after the id, including any
+/// attachments of a frame.
 fn split_id(message: &[u8]) -> Option<(u64, &[u8])> {
     let json_at = if frame::is_frame(message) { frame::HEAD_BYTES + size_of::<u32>() } else { 0 };
     let rest = message.get(json_at..)?.strip_prefix(br#"{"id":"#)?;
-    let (digits, rest) = rest.split_at(rest.iter().position(|it| *it == b',')?);
+    let (digits, rest) = rest.split_at(rest.iter().position(|byte| *byte == b',')?);
     Some((str::from_utf8(digits).ok()?.parse().ok()?, rest))
 }
 
-/// What etcd has of a `RangeEvent`. That has flattened fields, which serde would copy twice.
+/// The fields of a `RangeEvent` that etcd's events need. `RangeEvent` itself has flattened fields,
+/// which serde would copy twice.
 #[derive(Deserialize)]
 struct FlatRangeEvent {
     #[serde(rename = "type")]
@@ -86,8 +91,8 @@ fn read_events<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Arc<Vec<Even
     Ok(Some(Arc::new(events.into_iter().map(event_of).collect())))
 }
 
-fn event_of(it: FlatRangeEvent) -> Event {
-    let key = Bytes::copy_from_slice(it.key.as_bytes());
+fn event_of(event: FlatRangeEvent) -> Event {
+    let key = Bytes::copy_from_slice(event.key.as_bytes());
     let pair = |key, meta: KeyMeta, text, base64| KeyValue {
         key,
         create_revision: meta.create_revision.cast_signed(),
@@ -97,12 +102,12 @@ fn event_of(it: FlatRangeEvent) -> Event {
         lease: meta.lease.map_or(0, |lease| lease.0.cast_signed()),
     };
     let prev_kv =
-        it.previous_meta.map(|meta| pair(key.clone(), meta, it.previous, it.previous_b64));
-    let kv = match it.meta {
-        Some(meta) => pair(key, meta, it.value, it.value_b64),
-        None => KeyValue { key, mod_revision: it.revision.cast_signed(), ..KeyValue::default() },
+        event.previous_meta.map(|meta| pair(key.clone(), meta, event.previous, event.previous_b64));
+    let kv = match event.meta {
+        Some(meta) => pair(key, meta, event.value, event.value_b64),
+        None => KeyValue { key, mod_revision: event.revision.cast_signed(), ..KeyValue::default() },
     };
-    let kind = if it.kind == EventKind::Put { EventType::PUT } else { EventType::DELETE };
+    let kind = if event.kind == EventKind::Put { EventType::PUT } else { EventType::DELETE };
     Event { kind, kv: Some(kv), prev_kv }
 }
 

@@ -9,27 +9,27 @@ enumerations! {
 }
 
 messages! {
-    /// Asks for a token.
+    /// A login, which exchanges a user's name and password for a token.
     AuthenticateRequest {
         1 name: String,
         2 password: String,
     }
 
-    /// The value for the metadata `token` of later calls.
+    /// The result of a login. Later calls send `token` as the gRPC metadata of that name.
     AuthenticateResponse {
         1 header: Option<ResponseHeader>,
         2 token: String,
     }
 
-    /// For the methods without arguments.
+    /// The request of every Auth method that has no arguments.
     AuthRequest {}
 
-    /// For UserGet, UserDelete and RoleAdd.
+    /// The request of UserGet, UserDelete and RoleAdd, which names a user or a role.
     AuthNameRequest {
         1 name: String,
     }
 
-    /// For RoleGet and RoleDelete.
+    /// The request of RoleGet and RoleDelete, which names a role.
     AuthRoleRequest {
         1 role: String,
     }
@@ -44,7 +44,8 @@ messages! {
         3 options: Option<UserAddOptions>,
     }
 
-    /// Without a password, it may have a bcrypt hash in base64.
+    /// Sets a user's password. If `password` is empty, `hashed_password` may have a bcrypt hash in
+    /// base64.
     AuthUserChangePasswordRequest {
         1 name: String,
         2 password: String,
@@ -78,7 +79,7 @@ messages! {
         3 range_end: Bytes,
     }
 
-    /// For all changes.
+    /// The response of every Auth method that changes something.
     AuthResponse {
         1 header: Option<ResponseHeader>,
     }
@@ -89,7 +90,7 @@ messages! {
         3 auth_revision as "authRevision": u64,
     }
 
-    /// For UserGet and RoleList.
+    /// The response of UserGet and RoleList: a list of role names.
     AuthRolesResponse {
         1 header: Option<ResponseHeader>,
         2 roles: Vec<String>,

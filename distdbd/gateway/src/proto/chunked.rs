@@ -9,19 +9,22 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use crate::proto::field::{ProtobufField, ProtobufFieldElement};
 use crate::proto::{Message, json};
 
-/// The approximate size of a piece: less than a millisecond of work.
+/// The approximate size of one piece of a long message. Encoding it takes less than a millisecond.
 pub(crate) const PIECE_BYTES: usize = 256 * 1024;
 
 pub(crate) type ProtobufEncodeFuture<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// A value of a field. Only messages can be split.
+/// A field value that may be encoded in pieces. Only messages can be split; scalar types use the
+/// default methods.
 pub(crate) trait ChunkedProtobufEncode: Sized + Send + 'static {
-    /// The length in protobuf, if this is a message of more than a piece.
+    /// The encoded length in protobuf, if this is a message longer than [`PIECE_BYTES`]; `None` if
+    /// it should be encoded in one step.
     fn long_length(&self) -> Option<usize> {
         None
     }
 
-    /// Appends the fields of a long message.
+    /// Encodes the fields of this message into the encoder. Call it only if `long_length` is
+    /// `Some`.
     fn split(self, _to: &mut ChunkedProtobufEncoder) -> ProtobufEncodeFuture<'_> {
         unreachable!("only a message is long")
     }
@@ -44,7 +47,7 @@ impl<T: ChunkedProtobufEncode + Message> ChunkedProtobufEncode for Box<T> {
     }
 }
 
-/// A message while it is encoded.
+/// Collects the pieces of a long message while it is encoded, as protobuf or as JSON.
 #[derive(Debug)]
 pub(crate) struct ChunkedProtobufEncoder {
     is_json: bool,
@@ -53,7 +56,8 @@ pub(crate) struct ChunkedProtobufEncoder {
 }
 
 impl ChunkedProtobufEncoder {
-    /// The pieces of a long message, behind `prefix`. None is empty.
+    /// Encodes a long message, and returns its pieces. The first piece begins with `prefix`, and no
+    /// piece is empty.
     pub(crate) async fn of(
         message: impl ChunkedProtobufEncode,
         is_json: bool,
@@ -96,7 +100,8 @@ impl ChunkedProtobufEncoder {
                 self.message(element).await;
             }
         }
-        // The margin usually takes the last element, so that the buffer does not grow.
+        // End the piece a little early. Its last element then usually still fits in the buffer,
+        // which avoids a reallocation.
         if self.current.len() >= PIECE_BYTES - PIECE_BYTES / 16 {
             self.done.push(std::mem::replace(&mut self.current, Vec::with_capacity(PIECE_BYTES)));
             tokio::task::yield_now().await;

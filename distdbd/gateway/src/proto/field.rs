@@ -8,11 +8,11 @@ use crate::proto::chunked::ChunkedProtobufEncode;
 use crate::proto::{DeleteRangeRequest, Json, PutRequest, RangeRequest, TxnRequest};
 use crate::proto::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
 
-/// One value of a field.
+/// A type that a protobuf field can hold: a scalar, an enumeration or a message.
 pub(super) trait ProtobufFieldElement:
     Default + PartialEq + Json + ChunkedProtobufEncode
 {
-    /// Whether a list of them may arrive as one field.
+    /// Whether a repeated field of this type may arrive in protobuf's packed encoding.
     const IS_PACKED: bool;
 
     fn encode_as(&self, tag: u32, to: &mut impl BufMut);
@@ -42,18 +42,19 @@ element!(message: Box<PutResponse>);
 element!(message: Box<DeleteRangeResponse>);
 element!(message: Box<TxnResponse>);
 
-/// A plain, an optional or a repeated field.
+/// A field of a protobuf message: plain, optional or repeated.
 pub(super) trait ProtobufField {
     type Element: ProtobufFieldElement;
     const IS_LIST: bool = false;
 
-    /// The values that are written.
+    /// The values to encode. A plain field that has its default value has none.
     fn elements(&self) -> &[Self::Element];
 
-    /// Takes the values that are written, if there are any.
+    /// Consumes the field, and returns the values to encode. Call it only if `elements` is not
+    /// empty.
     fn into_elements(self) -> Vec<Self::Element>;
 
-    /// Where the next value that is read goes.
+    /// Returns the place for the next decoded value. A repeated field appends an element for it.
     fn slot(&mut self) -> &mut Self::Element;
 }
 

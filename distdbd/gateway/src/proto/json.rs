@@ -9,16 +9,17 @@ use serde_json::Value;
 
 use crate::proto::field::ProtobufField;
 
-/// Something that etcd's JSON gateway reads or writes.
+/// A message or value that can be converted to and from the format of etcd's JSON gateway.
 pub trait Json: Sized {
-    /// Appends it. Fields that have their default value are left out.
+    /// Appends the value's JSON to `to`. Fields that have their default value are omitted.
     fn write_json(&self, to: &mut Vec<u8>);
 
-    /// Reads it. Null and unknown fields are ignored; an error names the field.
+    /// Reads a value from JSON. Null and unknown fields are ignored. An error names the invalid
+    /// field.
     fn from_json(value: &Value) -> Result<Self, String>;
 }
 
-/// Appends a field to an object that was begun.
+/// Appends a field to the unfinished JSON object in `to`, unless the field has no value.
 pub(super) fn write<F: ProtobufField>(field: &F, name: &str, to: &mut Vec<u8>) {
     let Some((first, others)) = field.elements().split_first() else { return };
     begin::<F>(name, to);
@@ -30,7 +31,7 @@ pub(super) fn write<F: ProtobufField>(field: &F, name: &str, to: &mut Vec<u8>) {
     to.extend(F::IS_LIST.then_some(b']'));
 }
 
-/// Appends what comes before the first value of a field.
+/// Appends what precedes a field's first value: a comma if needed, the name, and `[` for a list.
 pub(super) fn begin<F: ProtobufField>(name: &str, to: &mut Vec<u8>) {
     if to.last() != Some(&b'{') {
         to.push(b',');
@@ -39,14 +40,15 @@ pub(super) fn begin<F: ProtobufField>(name: &str, to: &mut Vec<u8>) {
     to.extend_from_slice(if F::IS_LIST { b":[" } else { b":" });
 }
 
-/// Reads a member of an object into a field, if it has the field's name.
+/// Reads the JSON member `given` into `field`, if `given` is a spelling of the field's `name`. Any
+/// other member is ignored.
 pub(super) fn read<F: ProtobufField>(
     field: &mut F,
     name: &str,
     given: &str,
     value: &Value,
 ) -> Result<(), String> {
-    if value.is_null() || !letters(name).eq(letters(given)) {
+    if value.is_null() || !normalized_name(name).eq(normalized_name(given)) {
         return Ok(());
     }
     let values = if F::IS_LIST {
@@ -60,13 +62,14 @@ pub(super) fn read<F: ProtobufField>(
     Ok(())
 }
 
-/// What `range_end` and `rangeEnd` have in common.
-fn letters(name: &str) -> impl Iterator<Item = u8> {
+/// Normalizes a field name by dropping underscores and case, so that `range_end` matches
+/// `rangeEnd`.
+fn normalized_name(name: &str) -> impl Iterator<Item = u8> {
     name.bytes().filter(|byte| *byte != b'_').map(|byte| byte.to_ascii_lowercase())
 }
 
 pub(super) fn write_enumeration(number: i32, names: &[(i32, &str)], to: &mut Vec<u8>) {
-    match names.iter().find(|(it, _)| *it == number) {
+    match names.iter().find(|(known, _)| *known == number) {
         Some((_, name)) => append(name, to),
         None => append(number, to),
     }
@@ -82,7 +85,7 @@ pub(super) fn read_enumeration(value: &Value, names: &[(i32, &str)]) -> Result<i
 
 fn integer<T: std::str::FromStr>(value: &Value) -> Result<T, String> {
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    // Python writes a time that it has computed as 30.0.
+    // Accept a trailing ".0": Python clients write a computed TTL as a float, such as 30.0.
     text.strip_suffix(".0").unwrap_or(&text).parse().map_err(|_| "expected an integer".to_owned())
 }
 
@@ -145,7 +148,8 @@ impl Json for Bytes {
         to.push(b'"');
     }
 
-    /// Either alphabet, with or without padding, and with the line breaks of base64(1).
+    /// Decodes base64 leniently: in the standard or the URL alphabet, with or without padding, and
+    /// with the line breaks that base64(1) inserts.
     fn from_json(value: &Value) -> Result<Self, String> {
         const LENIENT: GeneralPurposeConfig = GeneralPurposeConfig::new()
             .with_decode_padding_mode(DecodePaddingMode::Indifferent)

@@ -10,7 +10,8 @@ enumerations! {
 }
 
 messages! {
-    /// Who answers, and at which revision.
+    /// The header of a response: the cluster and member that answered, the revision and the Raft
+    /// term.
     ResponseHeader {
         1 cluster_id: u64,
         2 member_id: u64,
@@ -29,7 +30,8 @@ messages! {
 
     RangeRequest {
         1 key: Bytes,
-        /// Empty for one key; a zero byte for all keys from `key` on.
+        /// The exclusive end of the range. Empty means only `key`; a zero byte means all keys from
+        /// `key` on.
         2 range_end: Bytes,
         3 limit: i64,
         4 revision: i64,
@@ -48,7 +50,7 @@ messages! {
         1 header: Option<ResponseHeader>,
         2 kvs: Vec<KeyValue>,
         3 more: bool,
-        /// Of the whole range, before the limit and the filters.
+        /// The number of keys in the whole range, before the limit and the filters are applied.
         4 count: i64,
     }
 
@@ -78,7 +80,7 @@ messages! {
         3 prev_kvs: Vec<KeyValue>,
     }
 
-    /// One of its fields is set.
+    /// One operation of a transaction. Exactly one field is set.
     RequestOp {
         1 request_range: Option<Box<RangeRequest>>,
         2 request_put: Option<Box<PutRequest>>,
@@ -86,7 +88,7 @@ messages! {
         4 request_txn: Option<Box<TxnRequest>>,
     }
 
-    /// One of its fields is set.
+    /// The result of one operation of a transaction. Exactly one field is set.
     ResponseOp {
         1 response_range: Option<Box<RangeResponse>>,
         2 response_put: Option<Box<PutResponse>>,
@@ -94,7 +96,7 @@ messages! {
         4 response_txn: Option<Box<TxnResponse>>,
     }
 
-    /// Of its optional fields, the one that `target` names counts.
+    /// A condition of a transaction. `target` selects which of the optional fields is the operand.
     Compare {
         1 result: CompareResult,
         2 target: CompareTarget,

@@ -7,7 +7,7 @@ use crate::proto::ResponseHeader;
 messages! {
     LeaseGrantRequest {
         1 ttl as "TTL": i64,
-        /// 0 lets the server choose.
+        /// The id for the new lease; 0 lets the server choose one.
         2 id as "ID": i64,
     }
 
@@ -33,7 +33,7 @@ messages! {
     LeaseKeepAliveResponse {
         1 header: Option<ResponseHeader>,
         2 id as "ID": i64,
-        /// 0 if the lease is gone.
+        /// The lease's TTL after the renewal; 0 if the lease has expired or was revoked.
         3 ttl as "TTL": i64,
     }
 
@@ -45,7 +45,7 @@ messages! {
     LeaseTimeToLiveResponse {
         1 header: Option<ResponseHeader>,
         2 id as "ID": i64,
-        /// -1 if the lease is gone.
+        /// The lease's remaining time; -1 if the lease has expired or was revoked.
         3 ttl as "TTL": i64,
         4 granted_ttl as "grantedTTL": i64,
         5 keys: Vec<Bytes>,

@@ -10,7 +10,7 @@ enumerations! {
 }
 
 messages! {
-    /// One of its fields is set.
+    /// A client's message on a watch stream. Exactly one field is set.
     WatchRequest {
         1 create_request: Option<WatchCreateRequest>,
         2 cancel_request: Option<WatchCancelRequest>,
@@ -24,7 +24,7 @@ messages! {
         4 progress_notify: bool,
         5 filters: Vec<FilterType>,
         6 prev_kv: bool,
-        /// 0 lets the server choose.
+        /// The id for the new watch; 0 lets the server choose one.
         7 watch_id: i64,
         8 fragment: bool,
     }
@@ -35,7 +35,8 @@ messages! {
 
     WatchProgressRequest {}
 
-    /// Without events and flags, it reports progress.
+    /// The server's message on a watch stream. One without events or flags is a progress
+    /// notification.
     WatchResponse {
         1 header: Option<ResponseHeader>,
         2 watch_id: i64,

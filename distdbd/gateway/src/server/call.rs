@@ -1,4 +1,4 @@
-//! One call, from its headers to its response.
+//! Runs one etcd call: reads its headers, authorizes it, runs its handler and builds the response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,13 +21,14 @@ use crate::wire::backlog::ACCOUNT_BYTES_MAX;
 use crate::wire::requests::RequestReader;
 use crate::wire::response::{self, HttpResponse, ResponseSink, WireFormat};
 
-/// The longest time for which a request is retried, whatever its client allows.
+/// The longest time for which a request to the daemon is retried, even if the client's deadline is
+/// later.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
-/// How long a renewal may still take after the port has closed.
+/// How long a lease renewal in JSON may still take after the port has closed.
 const RENEWAL_GRACE: Duration = Duration::from_secs(1);
 
-/// A call that was admitted.
+/// A call that is within the limit of concurrent calls, and whose handler has not run yet.
 pub(super) struct AdmittedCall {
     connection: Arc<ClientConnection>,
     context: CallContext,
@@ -35,15 +36,15 @@ pub(super) struct AdmittedCall {
     requests: RequestReader,
     needs_leader: bool,
     record: CallMetricsGuard,
-    /// A token that the daemon has yet to check. Until then, the client is anonymous.
+    /// The client's token, if the daemon has yet to verify it. Until then, the caller is anonymous.
     new_token: Option<Box<[u8]>>,
 }
 
-/// Counts a call when it is dropped.
+/// Records a call's status code and duration in the metrics when dropped.
 struct CallMetricsGuard {
     method: &'static str,
     code: Code,
-    /// `None` for a stream.
+    /// When the handler started; `None` for a stream, whose duration is not recorded.
     began: Option<Instant>,
     _counted: GaugeIncrementGuard,
 }
@@ -62,8 +63,8 @@ impl AdmittedCall {
         let needs_leader = needs_leader.is_some_and(|value| value == "true");
         let counted = metrics::CALLS.hold(1, CALLS_MAX.into()).ok_or(Status::TOO_MANY_REQUESTS)?;
         let allowed = timeout_of(&head.headers);
-        let timeout = allowed.map_or(TIMEOUT, |it| it.min(TIMEOUT_MAX));
-        let deadline = allowed.and_then(|it| Instant::now().checked_add(it));
+        let timeout = allowed.map_or(TIMEOUT, |time| time.min(TIMEOUT_MAX));
+        let deadline = allowed.and_then(|time| Instant::now().checked_add(time));
         let (caller, new_token) = identify(connection, rule, format, &head.headers);
         Ok(Self {
             new_token,
@@ -81,14 +82,15 @@ impl AdmittedCall {
         })
     }
 
-    /// Whether its handler may run without [`Self::authorize`].
+    /// Whether the call needs no checks, so that its handler may run without [`Self::authorize`].
     pub(super) fn is_authorized(&self, rule: MethodAuthRequirement) -> bool {
         self.new_token.is_none()
             && !self.needs_leader
             && matches!(rule, MethodAuthRequirement::Open | MethodAuthRequirement::Checked)
     }
 
-    /// Checks that it has the leader that it requires, its token, and the rule of its method.
+    /// Runs the checks that precede the handler: that there is a leader if the client requires one,
+    /// that a new token is verified, and that the caller meets the method's `rule`.
     pub(super) async fn authorize(&mut self, rule: MethodAuthRequirement) -> Result<(), Status> {
         let outcome = async {
             if self.needs_leader {
@@ -103,7 +105,8 @@ impl AdmittedCall {
         outcome.await.inspect_err(|status| self.record.code = status.code)
     }
 
-    /// Answers one message with one. If the client leaves, the handler's future is dropped.
+    /// Runs the handler of a unary call: one request, one response. If the client disconnects, the
+    /// handler's future is dropped.
     pub(super) async fn unary<Q, A, F>(self, handler: fn(CallContext, Q) -> F) -> HttpResponse
     where
         Q: Message + Json + Default,
@@ -132,8 +135,9 @@ impl AdmittedCall {
         format.answer(pieces.into_iter().map(|piece| account.charge(piece)).collect())
     }
 
-    /// Runs a stream's handler in a task, until it ends, the client leaves or its deadline
-    /// passes, or the port closes.
+    /// Runs the handler of a streaming call in its own task. The task ends when the handler
+    /// returns, the client disconnects, the deadline passes, a required leader is lost, or the port
+    /// closes.
     pub(super) async fn stream<F>(
         self,
         handler: fn(CallContext, RequestReader, ResponseSink) -> F,
@@ -147,7 +151,8 @@ impl AdmittedCall {
         let deadline = context.deadline;
         let handling =
             handler(context, requests, ResponseSink::new(format, sender.clone(), account));
-        // In JSON, clients renew a lease with a single request, which may finish like any other.
+        // A JSON client renews a lease with one short request, not a lasting stream, so let that
+        // request finish when the port closes.
         let is_short = format == WireFormat::Json && record.method == "LeaseKeepAlive";
         let grace = if is_short { RENEWAL_GRACE } else { Duration::ZERO };
         tokio::spawn(async move {
@@ -170,12 +175,15 @@ impl AdmittedCall {
         if format == WireFormat::Grpc {
             return format.stream(None, pieces);
         }
-        // With the status 200, Patroni would take a failed keep-alive for an expired lease.
+        // Wait for the first message before choosing the HTTP status. Patroni would mistake a
+        // failed keep-alive with the status 200 for an expired lease.
         match pieces.recv().await.transpose() {
             Ok(first) => format.stream(first, pieces),
-            Err(it) => {
-                response::plain(it.code.http(), "application/json", response::stream_error(&it))
-            }
+            Err(status) => response::plain(
+                status.code.http(),
+                "application/json",
+                response::stream_error(&status),
+            ),
         }
     }
 }
@@ -192,7 +200,8 @@ impl Drop for CallMetricsGuard {
     }
 }
 
-/// The caller as far as it is known, and its token if that is new.
+/// Identifies the caller from a cached token or the client's certificate. A token that is not
+/// cached is returned for verification, and the caller is anonymous until then.
 fn identify(
     connection: &ClientConnection,
     rule: MethodAuthRequirement,
@@ -207,11 +216,14 @@ fn identify(
         Some(token) => (connection.server.tokens.known(token, settings.token_ttl), Some(token)),
         None => (connection.certified.get().filter(|_| format == WireFormat::Grpc).cloned(), None),
     };
-    identity
-        .map_or_else(|| (anonymous, token.map(Box::from)), |it| (CallPrincipal::Known(it), None))
+    identity.map_or_else(
+        || (anonymous, token.map(Box::from)),
+        |known| (CallPrincipal::Known(known), None),
+    )
 }
 
-/// Waits until a stream must end.
+/// Waits until a stream must end, because the port has closed or a required leader is lost. Returns
+/// the status to end it with.
 async fn interruption(node: &NodeHandle, needs_leader: bool, grace: Duration) -> Status {
     let stopped = async {
         node.stopping.cancelled().await;

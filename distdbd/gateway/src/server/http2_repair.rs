@@ -1,12 +1,13 @@
-//! Repairs what a client sends, where etcd accepts it and hyper would not.
+//! Repairs two kinds of client input that etcd accepts and hyper would not.
 //!
-//! - hyper takes a connection for HTTP/1 if the preface of HTTP/2 arrives in pieces. So the preface
+//! - hyper mistakes a connection for HTTP/1 if the HTTP/2 preface arrives in pieces. So the preface
 //!   is held back until it is complete.
-//! - `h2` resets a stream whose `:authority` is no host, such as the list of endpoints that gRPC's
-//!   C core sends. If a connection's first request has one, all its requests lose that header. They
-//!   share a compression table (RFC 7541 §2.3.2), so each is decoded and encoded again.
+//! - `h2` resets a stream whose `:authority` is not a valid host, such as the list of endpoints
+//!   that gRPC's C core sends. If a connection's first request has an invalid `:authority`, that
+//!   header is removed from all its requests. The requests share a compression table (RFC 7541
+//!   §2.3.2), so each header block is decoded and encoded again.
 //!
-//! Any other connection passes unchanged, and is not looked at after its first request.
+//! Any other connection passes unchanged, and is not inspected after its first request.
 
 use std::io::{self, Cursor};
 use std::pin::Pin;
@@ -20,24 +21,27 @@ use tokio::io::{AsyncRead, Join, ReadBuf};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// A frame begins with its length, type, flags and stream (RFC 9113 §4.1).
+/// The size of an HTTP/2 frame header: length, type, flags and stream id (RFC 9113 §4.1).
 const HEAD_BYTES: usize = 9;
 const TYPE_HEADERS: u8 = 1;
 const FLAG_END_HEADERS: u8 = 4;
 
-/// The most headers of a request, encoded or not. hyper refuses more than a quarter of this.
+/// The size limit for one request's headers, both encoded and decoded. hyper's own limit is a
+/// quarter of this.
 const BLOCK_BYTES_MAX: usize = 64 * 1024;
 
-/// The bytes of a client. It holds at most one read, and the headers of one request.
+/// Wraps a client's input, and repairs its HTTP/2 preface and `:authority` headers. It buffers at
+/// most one read and the headers of one request.
 pub(super) struct Http2RepairStream<R> {
     client: R,
     phase: Http2RepairPhase,
     input: BytesMut,
     output: Bytes,
-    /// What is left of a frame that passes unchanged.
-    passing: usize,
-    /// The length of the complete frames with headers at the start of `input`.
-    block: usize,
+    /// The remaining bytes of the current frame, which has no headers and so passes unchanged.
+    passthrough_bytes: usize,
+    /// The length of the header frames that have completely arrived at the start of `input`, while
+    /// more frames of their header block must follow.
+    header_block_bytes: usize,
 }
 
 enum Http2RepairPhase {
@@ -54,12 +58,13 @@ impl<R> Http2RepairStream<R> {
             phase: Http2RepairPhase::Preface,
             input: BytesMut::default(),
             output: Bytes::new(),
-            passing: 0,
-            block: 0,
+            passthrough_bytes: 0,
+            header_block_bytes: 0,
         }
     }
 
-    /// Takes the next piece of output from the input. It is empty if that needs more input.
+    /// Converts buffered input to the next piece of output. An empty piece means that more input
+    /// must be read first.
     fn next_piece(&mut self) -> io::Result<Bytes> {
         match self.phase {
             Http2RepairPhase::Preface if self.input.starts_with(PREFACE) => {
@@ -78,25 +83,27 @@ impl<R> Http2RepairStream<R> {
     }
 
     fn next_frames(&mut self) -> io::Result<Bytes> {
-        while self.passing == 0
-            && let Some(&[a, b, c, kind, flags]) = self.input[self.block..].first_chunk()
+        while self.passthrough_bytes == 0
+            && let Some(&[a, b, c, kind, flags]) =
+                self.input[self.header_block_bytes..].first_chunk()
         {
-            let end = self.block + HEAD_BYTES + u32::from_be_bytes([0, a, b, c]) as usize;
-            if self.block == 0 && kind != TYPE_HEADERS {
-                self.passing = end;
+            let end =
+                self.header_block_bytes + HEAD_BYTES + u32::from_be_bytes([0, a, b, c]) as usize;
+            if self.header_block_bytes == 0 && kind != TYPE_HEADERS {
+                self.passthrough_bytes = end;
             } else if end > BLOCK_BYTES_MAX {
                 return Err(invalid("a request's headers are too long"));
             } else if end > self.input.len() {
                 break;
             } else if flags & FLAG_END_HEADERS == 0 {
-                self.block = end;
+                self.header_block_bytes = end;
             } else {
-                self.block = 0;
+                self.header_block_bytes = 0;
                 return self.next_headers(end);
             }
         }
-        let piece = self.input.split_to(self.passing.min(self.input.len()));
-        self.passing -= piece.len();
+        let piece = self.input.split_to(self.passthrough_bytes.min(self.input.len()));
+        self.passthrough_bytes -= piece.len();
         Ok(piece.freeze())
     }
 
@@ -145,10 +152,11 @@ impl<R: AsyncRead + Unpin> AsyncRead for Http2RepairStream<R> {
 }
 
 fn has_invalid_authority(headers: &mut Headers) -> bool {
-    headers.pseudo_mut().authority.as_deref().is_some_and(|it| it.parse::<Authority>().is_err())
+    headers.pseudo_mut().authority.as_deref().is_some_and(|host| host.parse::<Authority>().is_err())
 }
 
-/// The codec of `h2`, on buffers in memory, which are always ready.
+/// Decodes and encodes header blocks with the codec of `h2`. It works on memory buffers, so polling
+/// it never has to wait.
 struct Http2HeaderCodec(h2::Codec<Http2CodecBuffers, Bytes>);
 
 type Http2CodecBuffers = Join<Cursor<Vec<u8>>, Vec<u8>>;
@@ -163,7 +171,9 @@ impl Http2HeaderCodec {
     fn decode(&mut self, frames: &[u8]) -> io::Result<Headers> {
         *self.0.get_mut().reader_mut() = Cursor::new(frames.to_vec());
         match Pin::new(&mut self.0).poll_next(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(Some(Ok(Frame::Headers(it)))) if !it.is_over_size() => Ok(it),
+            Poll::Ready(Some(Ok(Frame::Headers(headers)))) if !headers.is_over_size() => {
+                Ok(headers)
+            }
             Poll::Ready(_) | Poll::Pending => Err(invalid("a request's headers are malformed")),
         }
     }
@@ -173,7 +183,8 @@ impl Http2HeaderCodec {
         let is_last = headers.is_end_stream();
         let (mut pseudo, fields) = headers.into_parts();
         pseudo.authority = None;
-        // A new frame, because the codec writes neither padding nor priorities.
+        // Build a new frame instead of reusing the old one, whose flags may announce padding or a
+        // priority. The codec writes neither.
         let mut headers = Headers::new(stream, pseudo, fields);
         if is_last {
             headers.set_end_stream();

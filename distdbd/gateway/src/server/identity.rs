@@ -1,6 +1,6 @@
-//! Finds out who a client is, from its token or its certificate.
+//! Identifies a client's etcd user from its token or its TLS certificate.
 //!
-//! An open stream keeps its identity while it is idle.
+//! An open stream keeps its user even while it is idle for longer than a token's TTL.
 
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
@@ -22,43 +22,47 @@ use crate::node::caller::ClientIdentity;
 use crate::status::Status;
 use crate::wire::response::WireFormat;
 
-/// Above this, the half that was used least recently is forgotten.
+/// The most cached tokens. At this limit, the least recently used half is dropped.
 const TOKENS_MAX: usize = 65_536;
 
-/// A token has a signature and a name, in base64.
+/// The possible lengths of a valid token, which is a signature and a user name in base64.
 const TOKEN_BYTES: RangeInclusive<usize> = 44..=2 * NAME_BYTES_MAX;
 
-/// The tokens whose signatures the daemon has checked. It still checks with each request that their
-/// passwords are current. As in etcd, each member measures by itself how long a token is idle.
+/// Caches the tokens whose signatures the daemon has verified. The daemon still checks on each
+/// request that the user's password has not changed since the login. As in etcd, each member tracks
+/// separately how long a token has been idle.
 #[derive(Default)]
 pub(super) struct VerifiedTokenCache(Mutex<HashMap<Box<[u8]>, Arc<ClientIdentity>>>);
 
 impl VerifiedTokenCache {
     pub(super) fn known(&self, token: &[u8], ttl: Duration) -> Option<Arc<ClientIdentity>> {
-        self.lock().get(token).filter(|it| it.used_at().elapsed() < ttl).cloned()
+        self.lock().get(token).filter(|identity| identity.used_at().elapsed() < ttl).cloned()
     }
 
-    /// An invalid token is no error yet: it is ignored while authentication is disabled.
+    /// Has the daemon verify a token, and caches it if it is valid. An invalid token yields
+    /// `EtcdUser::INVALID` instead of an error, because tokens are ignored while authentication is
+    /// disabled.
     pub(super) async fn verify(
         &self,
         context: &CallContext,
         token: &[u8],
     ) -> Result<Arc<ClientIdentity>, Status> {
-        let is_base64 = token.iter().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(it));
+        let is_base64 =
+            token.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte));
         let login = if is_base64 && TOKEN_BYTES.contains(&token.len()) {
             auth::login_of(context, String::from_utf8_lossy(token).into()).await?
         } else {
             None
         };
         let ttl = context.node.settings.token_ttl;
-        let Some(login) = login.filter(|it| Duration::from_millis(it.age_ms) < ttl) else {
+        let Some(login) = login.filter(|login| Duration::from_millis(login.age_ms) < ttl) else {
             return Ok(ClientIdentity::new(EtcdUser::INVALID));
         };
         let mut all = self.lock();
         if all.len() >= TOKENS_MAX {
-            let mut times: Vec<_> = all.values().map(|it| it.used_at()).collect();
+            let mut times: Vec<_> = all.values().map(|identity| identity.used_at()).collect();
             let median = *times.select_nth_unstable(TOKENS_MAX / 2).1;
-            all.retain(|_, it| it.used_at() > median);
+            all.retain(|_, identity| identity.used_at() > median);
         }
         let user = EtcdUser { name: login.user.into(), credential: Some(login.credential) };
         Ok(Arc::clone(all.entry(token.into()).or_insert_with(|| ClientIdentity::new(user))))
@@ -77,11 +81,12 @@ pub(super) fn token_of(headers: &HeaderMap, format: WireFormat) -> Option<&[u8]>
     Some(given.strip_prefix(b"Bearer ").unwrap_or(given))
 }
 
-/// The common name in the certificate that the handshake has verified. Of several, Go takes the last.
+/// Returns the etcd user named by the common name of the client's verified certificate. If the
+/// subject has several common names, the last one counts, as in Go.
 pub(super) fn of_certificate(tls: &ServerConnection) -> Option<Arc<ClientIdentity>> {
     let certificate = Certificate::from_der(tls.peer_certificates()?.first()?).ok()?;
     let subject = certificate.tbs_certificate().subject().iter();
-    let last = subject.filter(|it| it.oid == COMMON_NAME).last()?;
+    let last = subject.filter(|attribute| attribute.oid == COMMON_NAME).last()?;
     let name = String::from(DirectoryString::try_from(&last.value).ok()?);
     let fits = name.len() <= NAME_BYTES_MAX;
     fits.then(|| ClientIdentity::new(EtcdUser { name: name.into(), credential: None }))

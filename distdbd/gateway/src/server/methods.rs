@@ -18,15 +18,15 @@ use crate::wire::response::{HttpResponse, WireFormat};
 type ResponseFuture = Pin<Box<dyn Future<Output = Result<HttpResponse, Infallible>> + Send>>;
 
 struct GrpcMethodEntry {
-    /// The path of gRPC.
+    /// The method's URL path in gRPC.
     path: &'static str,
-    /// The paths of the JSON gateway, after `/v3/`.
+    /// The method's URL paths in the JSON gateway, without the prefix `/v3/`.
     json: &'static [&'static str],
     rule: MethodAuthRequirement,
     handler: fn(AdmittedCall) -> ResponseFuture,
 }
 
-/// A method without a rule is only for root.
+/// Defines the table `METHODS`. A method without `=> Rule` requires the role root.
 macro_rules! methods {
     ($($path:literal $json:tt $kind:ident $handler:path $(=> $rule:ident)?,)*) => {
         static METHODS: &[GrpcMethodEntry] = &[$(GrpcMethodEntry {
@@ -91,8 +91,9 @@ methods! {
     "/v3electionpb.Election/Resign" ["election/resign"] unary election::resign => Checked,
 }
 
-/// What distdb does in another way: how its paths begin in gRPC and in JSON, and what to do.
-const ELSEWHERE: [(&str, &str, &str); 5] = [
+/// The etcd methods that the gateway does not support, because distdb does these tasks another way.
+/// Each entry has the gRPC path prefix, the JSON path prefix, and advice for the error.
+const UNSUPPORTED_METHODS: [(&str, &str, &str); 5] = [
     ("Cluster/MemberAdd", "cluster/member/add", "add a member with distdbctl member invite"),
     ("Cluster/MemberRemove", "cluster/member/remove", "use distdbctl member remove"),
     ("Cluster/MemberPromote", "cluster/member/promote", "use distdbctl member promote"),
@@ -104,7 +105,7 @@ const ELSEWHERE: [(&str, &str, &str); 5] = [
     ("Maintenance/Downgrade", "maintenance/downgrade", "see distdbctl upgrade"),
 ];
 
-/// Begins to answer a request.
+/// Routes an HTTP request to its handler, and returns the future of the response.
 pub(super) fn route(
     connection: &Arc<ClientConnection>,
     request: hyper::Request<Incoming>,
@@ -158,22 +159,25 @@ fn find(
         return METHODS.iter().find(|method| method.path == path).ok_or_else(|| {
             let rest = path.strip_prefix("/etcdserverpb.").unwrap_or_default();
             let unknown = || Status::new(Code::Unimplemented, format!("unknown method {path}"));
-            elsewhere(format, rest).unwrap_or_else(unknown)
+            unsupported_method_error(format, rest).unwrap_or_else(unknown)
         });
     }
-    // Any web page can make a browser post to loopback.
+    // Refuse requests from browsers, which send `Origin`: any web page can make a browser post to a
+    // loopback address.
     if request.headers().contains_key(ORIGIN) {
         return Err(Status::own(Code::PermissionDenied, "requests from web pages are refused"));
     }
     let rest = path.strip_prefix("/v3/").or(path.strip_prefix("/v3beta/")).unwrap_or_default();
     let found = METHODS.iter().find(|method| method.json.contains(&rest));
-    found.ok_or_else(|| elsewhere(format, rest).unwrap_or(Status::new(Code::NotFound, "Not Found")))
+    found.ok_or_else(|| {
+        unsupported_method_error(format, rest).unwrap_or(Status::new(Code::NotFound, "Not Found"))
+    })
 }
 
-fn elsewhere(format: WireFormat, path: &str) -> Option<Status> {
+fn unsupported_method_error(format: WireFormat, path: &str) -> Option<Status> {
     let is_meant = |(grpc, json, _): &&(&str, &str, &str)| {
         path.starts_with(if format == WireFormat::Grpc { grpc } else { json })
     };
-    let (.., advice) = ELSEWHERE.iter().find(is_meant)?;
+    let (.., advice) = UNSUPPORTED_METHODS.iter().find(is_meant)?;
     Some(Status::own(Code::Unimplemented, format!("not supported: {advice}")))
 }

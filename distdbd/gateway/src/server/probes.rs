@@ -1,4 +1,4 @@
-//! The plain GETs: version, health and metrics.
+//! Answers the plain HTTP GET requests: `/version`, `/metrics`, `/health`, `/livez` and `/readyz`.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,13 +22,15 @@ use crate::node::{CallContext, NodeHandle, version_of};
 use crate::server::scrape::{scrape, try_request};
 use crate::wire::response::{HttpResponse, plain};
 
-/// How long a probe waits for a majority. An election takes less.
+/// How long a health probe waits for the daemon or a majority. This is longer than an election
+/// takes.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 const JSON: &str = "application/json";
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// Answers a request that is no call. There is no `node` while the daemon does not serve.
+/// Answers an HTTP request that is not an etcd call. `node` is `None` while the daemon is not
+/// serving.
 pub(super) async fn answer(
     daemon: Client,
     node: Option<Arc<NodeHandle>>,
@@ -37,7 +39,7 @@ pub(super) async fn answer(
     let node = node.filter(|node| !node.stopping.is_cancelled());
     let context = node.map(|node| CallContext::new(&node, TIMEOUT));
     let query = || head.uri.query().unwrap_or_default().split('&');
-    let has = |pair: &str| query().any(|it| it == pair);
+    let has = |pair: &str| query().any(|given| given == pair);
     let is_get = matches!(head.method, Method::GET | Method::HEAD);
     Ok(match if is_get { head.uri.path() } else { "" } {
         "/version" => {
@@ -50,7 +52,7 @@ pub(super) async fn answer(
             plain(StatusCode::OK, JSON, text)
         }
         "/metrics" => {
-            let text = scrape(&daemon, context.as_ref().map(|it| &*it.node)).await;
+            let text = scrape(&daemon, context.as_ref().map(|context| &*context.node)).await;
             plain(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text)
         }
         "/health" => {
@@ -65,7 +67,8 @@ pub(super) async fn answer(
         path => {
             let is_meant =
                 |(probe, name, check): &(&str, &str, HealthCheck)| match path.strip_prefix(probe) {
-                    // An observer serves all calls, so unlike etcd's learners it is ready.
+                    // Plain `/readyz` skips the voter check: an observer serves all calls, so it is
+                    // ready, unlike a learner in etcd.
                     Some("") => *check != HealthCheck::Voter && !has(&format!("exclude={name}")),
                     rest => rest.and_then(|rest| rest.strip_prefix('/')) == Some(name),
                 };
@@ -79,7 +82,8 @@ pub(super) async fn answer(
     })
 }
 
-/// Without the need for a majority, this is a liveness probe, as which kubeadm has used it.
+/// Answers `/health`. With `serializable=true` it needs no majority, and acts as a liveness probe,
+/// which is how kubeadm has used it.
 async fn health(
     daemon: &Client,
     context: Option<&CallContext>,
@@ -99,12 +103,13 @@ async fn health(
     plain(code, JSON, text.to_string())
 }
 
-/// While the port is closed: passes if the node only waits for a majority, or catches up. A restart
-/// would make it begin again.
+/// Checks liveness while the gateway's port is closed. A node that is only waiting for a majority
+/// or catching up passes, because a restart would make it start over.
 async fn check_unopened(daemon: &Client) -> Result<(), String> {
     let daemon = daemon.with_timeout(TIMEOUT);
     let answer = daemon.request::<NodeStatus>(Call::new(Request::Status)).await;
-    let status = answer.map_err(|it| it.to_string())?.0.result.expect("a success has a result");
+    let status =
+        answer.map_err(|error| error.to_string())?.0.result.expect("a success has a result");
     let is_stuck = is_unfit(&status) && status.progress != Some(MemberProgress::CatchingUp);
     let is_sound = status.cluster.is_some() && !status.disk_full && !is_stuck;
     is_sound.then_some(()).ok_or(status.reason)
@@ -118,7 +123,8 @@ enum HealthCheck {
     Voter,
 }
 
-/// etcd's probes with their checks. A node whose data differs from its peers' does not serve.
+/// etcd's probe paths, each with the name and the kind of one check. `data_corruption` only checks
+/// that the daemon is serving, because a node whose data differs from its peers' stops serving.
 const CHECKS: [(&str, &str, HealthCheck); 5] = [
     ("/livez", "serializable_read", HealthCheck::Alive),
     ("/readyz", "serializable_read", HealthCheck::Serving),
@@ -127,7 +133,7 @@ const CHECKS: [(&str, &str, HealthCheck); 5] = [
     ("/readyz", "non_learner", HealthCheck::Voter),
 ];
 
-/// Runs them up to the first that fails.
+/// Runs `checks` in order until one fails, and builds the response in etcd's text format.
 async fn run_checks(
     checks: &[(&str, &str, HealthCheck)],
     is_verbose: bool,
@@ -158,7 +164,8 @@ async fn run_checks(
     plain(StatusCode::OK, TEXT, lines + "ok\n")
 }
 
-/// Any answer will do: a restart does not help a node that is catching up, or busy.
+/// Checks that the daemon answers at all, even if only to say that it is overloaded. A restart
+/// would not help a node that is catching up or busy.
 async fn check_alive(daemon: &Client) -> Result<(), String> {
     let daemon = daemon.with_timeout(TIMEOUT);
     match daemon.request::<IgnoredAny>(Call::new(Request::Hello)).await {
@@ -167,19 +174,20 @@ async fn check_alive(daemon: &Client) -> Result<(), String> {
     }
 }
 
-/// What a probe requires, beyond a daemon that answers.
+/// What a health probe requires in addition to a daemon that answers.
 #[derive(Debug, Clone, Copy)]
 struct ProbeRequirements {
     majority: bool,
     space: bool,
     vote: bool,
-    /// That the gateway's user may use some key. A restart does not help with that.
+    /// Whether the gateway's Unix user must be allowed to use some key. Liveness probes omit this,
+    /// because a restart would not grant the permission.
     permission: bool,
 }
 
 async fn check(context: Option<&CallContext>, needs: ProbeRequirements) -> Result<(), String> {
     let context = context.ok_or("the daemon is not serving")?;
-    let status = cluster::node_status(context).await.map_err(|it| it.to_string())?;
+    let status = cluster::node_status(context).await.map_err(|error| error.to_string())?;
     if is_unfit(&status) {
         return Err(status.reason);
     }

@@ -1,4 +1,4 @@
-//! `/metrics`: the gateway's counters, and what the daemon measures under etcd's names.
+//! Renders `/metrics`: the gateway's own metrics, and the daemon's metrics under etcd's names.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -17,17 +17,17 @@ use crate::metrics;
 use crate::node::NodeHandle;
 use crate::node::leader_monitor::LeaderPresence;
 
-/// Without an answer in this time, a scrape lacks the daemon's metrics.
+/// If the daemon does not answer within this time, its metrics are left out of the scrape.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// There is no `node` while the daemon does not serve.
+/// Renders the text of `/metrics`. `node` is `None` while the daemon is not serving.
 pub(super) async fn scrape(daemon: &Client, node: Option<&NodeHandle>) -> String {
     let (status, measured, members) = tokio::join!(
         try_request::<Status>(daemon, Request::Status),
         try_request::<Metrics>(daemon, Request::Metrics),
         try_request::<Members>(daemon, Request::Members),
     );
-    let is_led = node.is_some_and(|it| it.leader.presence() == LeaderPresence::Known);
+    let is_led = node.is_some_and(|node| node.leader.presence() == LeaderPresence::Known);
     let mut page = metrics::render(node.is_some(), is_led);
     let has_leader = status.as_ref().map_or(is_led, |status| status.leader.is_some());
     let help = "Whether the daemon runs and knows a leader.";
@@ -44,7 +44,7 @@ pub(super) async fn scrape(daemon: &Client, node: Option<&NodeHandle>) -> String
     page.into_text()
 }
 
-/// Sends a request to a daemon that may be down.
+/// Sends a request to the daemon, which may be down. Returns `None` on any error or timeout.
 pub(super) async fn try_request<R: DeserializeOwned>(
     daemon: &Client,
     request: Request,
@@ -80,16 +80,16 @@ fn write_store(status: &Status, page: &mut MetricsPage) {
     page.gauge("etcd_debugging_mvcc_compact_revision", "The oldest revision kept.", raft.floor);
 }
 
-/// `text` has the daemon's metrics.
+/// Copies some of the daemon's metrics, given as Prometheus `text`, to `page` under etcd's names.
 fn write_measured(text: &str, page: &mut MetricsPage) {
     page.family("etcd_server_leader_changes_seen_total", "counter", "New leaders.");
-    for (rest, it) in samples(text, "distdb_leader_changes_total") {
-        page.sample(rest, it);
+    for (rest, value) in samples(text, "distdb_leader_changes_total") {
+        page.sample(rest, value);
     }
     let help = "Time to write and sync the log.";
     page.family("etcd_disk_wal_fsync_duration_seconds", "histogram", help);
-    for (rest, it) in samples(text, "distdb_disk_sync_duration_seconds") {
-        page.sample(rest, it);
+    for (rest, value) in samples(text, "distdb_disk_sync_duration_seconds") {
+        page.sample(rest, value);
     }
     let name = "process_resident_memory_bytes";
     if let Some(((_, daemon), own)) = samples(text, name).next().zip(resident_bytes()) {
@@ -100,7 +100,8 @@ fn write_measured(text: &str, page: &mut MetricsPage) {
 fn write_peers(status: &Status, peers: &[MemberStatus], text: &str, page: &mut MetricsPage) {
     static ROUND_TRIPS: Mutex<BTreeMap<u64, Histogram>> = Mutex::new(BTreeMap::new());
     let mut known = ROUND_TRIPS.lock().unwrap_or_else(PoisonError::into_inner);
-    // Members that have left are forgotten.
+    // Rebuild the map from the current peers, so that the histograms of removed members are
+    // dropped.
     let before = std::mem::take(&mut *known);
     let latest: BTreeMap<_, _> = samples(text, r#"distdb_delay_seconds{part="link","#).collect();
     let help = "The daemon's latest round trip to a peer, sampled at each scrape.";
@@ -123,7 +124,8 @@ fn write_peers(status: &Status, peers: &[MemberStatus], text: &str, page: &mut M
     }
 }
 
-/// For each series that begins with `start`: the rest of its name and labels, and its value.
+/// Finds the samples in Prometheus `text` whose lines begin with `start`. Yields the rest of each
+/// sample's name and labels, and its value.
 fn samples<'a>(text: &'a str, start: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
     let lines = text.lines().filter_map(move |line| line.strip_prefix(start)?.rsplit_once(' '));
     lines.filter_map(|(rest, value)| Some((rest, value.parse().ok()?)))

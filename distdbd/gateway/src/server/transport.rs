@@ -1,7 +1,7 @@
-//! A client's connection, with or without TLS.
+//! The buffered byte stream of a client's connection, with or without TLS.
 //!
-//! `h2` flushes after each message of 256 bytes or more, which would be a system call for each
-//! answer. So flushes are put off until the connection has nothing more to write.
+//! `h2` flushes after each message of 256 bytes or more, which would cost a system call for each
+//! response. So flushes are deferred until the connection has nothing more to write.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -11,7 +11,8 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
-/// The largest frame of HTTP/2 by default, and the largest record of TLS.
+/// The size of the write buffer. It equals the default maximum frame of HTTP/2, and the largest
+/// record of TLS.
 const BUFFER_BYTES: usize = 16 * 1024;
 
 trait AsyncStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -20,7 +21,9 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncStream for T {}
 
 type WriteBufferedStream = BufWriter<Box<dyn AsyncStream>>;
 
-/// Whatever writes to it must be polled through [`ClientTransport::poll_then_flush`] of a clone.
+/// A shared, buffered client stream that ignores ordinary flushes. The future that writes to it
+/// must be polled through [`ClientTransport::poll_then_flush`] on a clone, or its output stays in
+/// the buffer.
 #[derive(Clone)]
 pub(super) struct ClientTransport(Arc<Mutex<WriteBufferedStream>>);
 
@@ -29,21 +32,21 @@ impl ClientTransport {
         Self(Arc::new(Mutex::new(BufWriter::with_capacity(BUFFER_BYTES, Box::new(stream)))))
     }
 
-    /// Polls a connection, and sends what it has written.
+    /// Polls the future of an HTTP connection, and then flushes what that poll has written.
     pub(super) fn poll_then_flush<E: From<io::Error>>(
         &self,
         connection: Pin<&mut impl Future<Output = Result<(), E>>>,
         context: &mut Context<'_>,
     ) -> Poll<Result<(), E>> {
-        match (connection.poll(context), self.with(|it| it.poll_flush(context))) {
+        match (connection.poll(context), self.with(|stream| stream.poll_flush(context))) {
             (Poll::Pending, Poll::Ready(Err(error))) => Poll::Ready(Err(error.into())),
             (polled, _) => polled,
         }
     }
 
-    /// Waits until all that was written is sent.
+    /// Waits until all buffered output is written to the socket.
     pub(super) async fn flushed(&self) -> io::Result<()> {
-        poll_fn(|context| self.with(|it| it.poll_flush(context))).await
+        poll_fn(|context| self.with(|stream| stream.poll_flush(context))).await
     }
 
     fn with<T>(&self, work: impl FnOnce(Pin<&mut WriteBufferedStream>) -> T) -> T {
@@ -57,7 +60,7 @@ impl AsyncRead for ClientTransport {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.with(|it| it.poll_read(context, buffer))
+        self.with(|stream| stream.poll_read(context, buffer))
     }
 }
 
@@ -67,7 +70,7 @@ impl AsyncWrite for ClientTransport {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.with(|it| it.poll_write(context, bytes))
+        self.with(|stream| stream.poll_write(context, bytes))
     }
 
     fn poll_write_vectored(
@@ -75,7 +78,7 @@ impl AsyncWrite for ClientTransport {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.with(|it| it.poll_write_vectored(context, slices))
+        self.with(|stream| stream.poll_write_vectored(context, slices))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -86,9 +89,9 @@ impl AsyncWrite for ClientTransport {
         Poll::Ready(Ok(()))
     }
 
-    /// This flushes.
+    /// Unlike `poll_flush`, a shutdown does flush the buffer.
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.with(|it| it.poll_shutdown(context))
+        self.with(|stream| stream.poll_shutdown(context))
     }
 }
 
@@ -116,7 +119,7 @@ mod tests {
             pending::<io::Result<()>>().await
         });
         tokio::select! {
-            _ = poll_fn(|it| transport.poll_then_flush(connection.as_mut(), it)) => {}
+            _ = poll_fn(|context| transport.poll_then_flush(connection.as_mut(), context)) => {}
             _ = theirs.read_exact(&mut received) => {}
         }
         assert_eq!(received, sent);

@@ -1,4 +1,5 @@
-//! Reads certificates and keys. Only rustls verifies them.
+//! Reads certificates, keys and revocation lists from files. Verifying certificates is left to
+//! rustls.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,13 +20,13 @@ use x509_cert::time::Time;
 
 use crate::tls::handshake_errors::NEW_KEY;
 
-/// The log warns this long before a certificate expires.
-const NOTICE: Duration = Duration::from_hours(30 * 24);
+/// The gateway starts to warn this long before a certificate expires.
+const EXPIRY_NOTICE: Duration = Duration::from_hours(30 * 24);
 
-/// The most characters of a subject in a message.
+/// A certificate's subject is truncated to this many characters in messages.
 const SUBJECT_CHARS_MAX: usize = 200;
 
-/// What messages and metrics say about a certificate.
+/// The facts about a certificate that log messages and metrics use.
 #[derive(Debug)]
 pub(super) struct CertificateSummary {
     pub(super) subject: String,
@@ -43,22 +44,23 @@ impl CertificateSummary {
             subject: shown(content.subject()),
             start: content.validity().not_before,
             expiry: content.validity().not_after,
-            is_p521: curve.is_some_and(|it| it.value() == SECP_521_R_1.as_bytes()),
+            is_p521: curve.is_some_and(|curve| curve.value() == SECP_521_R_1.as_bytes()),
         })
     }
 
-    /// Whether it is in the last quarter of its life. Short-lived ones always expire soon.
+    /// Whether the certificate is in the last quarter of its validity period. A fixed notice period
+    /// alone would always flag short-lived certificates.
     pub(super) fn is_due_for_renewal(&self) -> bool {
         let [start, end] = [self.start, self.expiry].map(Time::to_unix_duration);
         SystemTime::now() >= SystemTime::UNIX_EPOCH + end - end.saturating_sub(start) / 4
     }
 
-    /// A sentence, if it has expired or soon will.
+    /// Returns a warning if the certificate has expired, or expires within `EXPIRY_NOTICE`.
     pub(super) fn expiry_warning(&self) -> Option<String> {
         let Self { subject, expiry, .. } = self;
         let end = SystemTime::UNIX_EPOCH + expiry.to_unix_duration();
         let verb = match end.duration_since(SystemTime::now()) {
-            Ok(left) if left > NOTICE => return None,
+            Ok(left) if left > EXPIRY_NOTICE => return None,
             Ok(_) => "expires",
             Err(_) => "expired",
         };
@@ -70,7 +72,7 @@ fn shown(name: &Name) -> String {
     name.to_string().chars().take(SUBJECT_CHARS_MAX).collect()
 }
 
-/// A file that was read.
+/// The contents of a certificate, key or revocation list file, with its name for messages.
 #[derive(PartialEq, Eq)]
 pub(crate) struct PemFile {
     pub(super) name: String,
@@ -84,7 +86,7 @@ impl PemFile {
         Ok(Self { name, bytes })
     }
 
-    /// There is at least one.
+    /// Parses the file's certificates. Fails if the PEM is damaged, or has no certificate.
     pub(crate) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>> {
         let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.bytes).collect();
         let all = all.map_err(|_| anyhow!("{} has damaged or incomplete PEM", self.name))?;
@@ -96,26 +98,33 @@ impl PemFile {
         self.certificates().iter().flatten().filter_map(CertificateSummary::of).collect()
     }
 
-    /// An authority that was renewed under its name counts only with its latest certificate.
+    /// Returns the file's certificate that expires first. Of several with the same subject, such as
+    /// a renewed authority, only the one that expires last counts.
     pub(super) fn first_to_expire(&self) -> Option<CertificateSummary> {
         let mut all = self.summaries();
-        all.sort_by_key(|it| it.expiry.to_unix_duration());
-        let latest: BTreeMap<_, _> = all.into_iter().map(|it| (it.subject.clone(), it)).collect();
-        latest.into_values().min_by_key(|it| it.expiry.to_unix_duration())
+        all.sort_by_key(|summary| summary.expiry.to_unix_duration());
+        let latest: BTreeMap<_, _> =
+            all.into_iter().map(|summary| (summary.subject.clone(), summary)).collect();
+        latest.into_values().min_by_key(|summary| summary.expiry.to_unix_duration())
     }
 
-    /// The lists in PEM or DER, newest first: rustls uses only the first of each authority.
+    /// Returns the file's revocation lists, from PEM or DER. They are sorted newest first, because
+    /// rustls uses only the first list of each authority. Warns about issuers that are not in `ca`.
     pub(super) fn revocation_lists(&self, ca: &Self) -> Vec<CertificateRevocationListDer<'static>> {
         let pem: Result<Vec<_>, _> =
             CertificateRevocationListDer::pem_slice_iter(&self.bytes).collect();
-        let mut lists =
-            pem.ok().filter(|it| !it.is_empty()).unwrap_or_else(|| vec![self.bytes.clone().into()]);
+        let mut lists = pem
+            .ok()
+            .filter(|lists| !lists.is_empty())
+            .unwrap_or_else(|| vec![self.bytes.clone().into()]);
         let parse = |list: &[u8]| Some(<CertificateList>::from_der(list).ok()?.tbs_cert_list);
-        lists.sort_by_cached_key(|list| parse(list).map(|it| it.this_update.to_unix_duration()));
+        lists.sort_by_cached_key(|list| {
+            parse(list).map(|parsed| parsed.this_update.to_unix_duration())
+        });
         lists.reverse();
         let authorities = ca.summaries();
         for issuer in lists.iter().filter_map(|list| Some(shown(&parse(list)?.issuer))) {
-            if authorities.iter().all(|it| it.subject != issuer) {
+            if authorities.iter().all(|authority| authority.subject != issuer) {
                 tracing::warn!(
                     "{}: {issuer:?} is not in {}, so its list applies only if it is an \
                      intermediate authority",
@@ -128,8 +137,8 @@ impl PemFile {
     }
 }
 
-/// Our own certificate with its key. The other end judges it, so unlike rustls' constructors, this
-/// takes one of X.509 version 1, too.
+/// Loads this end's own certificate chain and private key. Unlike the constructors of rustls, this
+/// also accepts a certificate of X.509 version 1, because validating it is up to the other end.
 pub(crate) fn identity(cert: &PemFile, key: &PemFile) -> Result<Arc<SingleCertAndKey>> {
     let chain = cert.certificates()?;
     let name = &key.name;
@@ -139,7 +148,7 @@ pub(crate) fn identity(cert: &PemFile, key: &PemFile) -> Result<Arc<SingleCertAn
         )
     })?;
     let secret = provider().key_provider.load_private_key(secret).map_err(|_| {
-        let is_p521 = CertificateSummary::of(&chain[0]).is_some_and(|it| it.is_p521);
+        let is_p521 = CertificateSummary::of(&chain[0]).is_some_and(|summary| summary.is_p521);
         let kind = if is_p521 { "curve P-521" } else { "type or size" };
         anyhow!("the key in {name} has the unsupported {kind}; {NEW_KEY}")
     })?;

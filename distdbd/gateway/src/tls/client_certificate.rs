@@ -1,4 +1,5 @@
-//! Finds out which certificate a client has presented. rustls drops one that it refuses.
+//! Records which certificate a client has presented, so that an error can name it. rustls itself
+//! discards a certificate that it refuses.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -14,14 +15,16 @@ tokio::task_local! {
     static PRESENTED: Cell<Option<CertificateSummary>>;
 }
 
-/// Runs a handshake whose verifier is [`CertRecordingVerifier`].
+/// Runs a handshake, and returns its result with a summary of the client's certificate. The summary
+/// is recorded only if the handshake's verifier is a [`CertRecordingVerifier`].
 pub(super) async fn during<T>(
     handshake: impl Future<Output = T>,
 ) -> (T, Option<CertificateSummary>) {
     PRESENTED.scope(Cell::new(None), async { (handshake.await, PRESENTED.with(Cell::take)) }).await
 }
 
-/// Requires a certificate, and leaves every decision about it to the inner verifier.
+/// A verifier that requires a client certificate and records it. The inner verifier decides whether
+/// the certificate is valid.
 #[derive(Debug)]
 pub(super) struct CertRecordingVerifier(pub(super) Arc<dyn ClientCertVerifier>);
 

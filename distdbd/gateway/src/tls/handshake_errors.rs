@@ -1,4 +1,4 @@
-//! Says why a handshake has failed, and how to fix that.
+//! Explains why a TLS handshake has failed, and how to fix the cause.
 
 #![expect(clippy::wildcard_enum_match_arm, reason = "rustls' own text serves for rare errors")]
 
@@ -12,15 +12,18 @@ pub(super) const NEW_KEY: &str = "use RSA with 2048 to 4096 bits, P-256, P-384 o
     key with 'openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-384', and a certificate \
     for it";
 
-/// The error of TLS, if it is one.
+/// Returns the rustls error inside an I/O error, if there is one.
 pub(crate) fn of(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }
 
-/// A sentence about the other end. `ca_flag` names the authorities that this end trusts.
+/// Explains a handshake error in a sentence whose subject is the other end. `ca_flag` is the flag
+/// that sets the authorities which this end trusts.
 pub(crate) fn explain(error: &Error, ca_flag: &str) -> String {
     match error {
-        Error::InvalidCertificate(it) => format!("its certificate {}", describe(it, ca_flag)),
+        Error::InvalidCertificate(defect) => {
+            format!("its certificate {}", describe(defect, ca_flag))
+        }
         Error::NoCertificatesPresented => format!(
             "it sent no certificate. If it has one, that is not from {ca_flag}, or has an \
              unsupported key such as P-521; {NEW_KEY}"
@@ -47,8 +50,9 @@ pub(crate) fn explain(error: &Error, ca_flag: &str) -> String {
 
 fn describe(defect: &Defect, ca_flag: &str) -> String {
     let date = |time: &UnixTime| show_unix_ms(time.as_secs().saturating_mul(1_000));
-    let sign_with =
-        |it| format!("sign it again with 'openssl x509 -req -extfile <(echo {it}) ...'");
+    let sign_with = |extension| {
+        format!("sign it again with 'openssl x509 -req -extfile <(echo {extension}) ...'")
+    };
     match defect {
         Defect::ExpiredContext { not_after, .. } => {
             format!("expired at {}; renew it", date(not_after))

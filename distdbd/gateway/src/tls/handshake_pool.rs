@@ -1,7 +1,7 @@
-//! Runs handshakes on a few other threads, so that established connections never wait for them.
+//! Runs TLS handshakes on a few worker threads, so that they never delay established connections.
 //!
-//! A handshake has a thread only while it computes. One that has begun goes before the new ones,
-//! or in a crowd none would finish before all have begun.
+//! A handshake occupies a thread only while it computes. Handshakes in progress take priority over
+//! new ones; otherwise, in a burst of connections, none would finish before all had begun.
 
 use std::io;
 use std::sync::{Arc, LazyLock};
@@ -15,14 +15,15 @@ use tokio::time::timeout;
 
 use crate::cpu_queue::CpuQueue;
 
-/// How long a client may take for its first message, and for the others together. The time in the
-/// queues does not count: the limit of connections bounds them.
+/// How long a client may take to send its first handshake message, and again for all later ones
+/// together. Time in the gateway's queues does not count; the connection limit bounds those queues.
 const CLIENT_TIME_MAX: Duration = Duration::from_secs(10);
 
 static NEW_HANDSHAKES: LazyLock<CpuQueue> = LazyLock::new(CpuQueue::new);
 static THREADS: LazyLock<CpuQueue> = LazyLock::new(CpuQueue::new);
 
-/// Runs the future that `begin` makes of the stream.
+/// Waits for the client's first bytes, and then polls the handshake `begin(stream)` on the worker
+/// threads.
 pub(super) async fn run<T, F>(
     stream: TcpStream,
     begin: impl FnOnce(TcpStream) -> F,
@@ -33,7 +34,7 @@ where
 {
     timeout(CLIENT_TIME_MAX, stream.readable()).await??;
     let mut first_step = Some(NEW_HANDSHAKES.enter().await);
-    // A client that has given up in the queue costs no signature.
+    // Skip the expensive signature for a client that has disconnected while it was queued.
     if stream.ready(Interest::READABLE).await?.is_read_closed() {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }

@@ -1,9 +1,9 @@
-//! Limits the memory for what clients have not read yet.
+//! Limits the memory for responses that clients have not read yet.
 //!
-//! Each response has a [`ResponseBacklogShare`], which counts its chunks until HTTP has sent them. A stream
-//! makes further messages only while its account and the whole [`UnsentResponseBacklog`] are within their
-//! budgets. If the backlog stays full, the connections of clients that do not read are closed, so
-//! that the others can continue.
+//! Each response has an *account*, a [`ResponseBacklogShare`], which counts its chunks until HTTP
+//! has sent them. A stream produces further messages only while its account and the whole
+//! [`UnsentResponseBacklog`] are within their budgets. If the backlog stays full, the connections
+//! of clients that do not read are closed, so that the others can continue.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -18,23 +18,27 @@ use tokio_util::sync::CancellationToken;
 
 use crate::metrics::AtomicMetric;
 
-/// With this much unsent, a stream waits. The kernel buffers more behind it.
+/// A stream with this many unsent bytes waits before it produces more. The kernel's socket buffer
+/// holds further bytes.
 pub(crate) const ACCOUNT_BYTES_MAX: usize = 64 * 1024;
 
-/// One response holds up the others with at most this much, however long it is.
+/// The most bytes of one response that count when deciding whether other streams must wait. So a
+/// single huge response does not block them.
 const SHARE_BYTES: usize = 32 * 1024 * 1024;
 
-/// A client that reads nothing for this long is stalled.
-const STALL: Duration = Duration::from_secs(1);
+/// A client that reads nothing for this long counts as stalled.
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A connection that reads this much within the backlog's stall timeout stays open.
+/// A connection that reads this many bytes within the backlog's stall timeout is not evicted.
 const READ_BYTES_MIN: usize = 1024 * 1024;
 
-/// Short reads don't wait for the backlog, so a client can send faster than it reads. From this
-/// multiple of the budget on, each of its responses must make that progress.
+/// Once the backlog is this many times its budget, each response must make progress on its own, not
+/// just each connection. The backlog can grow that far because short reads don't wait for it, so a
+/// client can send requests faster than it reads the responses.
 const OVERRUN_FACTOR: usize = 8;
 
-/// Responses whose progress is judged together, with their sums at one moment.
+/// Responses whose progress is judged together for eviction, with their total unsent and sent bytes
+/// at the start of the stall timeout.
 #[derive(Default)]
 struct ResponseProgressGroup {
     accounts: Vec<Arc<ResponseBacklogShare>>,
@@ -42,12 +46,12 @@ struct ResponseProgressGroup {
     sent: usize,
 }
 
-/// What all responses of one kind have not sent.
+/// Tracks the unsent bytes of all responses of one kind: streams, or long unary responses.
 #[derive(Debug)]
 pub(crate) struct UnsentResponseBacklog {
     bytes: &'static AtomicMetric,
     bytes_max: usize,
-    /// What accounts have beyond [`SHARE_BYTES`] each.
+    /// The total by which single responses exceed [`SHARE_BYTES`].
     beyond_shares: AtomicMetric,
     accounts: Mutex<BTreeMap<u64, Weak<ResponseBacklogShare>>>,
     last_id: AtomicU64,
@@ -56,7 +60,8 @@ pub(crate) struct UnsentResponseBacklog {
 }
 
 impl UnsentResponseBacklog {
-    /// Starts the task that disconnects clients which read too little within `stall_timeout`.
+    /// Creates a backlog, and starts its eviction task. While the backlog is full, that task
+    /// disconnects clients that read too little within `stall_timeout`.
     pub(crate) fn spawn(
         bytes: &'static AtomicMetric,
         bytes_max: usize,
@@ -75,7 +80,8 @@ impl UnsentResponseBacklog {
         backlog
     }
 
-    /// An account for a response. Cancelling `evicted` closes its connection.
+    /// Opens the account that counts one response's unsent bytes. The backlog cancels `evicted` to
+    /// close the response's connection.
     pub(crate) fn open(
         self: &Arc<Self>,
         evicted: Arc<CancellationToken>,
@@ -104,7 +110,9 @@ impl UnsentResponseBacklog {
         }
     }
 
-    /// The responses of each connection, since one may wait for the others; the longest first.
+    /// Groups the responses by connection, because one response may be waiting behind others of its
+    /// connection. In an overrun backlog, each response is its own group. The group with the most
+    /// unsent bytes comes first.
     fn groups(&self) -> Vec<ResponseProgressGroup> {
         let is_overrun = self.bytes.get() >= OVERRUN_FACTOR * self.bytes_max;
         let all: Vec<_> = self.accounts().values().filter_map(Weak::upgrade).collect();
@@ -124,9 +132,9 @@ impl UnsentResponseBacklog {
     fn evict_among(&self, groups: Vec<ResponseProgressGroup>) {
         let mut excess = self.bytes.get().saturating_sub(self.bytes_max / 4 * 3);
         for ResponseProgressGroup { accounts, unsent, sent } in groups {
-            let read = accounts.iter().map(|it| it.sent.get()).sum::<usize>() - sent;
-            // A chunk that is partly sent still counts as a whole.
-            let left: usize = accounts.iter().map(|it| it.unsent.get()).sum();
+            let read = accounts.iter().map(|account| account.sent.get()).sum::<usize>() - sent;
+            // A chunk that is partly sent still counts as unsent with its full length.
+            let left: usize = accounts.iter().map(|account| account.unsent.get()).sum();
             if excess > 0 && read < unsent.min(READ_BYTES_MIN) && left > 0 {
                 for account in &accounts {
                     account.evicted.cancel();
@@ -136,7 +144,8 @@ impl UnsentResponseBacklog {
         }
     }
 
-    /// Waits while it is full. For something short, waits only while several responses fill it.
+    /// Waits while the backlog is full. If `is_short`, each response counts only up to
+    /// [`SHARE_BYTES`], so that one huge response does not block short reads.
     pub(crate) async fn space(&self, is_short: bool) {
         loop {
             let freed = self.freed.notified();
@@ -160,14 +169,14 @@ impl UnsentResponseBacklog {
     }
 }
 
-/// What one response has not sent.
+/// The account of one response in the backlog, which counts its unsent and sent bytes.
 #[derive(Debug)]
 pub(crate) struct ResponseBacklogShare {
     backlog: Arc<UnsentResponseBacklog>,
     id: u64,
     unsent: AtomicMetric,
     sent: AtomicMetric,
-    /// From a wait in vain until the client reads again.
+    /// Set when the client has read nothing for `STALL_TIMEOUT`, and cleared when it reads again.
     is_stalled: AtomicBool,
     freed: Notify,
     evicted: Arc<CancellationToken>,
@@ -186,21 +195,23 @@ impl ResponseBacklogShare {
         }
     }
 
-    /// Waits for capacity for as long as the client reads. Returns whether more messages fit.
+    /// Waits for capacity for more messages, for as long as the client keeps reading. Returns
+    /// `false` if the client has stalled instead.
     pub(crate) async fn capacity_unless_stalled(&self) -> bool {
         while !self.has_capacity() {
             if self.is_stalled.load(Ordering::Relaxed) {
                 return false;
             }
             let sent = self.sent.get();
-            let is_in_vain =
-                timeout(STALL, self.capacity()).await.is_err() && self.sent.get() == sent;
-            self.is_stalled.store(is_in_vain, Ordering::Relaxed);
+            let has_stalled =
+                timeout(STALL_TIMEOUT, self.capacity()).await.is_err() && self.sent.get() == sent;
+            self.is_stalled.store(has_stalled, Ordering::Relaxed);
         }
         true
     }
 
-    /// Whether no message fits, and the client has not read since a wait in vain.
+    /// Whether there is no capacity for another message, and the client has read nothing since a
+    /// wait for capacity timed out.
     pub(crate) fn is_stalled(&self) -> bool {
         self.is_stalled.load(Ordering::Relaxed) && !self.has_capacity()
     }
@@ -213,7 +224,8 @@ impl ResponseBacklogShare {
         self.unsent.get().saturating_sub(SHARE_BYTES)
     }
 
-    /// A chunk that counts until it is dropped.
+    /// Wraps `bytes` in a chunk that counts as unsent, in this account and the backlog, until the
+    /// chunk is dropped.
     pub(crate) fn charge(self: &Arc<Self>, bytes: Vec<u8>) -> ResponseChunk {
         self.unsent.add(bytes.len());
         self.backlog.beyond_shares.add(self.beyond_share().min(bytes.len()));
@@ -242,7 +254,8 @@ impl Drop for ResponseBacklogShare {
     }
 }
 
-/// A piece of a response.
+/// A piece of a response body. Dropping it releases its bytes from the backlog, if they were
+/// counted there.
 #[derive(Debug)]
 pub(crate) struct ResponseChunk {
     bytes: Bytes,
@@ -250,7 +263,7 @@ pub(crate) struct ResponseChunk {
 }
 
 impl From<Vec<u8>> for ResponseChunk {
-    /// One that is too short to count.
+    /// Makes a chunk that is not counted in any backlog, for a short response.
     fn from(bytes: Vec<u8>) -> Self {
         Self { bytes: bytes.into(), charged: None }
     }
@@ -309,8 +322,8 @@ mod tests {
             let respond = |_| backlog.open(Arc::clone(&evicted)).charge(vec![0; READ_BYTES_MIN]);
             let mut responses: Vec<_> = (0..count).map(respond).collect();
             let groups = backlog.groups();
-            for it in &mut responses[..2] {
-                it.advance(READ_BYTES_MIN / 2);
+            for response in &mut responses[..2] {
+                response.advance(READ_BYTES_MIN / 2);
             }
             backlog.evict_among(groups);
             assert_eq!(evicted.is_cancelled(), is_evicted);

@@ -1,8 +1,8 @@
-//! Limits the memory of answers that are read from the daemon in several pages.
+//! Limits the memory of responses that are read from the daemon in several pages.
 //!
-//! A read reserves what it expects to need, in the order of arrival; one that expects more than
-//! there is runs alone. Reads that outgrow their reservations go on one at a time, so that none
-//! waits for another that waits for it. All pause while clients have too many unread answers.
+//! Reads reserve the memory that they expect to need, in the order of arrival. A read that expects
+//! more than the whole budget runs alone. Reads that outgrow their reservations continue one at a
+//! time, so that they can't deadlock. All reads pause while clients have too many unread responses.
 
 use std::sync::Arc;
 
@@ -10,10 +10,12 @@ use tokio::sync::{Mutex, MutexGuard, Semaphore, SemaphorePermit};
 
 use crate::wire::backlog::UnsentResponseBacklog;
 
-/// The memory for long reads. One thread serves them, so more at a time would not be faster.
+/// The memory budget for long reads. One thread serves them all, so more concurrent reads would not
+/// be faster.
 const LONG_BYTES: u32 = 128 * 1024 * 1024;
 
-/// The memory for short reads, such as the pages of Kubernetes, which don't queue behind long ones.
+/// The memory budget for short reads, such as Kubernetes' paginated lists. It is separate, so that
+/// they don't queue behind long reads.
 const SHORT_BYTES: u32 = 64 * 1024 * 1024;
 const SHORT_BYTES_MAX: u32 = SHORT_BYTES / 4;
 
@@ -31,7 +33,7 @@ impl ReadMemoryBudget {
         Self { short, long, overdraft: Mutex::new(()), answers }
     }
 
-    /// An empty reservation.
+    /// Returns a reservation that holds no memory yet.
     pub(crate) fn open(&self) -> ReadMemoryReservation<'_> {
         ReadMemoryReservation { budget: self, permit: None, overdraft: None }
     }
@@ -42,7 +44,7 @@ impl ReadMemoryBudget {
     }
 }
 
-/// The memory of one call, until this is dropped.
+/// One call's reservation in the memory budget for reads. Dropping it releases the memory.
 #[derive(Debug)]
 pub(crate) struct ReadMemoryReservation<'a> {
     budget: &'a ReadMemoryBudget,
@@ -51,21 +53,24 @@ pub(crate) struct ReadMemoryReservation<'a> {
 }
 
 impl ReadMemoryReservation<'_> {
-    /// Reserves so many bytes, unless it has some. Returns `false` if it would have to queue.
+    /// Reserves `expected` bytes without waiting, unless memory is already reserved. Returns
+    /// `false` if the call would have to queue.
     pub(crate) fn try_reserve(&mut self, expected: usize) -> bool {
         let (lane, bytes) = self.budget.lane(expected);
         self.permit = self.permit.take().or_else(|| lane.try_acquire_many(bytes).ok());
         self.permit.is_some()
     }
 
-    /// Waits until a call that has `held` bytes may read another page.
+    /// Waits until a call that already holds `held` bytes may read another page. If the call has no
+    /// reservation yet, this reserves `expected` bytes.
     pub(crate) async fn admit(&mut self, held: usize, expected: usize) {
         if self.permit.is_none() {
             let (lane, bytes) = self.budget.lane(expected);
             self.permit = Some(lane.acquire_many(bytes).await.expect("it is never closed"));
         }
         let reserved = self.permit.as_ref().map_or(0, SemaphorePermit::num_permits);
-        // The first pages are a small sample, and a short read must not queue for a small error.
+        // Tolerate twice the reservation: it was estimated from a small sample, and a short read
+        // must not have to queue because of a small error.
         let is_outgrown = held > 2 * reserved && reserved < LONG_BYTES as usize;
         if is_outgrown && self.overdraft.is_none() {
             self.overdraft = Some(self.budget.overdraft.lock().await);

@@ -1,7 +1,8 @@
-//! Reads the messages of a call from its body.
+//! Reads the request messages of a call from its HTTP body.
 //!
-//! Unread messages have no common budget: only the windows of HTTP/2 in `server.rs` limit them, for
-//! each stream and each connection. A short one takes about 300 bytes.
+//! Messages that have arrived but are not read yet have no shared memory budget. Only the HTTP/2
+//! windows in `server.rs` limit them, for each stream and each connection. A short unread message
+//! takes about 300 bytes.
 
 use std::future::poll_fn;
 use std::io::Read;
@@ -18,31 +19,35 @@ use crate::proto::{Json, Message};
 use crate::status::{Code, Status};
 use crate::wire::response::{PREFIX_BYTES, WireFormat};
 
-/// The longest message, as in etcd: the longest write, plus a margin for a clear refusal.
+/// The longest request message, as in etcd. It is the longest write plus a margin, so that a
+/// slightly longer write gets a clear error.
 const MESSAGE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// The longest message in JSON, with base64 and white space.
+/// The longest request in JSON. It leaves room for base64 and white space.
 const JSON_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 
-/// A longer request counts for [`LONG_BYTES_MAX`], from its arrival until it is answered.
+/// A request longer than this counts towards [`LONG_BYTES_MAX`], the memory budget of all long
+/// requests, from its arrival until it is answered.
 const SHORT_BYTES_MAX: usize = 8 * 1024;
 const LONG_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// How long the only message of a call may take to arrive.
+/// How long a client may take to send the single request message of a call.
 const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// A client of HTTP/1.1 sees a refusal only after it has sent everything. It gets this long.
+/// How long the rest of a JSON request's body is read and discarded. An HTTP/1.1 client sees an
+/// error response only after it has sent everything.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The messages that a client sends in one call.
+/// Reads and decodes the messages that a client sends in one call.
 #[derive(Debug)]
 pub(crate) struct RequestReader {
     body: Incoming,
     format: WireFormat,
     buffer: BytesMut,
-    outline: JsonObjectEndFinder,
+    json_end_finder: JsonObjectEndFinder,
     held: Vec<GaugeIncrementGuard>,
-    /// For the last message, if it was compressed.
+    /// Accounts for the memory of the last message after decompression, if it was compressed and
+    /// long.
     expanded: Option<GaugeIncrementGuard>,
 }
 
@@ -52,13 +57,14 @@ impl RequestReader {
             body,
             format,
             buffer: BytesMut::default(),
-            outline: JsonObjectEndFinder::default(),
+            json_end_finder: JsonObjectEndFinder::default(),
             held: Vec::new(),
             expanded: None,
         }
     }
 
-    /// The message of a call that has only one. In JSON, an empty body is an empty message.
+    /// Reads the request of a call that has exactly one. In JSON, an empty body is an empty
+    /// message.
     pub(crate) async fn only<M: Message + Json + Default>(&mut self) -> Result<M, Status> {
         let late = || Status::own(Code::DeadlineExceeded, "the request is arriving too slowly");
         let read = timeout(ARRIVAL_TIME_MAX, self.next_bytes()).await.map_err(|_| late())?;
@@ -75,7 +81,7 @@ impl RequestReader {
         }
     }
 
-    /// The next message of a stream; `None` after the last. It is cancel safe.
+    /// Reads the next request of a stream, or returns `None` after the last. This is cancel safe.
     pub(crate) async fn next<M: Message + Json + Default>(&mut self) -> Result<Option<M>, Status> {
         let bytes = self.next_bytes().await?;
         self.expanded = None;
@@ -94,7 +100,7 @@ impl RequestReader {
                     Some(GrpcFrame::Compressed(message)) => Some(self.decompress(&message)?),
                     None => None,
                 },
-                WireFormat::Json => self.outline.split(&mut self.buffer)?,
+                WireFormat::Json => self.json_end_finder.split(&mut self.buffer)?,
             };
             if message.is_some() {
                 return Ok(message);
@@ -110,7 +116,8 @@ impl RequestReader {
         }
     }
 
-    /// Like etcd, it knows only gzip. All limits apply to the result.
+    /// Decompresses a gRPC message. As in etcd, only gzip is supported. The size limits apply to
+    /// the decompressed message.
     fn decompress(&mut self, compressed: &[u8]) -> Result<Bytes, Status> {
         let decoder = MultiGzDecoder::new(compressed);
         let mut message = Vec::new();
@@ -129,7 +136,8 @@ impl RequestReader {
 
     async fn receive(&mut self) -> Result<Option<Bytes>, Status> {
         let frame = poll_fn(|context| Pin::new(&mut self.body).poll_frame(context)).await;
-        let frame = frame.transpose().map_err(|it| Status::new(Code::Canceled, it.to_string()))?;
+        let frame =
+            frame.transpose().map_err(|error| Status::new(Code::Canceled, error.to_string()))?;
         Ok(frame.and_then(|frame| frame.into_data().ok()))
     }
 }
@@ -157,14 +165,14 @@ fn hold(bytes: usize) -> Result<GaugeIncrementGuard, Status> {
     metrics::REQUEST_BYTES.hold(bytes, LONG_BYTES_MAX).ok_or(Status::TOO_MANY_REQUESTS)
 }
 
-/// A message of gRPC.
+/// The bytes of one gRPC message, without its prefix.
 #[derive(Debug, PartialEq, Eq)]
 enum GrpcFrame {
     Plain(Bytes),
     Compressed(Bytes),
 }
 
-/// Takes a message of gRPC from the buffer, if it is complete.
+/// Removes the first gRPC message from `buffer`. Returns `None` if it has not completely arrived.
 fn split_frame(buffer: &mut BytesMut) -> Result<Option<GrpcFrame>, Status> {
     let Some(&[is_compressed, a, b, c, d]) = buffer.first_chunk() else { return Ok(None) };
     let length = u32::from_be_bytes([a, b, c, d]) as usize;
@@ -188,7 +196,8 @@ struct JsonObjectEndFinder {
 }
 
 impl JsonObjectEndFinder {
-    /// Takes an object from the buffer, if it is complete.
+    /// Removes the first JSON object from `buffer`. Returns `None` if it has not completely
+    /// arrived.
     fn split(&mut self, buffer: &mut BytesMut) -> Result<Option<Bytes>, Status> {
         if self.seen == 0 {
             buffer.advance(buffer.len() - buffer.trim_ascii_start().len());
@@ -221,12 +230,12 @@ mod tests {
 
     #[test]
     fn objects_are_found_however_they_arrive() {
-        let mut outline = JsonObjectEndFinder::default();
+        let mut json_end_finder = JsonObjectEndFinder::default();
         let mut buffer = BytesMut::new();
         let mut found = Vec::new();
         for byte in br#" {"a":{"b":"}\"\\"}} {} "# {
             buffer.extend([byte]);
-            found.extend(outline.split(&mut buffer).expect("it is JSON"));
+            found.extend(json_end_finder.split(&mut buffer).expect("it is JSON"));
         }
         assert_eq!(found, [r#"{"a":{"b":"}\"\\"}}"#, "{}"]);
         assert!(buffer.is_empty());

@@ -1,6 +1,6 @@
-//! Responses in gRPC and in JSON: their headers, messages and errors.
+//! Builds responses in gRPC and in JSON: their headers, messages and errors.
 //!
-//! They are never compressed, because one thread serves all clients.
+//! Responses are never compressed, because one thread serves all clients.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -20,7 +20,7 @@ use crate::proto::{Json, Message};
 use crate::status::{Code, Status};
 use crate::wire::backlog::{ACCOUNT_BYTES_MAX, ResponseBacklogShare, ResponseChunk};
 
-/// Before each message of gRPC: whether it is compressed, and its length.
+/// The length of the prefix of a gRPC message: a compression flag and the message's length.
 pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// How the messages of a call are encoded.
@@ -30,14 +30,15 @@ pub(crate) enum WireFormat {
     Json,
 }
 
-/// A response of HTTP.
+/// An HTTP response of the gateway.
 pub(crate) type HttpResponse = hyper::Response<ResponseBody>;
 
-/// What a stream's handler has made: messages, and perhaps an error at the end.
+/// One output of a stream's handler: a chunk of encoded messages, or the error that ends the
+/// stream.
 pub(crate) type ResponseStreamItem = Result<ResponseChunk, Status>;
 
 impl WireFormat {
-    /// Appends a message.
+    /// Appends `message` to `to` in this format, with the length prefix for gRPC.
     pub(crate) fn encode(self, message: &(impl Message + Json), to: &mut Vec<u8>) {
         if self == Self::Json {
             return message.write_json(to);
@@ -48,7 +49,8 @@ impl WireFormat {
         message.encode_raw(to);
     }
 
-    /// Encodes a message that has this `long_length`, while other calls go on.
+    /// Encodes a long message in pieces, and lets other calls run between them. `length` is the
+    /// message's `long_length`.
     pub(crate) async fn encode_long(
         self,
         message: impl ChunkedProtobufEncode,
@@ -58,7 +60,7 @@ impl WireFormat {
         ChunkedProtobufEncoder::of(message, self == Self::Json, prefix).await
     }
 
-    /// The response with the only message of a call.
+    /// Builds the response of a successful unary call from the chunks of its encoded message.
     pub(crate) fn answer(self, message: Vec<ResponseChunk>) -> HttpResponse {
         let rest = if self == Self::Grpc {
             ResponseBodyRemainder::Success
@@ -68,7 +70,8 @@ impl WireFormat {
         self.response(ResponseBody { first: message.into_iter(), rest })
     }
 
-    /// The response with the messages of a stream.
+    /// Builds the response of a stream. Its body has `first`, if given, and then what arrives in
+    /// `rest`.
     pub(crate) fn stream(
         self,
         first: Option<ResponseChunk>,
@@ -80,7 +83,7 @@ impl WireFormat {
         })
     }
 
-    /// The response of a call that has failed without a message.
+    /// Builds the response of a call that has failed before sending any message.
     pub(crate) fn refusal(self, status: &Status) -> HttpResponse {
         if self == Self::Json {
             let text = &status.message;
@@ -106,14 +109,15 @@ impl WireFormat {
     }
 }
 
-/// Begins a message of gRPC, and counts it.
+/// Returns the prefix of a gRPC message of `length` bytes, and adds `length` to the metric of sent
+/// bytes.
 fn prefix(length: usize) -> [u8; PREFIX_BYTES] {
     metrics::GRPC_SENT.add(length);
     let [a, b, c, d] = u32::try_from(length).expect("handlers limit their answers").to_be_bytes();
     [0, a, b, c, d]
 }
 
-/// A response that is no message.
+/// Builds a plain HTTP response with the content type `kind` and the body `text`.
 pub(crate) fn plain(code: StatusCode, kind: &'static str, text: String) -> HttpResponse {
     let body = ResponseBody {
         first: vec![text.into_bytes().into()].into_iter(),
@@ -125,7 +129,7 @@ pub(crate) fn plain(code: StatusCode, kind: &'static str, text: String) -> HttpR
     response
 }
 
-/// The last line of a JSON stream that has failed.
+/// Formats an error as the last line of a JSON stream.
 pub(crate) fn stream_error(Status { code, message }: &Status) -> String {
     let grpc = *code as u8;
     let http = code.http();
@@ -154,7 +158,7 @@ fn trailers(failure: Option<&Status>) -> HeaderMap {
     trailers
 }
 
-/// The body of any response.
+/// The body of an HTTP response: the chunks that are ready, followed by trailers or a stream.
 #[derive(Debug)]
 pub(crate) struct ResponseBody {
     first: std::vec::IntoIter<ResponseChunk>,
@@ -164,7 +168,7 @@ pub(crate) struct ResponseBody {
 #[derive(Debug)]
 enum ResponseBodyRemainder {
     Nothing,
-    /// The trailers of gRPC.
+    /// Only the gRPC trailers that report success remain to be sent.
     Success,
     Stream(WireFormat, mpsc::UnboundedReceiver<ResponseStreamItem>),
 }
@@ -195,7 +199,7 @@ impl hyper::body::Body for ResponseBody {
         let last = match format {
             WireFormat::Grpc => Some(Frame::trailers(trailers(failure.as_ref()))),
             WireFormat::Json => {
-                failure.map(|it| Frame::data(stream_error(&it).into_bytes().into()))
+                failure.map(|status| Frame::data(stream_error(&status).into_bytes().into()))
             }
         };
         Poll::Ready(last.map(Ok))
@@ -208,15 +212,15 @@ impl hyper::body::Body for ResponseBody {
     fn size_hint(&self) -> SizeHint {
         match self.rest {
             ResponseBodyRemainder::Nothing => SizeHint::with_exact(
-                self.first.as_slice().iter().map(|it| it.remaining() as u64).sum(),
+                self.first.as_slice().iter().map(|chunk| chunk.remaining() as u64).sum(),
             ),
             ResponseBodyRemainder::Success | ResponseBodyRemainder::Stream(..) => SizeHint::new(),
         }
     }
 }
 
-/// Where a stream's handler puts its messages. It must wait for capacity in the
-/// [`ResponseSink::account`]: the queue has no limit of its own.
+/// The queue to which a stream's handler writes its responses. The queue is unbounded, so the
+/// handler must wait for capacity in [`ResponseSink::account`].
 #[derive(Debug)]
 pub(crate) struct ResponseSink {
     format: WireFormat,
@@ -234,7 +238,7 @@ impl ResponseSink {
         Self { format, pieces, buffer: Vec::new(), account }
     }
 
-    /// Adds a message. Short ones of gRPC are collected until [`ResponseSink::flush`].
+    /// Queues a message. Short gRPC messages are buffered until [`ResponseSink::flush`].
     pub(crate) fn push(&mut self, message: &(impl Message + Json)) {
         if self.format == WireFormat::Grpc {
             self.format.encode(message, &mut self.buffer);
@@ -243,14 +247,15 @@ impl ResponseSink {
             }
             return;
         }
-        // Clients expect exactly one object in each chunk of HTTP.
+        // Flush each JSON message separately: clients expect exactly one object in each HTTP chunk.
         self.buffer.extend_from_slice(LINE_START);
         self.format.encode(message, &mut self.buffer);
         self.buffer.extend_from_slice(LINE_END);
         self.flush();
     }
 
-    /// Adds a message that may be long, and encodes it piece by piece.
+    /// Queues a message that may be long. A long one is encoded in pieces, so that other calls can
+    /// run in between.
     pub(crate) async fn push_in_pieces(
         &mut self,
         message: impl Message + Json + ChunkedProtobufEncode,
@@ -269,7 +274,8 @@ impl ResponseSink {
     pub(crate) fn flush(&mut self) {
         if !self.buffer.is_empty() {
             self.buffer.shrink_to_fit();
-            // If the client is gone, the handler is about to be dropped.
+            // Sending fails only if the client is gone, and the handler is then about to be
+            // dropped.
             let _ = self.pieces.send(Ok(self.account.charge(std::mem::take(&mut self.buffer))));
         }
     }
@@ -282,7 +288,7 @@ impl ResponseSink {
     }
 }
 
-/// What stands around each message of a stream in JSON.
+/// `LINE_START` and `LINE_END` wrap each message of a JSON stream.
 const LINE_START: &[u8] = br#"{"result":"#;
 const LINE_END: &[u8] = b"}\n";
 

@@ -1,7 +1,7 @@
-//! etcd's Authenticate call.
+//! etcd's Authenticate call, which exchanges a user's password for a token.
 //!
-//! Go's client never repeats it, and ends its watches if it fails. So a login waits in the queues
-//! for as long as its client does.
+//! etcd's Go client never retries this call, and ends its watches if the call fails. So a login has
+//! no timeout of its own in the queues: it waits for as long as the client does.
 
 use std::net::IpAddr;
 use std::sync::LazyLock;
@@ -20,7 +20,8 @@ use crate::password;
 use crate::proto::{AuthenticateRequest, AuthenticateResponse};
 use crate::status::{Code, Status};
 
-/// Half of the calls that the gateway takes at a time, so that others still get in.
+/// The most logins in progress at a time. This is half of the gateway's limit for all calls, so
+/// that a flood of logins leaves capacity for other calls.
 const LOGINS_MAX: usize = 8_192;
 
 static LOGINS: AtomicMetric = AtomicMetric::new();
@@ -35,7 +36,8 @@ pub(crate) async fn authenticate(
         return Err(Status::AUTH_NOT_ENABLED);
     };
     let _counted = LOGINS.hold(1, LOGINS_MAX).ok_or(Status::TOO_MANY_REQUESTS)?;
-    // The rest makes no difference, and must take no memory in the queue.
+    // Truncate the name and the password. The excess can't change the outcome, and must not take
+    // memory while the login is queued.
     for text in [&mut name, &mut password] {
         *text = text.chars().take(NAME_BYTES_MAX + 1).collect();
     }
@@ -47,10 +49,12 @@ pub(crate) async fn authenticate(
     Err(Status::own(Code::Unavailable, "the password keeps being set; try again"))
 }
 
-/// So often a login begins again, because the password was set meanwhile, perhaps to the same.
+/// The most attempts at one login. A login starts again if the user's password was set in the
+/// meantime, because the new password may be the same as the old one.
 const ATTEMPTS_MAX: usize = 4;
 
-/// Returns the token, or `None` if the salt has changed meanwhile.
+/// Tries to log in once. Returns the token, or `None` if the user's salt has changed in the
+/// meantime and the login must start again.
 async fn attempt(
     context: &CallContext,
     client: IpAddr,
@@ -66,19 +70,20 @@ async fn attempt(
         return Err(AuthRefusal::WrongPassword.into());
     };
     let login = AdmittedLogin { client, user: name, password, salt: facts.salt, digests, attempt };
-    // It goes on if the client leaves, so that a right password is not counted as a guess.
+    // Check in a separate task, which continues if the client disconnects. A cancelled check would
+    // count a correct password as a failed guess.
     let token = context.until_deadline(tokio::spawn(login.check(own))).await?;
     token.map_err(|error| Status::own(Code::Internal, error))?
 }
 
-/// Runs bcrypt on another thread.
-pub(super) async fn off_the_loop<T: Send + 'static>(
+/// Runs a bcrypt computation on another thread, so that the gateway keeps serving other calls.
+pub(super) async fn run_on_hash_thread<T: Send + 'static>(
     hash: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
     THREADS.run(hash).await.map_err(|error| Status::own(Code::Internal, error))
 }
 
-/// A login that has passed the limit on guesses.
+/// A login that has passed the rate limit on password guesses, and is ready to be checked.
 struct AdmittedLogin {
     client: IpAddr,
     user: String,
@@ -89,21 +94,24 @@ struct AdmittedLogin {
 }
 
 impl AdmittedLogin {
-    /// Returns the token, or `None` if the salt has changed.
+    /// Has the daemon verify the password's hash. Returns the token, or `None` if the user's salt
+    /// has changed since the login began.
     async fn check(self, context: CallContext) -> Result<Option<String>, Status> {
         let Self { client, user, password, salt, digests, attempt } = self;
         let used_salt = salt.clone();
         let (hash, digests) = match digests.hash() {
             Some(hash) => (hash, digests),
-            // Another client's login may have been accepted while this one waited for a thread.
+            // Look in the cache again on the hashing thread: the same password may have been
+            // accepted for another client while this login waited for a thread.
             None => {
                 let compute = move || password::hash_like(&password, salt.as_deref());
-                off_the_loop(move || (digests.hash().unwrap_or_else(compute), digests)).await?
+                run_on_hash_thread(move || (digests.hash().unwrap_or_else(compute), digests))
+                    .await?
             }
         };
         let question = AuthQuestion::Login { user: user.clone(), hash: hash.clone() };
         let facts = query_locally(&context, question).await;
-        match facts.and_then(|it| Ok(it.login.ok_or(AuthRefusal::WrongPassword)?)) {
+        match facts.and_then(|facts| Ok(facts.login.ok_or(AuthRefusal::WrongPassword)?)) {
             Ok(login) => {
                 digests.on_accepted(hash);
                 attempt.forgive();
@@ -111,12 +119,13 @@ impl AdmittedLogin {
             }
             Err(error) => {
                 let now = query_locally(&context, AuthQuestion::Salt(user.clone())).await;
-                if now.is_ok_and(|it| it.salt != used_salt) {
+                if now.is_ok_and(|facts| facts.salt != used_salt) {
                     attempt.forgive();
                     return Ok(None);
                 }
                 tracing::warn!(%client, ?user, %error, "a login has failed");
-                // Several clients may have tried it side by side.
+                // Count a wrong password only once, even if several clients have tried it
+                // concurrently.
                 if error == AuthRefusal::WrongPassword.into() && !digests.on_refused() {
                     attempt.forgive();
                 }

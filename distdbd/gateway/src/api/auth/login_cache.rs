@@ -1,9 +1,9 @@
-//! Remembers the passwords of recent logins, as digests under a key that never leaves the process.
+//! Remembers the passwords of recent logins, as HMAC digests under a key that never leaves the
+//! process.
 //!
-//! A right one saves its next login the bcrypt, but the daemon still judges that login. A wrong one
-//! is no new guess.
-//!
-//! So repeating a refused password does not count as a failed login, until users or roles change.
+//! After a correct password, the next login with it skips bcrypt, but the daemon still decides
+//! whether that login succeeds. After a wrong password, repeating it does not count as another
+//! failed login, until users or roles change.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
@@ -15,10 +15,13 @@ use ring::hmac::{self, HMAC_SHA256};
 
 use crate::password;
 
-/// Long enough for a crowd that reconnects. Whoever reads this memory can guess without bcrypt.
-const HASH_KEPT: Duration = Duration::from_mins(1);
+/// How long the bcrypt hash of an accepted password is cached. This covers many clients that
+/// reconnect at once. It is short because anyone who can read the cache's memory can test passwords
+/// without the cost of bcrypt.
+const HASH_TTL: Duration = Duration::from_mins(1);
 
-/// Of each table. Without its entry, a login costs as much as the first one.
+/// The most entries in each of the tables `HASHES` and `REFUSED`. A login without an entry just
+/// costs as much as a first login.
 const ENTRIES_MAX: usize = 16_384;
 
 static KEY: LazyLock<hmac::Key> =
@@ -26,15 +29,17 @@ static KEY: LazyLock<hmac::Key> =
 static HASHES: LazyLock<Mutex<HashMap<Vec<u8>, String>>> = LazyLock::new(Mutex::default);
 static REFUSED: LazyLock<Mutex<HashSet<Vec<u8>>>> = LazyLock::new(Mutex::default);
 
-/// What the cache knows a login by.
+/// The keys under which the cache stores one login's hash or refusal.
 pub(super) struct LoginDigests {
     of_hash: Vec<u8>,
-    /// A client may set another password with the same salt, so any change of users ends a refusal.
+    /// The key in `REFUSED`. It includes the auth revision, so that any change of users invalidates
+    /// a cached refusal: a client may set a new password with the same salt.
     of_refusal: Vec<u8>,
 }
 
 impl LoginDigests {
-    /// `facts` has the user's salt.
+    /// Computes the digests of a login. `facts` must be the daemon's answer to a query for the
+    /// user's salt.
     pub(super) fn new(client: IpAddr, user: &str, password: &str, facts: &AuthFacts) -> Self {
         let digest = |text: String| hmac::sign(&KEY, text.as_bytes()).as_ref().to_vec();
         let salted = (&facts.salt, password);
@@ -44,7 +49,7 @@ impl LoginDigests {
         }
     }
 
-    /// The result of bcrypt, if the daemon has just accepted it.
+    /// Returns the cached bcrypt hash of the password, if the daemon has accepted it recently.
     pub(super) fn hash(&self) -> Option<String> {
         lock(&HASHES).get(&self.of_hash).cloned()
     }
@@ -57,13 +62,13 @@ impl LoginDigests {
         let mut hashes = lock(&HASHES);
         if hashes.len() < ENTRIES_MAX && hashes.insert(self.of_hash.clone(), hash).is_none() {
             tokio::spawn(async move {
-                tokio::time::sleep(HASH_KEPT).await;
+                tokio::time::sleep(HASH_TTL).await;
                 lock(&HASHES).remove(&self.of_hash);
             });
         }
     }
 
-    /// Returns whether this is its first refusal.
+    /// Records that the password was refused. Returns whether this is the first recorded refusal.
     pub(super) fn on_refused(self) -> bool {
         let mut refused = lock(&REFUSED);
         if refused.len() >= ENTRIES_MAX {

@@ -1,6 +1,8 @@
-//! Limits the rate at which passwords can be guessed, and the logins of an address at a time.
+//! Limits the rate at which passwords can be guessed, and the number of concurrent logins from one
+//! address.
 //!
-//! Both tables have a fixed size. Which clients share a slot is random, and differs between runs.
+//! Each limit is kept in a hash table of fixed size, so clients may share a slot. Which clients do
+//! is random, and differs between runs.
 
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::net::IpAddr;
@@ -13,11 +15,13 @@ use tokio::time::{Instant, sleep};
 use crate::cpu_queue::CpuQueue;
 use crate::status::Status;
 
-/// After so many failures for one user from one address, attempts are spaced out by [`INTERVAL`].
+/// After this many failed logins for one user from one address, further attempts are spaced out by
+/// [`INTERVAL`].
 const BURST: u32 = 10;
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// An attempt that would wait longer is refused. A client that tries one at a time never is.
+/// A login attempt that would be delayed for longer than this is refused. That never happens to a
+/// client that makes one attempt at a time.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
 static LIMITS: LazyLock<LoginRateLimiter> = LazyLock::new(|| LoginRateLimiter {
@@ -27,22 +31,25 @@ static LIMITS: LazyLock<LoginRateLimiter> = LazyLock::new(|| LoginRateLimiter {
 });
 
 struct LoginRateLimiter {
-    /// By address, so that a flood from one does not keep the others waiting. Fewer than
-    /// [`BURST`] pass at a time, so correct logins are never delayed.
+    /// The queues of logins, by client address, so that a flood from one address does not delay the
+    /// others. A queue admits fewer than [`BURST`] logins at a time, so correct logins alone never
+    /// trigger the rate limit.
     queues: Vec<CpuQueue>,
-    /// By address and user: when all failures will be forgotten.
+    /// For each address and user, the time at which all their failed logins will have expired.
     forgiven_at: Vec<Mutex<Instant>>,
     hasher: RandomState,
 }
 
-/// A login under way. It counts as failed unless it is forgiven, so a client gains nothing by leaving.
+/// A login in progress. It counts as failed unless [`Self::forgive`] is called, so a client can't
+/// evade the rate limit by disconnecting.
 pub(super) struct LoginAttempt {
     forgiven_at: &'static Mutex<Instant>,
     _permit: SemaphorePermit<'static>,
 }
 
 impl LoginAttempt {
-    /// `None` for a password that was already refused. That is no new guess, and costs nothing.
+    /// Waits until the limits allow another login attempt. Returns `None` if `is_repeated` says
+    /// that the password was already refused: that is no new guess, so it is not counted.
     pub(super) async fn begin(
         client: IpAddr,
         user: &str,
@@ -54,7 +61,8 @@ impl LoginAttempt {
         let now = Instant::now();
         let debt = lock(forgiven_at).saturating_duration_since(now) + INTERVAL;
         let delay = debt.saturating_sub(BURST * INTERVAL);
-        // Above the limit, all get one answer, or the old passwords of others could be guessed.
+        // Check the limit before `is_repeated`. If the answer above the limit depended on the
+        // password, a client could find out which old passwords others have tried.
         if delay > DELAY_MAX {
             return Err(Status::TOO_MANY_REQUESTS);
         }

@@ -1,4 +1,4 @@
-//! Counts the work and the memory of long reads.
+//! Tests how many items a long read fetches, and how much memory it holds.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -24,7 +24,7 @@ async fn a_list_reads_each_key_once_however_long_it_is() {
         scan.limit = limit;
         let found = store.read(scan).await.expect("it fits");
         assert!(found.kvs.into_iter().map(|pair| pair.key).eq((0..wanted).map(name)));
-        assert_eq!((found.more, store.looks.get()), (limit > 0, wanted));
+        assert_eq!((found.more, store.items_read.get()), (limit > 0, wanted));
     }
 }
 
@@ -33,7 +33,7 @@ async fn concurrent_lists_queue_also_if_their_first_pages_mislead() {
     for (short, mib_max) in [(0, 128 + 20 * PAGE_ITEMS), (PAGE_ITEMS, 50 + 20 * PAGE_ITEMS)] {
         let store = FakeRangePageSource::new([vec![1; short], vec![MIB; 50]].concat());
         let read = |store: Arc<FakeRangePageSource>| async move {
-            store.read(all()).await.map(|it| it.kvs.len())
+            store.read(all()).await.map(|found| found.kvs.len())
         };
         let reads: JoinSet<_> = (0..20).map(|_| read(Arc::clone(&store))).collect();
         assert_eq!(reads.join_all().await, vec![Ok(short + 50); 20]);
@@ -46,7 +46,7 @@ async fn a_short_list_passes_a_long_one() {
     let store = FakeRangePageSource::new(vec![MIB; 10]);
     let mut long = store.budget.open();
     assert!(long.try_reserve(ANSWER_BYTES_MAX) && !store.budget.open().try_reserve(50 * MIB));
-    assert_eq!(store.read(all()).await.map(|it| it.kvs.len()), Ok(10));
+    assert_eq!(store.read(all()).await.map(|found| found.kvs.len()), Ok(10));
 }
 
 #[tokio::test]
@@ -61,14 +61,14 @@ async fn a_read_above_the_limit_is_refused_before_it_takes_memory() {
 #[tokio::test]
 async fn a_read_that_only_seems_too_long_is_served() {
     let store = FakeRangePageSource::new([vec![MIB; 8], vec![1; 1_100]].concat());
-    assert_eq!(store.read(all()).await.map(|it| it.kvs.len()), Ok(1_108));
+    assert_eq!(store.read(all()).await.map(|found| found.kvs.len()), Ok(1_108));
 }
 
-/// Keys with values of these sizes.
+/// A fake store with one key for each value size in `sizes`.
 struct FakeRangePageSource {
     sizes: Vec<usize>,
     budget: ReadMemoryBudget,
-    looks: AtomicMetric,
+    items_read: AtomicMetric,
     /// The bytes of all values that the readers hold.
     held: Arc<AtomicMetric>,
     peak: AtomicUsize,
@@ -82,7 +82,7 @@ impl FakeRangePageSource {
         Arc::new(Self {
             sizes,
             budget,
-            looks: AtomicMetric::default(),
+            items_read: AtomicMetric::default(),
             held: Arc::default(),
             peak: AtomicUsize::default(),
         })
@@ -113,10 +113,10 @@ impl RangePageSource for FakeRangePageSource {
     async fn page(&self, scan: Scan) -> Result<Page, Status> {
         yield_now().await;
         let after = scan.after.as_ref().and_then(|key| key.as_str().parse::<usize>().ok());
-        let rest = after.map_or(0, |it| it + 1)..self.sizes.len();
+        let rest = after.map_or(0, |index| index + 1)..self.sizes.len();
         let mut page = Page::default();
         let taken = rest.len().min(PAGE_ITEMS).min(limit_of(&scan));
-        self.looks.add(taken);
+        self.items_read.add(taken);
         page.items = rest.clone().take(taken).map(|index| self.item(index)).collect();
         page.count = after.is_none().then_some(rest.len() as u64);
         page.more = taken < rest.len();
@@ -125,7 +125,7 @@ impl RangePageSource for FakeRangePageSource {
     }
 }
 
-/// A value that counts as held, but takes no memory.
+/// A value that adds its size to the fake store's count of held bytes, but allocates no memory.
 struct SizeOnlyFakeValue(usize, Arc<AtomicMetric>);
 
 impl AsRef<[u8]> for SizeOnlyFakeValue {

@@ -1,4 +1,5 @@
-//! The feeds that one stream uses, and its subscriptions on them.
+//! Tracks the subscriptions of one watch stream, and the feeds (connections to the daemon) that
+//! carry them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,10 +12,13 @@ use crate::node::watch_feed::{WatchFeed, WatchFeedPool};
 use crate::node::watch_inbox::{WatchFeedId, WatchFeedRequestId, WatchInbox};
 use crate::status::Status;
 
-/// A stream with so many subscriptions does not share its further feeds, or it would spread over all.
+/// A stream with this many subscriptions opens a feed of its own when it needs another. If it kept
+/// joining shared feeds, its subscriptions would spread over all of them.
 const SHARING_MAX: usize = 16;
 
-/// Invariant: the stream has a subscription on each. Dropping this cancels them.
+/// The subscriptions of one watch stream, by feed. Dropping this cancels them.
+///
+/// Invariant: the stream has at least one subscription on each feed in `all`.
 #[derive(Debug, Default)]
 pub(super) struct WatchFeedSubscriptions {
     pub(super) inbox: Arc<WatchInbox>,
@@ -24,10 +28,10 @@ pub(super) struct WatchFeedSubscriptions {
 #[derive(Debug)]
 struct WatchFeedUsage {
     feed: Arc<WatchFeed>,
-    /// The client's id for each subscription.
+    /// The client's watch id for each subscription's request id.
     watches: BTreeMap<u64, i64>,
-    /// The `progress` that is under way.
-    inquiry: Option<WatchFeedRequestId>,
+    /// The stream's unanswered `progress` request on this feed, if there is one.
+    progress_request: Option<WatchFeedRequestId>,
 }
 
 impl WatchFeedSubscriptions {
@@ -35,34 +39,39 @@ impl WatchFeedSubscriptions {
         self.all.keys().copied()
     }
 
-    /// The watch of a subscription, unless that was given up.
-    pub(super) fn watch_of(&self, ticket: WatchFeedRequestId) -> Option<i64> {
-        self.all.get(&ticket.feed)?.watches.get(&ticket.id).copied()
+    /// Returns the client's watch id for a subscription, or `None` if the stream has unsubscribed.
+    pub(super) fn watch_of(&self, request_id: WatchFeedRequestId) -> Option<i64> {
+        self.all.get(&request_id.feed)?.watches.get(&request_id.id).copied()
     }
 
-    /// The watches that were subscribed on a feed before this request.
-    pub(super) fn watches_before(&self, ticket: WatchFeedRequestId) -> impl Iterator<Item = &i64> {
-        let used = self.all.get(&ticket.feed).into_iter();
-        used.flat_map(move |it| it.watches.range(..ticket.id).map(|(_, watch)| watch))
+    /// The ids of the watches that subscribed on the same feed before the request `request_id` was
+    /// sent.
+    pub(super) fn watches_before(
+        &self,
+        request_id: WatchFeedRequestId,
+    ) -> impl Iterator<Item = &i64> {
+        let used = self.all.get(&request_id.feed).into_iter();
+        used.flat_map(move |usage| usage.watches.range(..request_id.id).map(|(_, watch)| watch))
     }
 
-    /// Prefers a feed that the stream uses already: only there are all watches at one revision.
+    /// Sends the subscription request of a watch. It prefers a feed that the stream already uses,
+    /// because only the watches of one feed progress to the same revision together.
     pub(super) fn subscribe(
         &mut self,
-        hub: &WatchFeedPool,
+        pool: &WatchFeedPool,
         watch: i64,
         request: Request,
     ) -> Result<WatchFeedRequestId, Status> {
-        let count = || self.all.values().map(|it| it.watches.len()).sum::<usize>();
-        let feed = match self.all.values().rev().find(|it| it.feed.has_space()) {
+        let count = || self.all.values().map(|usage| usage.watches.len()).sum::<usize>();
+        let feed = match self.all.values().rev().find(|usage| usage.feed.has_space()) {
             Some(used) => Arc::clone(&used.feed),
-            None if count() < SHARING_MAX => hub.join()?,
-            None => hub.open()?,
+            None if count() < SHARING_MAX => pool.join()?,
+            None => pool.open()?,
         };
-        let ticket = feed.submit(request, &self.inbox);
-        let used = WatchFeedUsage { feed, watches: BTreeMap::new(), inquiry: None };
-        self.all.entry(ticket.feed).or_insert(used).watches.insert(ticket.id, watch);
-        Ok(ticket)
+        let request_id = feed.submit(request, &self.inbox);
+        let used = WatchFeedUsage { feed, watches: BTreeMap::new(), progress_request: None };
+        self.all.entry(request_id.feed).or_insert(used).watches.insert(request_id.id, watch);
+        Ok(request_id)
     }
 
     pub(super) fn unsubscribe(&mut self, WatchFeedRequestId { feed, id }: WatchFeedRequestId) {
@@ -74,19 +83,21 @@ impl WatchFeedSubscriptions {
         }
     }
 
-    /// Requests the progress of the stream's subscriptions on each feed that has no such request.
+    /// Requests the progress of the stream's subscriptions on each feed, unless an earlier progress
+    /// request on that feed is still unanswered.
     pub(super) fn request_progress(&mut self) {
-        for used in self.all.values_mut().filter(|it| it.inquiry.is_none()) {
+        for used in self.all.values_mut().filter(|usage| usage.progress_request.is_none()) {
             let mut progress = Progress::new();
             progress.watches = Some(used.watches.keys().copied().map(Id::Unsigned).collect());
-            used.inquiry = Some(used.feed.submit(Request::Progress(progress), &self.inbox));
+            used.progress_request =
+                Some(used.feed.submit(Request::Progress(progress), &self.inbox));
         }
     }
 
-    /// A request is over, which may be a `progress`.
-    pub(super) fn on_answered(&mut self, ticket: WatchFeedRequestId) {
-        if let Some(used) = self.all.get_mut(&ticket.feed) {
-            used.inquiry.take_if(|it| *it == ticket);
+    /// Notes that a request has ended. If it was a `progress` request, its feed may get another.
+    pub(super) fn on_answered(&mut self, request_id: WatchFeedRequestId) {
+        if let Some(used) = self.all.get_mut(&request_id.feed) {
+            used.progress_request.take_if(|pending| *pending == request_id);
         }
     }
 }

@@ -1,8 +1,8 @@
-//! One watch of a client: its parameters and its position.
+//! One watch of an etcd client: its parameters, and its position (the next revision to deliver).
 //!
-//! A response has the events of one revision, so that a backlog never exceeds the client's limit
-//! for a message. A key has at most one event per revision, because history keeps one change for
-//! each.
+//! Each response has the events of only one revision, so that a backlog of revisions never exceeds
+//! the client's message size limit. A key has at most one event per revision, because the history
+//! keeps only one change per key and revision.
 
 use std::sync::Arc;
 
@@ -20,13 +20,15 @@ use crate::proto::{WatchCreateRequest, WatchResponse};
 use crate::status::{Code, Status};
 use crate::wire::response::ResponseSink;
 
-/// With `fragment`, a message has at most so many bytes, or one event.
+/// The size limit of a response, if the watch allows fragments. A single event may exceed it.
 const FRAGMENT_BYTES_MAX: usize = 2 * 1024 * 1024 - 1024;
 
-/// An event takes at most this much beside its own bytes.
+/// The most bytes that protobuf adds to an event in a response, for its tag and length.
 const EVENT_OVERHEAD_BYTES: usize = 5;
 
-/// Invariant: all changes below the position `request.from` were sent, and none from there on.
+/// The state of one etcd watch. Its position is `request.from`.
+///
+/// Invariant: all changes below the position were sent to the client, and no later change was.
 #[derive(Debug)]
 pub(super) struct EtcdWatchState {
     id: i64,
@@ -34,22 +36,24 @@ pub(super) struct EtcdWatchState {
     pub(super) subscription: Option<WatchFeedRequestId>,
     /// Whether the daemon has confirmed the subscription.
     is_running: bool,
-    /// The first events of a revision that has several lines, and their size.
+    /// The events received so far of a revision that the daemon sends in several lines, and their
+    /// size in bytes.
     pending: (Vec<Event>, usize),
-    /// Its first revision, if that was history when it began. It may be the compaction revision.
+    /// The watch's start revision, if that was in the past when the watch began. It may be the
+    /// compaction revision, whose events must not have previous values.
     replay_start: Option<u64>,
     may_fragment: bool,
     wants_progress: bool,
-    /// The revision after which its client would resume.
+    /// The revision of the last response. A client that reconnects resumes after it.
     sent_revision: u64,
-    /// The ticks since its last events.
+    /// The number of progress intervals that have ended since the watch last sent events.
     quiet_ticks: u32,
-    is_due: bool,
+    is_progress_due: bool,
     _counted: GaugeIncrementGuard,
 }
 
 impl EtcdWatchState {
-    /// An error is the reason for the client.
+    /// Builds a watch from a create request. An error is the `cancel_reason` to send to the client.
     pub(super) fn new(
         node: &NodeHandle,
         id: i64,
@@ -62,7 +66,7 @@ impl EtcdWatchState {
         if !end.is_empty() && end != ZERO && key >= end {
             return Err("mvcc: watcher range is empty".to_owned());
         }
-        let span = keys::span(key, end).map_err(|it| reason(&it))?;
+        let span = keys::span(key, end).map_err(|status| reason(&status))?;
         let mut request = WatchRange::new(node.to_watch(span));
         request.from = Some(start).filter(|start| *start > 0);
         request.previous = create.prev_kv;
@@ -85,12 +89,12 @@ impl EtcdWatchState {
             wants_progress: create.progress_notify,
             sent_revision: start.saturating_sub(1),
             quiet_ticks: 1,
-            is_due: false,
-            _counted: node.admit_watch().map_err(|it| reason(&it))?,
+            is_progress_due: false,
+            _counted: node.admit_watch().map_err(|status| reason(&status))?,
         })
     }
 
-    /// The request for a subscription from its position on.
+    /// The request that subscribes to the watch's changes from its current position on.
     pub(super) fn request(&self) -> WatchRange {
         self.request.clone()
     }
@@ -99,27 +103,29 @@ impl EtcdWatchState {
         self.is_running
     }
 
-    /// Whether it was sent all its changes up to this revision.
+    /// Whether the watch has sent all its changes up to and including `revision`.
     pub(super) fn is_past(&self, revision: u64) -> bool {
         self.request.from > Some(revision)
     }
 
-    /// Whether progress at this revision would not move its client back.
-    pub(super) fn may_hear_of(&self, revision: u64) -> bool {
+    /// Whether a progress notification at `revision` is safe: it must not be older than the last
+    /// response, or the client would resume too early.
+    pub(super) fn may_report_progress_at(&self, revision: u64) -> bool {
         self.sent_revision <= revision
     }
 
-    /// Whether it continues right after this revision.
+    /// Whether the next revision that the watch has to deliver is `revision + 1`.
     pub(super) fn is_at(&self, revision: u64) -> bool {
         self.request.from == Some(revision + 1)
     }
 
-    /// Whether it should report its progress.
-    pub(super) fn is_due(&self) -> bool {
-        self.is_due
+    /// Whether the watch should send a periodic progress notification.
+    pub(super) fn is_progress_due(&self) -> bool {
+        self.is_progress_due
     }
 
-    /// The subscription is confirmed. A watch without a start begins after `revision`.
+    /// Notes that the daemon has confirmed the subscription. A watch without a start revision
+    /// begins after `revision`.
     pub(super) fn on_begun(&mut self, revision: u64, node: &NodeHandle) {
         self.request.continues = node.settings.may_continue;
         self.is_running = true;
@@ -130,17 +136,19 @@ impl EtcdWatchState {
         }
     }
 
-    /// Notes that the watch has no further changes up to this revision.
+    /// Moves the watch's position past `revision`, up to which it has no more changes to send.
     pub(super) fn advance(&mut self, revision: u64) {
         self.request.from = self.request.from.max(Some(revision + 1));
     }
 
-    /// The events of this revision did not fit in the memory budget.
+    /// Notes that the events of `revision` were dropped for lack of memory, so that the watch
+    /// resumes at that revision.
     pub(super) fn on_missed(&mut self, revision: u64) {
         self.advance(revision.saturating_sub(1));
     }
 
-    /// Gives up its subscription, and what it has of an incomplete revision.
+    /// Pauses the watch, and discards the events of a partly received revision. Returns the
+    /// subscription, which the caller must cancel.
     pub(super) fn pause(&mut self) -> Option<WatchFeedRequestId> {
         self.is_running = Default::default();
         self.pending = Default::default();
@@ -148,12 +156,13 @@ impl EtcdWatchState {
     }
 
     pub(super) fn on_tick(&mut self) {
-        // Other clients take any response for an event.
-        self.is_due = self.wants_progress && self.quiet_ticks > 0;
+        // Notify only clients that set `progress_notify`: others mistake any response for an event.
+        self.is_progress_due = self.wants_progress && self.quiet_ticks > 0;
         self.quiet_ticks = self.quiet_ticks.saturating_add(1);
     }
 
-    /// Takes a line of events. All of a revision are sent together, after its last line.
+    /// Handles one line of events from the daemon. The events of a revision are collected until its
+    /// last line (`more` is false), and then sent together.
     pub(super) async fn on_events(
         &mut self,
         events: Vec<Event>,
@@ -161,7 +170,8 @@ impl EtcdWatchState {
         node: &Arc<NodeHandle>,
         sink: &mut ResponseSink,
     ) -> Result<(), Status> {
-        // A follower may apply a write after a later watch has begun.
+        // Skip events before the watch's position. A follower may apply a write after a watch has
+        // begun at a later revision.
         if Some(revision) < self.request.from {
             return Ok(());
         }
@@ -178,7 +188,8 @@ impl EtcdWatchState {
             return (*bytes <= ANSWER_BYTES_MAX).then_some(()).ok_or_else(too_long);
         }
         let (mut events, _) = std::mem::take(&mut self.pending);
-        // As in etcd, a compaction also removes the values that its own revision has replaced.
+        // As in etcd, events at the compaction revision have no previous values: the compaction
+        // removed the values that this revision replaced.
         if self.replay_start == Some(revision)
             && events.iter().any(|event| event.prev_kv.is_some())
             && Box::pin(kv::is_compacted(&CallContext::new(node, TIMEOUT), revision - 1)).await?
@@ -215,16 +226,17 @@ impl EtcdWatchState {
         sink.push(&self.response(node));
     }
 
-    /// The next message, with the revision before the position.
+    /// Builds the watch's next response, without events, at the revision before its position, and
+    /// records that revision as sent.
     fn response(&mut self, node: &NodeHandle) -> WatchResponse {
         let revision = self.request.from.map_or(0, |next| next - 1);
         self.sent_revision = revision;
-        self.is_due = false;
+        self.is_progress_due = false;
         WatchResponse { header: node.header(revision), watch_id: self.id, ..Default::default() }
     }
 }
 
-/// An error as the reason for a cancellation, in the form that Go's client parses.
+/// Formats an error as a watch's `cancel_reason`, in the form that etcd's Go client parses.
 pub(super) fn reason(status: &Status) -> String {
     format!("rpc error: code = {:?} desc = {status}", status.code)
 }
