@@ -1,15 +1,15 @@
-//! Durations: `250ms`, `1.5h`, `1m30s`, `5 Minutes`, or a number of seconds.
+//! Parses durations such as `250ms`, `1.5h`, `1m30s`, `5 Minutes`, or a bare number of seconds.
 
 use std::time::Duration;
 
 const EXPECTED: &str = "expected a duration such as 5, 5s, 250ms, 2m or 1h";
 
-/// Reads a duration. As for timeout(1) and flock(1), a number alone means seconds. Units ignore
-/// case, except that `M` means months: see [`months_doubt`].
+/// Parses a duration. A bare number means seconds, as it does for timeout(1) and flock(1). Units
+/// ignore case, except that `M` means months: see [`months_doubt`].
 ///
 /// # Errors
 ///
-/// What is expected instead.
+/// Returns a message for the user that says which forms are accepted.
 pub fn read(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     let text = text.strip_prefix('+').unwrap_or(text);
@@ -29,12 +29,13 @@ pub fn read(text: &str) -> Result<Duration, String> {
             "M" => capital_m.ok_or("M is ambiguous here; write m for minutes, or months")?.into(),
             other => other.to_lowercase(),
         };
-        plain += &format!("0{number}{} ", short(&unit));
+        plain += &format!("0{number}{} ", humantime_unit(&unit));
     }
     humantime::parse_duration(&plain).map_err(|_| EXPECTED.to_owned())
 }
 
-/// A warning if the text has an `M` that [`read`] takes for months.
+/// Returns a warning if `text` has a capital `M` that [`read`] interprets as months, since the user
+/// may have meant minutes.
 pub fn months_doubt(text: &str) -> Option<String> {
     let terms = terms(text.trim().trim_start_matches(['+', '-']))?;
     let number = &terms.iter().find(|term| term.unit == "M")?.number;
@@ -46,12 +47,13 @@ pub fn months_doubt(text: &str) -> Option<String> {
     })
 }
 
-/// The seconds of a text without a unit.
+/// Returns the number of seconds if `text` is a whole number without a unit.
 pub fn bare_seconds(text: &str) -> Option<u64> {
     text.trim().parse().ok()
 }
 
-/// The warning for a number alone that was probably meant in another unit, such as `ms`.
+/// Builds the warning for a bare number that was read as seconds, but was probably meant in `unit`,
+/// such as `ms`.
 pub fn unit_doubt(seconds: u64, unit: &str) -> String {
     format!(
         "a number alone means seconds, so this is {}; write {seconds}{unit}, or {seconds}s if \
@@ -60,12 +62,16 @@ pub fn unit_doubt(seconds: u64, unit: &str) -> String {
     )
 }
 
-/// A warning if a setting that is usually below a second has a large number without a unit.
+/// Returns a warning if `text` is a bare number of at least `seconds_min`. Use it for settings that
+/// are usually below a second, where the user probably meant milliseconds.
 pub fn milliseconds_doubt(text: &str, seconds_min: u64) -> Option<String> {
-    bare_seconds(text).filter(|it| *it >= seconds_min).map(|seconds| unit_doubt(seconds, "ms"))
+    bare_seconds(text)
+        .filter(|seconds| *seconds >= seconds_min)
+        .map(|seconds| unit_doubt(seconds, "ms"))
 }
 
-/// Why a duration is out of range: the rule, and the misreading that may have led there.
+/// Builds the error message for a duration that is out of range. The message is `rule`, plus a hint
+/// if `text` has a bare number or an `M` that may have been misread.
 pub fn refusal(text: &str, rule: &str) -> String {
     let bare = bare_seconds(text).filter(|seconds| *seconds > 0).map(|number| {
         format!("a number alone means seconds, so write {number}ms for milliseconds")
@@ -73,7 +79,7 @@ pub fn refusal(text: &str, rule: &str) -> String {
     months_doubt(text).or(bare).map_or_else(|| rule.to_owned(), |why| format!("{rule}; {why}"))
 }
 
-/// A number and its unit.
+/// One term of a duration, such as `30s` in `1m30s`.
 struct DurationPart<'a> {
     number: String,
     unit: &'a str,
@@ -86,7 +92,8 @@ fn terms(text: &str) -> Option<Vec<DurationPart<'_>>> {
         let (number, after) = rest.split_at(rest.find(char::is_alphabetic)?);
         let (unit, after) =
             after.split_at(after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len()));
-        // Blanks may group thousands. `1 30m` is not 130 minutes.
+        // Allow blanks in a number only between groups of thousands, so that `1 30m` is not read as
+        // 130 minutes.
         let groups: Vec<_> = number.split_whitespace().collect();
         let number = groups.concat();
         if !is_number(&number) || groups.iter().skip(1).any(|group| group.len() != 3) {
@@ -102,7 +109,8 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.')
 }
 
-/// What `M` stands for. Among other capitals, as in `1H30M`, its case says nothing.
+/// Returns the unit that a capital `M` stands for, or `None` if that is ambiguous. It means months
+/// unless other units are in capitals, too. Beside `H` or `S`, as in `1H30M`, it means minutes.
 fn capital_m(terms: &[DurationPart<'_>]) -> Option<&'static str> {
     let mut others = terms.iter().map(|term| term.unit).filter(|unit| *unit != "M");
     if !others.clone().any(|unit| unit.contains(char::is_uppercase)) {
@@ -111,8 +119,8 @@ fn capital_m(terms: &[DurationPart<'_>]) -> Option<&'static str> {
     others.any(|unit| unit.starts_with(['H', 'S'])).then_some("m")
 }
 
-/// A unit as `humantime` knows it.
-fn short(unit: &str) -> &str {
+/// Translates the spellings of a unit that `humantime` does not know to one that it does.
+fn humantime_unit(unit: &str) -> &str {
     match unit {
         "milliseconds" | "millisecond" | "msecs" => "ms",
         "microseconds" | "microsecond" | "usecs" | "\u{3bc}s" => "us",
@@ -174,9 +182,12 @@ mod tests {
     #[test]
     fn a_large_number_alone_may_be_of_milliseconds() {
         let warning = milliseconds_doubt("1000", 50).unwrap();
-        assert!(["16m 40s", "1000ms", "1000s"].iter().all(|it| warning.contains(it)), "{warning}");
+        assert!(
+            ["16m 40s", "1000ms", "1000s"].iter().all(|part| warning.contains(part)),
+            "{warning}"
+        );
         assert_eq!(
-            ["5", "1000s", "1000ms"].map(|it| milliseconds_doubt(it, 50)),
+            ["5", "1000s", "1000ms"].map(|text| milliseconds_doubt(text, 50)),
             [None, None, None]
         );
     }

@@ -11,8 +11,11 @@ use clap::{Arg, ArgMatches, Command, Parser};
 use crate::duration;
 use crate::variables::Variables;
 
-/// Reads the command line of a server on a node's socket, and the variables of the flags that it
-/// lacks. Also returns the doubts. `finish` sets what depends on how the values were given.
+/// Parses the command line of a server that connects to a node's socket. A missing flag is read
+/// from its environment variable.
+///
+/// Returns the arguments, the warnings about them, and the variables that were used. `finish`
+/// adjusts the arguments that depend on how the values were given.
 #[doc(hidden)]
 pub fn read<A: Parser>(
     words: &[OsString],
@@ -21,7 +24,7 @@ pub fn read<A: Parser>(
     let command = A::command();
     let variables = Variables::read(&command, words, &[]);
     let mut command = ignoring_case(command).mut_args(|arg| arg.hide_env_values(true));
-    // The help names all variables.
+    // Keep all variables attached to their flags for --help, so that the help lists them.
     if !words.iter().any(|word| word == "-h" || word == "--help") {
         command = variables.apply(command);
     }
@@ -29,7 +32,7 @@ pub fn read<A: Parser>(
         command = command.term_width(80);
     }
     let mut found = variables.doubts();
-    let matches = command.try_get_matches_from_mut(words).map_err(|it| variables.blame(it));
+    let matches = command.try_get_matches_from_mut(words).map_err(|error| variables.blame(error));
     let args = matches.and_then(|matches| {
         found.extend(doubts(&command, &matches, &variables, &|_, _| Vec::new()));
         let mut args = A::from_arg_matches(&matches)?;
@@ -39,15 +42,16 @@ pub fn read<A: Parser>(
     (args, found, variables)
 }
 
-/// Whether the flag `--node` overrides the variable of `--socket`.
+/// Whether `--node` is on the command line and `--socket` is not. The node then takes precedence
+/// over a socket from the environment.
 #[doc(hidden)]
 pub fn is_socket_overridden(matches: &ArgMatches) -> bool {
     let is_typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
     is_typed("node") && !is_typed("socket")
 }
 
-/// Lets the enumerations of a command and of its subcommands ignore case. Subcommands whose flags
-/// are deferred must have been built.
+/// Makes the enumerated values of a command's flags case-insensitive, also in its subcommands.
+/// Subcommands whose flags clap defers must already be built.
 pub fn ignoring_case(command: Command) -> Command {
     let relax = |arg: Arg| {
         let takes_values = arg.get_action().takes_values();
@@ -56,8 +60,8 @@ pub fn ignoring_case(command: Command) -> Command {
     command.mut_args(relax).mut_subcommands(ignoring_case)
 }
 
-/// The warnings about the values that `command` has read, each with its flag or variable. `more`
-/// adds those that only the program knows.
+/// Collects the warnings about the values that `command` has parsed, each prefixed with its flag or
+/// variable. `more` returns further warnings about a value, which only the program can know.
 pub fn doubts(
     command: &Command,
     matches: &ArgMatches,
@@ -87,7 +91,7 @@ pub fn doubts(
     if let Some((name, inner)) = matches.subcommand()
         && let Some(subcommand) = command.find_subcommand(name)
     {
-        // Global flags are found at each level.
+        // Drop duplicates: a global flag appears in the matches of every subcommand level.
         let mut inner = doubts(subcommand, inner, variables, more);
         inner.retain(|warning| !found.contains(warning));
         found.append(&mut inner);

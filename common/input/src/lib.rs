@@ -5,9 +5,9 @@
 //! produces a *doubt*: a warning that says how it was read and what to type instead. Errors and
 //! doubts are full sentences for users.
 //!
-//! - [`time`], [`duration`] and [`size`] read one kind of value each.
+//! - [`time`], [`duration`] and [`size`] parse one kind of value each.
 //! - [`variables`] cleans the `DISTDB_*` variables, names them in messages, and finds typos.
-//! - [`flags`] lets enumerations ignore case, and collects the doubts of a command line.
+//! - [`flags`] makes enumerated values case-insensitive, and collects a command line's doubts.
 
 #[doc(hidden)]
 pub mod address;

@@ -1,26 +1,31 @@
-//! The paths of backups. Other backup tools take URLs, which would become local directories here.
+//! Validates the paths of backups. Users of other backup tools may pass a URL, which distdb would
+//! otherwise treat as a local directory.
 
 use std::path::{Path, PathBuf};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 
-/// Schemes of stores that are refused even without `//`, as restic and rclone write them.
-const STORES: [&str; 9] = ["s3", "gs", "gcs", "b2", "azure", "swift", "sftp", "rest", "rclone"];
+/// The prefixes with which restic and rclone name remote stores, as in `s3:bucket`. A path with one
+/// of them is refused even without `//`.
+const REMOTE_STORES: [&str; 9] =
+    ["s3", "gs", "gcs", "b2", "azure", "swift", "sftp", "rest", "rclone"];
 
-/// The parser of a backup's path.
+/// Returns the clap parser for the path of a backup, which refuses URLs.
 #[must_use]
 pub fn backup() -> impl TypedValueParser<Value = PathBuf> {
     let refusal = "expected a local path, not a URL; for off-site backups, see distdbctl help \
                    restore. If it is a local path, put ./ before it";
-    PathBufValueParser::new().try_map(move |it| if is_url(&it) { Err(refusal) } else { Ok(it) })
+    PathBufValueParser::new()
+        .try_map(move |path| if is_url(&path) { Err(refusal) } else { Ok(path) })
 }
 
-/// The warning for a path that rclone and scp would take for a remote one. It is a valid file name.
+/// Returns a warning if `path` looks like a remote path of rclone or scp, such as `host:file`. Such
+/// a path is not refused, because it is a valid local file name.
 #[must_use]
 pub fn warning(path: &Path) -> Option<String> {
     let text = path.to_string_lossy();
     let (before, after) = text.split('/').next()?.split_once(':')?;
-    let is_digit = |it: char| it.is_ascii_digit();
+    let is_digit = |c: char| c.is_ascii_digit();
     let is_time = before.ends_with(is_digit) && after.starts_with(is_digit);
     (!is_time).then(|| {
         format!(
@@ -33,8 +38,9 @@ pub fn warning(path: &Path) -> Option<String> {
 fn is_url(path: &Path) -> bool {
     let text = path.to_string_lossy().to_ascii_lowercase();
     let Some((scheme, rest)) = text.trim_start().split_once(':') else { return false };
-    // RFC 3986 §3.1. Some programs reduce the two slashes to one.
-    let is_scheme = scheme.starts_with(|it: char| it.is_ascii_alphabetic())
-        && scheme.chars().all(|it| it.is_ascii_alphanumeric() || "+-.".contains(it));
-    is_scheme && rest.starts_with('/') || STORES.contains(&scheme)
+    // The syntax of a scheme is from RFC 3986 §3.1. One slash after it is enough, because some
+    // programs collapse the two slashes of a URL.
+    let is_scheme = scheme.starts_with(|c: char| c.is_ascii_alphabetic())
+        && scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c));
+    is_scheme && rest.starts_with('/') || REMOTE_STORES.contains(&scheme)
 }

@@ -1,16 +1,18 @@
-//! Sizes: `4096`, `64K`, `1.5G`, `2 GiB`.
+//! Parses sizes such as `4096`, `64K`, `1.5G` or `2 GiB`.
 
 const EXPECTED: &str = "expected a size such as 4096, 64K, 256M or 1.5G";
 
-/// More digits behind the point change no byte, and could overflow.
+/// The most digits after the decimal point. More would not change the number of bytes, and could
+/// overflow.
 const FRACTION_DIGITS_MAX: usize = 18;
 
-/// Reads a size in bytes. Units ignore case, and all are powers of 1,024: `2G`, `2GB`, `2Gi` and
-/// `2GiB` are the same, as for Docker and PostgreSQL. A part of a byte is dropped.
+/// Parses a size, and returns it in bytes. Units ignore case, and all are powers of 1,024: `2G`,
+/// `2GB`, `2Gi` and `2GiB` are the same, as for Docker and PostgreSQL. The result is rounded down
+/// to whole bytes.
 ///
 /// # Errors
 ///
-/// What is expected instead.
+/// Returns a message for the user that says which forms are accepted.
 pub fn read(text: &str) -> Result<u64, String> {
     let text = text.trim();
     let text = text.strip_prefix('+').unwrap_or(text);
@@ -26,7 +28,8 @@ pub fn read(text: &str) -> Result<u64, String> {
     bytes.ok_or_else(|| EXPECTED.to_owned())
 }
 
-/// A warning if a setting that is usually many mebibytes has a small number without a unit.
+/// Returns a warning if `text` is a bare number below one mebibyte. Use it for settings that are
+/// usually many mebibytes, where the user probably forgot the unit.
 pub fn unit_doubt(text: &str) -> Option<String> {
     let bytes = text.trim().parse::<u64>().ok().filter(|bytes| (1..1 << 20).contains(bytes))?;
     let units = if bytes <= 64 { format!("{bytes}M or {bytes}G") } else { format!("{bytes}M") };
@@ -34,7 +37,7 @@ pub fn unit_doubt(text: &str) -> Option<String> {
 }
 
 fn unit_bytes(unit: &str) -> Option<u128> {
-    let prefix = ["bytes", "byte", "b"].iter().find_map(|it| unit.strip_suffix(it));
+    let prefix = ["bytes", "byte", "b"].iter().find_map(|suffix| unit.strip_suffix(suffix));
     let power = match prefix.unwrap_or(unit) {
         "" => 0,
         "k" | "ki" | "kilo" | "kibi" => 1,
@@ -49,7 +52,7 @@ fn unit_bytes(unit: &str) -> Option<u128> {
 fn multiply(number: &str, unit: u128) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits = format!("{whole}{fraction}");
-    // Without a unit, 1.024 may be a thousand and twenty-four.
+    // Refuse a fraction of plain bytes: in some locales, 1.024 means one thousand and twenty-four.
     let fits = fraction.len() <= if unit == 1 { 0 } else { FRACTION_DIGITS_MAX };
     if !fits || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;

@@ -1,7 +1,9 @@
-//! Points in time, as people type them and as distdb, date(1), journalctl and logs print them.
+//! Parses points in time, as people type them and as distdb, date(1), journalctl and logs print
+//! them.
 //!
-//! A time without a zone is in UTC, because released scripts rely on that. Where the local zone
-//! differs, it produces a warning. A local time that occurs twice or never is refused.
+//! A time without a zone is read as UTC, because existing scripts rely on that. If the local zone
+//! would give a different instant, the result has a warning. A local time that occurs twice or
+//! never, because of a daylight saving change, is refused.
 
 mod fields;
 mod zone;
@@ -18,12 +20,13 @@ use crate::time::fields::{ParsedZone, TimestampFields};
 const EXPECTED: &str = "expected a time such as '10 min ago', '2026-01-31 12:00 local', \
                         2026-01-31T12:00:00Z, @SECONDS or the output of date -Is";
 
-/// A time that a node has printed may be ahead of this machine's clock by so much.
+/// A time may be this far in the future without a warning, because the node that printed it may
+/// have a clock that is ahead of this machine's.
 const CLOCK_SKEW_MS: u64 = 2_000;
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
 
-/// A point in time, and the warnings about how it was read.
+/// A parsed point in time, with any warnings about how the text was interpreted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Reading {
@@ -31,25 +34,27 @@ pub struct Reading {
     pub doubts: Vec<String>,
 }
 
-/// What a time is read by.
+/// A parser for points in time. It holds the current time and the local zone, which relative times
+/// such as `10 min ago` need.
 #[derive(Debug, Clone)]
 pub struct Clock {
     now: Timestamp,
-    /// The local zone, or why it is unknown.
+    /// The local time zone, or a message that explains why it is unknown.
     local: Result<TimeZone, String>,
 }
 
 impl Clock {
-    /// This machine's time, and the zone of `TZ` or `/etc/localtime`.
+    /// Returns a clock with this machine's current time, and the zone from `TZ` or
+    /// `/etc/localtime`.
     pub fn system() -> Self {
         Self { now: Timestamp::now(), local: zone::local() }
     }
 
-    /// Reads a point in time. Parts of a millisecond are dropped.
+    /// Parses a point in time. Fractions of a millisecond are dropped.
     ///
     /// # Errors
     ///
-    /// What is wrong, and what to type instead.
+    /// Returns a message for the user that says what is wrong, and what to type instead.
     pub fn read(&self, text: &str) -> Result<Reading, String> {
         let text = text.trim().trim_matches(['"', '\'']).trim().replace('\u{2212}', "-");
         let mut doubts = Vec::new();
@@ -78,20 +83,22 @@ impl Clock {
         Ok(Reading { unix_ms, doubts })
     }
 
-    /// The time of a field such as `unix_ms`: a number of 13 digits, which no revision reaches.
+    /// Parses a bare Unix time in milliseconds, as in the JSON field `unix_ms`. It must have 13
+    /// digits, which no revision reaches, and be at most a year in the future.
     pub fn bare_milliseconds(&self, text: &str) -> Option<u64> {
         let plausible = 10_u64.pow(12)..self.now_ms() + 366 * DAY_MS;
         text.trim().parse().ok().filter(|ms| plausible.contains(ms))
     }
 
-    /// A warning if a revision looks like the output of `date +%s`.
+    /// Returns a warning if a revision number looks like a Unix time, as printed by `date +%s`.
     pub fn revision_doubt(&self, revision: u64) -> Option<String> {
         let unix_ms = self.bare_milliseconds(&format!("{revision}000"))?;
-        let time = shown(unix_ms)?;
+        let time = to_timestamp(unix_ms)?;
         Some(format!("a number alone is a revision; write @{revision} for the time {time}"))
     }
 
-    /// A word that is a time by itself. date(1) and journalctl disagree about the days.
+    /// Parses the words `now` and `yesterday`. The latter gets a warning, because date(1) reads it
+    /// as 24 hours ago, but journalctl as the start of that day.
     fn relative(&self, word: &str, doubts: &mut Vec<String>) -> Option<u64> {
         let unix_ms = match word {
             "now" => return Some(self.now_ms()),
@@ -101,7 +108,7 @@ impl Clock {
         doubts.push(format!(
             "this is read as 24 hours ago, {}; write '1 day ago' for that, or \
              'yesterday 00:00 local' for the start of that day",
-            shown(unix_ms)?
+            to_timestamp(unix_ms)?
         ));
         Some(unix_ms)
     }
@@ -128,12 +135,14 @@ impl Clock {
         zone::to_instant(self.civil(fields, &zone)?, &zone)
     }
 
-    /// The date and the time of day. What is missing of the date is that of today in the zone.
+    /// Builds the wall-clock date and time from `fields`. Missing parts of the date are filled in
+    /// from today's date in `zone`.
     fn civil(&self, fields: &TimestampFields, zone: &TimeZone) -> Result<DateTime, String> {
         let today = zone.to_datetime(self.now).date();
         let date = match (fields.year, fields.month.zip(fields.day)) {
             (Some(year), Some((month, day))) => Date::new(year, month, day).ok(),
-            // journalctl prints no year. The 29th of February may be eight years back.
+            // Without a year, as journalctl prints dates, take the latest matching date up to
+            // tomorrow. The last 29 February may be eight years back.
             (None, Some((month, day))) => (0..=8)
                 .filter_map(|back| Date::new(today.year() - back, month, day).ok())
                 .find(|date| *date <= today.saturating_add(1.day())),
@@ -146,7 +155,8 @@ impl Clock {
         Ok(date.to_datetime(fields.time.unwrap_or(Time::midnight())))
     }
 
-    /// Both readings of a time without a zone, if they differ.
+    /// Returns a warning if a time without a zone means different instants in UTC and in the local
+    /// zone, or if its local meaning can't be determined.
     fn zone_warning(&self, fields: &TimestampFields, as_utc: Timestamp) -> Option<String> {
         let as_local = |local: &TimeZone| {
             let instant = zone::to_instant(self.civil(fields, local)?, local)?;
@@ -174,7 +184,7 @@ impl Clock {
             ));
         }
         let ahead = humantime::format_duration(Duration::from_secs(ahead_ms / 1_000));
-        let now = shown(self.now_ms() / 1_000 * 1_000)?;
+        let now = to_timestamp(self.now_ms() / 1_000 * 1_000)?;
         Some(format!("this is {ahead} in the future; it is {now} now"))
     }
 
@@ -189,7 +199,7 @@ impl Clock {
 
 const BEFORE_1970: &str = "that is before 1970";
 
-/// `SECONDS[.FRACTION]`, in milliseconds.
+/// Parses a Unix time of the form `SECONDS[.FRACTION]`, and returns it in milliseconds.
 fn since_epoch(text: &str) -> Option<u64> {
     let (whole, fraction) = text.split_once(['.', ',']).unwrap_or((text, ""));
     let fraction = format!("{fraction:0<3}");
@@ -197,26 +207,31 @@ fn since_epoch(text: &str) -> Option<u64> {
     whole.parse::<u64>().ok()?.checked_mul(1_000)?.checked_add(ms.parse().ok()?)
 }
 
-/// The duration of `10 min ago`, `an hour ago`, git's `2.hours.ago` or journalctl's `-10m`.
+/// Extracts the duration from a relative time: `10 min ago`, `an hour ago`, git's `2.hours.ago` or
+/// journalctl's `-10m`.
 fn age(text: &str) -> Option<String> {
     let before_ago = || {
         let (age, ago) = text.split_at_checked(text.len().checked_sub(3)?)?;
         ago.eq_ignore_ascii_case("ago").then_some(age)
     };
     let age = text.strip_prefix('-').or_else(before_ago)?.trim();
-    let age = age.strip_suffix('.').map_or_else(|| age.to_owned(), |it| it.replace('.', " "));
+    let age =
+        age.strip_suffix('.').map_or_else(|| age.to_owned(), |dotted| dotted.replace('.', " "));
     let age = match age.split_once(' ') {
         Some(("a" | "an" | "A" | "An", unit)) => format!("1 {unit}"),
         Some(_) | None => age,
     };
-    // Nobody means seconds by `5 ago`. Zones may end with these letters, too: America/Chicago.
+    // Require a unit, since nobody means seconds by `5 ago`. Exclude zone names that end in "ago",
+    // such as America/Chicago.
     let has_unit = age == "0" || age.contains(char::is_alphabetic);
     (has_unit && !age.contains('/')).then_some(age)
 }
 
-/// The time in the name of a file of `backup --follow`, or else the text.
+/// If `text` is the name of a file that `backup --follow` writes, returns the timestamp in that
+/// name. Otherwise returns `text` unchanged.
 fn without_file_name(text: &str) -> &str {
-    let stem = [".backup", ".changes", ".followed"].iter().find_map(|it| text.strip_suffix(it));
+    let stem =
+        [".backup", ".changes", ".followed"].iter().find_map(|suffix| text.strip_suffix(suffix));
     let time = stem.and_then(|stem| stem.rsplit('/').next()?.split('_').next());
     time.unwrap_or(text)
 }
@@ -235,7 +250,7 @@ fn expected(text: &str) -> String {
     }
 }
 
-fn shown(unix_ms: u64) -> Option<Timestamp> {
+fn to_timestamp(unix_ms: u64) -> Option<Timestamp> {
     Timestamp::from_millisecond(i64::try_from(unix_ms).ok()?).ok()
 }
 

@@ -9,7 +9,8 @@ use std::path::PathBuf;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Command};
 
-/// The variables that a command line uses: they are set, and their flags are not given.
+/// The environment variables that supply values to a command line: those that are set, and whose
+/// flags are not given.
 #[derive(Debug, Clone, Default)]
 pub struct Variables {
     used: Vec<UsedEnvVariable>,
@@ -19,7 +20,7 @@ pub struct Variables {
 #[derive(Debug, Clone)]
 struct UsedEnvVariable {
     name: String,
-    /// With its dashes.
+    /// The flag that the variable stands for, with its leading dashes.
     flag: String,
     value: String,
     kind: EnvVariableKind,
@@ -27,17 +28,19 @@ struct UsedEnvVariable {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum EnvVariableKind {
-    /// Any bytes are valid, so it is never cleaned.
+    /// A file path. Any bytes are valid in a path, so quotes and comments are never stripped.
     Path,
-    /// A name or an address, which messages repeat.
+    /// A name or an address, whose value is likely to appear in error messages.
     Name,
-    /// A switch, or a setting with a default.
+    /// A boolean flag, or a setting that has a default.
     Setting,
 }
 
 impl Variables {
-    /// Looks at the environment for a command line. `others` are the program's variables that clap
-    /// doesn't read, each with the flag that overrides it. They hold paths.
+    /// Finds the environment variables that apply to the command line `words`.
+    ///
+    /// `others` lists the program's variables that clap does not read, each with the long flag that
+    /// overrides it. Their values must be paths.
     pub fn read(command: &Command, words: &[OsString], others: &[(&str, &str)]) -> Self {
         Self::among(std::env::vars_os(), command, words, others)
     }
@@ -48,9 +51,9 @@ impl Variables {
         words: &[OsString],
         others: &[(&str, &str)],
     ) -> Self {
-        // One that is empty is not set: scripts and unit files have many of these.
+        // Treat an empty variable as unset: scripts and unit files often define empty ones.
         let ours = environment.filter_map(|(name, value)| {
-            let name = name.into_string().ok().filter(|it| typos::is_for_distdb(it))?;
+            let name = name.into_string().ok().filter(|name| typos::is_for_distdb(name))?;
             (!value.is_empty()).then(|| (name, value.to_string_lossy().into_owned()))
         });
         let set: Vec<_> = ours.collect();
@@ -67,7 +70,7 @@ impl Variables {
         let mut used = Vec::new();
         for (name, long, short, kind) in of_flags.chain(others) {
             own.push(name);
-            let Some((_, value)) = set.iter().find(|(it, _)| it == name) else { continue };
+            let Some((_, value)) = set.iter().find(|(other, _)| other == name) else { continue };
             let flag = format!("--{long}");
             let is_blank = kind != EnvVariableKind::Path && cleaned(value).is_empty();
             if !is_blank && !is_given(&flag, short, words) {
@@ -80,11 +83,15 @@ impl Variables {
             }
         }
         let set: Vec<_> = set.iter().map(|(name, _)| name.as_str()).collect();
-        Self { used, typos: set.iter().filter_map(|it| typos::warning(it, &own, &set)).collect() }
+        Self {
+            used,
+            typos: set.iter().filter_map(|name| typos::warning(name, &own, &set)).collect(),
+        }
     }
 
-    /// Makes a command read only the variables that are used, because clap may refuse a bad one
-    /// although its flag overrides it. Values lose what a settings file leaves on them.
+    /// Configures `command` to read only the variables that are in use, because clap may refuse an
+    /// invalid variable even if its flag overrides it. Quotes, comments and white space from a
+    /// settings file are stripped from all values except paths.
     pub fn apply(&self, command: Command) -> Command {
         command.mut_args(|arg| match self.of(&arg) {
             None => arg.env(None),
@@ -94,27 +101,29 @@ impl Variables {
                 arg
             }
             Some(used) => {
-                // clap can't be told another environment, and keeps only static texts.
+                // clap can't be given another environment, so pass the cleaned value as the
+                // default. It is leaked because clap keeps only static strings.
                 let value: &'static str = cleaned(&used.value).to_owned().leak();
                 arg.env(None).required(false).default_value(value)
             }
         })
     }
 
-    /// The variable that a flag has its value from.
+    /// Returns the name of the variable that supplies the value of the flag `arg`, if one does.
     pub fn name_of(&self, arg: &Arg) -> Option<&str> {
         self.of(arg).map(|used| used.name.as_str())
     }
 
-    /// Whether this variable is used.
+    /// Whether the variable `name` is in use: it is set, and its flag is not given.
     pub fn has(&self, name: &str) -> bool {
         self.used.iter().any(|used| used.name == name)
     }
 
-    /// Warnings about misspelt names, and about paths with the remains of a settings file.
+    /// Returns warnings about misspelled variable names, and about paths that still have quotes, a
+    /// comment or white space from a settings file.
     pub fn doubts(&self) -> Vec<String> {
-        let odd = self.used.iter().filter(|it| it.kind == EnvVariableKind::Path);
-        let odd = odd.filter(|it| cleaned(&it.value) != it.value).map(
+        let odd = self.used.iter().filter(|used| used.kind == EnvVariableKind::Path);
+        let odd = odd.filter(|used| cleaned(&used.value) != used.value).map(
             |UsedEnvVariable { name, value, .. }| {
                 format!(
                     "{name} is the path {value:?}, including its quotes, comment or white space; \
@@ -126,29 +135,33 @@ impl Variables {
         self.typos.iter().cloned().chain(odd).collect()
     }
 
-    /// Makes an error about a flag's value name the variable that it came from.
+    /// Rewrites clap's error about an invalid value to name the variable, if the value came from
+    /// one.
     pub fn blame(&self, mut error: clap::Error) -> clap::Error {
         let Some(ContextValue::String(shown)) = error.get(ContextKind::InvalidArg) else {
             return error;
         };
         let flag = shown.split(' ').next().unwrap_or_default();
         let value = error.get(ContextKind::InvalidValue).map(ToString::to_string);
-        let is_it =
-            |it: &&UsedEnvVariable| it.flag == flag && Some(cleaned(&it.value)) == value.as_deref();
-        if let Some(UsedEnvVariable { name, flag, .. }) = self.used.iter().find(is_it) {
+        let is_source = |used: &&UsedEnvVariable| {
+            used.flag == flag && Some(cleaned(&used.value)) == value.as_deref()
+        };
+        if let Some(UsedEnvVariable { name, flag, .. }) = self.used.iter().find(is_source) {
             error.insert(ContextKind::InvalidArg, ContextValue::String(format!("{name} ({flag})")));
         }
         error
     }
 
-    /// Names the variables behind the flags and values that a message mentions in its first line.
+    /// Explains which variables supplied the flags and values that the first line of `message`
+    /// mentions, as in "--node comes from DISTDB_NODE". Returns `None` if there are none.
     pub fn sources(&self, message: &str) -> Option<String> {
         let line = message.lines().next()?;
         let is_meant = |used: &&UsedEnvVariable| {
             let value = cleaned(&used.value);
             let is_distinctive =
                 used.kind != EnvVariableKind::Setting && value.len() >= VALUE_BYTES_MIN;
-            // A node's name is a directory in the path of its socket.
+            // A node's name also counts as mentioned if it is a directory in a path, as in the path
+            // of the node's socket.
             let is_in_path =
                 used.kind == EnvVariableKind::Name && line.contains(&format!("/{value}/"));
             mentions(line, &used.flag) || (is_distinctive && mentions(line, value)) || is_in_path
@@ -164,7 +177,7 @@ impl Variables {
     }
 }
 
-/// A shorter value would be found in a message by chance.
+/// The shortest value that is searched for in a message. A shorter one would match by chance.
 const VALUE_BYTES_MIN: usize = 3;
 
 impl EnvVariableKind {
@@ -181,15 +194,16 @@ impl EnvVariableKind {
 }
 
 fn is_given(flag: &str, short: Option<char>, words: &[OsString]) -> bool {
-    let mut words = words.iter().take_while(|word| *word != "--").map(|it| it.to_string_lossy());
+    let mut words =
+        words.iter().take_while(|word| *word != "--").map(|word| word.to_string_lossy());
     words.any(|word| {
         let letter = word.strip_prefix('-').and_then(|letters| letters.chars().next());
         word.split('=').next() == Some(flag) || (short.is_some() && letter == short)
     })
 }
 
-/// A value without the carriage return that a shell keeps, the quotes that `docker --env-file`
-/// keeps, and the comment that systemd keeps.
+/// Strips what different readers of a settings file leave on a value: a shell keeps a carriage
+/// return, `docker --env-file` keeps quotes, and systemd keeps a trailing comment.
 fn cleaned(value: &str) -> &str {
     let comment = [" #", "\t#"].iter().filter_map(|mark| value.find(mark)).min();
     let comment = comment.filter(|at| !value[*at..].trim_end().contains('\n'));
@@ -198,7 +212,8 @@ fn cleaned(value: &str) -> &str {
     inner('"').or_else(|| inner('\'')).unwrap_or(value)
 }
 
-/// Whether a line has this text, and not only as the end of a path or a part of a word.
+/// Whether `line` contains `text` as a separate word: not inside another word, and not after a `/`
+/// in a path.
 fn mentions(line: &str, text: &str) -> bool {
     let joins = |c: char| c.is_alphanumeric() || c == '-' || c == '_';
     line.match_indices(text).any(|(at, _)| {

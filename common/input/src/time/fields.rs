@@ -1,5 +1,5 @@
-//! Splits a timestamp into its fields. Tools print these in many orders, so any order is accepted,
-//! but each field only once, and no word is skipped.
+//! Splits a timestamp into its fields. Tools print the fields in many orders, so any order is
+//! accepted. Each field may occur only once, and no word is ignored.
 
 use jiff::civil::{Time, Weekday};
 use jiff::tz::Offset;
@@ -15,17 +15,19 @@ const MONTHS: [&str; 12] = [
 const WEEKDAYS: [&str; 7] =
     ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
 
-/// What a text says about a time.
+/// The fields that the text of a timestamp specifies.
 ///
-/// Invariants: month and day come together, and a year or a weekday only with them. There is a
-/// date, a number of days ahead, or a time of day, and never both of the first two.
+/// Invariants:
+/// - `month` and `day` are set together, and `year` and `weekday` only with them.
+/// - At least one of the date, `days_ahead` and `time` is set.
+/// - The date and `days_ahead` are never both set.
 #[derive(Debug, Default)]
 pub(super) struct TimestampFields {
     pub(super) year: Option<i16>,
     pub(super) month: Option<i8>,
     pub(super) day: Option<i8>,
     pub(super) weekday: Option<Weekday>,
-    /// Of `yesterday`, `today` and `tomorrow`.
+    /// The offset from today: -1 for `yesterday`, 0 for `today` and 1 for `tomorrow`.
     pub(super) days_ahead: Option<i8>,
     pub(super) time: Option<Time>,
     pub(super) zone: Option<ParsedZone>,
@@ -39,7 +41,8 @@ pub(super) enum ParsedZone {
 }
 
 impl TimestampFields {
-    /// The error has a reason, if there is a better one than that the text is no time.
+    /// Parses the fields of a timestamp. The error is a specific reason, or `None` if the text is
+    /// simply not a timestamp.
     pub(super) fn read(text: &str) -> Result<Self, Option<String>> {
         if has_numeric_date(text) {
             return Err(Some("the order of day and month is unclear; write YYYY-MM-DD".to_owned()));
@@ -49,11 +52,12 @@ impl TimestampFields {
     }
 }
 
-/// Whether the text begins like `01/02/2026` or `01-02-26`.
+/// Whether the text begins with a date like `01/02/2026` or `01-02-26`, in which the order of day
+/// and month is ambiguous.
 fn has_numeric_date(text: &str) -> bool {
     let date = text.split([' ', 'T', ',']).next().unwrap_or_default();
     let parts: Vec<_> = date.split(['/', '-']).collect();
-    parts.len() == 3 && parts[0].len() <= 2 && parts.iter().all(|it| it.parse::<u16>().is_ok())
+    parts.len() == 3 && parts[0].len() <= 2 && parts.iter().all(|part| part.parse::<u16>().is_ok())
 }
 
 #[derive(Default)]
@@ -73,7 +77,7 @@ impl<'a> TimestampScanner<'a> {
             match next {
                 '0'..='9' => self.on_number()?,
                 '+' | '-' => self.on_offset()?,
-                // JavaScript explains the offset before it.
+                // Skip the zone's name that JavaScript prints in parentheses after the offset.
                 '(' if self.offset.is_some() => self.rest = self.rest.split_once(')')?.1,
                 _ => self.on_word()?,
             }
@@ -88,7 +92,7 @@ impl<'a> TimestampScanner<'a> {
             fields.time = Some(time.with().hour(hour).build().ok()?);
         }
         fields.zone = match (offset, name) {
-            // Go and git print both, and the offset is the more exact.
+            // Go and git print both an offset and a zone name. Use the offset, which is more exact.
             (Some(offset), name) if name.is_none_or(zone::is_name) => {
                 Some(ParsedZone::Offset(offset))
             }
@@ -118,14 +122,14 @@ impl<'a> TimestampScanner<'a> {
                 self.on_date(digits, month, day)
             }
             (8, Some('T' | 't' | '_')) => self.on_date(&digits[..4], &digits[4..6], &digits[6..]),
-            (4, _) => once(&mut self.fields.year, digits.parse().ok()?),
+            (4, _) => set_once(&mut self.fields.year, digits.parse().ok()?),
             (1 | 2, Some(':')) => self.on_time(digits, ':'),
             (1 | 2, Some('.')) if after_mark.is_ascii_digit() => {
                 let month = self.after('.')?;
                 let year = self.after('.')?;
                 self.on_date(year, month, digits)
             }
-            // Web servers print 26/Dec/2026:02:49:24.
+            // A date with a month name, as in the logs of web servers: 26/Dec/2026:02:49:24.
             (1 | 2, Some(mark @ ('-' | '/'))) => {
                 self.eat(mark);
                 let month = position(&MONTHS, self.take(char::is_alphabetic))?;
@@ -140,25 +144,27 @@ impl<'a> TimestampScanner<'a> {
 
     fn on_day_or_hour(&mut self, digits: &str) -> Option<()> {
         let begins = |text: &str, with: &str| {
-            text.get(..with.len()).is_some_and(|it| it.eq_ignore_ascii_case(with))
+            text.get(..with.len()).is_some_and(|start| start.eq_ignore_ascii_case(with))
         };
-        if ["am", "pm", "a.m", "p.m"].iter().any(|it| begins(self.rest.trim_start(), it)) {
+        if ["am", "pm", "a.m", "p.m"].iter().any(|suffix| begins(self.rest.trim_start(), suffix)) {
             return self.set_time([digits, "0", "0"], "");
         }
-        if let Some(suffix) = ["st", "nd", "rd", "th", "."].iter().find(|it| begins(self.rest, it))
+        if let Some(suffix) =
+            ["st", "nd", "rd", "th", "."].iter().find(|suffix| begins(self.rest, suffix))
         {
             self.rest = &self.rest[suffix.len()..];
         }
-        once(&mut self.fields.day, digits.parse().ok()?)
+        set_once(&mut self.fields.day, digits.parse().ok()?)
     }
 
-    /// Takes a date, and a time that is joined to it.
+    /// Records a date, and then parses the time of day if one is joined to it by `T` or `_`.
     fn on_date(&mut self, year: &str, month: &str, day: &str) -> Option<()> {
-        once(&mut self.fields.year, year.parse().ok().filter(|_| year.len() == 4)?)?;
-        once(&mut self.fields.month, month.parse().ok()?)?;
-        once(&mut self.fields.day, day.parse().ok()?)?;
+        set_once(&mut self.fields.year, year.parse().ok().filter(|_| year.len() == 4)?)?;
+        set_once(&mut self.fields.month, month.parse().ok()?)?;
+        set_once(&mut self.fields.day, day.parse().ok()?)?;
         if !['T', 't', '_'].into_iter().any(|mark| self.eat(mark)) {
-            // In 2026-01-31-12:00, the end may be a time or an offset.
+            // Refuse a dash after the date: in 2026-01-31-12:00, the end could be a time or an
+            // offset.
             return (!self.rest.starts_with('-')).then_some(());
         }
         let digits = self.digits();
@@ -177,25 +183,26 @@ impl<'a> TimestampScanner<'a> {
     }
 
     fn on_time(&mut self, hour: &str, mark: char) -> Option<()> {
-        let minute = self.after(mark).filter(|it| it.len() == 2)?;
-        // With dashes, a part that is missing could not be told from an offset.
+        let minute = self.after(mark).filter(|digits| digits.len() == 2)?;
+        // The seconds are optional only with colons. With dashes, a time without seconds could not
+        // be distinguished from an hour with an offset.
         if mark == ':' && !self.rest.starts_with(mark) {
             return self.set_time([hour, minute, "0"], "");
         }
-        let second = self.after(mark).filter(|it| it.len() == 2)?;
+        let second = self.after(mark).filter(|digits| digits.len() == 2)?;
         let fraction = self.fraction();
         self.set_time([hour, minute, second], fraction)
     }
 
     fn set_time(&mut self, parts: [&str; 3], fraction: &str) -> Option<()> {
         let [hour, minute, second] = parts.map(|part| part.parse::<i8>().ok());
-        // A leap second counts as the one before it.
-        let second = second.filter(|it| *it <= 60)?.min(59);
+        // Read a leap second (:60) as the second before it.
+        let second = second.filter(|second| *second <= 60)?.min(59);
         let ms: i32 = format!("{fraction:0<3}")[..3].parse().ok()?;
-        once(&mut self.fields.time, Time::new(hour?, minute?, second, ms * 1_000_000).ok()?)
+        set_once(&mut self.fields.time, Time::new(hour?, minute?, second, ms * 1_000_000).ok()?)
     }
 
-    /// `+01:00`, `+0100`, `+01`, or after UTC also `+1`.
+    /// Parses a UTC offset: `+01:00`, `+0100` or `+01`. After the word UTC, `+1` is accepted, too.
     fn on_offset(&mut self) -> Option<()> {
         let sign = if self.rest.starts_with('-') { -1 } else { 1 };
         self.rest = &self.rest[1..];
@@ -207,11 +214,14 @@ impl<'a> TimestampScanner<'a> {
             _ => return None,
         };
         let seconds = self.after(':').unwrap_or("00");
-        let part = |text: &str| text.parse::<i32>().ok().filter(|it| *it < 60 && text.len() == 2);
+        let part =
+            |text: &str| text.parse::<i32>().ok().filter(|number| *number < 60 && text.len() == 2);
         let hours = hours.parse::<i32>().ok().filter(|hours| *hours < 24)?;
         let seconds = hours * 3_600 + part(minutes)? * 60 + part(seconds)?;
         let offset = Offset::from_seconds(sign * seconds).ok()?;
-        // For TZ, CET-1 is ahead of UTC. Go prints +0300 +03 for a zone without an abbreviation.
+        // Refuse an offset after a zone name other than UTC: in the syntax of `TZ`, CET-1 is ahead
+        // of UTC, so the sign is ambiguous. Accept a repeated offset if both agree, because Go
+        // prints `+0300 +03` for a zone without an abbreviation.
         let is_clear =
             self.name.is_none_or(zone::is_utc) && *self.offset.get_or_insert(offset) == offset;
         is_clear.then_some(())
@@ -228,20 +238,20 @@ impl<'a> TimestampScanner<'a> {
         match lower.as_str() {
             "" => None,
             "at" => Some(()),
-            "am" | "pm" => once(&mut self.is_pm, lower == "pm"),
-            "yesterday" => once(&mut self.fields.days_ahead, -1),
-            "today" => once(&mut self.fields.days_ahead, 0),
-            "tomorrow" => once(&mut self.fields.days_ahead, 1),
+            "am" | "pm" => set_once(&mut self.is_pm, lower == "pm"),
+            "yesterday" => set_once(&mut self.fields.days_ahead, -1),
+            "today" => set_once(&mut self.fields.days_ahead, 0),
+            "tomorrow" => set_once(&mut self.fields.days_ahead, 1),
             "midnight" => self.set_time(["0", "0", "0"], ""),
             "noon" => self.set_time(["12", "0", "0"], ""),
-            // Go adds its monotonic clock.
+            // Skip the monotonic clock reading that Go appends, such as `m=+0.0012`.
             "m" if self.eat('=') => (!self.take(|c| !c.is_whitespace()).is_empty()).then_some(()),
             _ => match (position(&MONTHS, &lower), position(&WEEKDAYS, &lower)) {
-                (Some(month), _) => once(&mut self.fields.month, month),
+                (Some(month), _) => set_once(&mut self.fields.month, month),
                 (_, Some(day)) => {
-                    once(&mut self.fields.weekday, Weekday::from_monday_one_offset(day).ok()?)
+                    set_once(&mut self.fields.weekday, Weekday::from_monday_one_offset(day).ok()?)
                 }
-                (None, None) => once(&mut self.name, word),
+                (None, None) => set_once(&mut self.name, word),
             },
         }
     }
@@ -250,7 +260,8 @@ impl<'a> TimestampScanner<'a> {
         self.after('.').or_else(|| self.after(',')).unwrap_or_default()
     }
 
-    /// Takes a mark and the digits behind it, or nothing.
+    /// Consumes `mark` and the digits after it, and returns the digits. Consumes nothing unless
+    /// both are there.
     fn after(&mut self, mark: char) -> Option<&'a str> {
         let rest = self.rest.strip_prefix(mark)?;
         self.rest = rest.starts_with(|c: char| c.is_ascii_digit()).then_some(rest)?;
@@ -273,11 +284,12 @@ impl<'a> TimestampScanner<'a> {
     }
 }
 
-fn once<T>(field: &mut Option<T>, value: T) -> Option<()> {
+fn set_once<T>(field: &mut Option<T>, value: T) -> Option<()> {
     field.replace(value).is_none().then_some(())
 }
 
-/// The number, from 1, of the name that begins with a word of three or more letters.
+/// Returns the position, counted from 1, of the name that `word` abbreviates. `word` must have at
+/// least three letters.
 fn position(names: &[&str], word: &str) -> Option<i8> {
     let word = word.to_lowercase();
     (1..).zip(names).find(|(_, name)| word.len() >= 3 && name.starts_with(&word)).map(|(at, _)| at)

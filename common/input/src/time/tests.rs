@@ -3,7 +3,8 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::*;
 
-/// Zone rules that need no database: with half hours, in the south, and without abbreviations.
+/// POSIX zone rules, which need no time zone database. They include half-hour offsets, the southern
+/// hemisphere, and zones without abbreviations.
 const RULES: [&str; 9] = [
     BERLIN,
     "UTC0",
@@ -18,7 +19,7 @@ const RULES: [&str; 9] = [
 
 const BERLIN: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
 
-/// Formats that name their zone, with the milliseconds that each can tell apart.
+/// Timestamp formats that include a zone, each with its resolution in milliseconds.
 const ZONED: [(&str, i64); 19] = [
     ("%a %b %e %H:%M:%S %Z %Y", 1_000),                  // date
     ("%a %b %e %I:%M:%S %p %Z %Y", 1_000),               // date, in en_US
@@ -41,7 +42,7 @@ const ZONED: [(&str, i64); 19] = [
     ("%A, %B %-d, %Y at %-I:%M:%S\u{202f}%p %Z", 1_000), // macOS
 ];
 
-/// Formats without a zone.
+/// Timestamp formats without a zone, each with its resolution in milliseconds.
 const UNZONED: [(&str, i64); 5] = [
     ("%b %d %H:%M:%S", 1_000), // journalctl, syslog
     ("%b %d %H:%M:%S.%6f", 1), // journalctl -o short-precise
@@ -55,13 +56,15 @@ fn any_instant_printed_in_any_zone_is_read_as_itself() {
     let seed = std::env::var("SEED").map_or(34, |seed| seed.parse().unwrap());
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let named = jiff::tz::db().available().filter_map(|name| TimeZone::get(name.as_str()).ok());
-    let ruled = RULES.iter().cycle().take(20 * RULES.len()).map(|it| TimeZone::posix(it).unwrap());
+    let ruled =
+        RULES.iter().cycle().take(20 * RULES.len()).map(|rule| TimeZone::posix(rule).unwrap());
     for zone in ruled.chain(named) {
         let mut draw = |count: u64| i64::try_from(rng.next_u64() % count).unwrap();
         let anywhere = Timestamp::from_millisecond(1_600_000_000_000 + draw(1 << 39)).unwrap();
-        // Half of them are within two hours of a change of the clocks.
+        // Half of the instants are within two hours of a daylight saving change.
         let change = zone.following(anywhere).next().filter(|_| draw(2) == 0);
-        let near = change.map(|it| it.timestamp().as_millisecond() + draw(14_400_000) - 7_200_000);
+        let near =
+            change.map(|change| change.timestamp().as_millisecond() + draw(14_400_000) - 7_200_000);
         let instant = near.map_or(anywhere, |ms| Timestamp::from_millisecond(ms).unwrap());
         let now = Timestamp::from_millisecond(instant.as_millisecond() + draw(1 << 34)).unwrap();
         let here = Clock { now, local: Ok(zone.clone()) };
@@ -69,7 +72,8 @@ fn any_instant_printed_in_any_zone_is_read_as_itself() {
     }
 }
 
-/// `here` is in the zone. A machine elsewhere may refuse an abbreviation, but never misreads one.
+/// Checks that `instant`, printed in each format, is read back correctly. `here` is a clock in
+/// `zone`. A clock in another zone may refuse an abbreviation, but must never misread one.
 fn check_formats(here: &Clock, instant: Timestamp, zone: &TimeZone, rerun: &str) {
     let elsewhere = Clock { local: Ok(TimeZone::UTC), ..here.clone() };
     let zoned = instant.to_zoned_datetime(zone.clone());
@@ -77,7 +81,7 @@ fn check_formats(here: &Clock, instant: Timestamp, zone: &TimeZone, rerun: &str)
     let check = |clock: &Clock, text: &str, step: i64, excuse: Option<&str>| {
         let unix_ms = u64::try_from(instant.as_millisecond() / step * step).unwrap();
         match clock.read(text) {
-            Err(why) if excuse.is_some_and(|it| why.contains(it)) => {}
+            Err(why) if excuse.is_some_and(|part| why.contains(part)) => {}
             read => assert_eq!(read, Ok(Reading { unix_ms, doubts: vec![] }), "{text}; {rerun}"),
         }
     };
@@ -98,7 +102,8 @@ fn check_formats(here: &Clock, instant: Timestamp, zone: &TimeZone, rerun: &str)
         check(&elsewhere, &zoned.to_string(), 1, None);
         check(&elsewhere, &format!("{} {name}", zoned.datetime()), 1, is_twice.then_some("twice"));
     }
-    // History, the daemon's log, the name of a backup, and JSON.
+    // The formats that distdb itself prints: in the history, the daemon's log, the name of a
+    // backup, and JSON.
     let file = format!("dir/{}_17.backup", format!("{instant:.3}").replace(':', "-"));
     let unix_ms = instant.as_millisecond().to_string();
     for text in [format!("{instant:.3}"), format!("{instant:.6}"), file, unix_ms] {
@@ -161,7 +166,7 @@ fn what_may_be_meant_otherwise_is_doubted() {
     }
     assert!(berlin().read("@1795629846097").unwrap().doubts[0].contains("@1795629846.097"));
     assert!(berlin().revision_doubt(1_795_629_846).unwrap().contains("@1795629846"));
-    assert_eq!([17, 1 << 32].map(|it| berlin().revision_doubt(it)), [None, None]);
+    assert_eq!([17, 1 << 32].map(|revision| berlin().revision_doubt(revision)), [None, None]);
 }
 
 #[test]
@@ -214,9 +219,9 @@ fn berlin() -> Clock {
     Clock { now, local: Ok(TimeZone::posix(BERLIN).unwrap()) }
 }
 
-/// The instant and the doubts of a text, in Berlin.
+/// Parses `text` with a clock in Berlin, and returns the instant and the warnings.
 fn read(text: &str) -> (String, String) {
     let Reading { unix_ms, doubts } =
-        berlin().read(text).unwrap_or_else(|it| panic!("{text}: {it}"));
-    (shown(unix_ms).unwrap().to_string(), doubts.concat())
+        berlin().read(text).unwrap_or_else(|error| panic!("{text}: {error}"));
+    (to_timestamp(unix_ms).unwrap().to_string(), doubts.concat())
 }

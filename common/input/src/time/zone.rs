@@ -4,8 +4,8 @@ use jiff::civil::DateTime;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use jiff::{Timestamp, ToSpan};
 
-/// The abbreviations of the time zone database, with the minutes that each is ahead of UTC. One
-/// with several offsets is read only where it is that of the local zone.
+/// The zone abbreviations of the time zone database, each with its offsets from UTC in minutes. An
+/// abbreviation with several offsets is accepted only if it names the local zone.
 #[rustfmt::skip]
 const ABBREVIATIONS: &[(&str, &[i32])] = &[
     ("UTC", &[0]), ("UT", &[0]), ("UCT", &[0]), ("GMT", &[0]), ("WET", &[0]), ("WEST", &[60]),
@@ -21,7 +21,7 @@ const ABBREVIATIONS: &[(&str, &[i32])] = &[
     ("AKST", &[-540]), ("AKDT", &[-480]), ("HST", &[-600]), ("HDT", &[-540]), ("SST", &[-660]),
 ];
 
-/// The zone of this process. A machine that has none set is in UTC, as for the C library.
+/// Returns the time zone of this process. If none is configured, that is UTC, as in the C library.
 pub(super) fn local() -> Result<TimeZone, String> {
     TimeZone::try_system().or_else(|_| {
         let name = std::env::var("TZ").unwrap_or_default();
@@ -39,12 +39,14 @@ pub(super) fn is_utc(name: &str) -> bool {
     ["UTC", "GMT", "UT"].contains(&name.strip_prefix("ETC/").unwrap_or(&name))
 }
 
-/// Whether a word is the name of a zone, as far as that shows without a database.
+/// Whether a word looks like a zone's name or is a known abbreviation. The time zone database is
+/// not consulted.
 pub(super) fn is_name(word: &str) -> bool {
     word.contains('/') || offsets_of(word).is_some()
 }
 
-/// The zone of an abbreviation such as `CEST`, or of a name such as `Europe/Berlin`.
+/// Resolves an abbreviation such as `CEST`, or a name such as `Europe/Berlin`, to a zone. The
+/// `local` zone's own abbreviation at the time `typed` takes precedence.
 pub(super) fn named(
     name: &str,
     typed: DateTime,
@@ -61,9 +63,10 @@ pub(super) fn named(
             [at] => return Ok(TimeZone::fixed(local.to_offset(*at))),
             [..] => return Ok(local.clone()),
         }
-        // `CET` in July may mean the clocks of that region, or their offset in winter.
+        // Refuse the local zone's abbreviation for another season. `CET` in July could mean the
+        // region's current time, or its winter offset.
         let seasons =
-            [-6, -3, 3, 6].map(|it| local.to_timestamp(typed.saturating_add(it.months())));
+            [-6, -3, 3, 6].map(|count| local.to_timestamp(typed.saturating_add(count.months())));
         if seasons.into_iter().flatten().any(is_named) {
             let spelling = spelling(to_instant(typed, local)?, local);
             return Err(format!(
@@ -76,7 +79,8 @@ pub(super) fn named(
     match offsets_of(name) {
         Some([minutes]) => Ok(TimeZone::fixed(offset(minutes))),
         Some(several) => {
-            let offsets: Vec<_> = several.iter().map(|it| shown(offset(it))).collect();
+            let offsets: Vec<_> =
+                several.iter().map(|minutes| format_offset(offset(minutes))).collect();
             Err(format!("several zones are called {name}; write {} instead", offsets.join(" or ")))
         }
         None => {
@@ -85,12 +89,12 @@ pub(super) fn named(
     }
 }
 
-/// The one instant at which the clocks of a zone show this time.
+/// Converts a wall-clock time in `zone` to an instant. Fails if that time occurs twice or never.
 pub(super) fn to_instant(typed: DateTime, zone: &TimeZone) -> Result<Timestamp, String> {
-    let written = |offset| format!("{typed}{}", shown(offset));
+    let written = |offset| format!("{typed}{}", format_offset(offset));
     match zone.to_ambiguous_timestamp(typed).offset() {
         AmbiguousOffset::Unambiguous { offset } => {
-            // The last day of 9999 is a usual way to say "the latest".
+            // Saturate instead of failing, because people write 9999-12-31 to mean "the latest".
             Ok(offset.to_timestamp(typed).unwrap_or(Timestamp::MAX))
         }
         AmbiguousOffset::Fold { before, after } => Err(format!(
@@ -107,12 +111,12 @@ pub(super) fn to_instant(typed: DateTime, zone: &TimeZone) -> Result<Timestamp, 
     }
 }
 
-/// An instant as the clocks of a zone show it, with their offset.
+/// Formats an instant as the wall-clock time in `zone`, followed by the UTC offset.
 pub(super) fn spelling(instant: Timestamp, zone: &TimeZone) -> String {
-    format!("{}{}", zone.to_datetime(instant), shown(zone.to_offset(instant)))
+    format!("{}{}", zone.to_datetime(instant), format_offset(zone.to_offset(instant)))
 }
 
-/// The instants at which the clocks of a zone show this time: none, one or two.
+/// Returns the instants that have the wall-clock time `typed` in `zone`: none, one or two.
 fn instants(typed: DateTime, zone: &TimeZone) -> Vec<Timestamp> {
     let offsets = match zone.to_ambiguous_timestamp(typed).offset() {
         AmbiguousOffset::Unambiguous { offset } => vec![offset],
@@ -123,12 +127,12 @@ fn instants(typed: DateTime, zone: &TimeZone) -> Vec<Timestamp> {
 }
 
 fn offsets_of(abbreviation: &str) -> Option<&'static [i32]> {
-    let found = ABBREVIATIONS.iter().find(|(it, _)| it.eq_ignore_ascii_case(abbreviation));
+    let found = ABBREVIATIONS.iter().find(|(name, _)| name.eq_ignore_ascii_case(abbreviation));
     found.map(|(_, minutes)| *minutes)
 }
 
-/// `+01:00`; jiff leaves out the minutes of a whole hour.
-fn shown(offset: Offset) -> String {
+/// Formats an offset as `+01:00`. jiff alone would omit the minutes of a whole hour.
+fn format_offset(offset: Offset) -> String {
     let text = offset.to_string();
     if text.contains(':') { text } else { text + ":00" }
 }

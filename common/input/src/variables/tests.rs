@@ -40,7 +40,7 @@ fn a_name_that_is_close_to_a_known_one_is_doubted() {
 #[test]
 fn the_variables_of_others_are_not_doubted() {
     let names = ["DISTDB_MODE", "DISTDB_TOKEN", "DISTDB_SERVICE_HOST", "DISTDB_NODE_COUNT", "NODE"];
-    let set: Vec<_> = names.into_iter().chain(["DISTDB_NODE"]).map(|it| (it, "x")).collect();
+    let set: Vec<_> = names.into_iter().chain(["DISTDB_NODE"]).map(|name| (name, "x")).collect();
     assert_eq!(variables(&set, &[]).doubts(), [""; 0]);
 }
 

@@ -1,11 +1,12 @@
-//! Suggests the known variable for a misspelled one.
+//! Suggests the correct name for a misspelled `DISTDB_*` variable.
 
 const PREFIX: &str = "DISTDB_";
 
-/// Variables that are right, although a program may not read them: it shares its environment with
-/// the other programs, with the commands that `distdbctl` runs, and with the project's scripts.
-/// Only those that resemble a variable of another program need to be here.
-const ELSEWHERE: [&str; 20] = [
+/// Variables, without the prefix, that are never reported as typos even if this program does not
+/// read them. The environment is shared with distdb's other programs, the commands that `distdbctl`
+/// runs, and the project's scripts. Only names that resemble a variable of another program need to
+/// be listed.
+const SHARED_VARIABLES: [&str; 20] = [
     "BIN",
     "COUNT",
     "EVENT",
@@ -28,8 +29,8 @@ const ELSEWHERE: [&str; 20] = [
     "VERSION",
 ];
 
-/// Names from etcd's settings, and ours.
-const HABITS: [(&str, &str); 5] = [
+/// The names of etcd's settings, each with the name of distdb's equivalent.
+const ETCD_NAMES: [(&str, &str); 5] = [
     ("NAME", "NODE"),
     ("ENDPOINTS", "SOCKET"),
     ("COMMAND_TIMEOUT", "TIMEOUT"),
@@ -37,36 +38,40 @@ const HABITS: [(&str, &str); 5] = [
     ("INITIAL_ADVERTISE_PEER_URLS", "ADVERTISE"),
 ];
 
-/// Whether a name begins with the prefix, in any case, and also after a byte order mark.
+/// Whether a variable's name begins with `DISTDB`, in any case. A leading byte order mark is
+/// ignored.
 pub(super) fn is_for_distdb(name: &str) -> bool {
     let begin = name.trim_start_matches('\u{feff}').get(..PREFIX.len() - 1);
     begin.is_some_and(|begin| begin.eq_ignore_ascii_case("DISTDB"))
 }
 
-/// A warning if a name is unknown, and close to one of the program's `own`.
+/// Returns a warning if the variable `name` is unknown, but resembles one of the program's `own`
+/// variables. `set` lists the distdb variables that are set.
 pub(super) fn warning(name: &str, own: &[&str], set: &[&str]) -> Option<String> {
-    let is_elsewhere = name.strip_prefix(PREFIX).is_some_and(|it| ELSEWHERE.contains(&it));
-    if is_elsewhere || own.contains(&name) {
+    let is_shared = name.strip_prefix(PREFIX).is_some_and(|rest| SHARED_VARIABLES.contains(&rest));
+    if is_shared || own.contains(&name) {
         return None;
     }
-    // DISTDBD_ and DISTDBCTL_ are natural guesses.
+    // Ignore the prefix up to the first underscore, because users guess DISTDBD_ and DISTDBCTL_.
     let upper = name.to_ascii_uppercase().replace(['-', '.'], "_");
     let (_, typed) = upper.split_once('_')?;
-    let known = own.iter().filter_map(|it| Some((*it, it.strip_prefix(PREFIX)?)));
+    let known = own.iter().filter_map(|whole| Some((*whole, whole.strip_prefix(PREFIX)?)));
     let ranked = known
         .filter_map(|(whole, known)| Some((distance(typed, known, set.contains(&whole))?, whole)));
     let (_, meant) = ranked.min()?;
     Some(format!("unknown variable {} is ignored; did you mean {meant}?", name.escape_debug()))
 }
 
-/// How far a name is from a known one, if it is close.
+/// Returns the edit distance from `typed` to the `known` name if `typed` is probably meant as that
+/// name, and `None` otherwise.
 fn distance(typed: &str, known: &str, is_known_set: bool) -> Option<usize> {
-    if HABITS.contains(&(typed, known)) {
+    if ETCD_NAMES.contains(&(typed, known)) {
         return Some(0);
     }
     let edits = strsim::osa_distance(&typed.replace('_', ""), &known.replace('_', ""));
-    let is_slip = edits <= if known.len() <= 5 { 1 } else { 2 };
-    // Beside the known one, such a name is rather a script's own.
+    let is_typo = edits <= if known.len() <= 5 { 1 } else { 2 };
+    // A name with the same first word is probably a wrong guess. But if the known variable is set
+    // too, the name more likely belongs to a script.
     let is_variant = !is_known_set && typed.split('_').next() == known.split('_').next();
-    (is_slip || is_variant).then_some(edits)
+    (is_typo || is_variant).then_some(edits)
 }
