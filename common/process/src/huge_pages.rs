@@ -1,21 +1,25 @@
-//! Turns off the transparent huge pages of mimalloc where they waste memory.
+//! Turns off mimalloc's use of transparent huge pages on systems where they waste memory.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::{env, fs};
 
-/// Their size on x86-64, and on arm64 with pages of 4 KiB. With pages of 64 KiB, it is 512 MiB.
+/// The largest huge page size that is still useful: the size on x86-64, and on arm64 with 4 KiB
+/// pages. With 64 KiB pages, a huge page has 512 MiB.
 const USEFUL_BYTES_MAX: u64 = 2 << 20;
 
-/// Whether this kernel's huge pages are so large that one would dwarf an idle server.
+/// Whether this kernel's huge pages are so large that a single one would far exceed the memory of
+/// an idle server.
 pub fn are_oversized() -> bool {
-    // A kernel without the file has no such pages.
+    // If the file is missing, the kernel has no transparent huge pages.
     let size = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/hpage_pmd_size");
     size.is_ok_and(|text| text.trim().parse().is_ok_and(|bytes: u64| bytes > USEFUL_BYTES_MAX))
 }
 
-/// The allocator reads its settings before `main`, so this executes the program again, unless the
-/// user has chosen a setting. If that fails, the program only takes more memory.
+/// Executes the program again with `MIMALLOC_ALLOW_THP=0`, unless that variable is already set.
+///
+/// This is necessary because the allocator reads its settings before `main`. If the `exec` fails,
+/// the program continues, and only uses more memory.
 pub fn turn_off() {
     const SETTING: &str = "MIMALLOC_ALLOW_THP";
     let mut words = env::args_os();

@@ -1,11 +1,16 @@
-//! Logging and signals for distdb's long-running programs. It is not a stable interface.
+//! Logging, signals and metrics for distdb's long-running programs. This crate is not a stable
+//! interface.
 //!
 //! - [`stderr`] writes lines without blocking the program for long.
-//! - [`signals`] lets process 1 of a container end like any other process.
-//! - With the feature `server`, `logging` writes structured logs, and `server` has the signals for
-//!   a graceful shutdown and the reports to systemd. `probes` serves metrics and health checks, on
-//!   the connections of `tcp`, and `metrics` writes their text. `huge_pages` keeps an idle server
-//!   small.
+//! - [`signals`] lets signals terminate process 1 of a container like any other process.
+//!
+//! The feature `server` adds these modules:
+//!
+//! - `logging` writes structured logs.
+//! - `server` handles the signals for a graceful shutdown, and reports to systemd.
+//! - `probes` serves metrics and health checks, on connections that `tcp` accepts.
+//! - `metrics` writes Prometheus' text format.
+//! - `huge_pages` keeps the memory use of an idle server low.
 
 #[cfg(feature = "server")]
 pub mod huge_pages;

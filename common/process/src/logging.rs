@@ -1,4 +1,5 @@
-//! Logging to standard error. Under systemd each line begins with its priority: sd-daemon(3).
+//! Logging to standard error. Under systemd, each line begins with its priority, as described in
+//! sd-daemon(3).
 
 use std::io::{self, Write};
 use std::sync::LazyLock;
@@ -11,7 +12,7 @@ use tracing_subscriber::prelude::*;
 
 use crate::stderr;
 
-/// How logs look.
+/// The format of log lines, as chosen with `--log`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 #[non_exhaustive]
 pub enum LogFormat {
@@ -21,15 +22,17 @@ pub enum LogFormat {
     Json,
 }
 
-/// Whether standard error is the journal. The variable alone may be inherited: systemd.exec(5).
+/// Whether standard error is connected to the systemd journal. `JOURNAL_STREAM` must match its
+/// device and inode, because the variable may have been inherited; see systemd.exec(5).
 static IS_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
-    let ours = nix::sys::stat::fstat(io::stderr()).map(|it| format!("{}:{}", it.st_dev, it.st_ino));
+    let ours =
+        nix::sys::stat::fstat(io::stderr()).map(|stat| format!("{}:{}", stat.st_dev, stat.st_ino));
     ours.is_ok_and(|ours| std::env::var("JOURNAL_STREAM") == Ok(ours))
 });
 
-/// Reads the value of `--log-level`.
+/// Parses the value of `--log-level`.
 pub fn level(text: &str) -> Result<Level, String> {
-    // The first two are the names of syslog and journalctl.
+    // Also accept "warning" and "err", which are the names that syslog and journalctl use.
     match text.to_ascii_lowercase().as_str() {
         "warning" => Ok(Level::WARN),
         "err" => Ok(Level::ERROR),
@@ -37,21 +40,23 @@ pub fn level(text: &str) -> Result<Level, String> {
     }
 }
 
-/// Starts the log.
+/// Installs the global logger, which writes to standard error.
 pub fn start(format: LogFormat, level: Level) {
     start_with_copy(format, level, io::sink);
 }
 
-/// Starts the log, and also writes each line of level `info` or above to a writer from `copy`.
+/// Installs the global logger like [`start`], and also writes each line of level `info` or above to
+/// a writer that `copy` returns.
 pub fn start_with_copy<W: Write + 'static>(format: LogFormat, level: Level, copy: fn() -> W) {
-    // Libraries are left out: HTTP/2 would log each frame.
+    // Log only distdb's own crates: the HTTP/2 library would log every frame.
     let ours = Targets::new().with_target("distdb", level);
     let logs = tracing_subscriber::fmt()
         .with_writer(StderrWriter(Level::INFO).and(copy.with_max_level(Level::INFO)))
         .with_max_level(level)
         .with_target(false)
         .with_ansi(false)
-        // It would write them straight to standard error, which may block or panic.
+        // The subscriber would write its own errors straight to standard error, which may block or
+        // panic.
         .log_internal_errors(false);
     match format {
         LogFormat::Text => logs.finish().with(ours).init(),
@@ -59,17 +64,18 @@ pub fn start_with_copy<W: Write + 'static>(format: LogFormat, level: Level, copy
     }
 }
 
-/// Says why the program ends. If that can't be written, there is still the exit code.
+/// Writes a final error message or a startup warning to standard error, without needing the logger.
+/// A write error is ignored, since the exit code still reports a failure.
 pub fn last_words(text: &str) {
     for line in text.split_inclusive('\n') {
         let _ = StderrWriter(Level::ERROR).write_all(line.as_bytes());
     }
 }
 
-/// A line without control characters or those of bidirectional text, which any user can put into
-/// a key or a rule. A log reaches a terminal sooner or later, so this holds for files, too. The
-/// escapes are those of JSON, and a line of JSON keeps its meaning.
-fn visible(line: &[u8]) -> String {
+/// Escapes the control characters and bidirectional text marks in a log line, since any user can
+/// put them into a key or an access rule. This applies to log files too, because they end up on a
+/// terminal sooner or later. The escapes are those of JSON, so a JSON line keeps its meaning.
+fn escape_for_terminal(line: &[u8]) -> String {
     let line = String::from_utf8_lossy(line);
     let (text, end) = line.strip_suffix('\n').map_or((&*line, ""), |text| (text, "\n"));
     let mut shown = String::with_capacity(line.len());
@@ -86,7 +92,7 @@ fn visible(line: &[u8]) -> String {
     shown + end
 }
 
-/// Writes lines of one level. Each write is one line.
+/// Writes log lines of one level to standard error. Each call of `write` must pass one whole line.
 #[derive(Clone, Copy)]
 struct StderrWriter(Level);
 
@@ -99,7 +105,7 @@ impl Write for StderrWriter {
             Level::INFO => "<6>",
             _ => "<7>",
         };
-        stderr::write([priority, &visible(line)].concat());
+        stderr::write([priority, &escape_for_terminal(line)].concat());
         Ok(line.len())
     }
 

@@ -1,26 +1,28 @@
-//! Prometheus' text format.
+//! Writes metrics in Prometheus' text exposition format.
 
 use std::fmt::{Display, Write};
 
 use distdb_protocol::ops::metrics::{BUCKETS_US, Histogram};
 
-/// The text of one scrape, while it is being written.
+/// A builder for the text that one Prometheus scrape returns.
 #[derive(Debug, Default)]
 pub struct MetricsPage {
     text: String,
-    /// The metric that samples are added to.
+    /// The name of the current metric, to which samples are added.
     family: &'static str,
 }
 
 impl MetricsPage {
-    /// Begins a metric. `kind` is `gauge`, `counter` or `histogram`.
+    /// Starts a new metric by writing its HELP and TYPE lines. `kind` is `gauge`, `counter` or
+    /// `histogram`.
     pub fn family(&mut self, name: &'static str, kind: &str, help: &str) -> &mut Self {
         self.family = name;
         let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
         self
     }
 
-    /// Adds a sample to the current metric. `rest` is what follows the name: a suffix, and labels.
+    /// Adds a sample to the current metric. `rest` is the text after the metric's name: an optional
+    /// suffix such as `_sum`, and labels in braces.
     pub fn sample(&mut self, rest: impl Display, value: impl Display) {
         let _ = writeln!(self.text, "{}{rest} {value}", self.family);
     }
@@ -35,8 +37,8 @@ impl MetricsPage {
         self.family(name, "counter", help).sample("", value);
     }
 
-    /// Adds the samples of a histogram, in seconds, to the current metric. `labels` has no braces,
-    /// and may be empty.
+    /// Adds the samples of a histogram, in seconds, to the current metric. `labels` is written
+    /// without braces, and may be empty.
     pub fn histogram(&mut self, labels: &str, histogram: &Histogram) {
         let (before_bound, braced) = match labels {
             "" => (String::new(), String::new()),
@@ -53,7 +55,7 @@ impl MetricsPage {
         self.sample(format_args!("_count{braced}"), within);
     }
 
-    /// The finished page.
+    /// Returns the text of all metrics that were added.
     pub fn into_text(self) -> String {
         self.text
     }

@@ -1,5 +1,6 @@
-//! Serves `/metrics`, `/livez` and `/readyz`, one request on each connection. An HTTP library would
-//! bring more code than the rest of the daemon's dependencies.
+//! A minimal HTTP server for `/metrics`, `/livez` and `/readyz`, with one request per connection.
+//! It uses no HTTP library, because one would add more code than all of the daemon's other
+//! dependencies.
 
 use std::io;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::tcp;
 
-/// What a request asks for.
+/// The path that an HTTP request names: `/metrics`, `/livez` or `/readyz`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Probe {
     Metrics,
@@ -17,19 +18,21 @@ pub enum Probe {
     Ready,
 }
 
-/// The body of a probe that succeeds.
+/// The response body of a successful health check.
 pub const OK: &str = "ok\n";
 
-/// The longest request, with its headers.
+/// The most bytes that are read of one HTTP request, including its headers.
 const REQUEST_BYTES_MAX: u64 = 16 * 1024;
 
-/// Prometheus' default for a scrape.
+/// How long one connection may last. This is Prometheus' default scrape timeout.
 const SCRAPE_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The pause between two connections, so that a flood takes little of the server's time.
+/// The pause after accepting a connection, so that a flood of connections takes little of the
+/// server's time.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(5);
 
-/// Serves up to `open_max` connections. `respond` returns the body, or the reason for a 503.
+/// Serves probes forever, on up to `open_max` connections at a time. `respond` returns the response
+/// body, or the reason for a 503.
 pub async fn serve<F: Future<Output = Result<String, String>> + Send + 'static>(
     listener: TcpListener,
     open_max: usize,
@@ -46,7 +49,7 @@ async fn answer<F: Future<Output = Result<String, String>>>(
 ) -> io::Result<()> {
     let mut lines = BufReader::new((&mut stream).take(REQUEST_BYTES_MAX)).lines();
     let request = lines.next_line().await?.unwrap_or_default();
-    // To close with unread headers would reset the connection.
+    // Read all headers, because closing a socket with unread input would reset the connection.
     while lines.next_line().await?.is_some_and(|line| !line.is_empty()) {}
     let mut words = request.split([' ', '?']);
     let method = words.next();

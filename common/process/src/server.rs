@@ -1,4 +1,4 @@
-//! How a server is started and stopped.
+//! Startup and shutdown for distdb's servers: signal handling, and reports to systemd.
 
 use std::io;
 use std::process::ExitCode;
@@ -9,8 +9,10 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::{signals, stderr};
 
-/// Runs the `main` of a server. Its start may take long: until this thread calls
-/// [`ShutdownSignals::listen`], SIGHUP stays pending, and the other signals end it at once.
+/// Runs the `main` of a server with non-blocking logging, and flushes the log at the end.
+///
+/// Startup may take long. Until this thread calls [`ShutdownSignals::listen`], SIGHUP stays
+/// pending, and the other terminating signals end the process at once.
 pub fn run(main: impl FnOnce() -> ExitCode) -> ExitCode {
     SigSet::from(SIGHUP).thread_block().expect("the arguments are valid");
     signals::exit_as_process_one();
@@ -22,7 +24,7 @@ pub fn run(main: impl FnOnce() -> ExitCode) -> ExitCode {
     code
 }
 
-/// The signals that tell a server to stop.
+/// Receives SIGTERM and SIGINT, which tell a server to stop. SIGHUP is logged and ignored.
 #[derive(Debug)]
 pub struct ShutdownSignals {
     terminate: Signal,
@@ -31,7 +33,7 @@ pub struct ShutdownSignals {
 }
 
 impl ShutdownSignals {
-    /// Installs the handlers.
+    /// Installs the handlers for SIGTERM, SIGINT and SIGHUP.
     pub fn listen() -> io::Result<Self> {
         let terminate = signal(SignalKind::terminate())?;
         let interrupt = signal(SignalKind::interrupt())?;
@@ -41,7 +43,8 @@ impl ShutdownSignals {
         Ok(Self { terminate, interrupt, hangup })
     }
 
-    /// Waits for the next signal, and returns its name. A server outlives its terminal.
+    /// Waits for SIGTERM or SIGINT, and returns its name. SIGHUP is ignored, so that a server
+    /// survives the loss of its terminal.
     pub async fn next(&mut self) -> &'static str {
         loop {
             tokio::select! {
@@ -53,7 +56,7 @@ impl ShutdownSignals {
     }
 }
 
-/// Reports to systemd, if it has started this process.
+/// Reports the server's state to systemd. Does nothing unless systemd has started this process.
 pub fn notify(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
         tracing::debug!(%error, "can't notify the service manager");

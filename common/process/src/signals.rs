@@ -1,20 +1,23 @@
-//! The signals that end a program.
+//! Makes terminating signals work in a program that runs as process 1 of a container.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use nix::sys::signal::{SigSet, Signal};
 
-/// The terminating signals.
+/// The signals with which users and service managers terminate a program.
 pub const ENDING: &[Signal] = &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT];
 
-/// For each of them, whether process 1 exits when it arrives.
-static EXITS: LazyLock<Vec<(Signal, Arc<AtomicBool>)>> =
-    LazyLock::new(|| ENDING.iter().map(|it| (*it, Arc::new(AtomicBool::new(true)))).collect());
+/// For each signal in `ENDING`, whether process 1 exits when that signal arrives.
+static EXITS: LazyLock<Vec<(Signal, Arc<AtomicBool>)>> = LazyLock::new(|| {
+    ENDING.iter().map(|signal| (*signal, Arc::new(AtomicBool::new(true)))).collect()
+});
 
-/// The kernel discards the signals for which process 1 has no handler: pid_namespaces(7). This
-/// makes it exit with 128 plus the signal's number, where any other process would die. Blocked and
-/// ignored signals stay so.
+/// If this is process 1, makes each terminating signal exit with 128 plus the signal's number.
+///
+/// Any other process would die of these signals, but the kernel discards those for which process 1
+/// has no handler; see pid_namespaces(7). Blocked signals stay blocked, and ignored ones stay
+/// ignored.
 pub fn exit_as_process_one() {
     if std::process::id() != 1 {
         return;
@@ -27,18 +30,19 @@ pub fn exit_as_process_one() {
     }
 }
 
-/// Undoes [`exit_as_process_one`] for signals that have got their own handlers.
+/// Undoes [`exit_as_process_one`] for `signals`. Call it once the program has installed its own
+/// handlers for them.
 pub fn take_over(signals: SigSet) {
     for (_, exits) in EXITS.iter().filter(|(signal, _)| signals.contains(*signal)) {
         exits.store(false, Ordering::SeqCst);
     }
 }
 
-/// The terminating signals that this process ignores, as under nohup(1).
+/// Returns the terminating signals that this process ignores, for example under nohup(1).
 pub fn ignored() -> SigSet {
     let status = std::fs::read("/proc/self/status").unwrap_or_default();
     let status = String::from_utf8_lossy(&status);
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
-    ENDING.iter().copied().filter(|it| mask & (1 << (*it as i32 - 1)) != 0).collect()
+    ENDING.iter().copied().filter(|signal| mask & (1 << (*signal as i32 - 1)) != 0).collect()
 }

@@ -1,4 +1,5 @@
-//! Standard error, which may be a pipe that nobody reads, or a file on a hung disk.
+//! Writes to standard error, optionally without blocking: it may be a pipe that nobody reads, or a
+//! file on a hung disk.
 
 mod queue;
 
@@ -9,19 +10,21 @@ use nix::sys::signal::{SigSet, SigmaskHow};
 
 use crate::stderr::queue::StderrLogQueue;
 
-/// Set once lines are queued.
+/// The callback that reports dropped lines. [`never_block`] sets it, which turns on queueing.
 static REPORT: OnceLock<fn(u64)> = OnceLock::new();
 
-/// Started by the first line; `None` if there is no thread for it.
+/// The queue and its writer thread, which the first line starts; `None` if the thread could not be
+/// started.
 static QUEUE: OnceLock<Option<Arc<StderrLogQueue>>> = OnceLock::new();
 
-/// From now on, [`write()`] queues or drops the lines that a blocked standard error does not take.
-/// `report` gets the number of dropped lines. The program must call [`finish`] before it exits.
+/// Makes later calls of [`write()`] queue their lines while standard error is blocked, and drop
+/// them if the queue is full. `report` is called with the number of dropped lines. The program must
+/// call [`finish`] before it exits.
 pub fn never_block(report: fn(u64)) {
     REPORT.get_or_init(|| report);
 }
 
-/// Writes a line, which includes its newline.
+/// Writes a line to standard error. `line` must include its newline.
 pub fn write(line: String) {
     match REPORT.get().and_then(|report| QUEUE.get_or_init(|| start(*report)).as_ref()) {
         Some(queue) => queue.push(line),
@@ -29,14 +32,15 @@ pub fn write(line: String) {
     }
 }
 
-/// Waits briefly for the lines that a slow standard error has not taken yet.
+/// Waits a short time for the queued lines to be written. Call it before the program exits.
 pub fn finish() {
     for queue in QUEUE.get().into_iter().flatten() {
         queue.finish();
     }
 }
 
-/// The thread blocks all signals. Otherwise it would get those that the program blocks later.
+/// Starts the writer thread with all signals blocked. Otherwise that thread would receive the
+/// signals that the program blocks later in its other threads.
 fn start(report: fn(u64)) -> Option<Arc<StderrLogQueue>> {
     let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK).ok()?;
     let queue = StderrLogQueue::start(write_now, report);
@@ -44,7 +48,8 @@ fn start(report: fn(u64)) -> Option<Arc<StderrLogQueue>> {
     queue.ok()
 }
 
-/// There is nowhere to report a failure.
+/// Writes a line directly, which may block. Errors are ignored, since there is nowhere to report
+/// them.
 fn write_now(line: &str) {
     let _ = io::stderr().write_all(line.as_bytes());
 }

@@ -1,4 +1,4 @@
-//! Accepts short-lived connections.
+//! An accept loop for short-lived TCP connections, with a limit on how many are open.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,11 +6,12 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
-/// The pause after a connection could not be accepted: most likely there is no free descriptor.
+/// The pause after `accept` has failed, which most likely means that no file descriptor is free.
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 
-/// Starts a task for each connection, and then waits for `pause`. With `open_max` connections, the
-/// oldest is closed, so that silent ones can't keep others out.
+/// Accepts connections forever, runs `handle` for each in a new task, and sleeps for `pause` after
+/// each. If `open_max` connections are already open, the oldest is closed, so that idle connections
+/// can't lock out other clients.
 pub async fn serve<F: Future<Output: Send> + Send + 'static>(
     listener: TcpListener,
     open_max: usize,

@@ -1,8 +1,8 @@
 //! A thread that writes the log, so that a hung disk or an unread pipe does not stop a program.
 //!
-//! The caller waits for its line, so the audit log has a request before that runs, even if the
-//! process is killed. (`tracing-appender` never waits.) Once a line has taken too long, no caller
-//! waits until the thread has caught up.
+//! Each caller normally waits until its line is written. So a request is in the audit log before it
+//! runs, even if the process is then killed. (`tracing-appender` never waits.) Once a line has
+//! taken too long, callers stop waiting until the thread has caught up.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,18 +10,18 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// How long a caller waits for its line: longer than a busy machine delays a thread, and much
-/// shorter than an election timeout.
+/// How long a caller waits for its line to be written. This is longer than a busy machine delays a
+/// thread, and much shorter than an election timeout.
 const WAIT_MAX: Duration = Duration::from_millis(200);
 
-/// How long the process waits for the remaining lines before it exits. It is part of the 5 s in
-/// which a daemon stops.
+/// How long the process waits for the remaining lines before it exits. This time counts towards the
+/// 5 s within which a daemon must stop.
 const FINISH_WAIT_MAX: Duration = Duration::from_millis(400);
 
-/// A line is dropped if this much is waiting, which is thousands of usual lines.
+/// New lines are dropped while this many bytes are queued, which is thousands of typical lines.
 const BYTES_MAX: usize = 1024 * 1024;
 
-/// The lines that are not written yet.
+/// The queue of log lines that the writer thread has not written yet.
 #[derive(Default)]
 pub(super) struct StderrLogQueue {
     state: Mutex<StderrLogQueueState>,
@@ -33,7 +33,8 @@ pub(super) struct StderrLogQueue {
 struct StderrLogQueueState {
     lines: VecDeque<String>,
     bytes: usize,
-    /// The number of lines that were ever queued, and written.
+    /// The total number of lines that were ever queued. `written` counts those of them that are
+    /// done.
     queued: u64,
     written: u64,
     /// The number of lines that were dropped since the last report.
@@ -42,7 +43,8 @@ struct StderrLogQueueState {
 }
 
 impl StderrLogQueue {
-    /// Starts the thread. It calls `report` with the number of dropped lines, which may be logged.
+    /// Starts the writer thread. After lines were dropped, that thread calls `report` with their
+    /// number; `report` may itself log.
     pub(super) fn start(
         write: impl Fn(&str) + Send + 'static,
         report: impl Fn(u64) + Send + 'static,
@@ -65,15 +67,15 @@ impl StderrLogQueue {
         state.lines.push_back(line);
         self.pushed.notify_one();
         let own = state.queued;
-        let waits = |it: &mut StderrLogQueueState| it.written < own && !it.is_behind;
+        let waits = |state: &mut StderrLogQueueState| state.written < own && !state.is_behind;
         let waited = self.written.wait_timeout_while(state, WAIT_MAX, waits);
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         state.is_behind |= state.written < own;
     }
 
-    /// Waits for all lines, but not for ever.
+    /// Waits until all queued lines are written, for at most `FINISH_WAIT_MAX`.
     pub(super) fn finish(&self) {
-        let waits = |it: &mut StderrLogQueueState| it.written < it.queued;
+        let waits = |state: &mut StderrLogQueueState| state.written < state.queued;
         drop(self.written.wait_timeout_while(self.lock(), FINISH_WAIT_MAX, waits));
     }
 
@@ -81,7 +83,8 @@ impl StderrLogQueue {
         loop {
             let (line, dropped) = self.take();
             if dropped > 0 {
-                // The queue is behind, so this thread does not wait for its own line.
+                // `report` may log. That can't deadlock: `is_behind` is set, so this thread does
+                // not wait for its own line.
                 report(dropped);
             }
             write(&line);
@@ -93,9 +96,10 @@ impl StderrLogQueue {
         }
     }
 
-    /// Waits for the next line. Also returns the number of dropped lines, once a report fits.
+    /// Waits for the next line. Also returns the number of dropped lines to report, which is 0
+    /// until the queue is less than half full, so that the report itself fits.
     fn take(&self) -> (String, u64) {
-        let waited = self.pushed.wait_while(self.lock(), |it| it.lines.is_empty());
+        let waited = self.pushed.wait_while(self.lock(), |state| state.lines.is_empty());
         let mut state = waited.unwrap_or_else(PoisonError::into_inner);
         let line = state.lines.pop_front().expect("that was waited for");
         state.bytes -= line.len();
@@ -120,7 +124,7 @@ mod tests {
         let queue = StderrLogQueue::start(move |line| drop(write.send(line.to_owned())), |_| {});
         let queue = queue.expect("a thread");
         queue.push("first".to_owned());
-        // On a very busy machine, the wait may end first.
+        // On a very busy machine, the caller's wait may time out before the line is written.
         let is_behind = queue.lock().is_behind;
         assert!(is_behind || lines.try_recv().is_ok_and(|line| line == "first"));
     }
