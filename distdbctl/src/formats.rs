@@ -1,5 +1,5 @@
-//! Reads and writes text formats: .env, JSON, TOML, YAML, exports and shell quoting.
-//! Nothing here talks to a node.
+//! Reads and writes text formats: .env files, JSON, TOML, YAML, exports and shell quoting. These
+//! modules send no requests to a node.
 
 pub(crate) mod dollar_quote;
 pub(crate) mod dotenv;

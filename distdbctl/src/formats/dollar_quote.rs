@@ -1,7 +1,9 @@
-//! The escapes of `$'...'` (POSIX.1-2024, Shell Command Language §2.2.4, and bash's `\u`, `\E`).
+//! Decodes the backslash escapes of the shell's `$'...'` quoting (POSIX.1-2024, Shell Command
+//! Language §2.2.4), and bash's `\u` and `\E`.
 
-/// Appends what the escape at the start of `text`, after its backslash, stands for. Returns the
-/// rest. An unknown escape stays as it is. Unlike in bash, a zero byte does not end the word.
+/// Decodes one escape, appends its bytes to `word`, and returns the remaining text. `text` begins
+/// just after the backslash. An unknown escape is kept literally. Unlike in bash, a zero byte does
+/// not end the word.
 pub(crate) fn unescape<'a>(text: &'a [u8], word: &mut Vec<u8>) -> &'a [u8] {
     let (byte, rest) = match text {
         [b'a', rest @ ..] => (0x07, rest),
@@ -32,7 +34,8 @@ pub(crate) fn unescape<'a>(text: &'a [u8], word: &mut Vec<u8>) -> &'a [u8] {
     rest
 }
 
-/// Replaces all escapes. Fails with the offset of a backslash that begins none.
+/// Decodes all escapes in `text`. The error is the offset of a backslash that begins no valid
+/// escape.
 pub(crate) fn unescape_all(text: &[u8]) -> Result<Vec<u8>, usize> {
     let mut bytes = Vec::new();
     let mut rest = text;
@@ -48,7 +51,8 @@ pub(crate) fn unescape_all(text: &[u8]) -> Result<Vec<u8>, usize> {
     Ok(bytes)
 }
 
-/// The number at the start of `text`, and the rest.
+/// Parses up to `digits_max` digits at the start of `text`. Returns their value and the remaining
+/// text.
 fn number(text: &[u8], radix: u32, digits_max: usize) -> (u32, &[u8]) {
     let digits = text.iter().take(digits_max).map_while(|byte| char::from(*byte).to_digit(radix));
     let (sum, count) = digits.fold((0, 0), |(sum, count), digit| (sum * radix + digit, count + 1));

@@ -1,8 +1,9 @@
-//! Files of `NAME=VALUE`, as Docker Compose, the dotenv libraries, systemd and shells read them.
+//! Parses .env files: lines of `NAME=VALUE`, as Docker Compose, the dotenv libraries, systemd and
+//! shells read them.
 //!
-//! The format has no standard. This parser accepts what most of them agree on, and rejects a common
-//! line for which they would give different values. Nothing is expanded. (`dotenvy` always
-//! expands.)
+//! The format has no standard. This parser accepts what most of those programs agree on, and
+//! rejects common kinds of line for which they would give different values. Variables are never
+//! expanded, which rules out the crate `dotenvy`.
 
 use std::path::Path;
 
@@ -14,18 +15,19 @@ use crate::formats::entries::{ImportDocument, ImportEntries, wrong};
 use crate::formats::import_warnings::{ImportWarning, shown};
 use crate::term::error::CliError;
 
-/// What is wrong with a value, and what to type instead.
+/// An error in a value: what is wrong, and a hint about what to type instead.
 type DotenvError = (&'static str, &'static str);
 
 const SINGLE_QUOTES: &str = "put the exact value in single quotes";
 
-/// Whether the name is that of a Java properties file, which only looks like this format.
+/// Whether the file's name marks it as a Java properties file. That format looks like .env, but has
+/// different rules.
 pub(crate) fn is_properties(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     name.split('.').skip(1).any(|ending| ending.eq_ignore_ascii_case("properties"))
 }
 
-/// The warning for such a file.
+/// Returns a warning if `path` is a Java properties file, whose values may be misread as .env.
 pub(crate) fn properties_warning(path: &Path) -> Option<String> {
     is_properties(path).then(|| {
         format!(
@@ -45,7 +47,7 @@ pub(crate) fn read(document: &ImportDocument, entries: &mut ImportEntries) -> Re
     while !rest.is_empty() {
         let start = rest;
         rest = skip_blanks(text::unmarked(rest));
-        if !is_over(rest) && !rest.starts_with(b";") {
+        if !is_line_end(rest) && !rest.starts_with(b";") {
             count += usize::from(assignment(&mut rest, line, entries)?);
         }
         rest = rest.get(first_line(rest).len() + 1..).unwrap_or_default();
@@ -55,7 +57,8 @@ pub(crate) fn read(document: &ImportDocument, entries: &mut ImportEntries) -> Re
     Ok(())
 }
 
-/// Reads up to the last line of an assignment, and returns whether it had a value.
+/// Parses one assignment, adds it to `entries`, and advances `rest` to the end of its value.
+/// Returns `false` for a bare `export NAME`, which has no value and adds nothing.
 fn assignment(rest: &mut &[u8], line: u64, entries: &mut ImportEntries) -> Result<bool, CliError> {
     let exported = [&b"export "[..], b"export\t", b"declare -x "]
         .iter()
@@ -63,12 +66,12 @@ fn assignment(rest: &mut &[u8], line: u64, entries: &mut ImportEntries) -> Resul
         .filter(|after| !after.starts_with(b"="));
     let text = exported.unwrap_or(rest);
     let is_of_name =
-        |it: &&u8| it.is_ascii_alphanumeric() || b"_.-/".contains(it) || !it.is_ascii();
+        |byte: &&u8| byte.is_ascii_alphanumeric() || b"_.-/".contains(byte) || !byte.is_ascii();
     let (name, after) = text.split_at(text.iter().take_while(is_of_name).count());
     let raw = match skip_blanks(after) {
         [b'=', raw @ ..] if !name.is_empty() => raw,
-        after if exported.is_some() && is_over(after) => return Ok(false),
-        after if is_over(after) && is_variable_name(name) => {
+        after if exported.is_some() && is_line_end(after) => return Ok(false),
+        after if is_line_end(after) && is_variable_name(name) => {
             let why = format!("{} has no value", String::from_utf8_lossy(name));
             return Err(wrong(line, &why).with_hint("write NAME=VALUE, or remove the line"));
         }
@@ -92,13 +95,14 @@ fn assignment(rest: &mut &[u8], line: u64, entries: &mut ImportEntries) -> Resul
     entries.add(line, name, value.bytes).map(|_| true)
 }
 
-/// A value that is being read.
+/// The parser's state for one value: the remaining input, and the bytes decoded so far.
 struct DotenvValue<'a> {
     rest: &'a [u8],
     bytes: Vec<u8>,
-    /// Whether another program would have expanded a part of it.
+    /// Whether the value has something like `$NAME`, which another program would have expanded.
     has_variable: bool,
-    /// Whether a shell would have removed a backslash that a regular expression needs.
+    /// Whether the value has a backslash that was kept for a regular expression, but that a shell
+    /// would have removed.
     has_escape: bool,
 }
 
@@ -108,7 +112,8 @@ impl<'a> DotenvValue<'a> {
             return self.unquoted(is_exported);
         }
         self.rest = skip_blanks(self.rest);
-        // Programs that quote for a shell write 'it'\''s' or 'it'"'"'s'.
+        // Join adjacent quoted parts: programs that quote for a shell write 'it'\''s' or
+        // 'it'"'"'s'.
         loop {
             match self.rest {
                 [b'\'', rest @ ..] => self.single_quoted(rest)?,
@@ -118,7 +123,7 @@ impl<'a> DotenvValue<'a> {
                     self.bytes.push(b'\'');
                     self.rest = rest;
                 }
-                rest if is_over(skip_blanks(rest)) => return Ok(()),
+                rest if is_line_end(skip_blanks(rest)) => return Ok(()),
                 _ => {
                     let hint = "quote all of it, and write \\\" for a quote within double quotes";
                     return Err(("has text after its closing quote", hint));
@@ -129,34 +134,39 @@ impl<'a> DotenvValue<'a> {
 
     fn unquoted(&mut self, is_exported: bool) -> Result<(), DotenvError> {
         let line = first_line(self.rest);
-        let comment = line.windows(2).position(|it| matches!(it, [b' ' | b'\t', b'#']));
+        let comment = line.windows(2).position(|pair| matches!(pair, [b' ' | b'\t', b'#']));
         let (raw, rest) = self.rest.split_at(comment.unwrap_or(line.len()));
         let value = raw.trim_ascii();
         let has = |part: &str| memchr::memmem::find(raw, part.as_bytes()).is_some();
         let mut later_words = value.split(u8::is_ascii_whitespace).skip(1);
-        // A regular expression has other signs after its backslashes.
-        let is_escape = |it: &[u8]| it[0] == b'\\' && b" &;,'\"`!#<>".contains(&it[1]);
+        // A backslash before one of these characters is a shell escape. Regular expressions escape
+        // other characters, and their backslashes are kept.
+        let is_escape = |pair: &[u8]| pair[0] == b'\\' && b" &;,'\"`!#<>".contains(&pair[1]);
         if value.ends_with(b"\\") || value.windows(2).any(is_escape) {
             return Err(("has a backslash that only a shell would remove", SINGLE_QUOTES));
         } else if is_exported && value.ends_with(b";") {
             return Err(("ends with a semicolon that only a shell would remove", SINGLE_QUOTES));
         } else if value.starts_with(b"`") {
             return Err(("is in backticks, which may be quotes or a command", SINGLE_QUOTES));
-        } else if has("; export ") || (is_exported && later_words.any(|it| it.contains(&b'='))) {
+        } else if has("; export ") || (is_exported && later_words.any(|word| word.contains(&b'=')))
+        {
             return Err(("seems to contain another command", "write one NAME=VALUE per line"));
         }
         self.has_variable = value.windows(2).any(is_variable);
         self.has_escape =
-            value.windows(2).any(|it| it[0] == b'\\' && b"$?*()[]{}|^\\:=".contains(&it[1]));
+            value.windows(2).any(|pair| pair[0] == b'\\' && b"$?*()[]{}|^\\:=".contains(&pair[1]));
         self.bytes = value.to_vec();
         self.rest = rest;
         Ok(())
     }
 
     fn single_quoted(&mut self, mut text: &'a [u8]) -> Result<(), DotenvError> {
-        // Compose reads \' as a quote. To a shell it is a backslash, and the end.
+        // Compose reads \' as a literal quote, but a shell as a backslash and the closing quote.
+        // Follow the shell only if the text after it looks like the end of the quoted part.
         let is_end = |after: &[u8]| {
-            is_over(skip_blanks(after)) || after.starts_with(b"\\'") || after.starts_with(b"\"'\"")
+            is_line_end(skip_blanks(after))
+                || after.starts_with(b"\\'")
+                || after.starts_with(b"\"'\"")
         };
         self.rest = loop {
             let (byte, rest) = match text {
@@ -172,7 +182,8 @@ impl<'a> DotenvValue<'a> {
     }
 
     fn double_quoted(&mut self, mut text: &'a [u8]) -> Result<(), DotenvError> {
-        // Beside a drive letter or an unknown escape, as in C:\temp, a backslash may be just that.
+        // Detect Windows paths such as C:\temp. Next to a drive letter or an unknown escape, \n, \r
+        // and \t may be literal text, so the value is refused as ambiguous.
         let mut is_path = matches!(
             text,
             [b'A'..=b'Z' | b'a'..=b'z', b':', b'\\', b'a'..=b'z', ..]
@@ -224,7 +235,8 @@ impl<'a> DotenvValue<'a> {
 
 const UNCLOSED: DotenvError = ("has no closing quote", "add it where the value ends");
 
-/// The input is in none of the formats. Names the likely ones.
+/// Builds the error for input that is in no supported format. The hint depends on what the input
+/// looks like.
 fn unknown_format(text: &[u8], line: u64) -> CliError {
     let hint = if text.starts_with(&MAGIC[..]) {
         "this is a backup; distdbd --restore reads it"
@@ -241,12 +253,13 @@ fn unknown_format(text: &[u8], line: u64) -> CliError {
     wrong(line, "expected NAME=VALUE, or an input that begins with JSON").with_hint(hint)
 }
 
-/// The text with LF for CRLF; and for CR, if that ends all its lines.
+/// Normalizes line endings to LF. CRLF is always converted; a lone CR only if the text has no LF.
 fn with_newlines(text: &[u8]) -> Vec<u8> {
     if !text.contains(&b'\n') {
         return text.iter().map(|byte| if *byte == b'\r' { b'\n' } else { *byte }).collect();
     }
-    let lines = text.split(|byte| *byte == b'\n').map(|it| it.strip_suffix(b"\r").unwrap_or(it));
+    let lines =
+        text.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
     lines.flat_map(|line| line.iter().chain(b"\n")).copied().collect()
 }
 
@@ -258,14 +271,14 @@ fn skip_blanks(text: &[u8]) -> &[u8] {
     &text[text.iter().take_while(|byte| b" \t\r".contains(byte)).count()..]
 }
 
-/// Whether the line has nothing more but a comment.
-fn is_over(text: &[u8]) -> bool {
+/// Whether `text` is at the end of a line, or at a comment that runs to the end of the line.
+fn is_line_end(text: &[u8]) -> bool {
     matches!(text, [] | [b'\n' | b'#', ..])
 }
 
 fn is_variable_name(name: &[u8]) -> bool {
     name.first().is_some_and(u8::is_ascii_uppercase)
-        && name.iter().all(|it| matches!(it, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
+        && name.iter().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
 }
 
 fn is_variable(text: &[u8]) -> bool {

@@ -1,4 +1,4 @@
-//! The keys and values of a document, whatever its format, checked and ready to be stored.
+//! The keys and values that `import` has parsed from any format, validated and ready to be stored.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -10,23 +10,24 @@ use common::value::Value;
 use crate::formats::import_warnings::{ImportWarning, ImportWarnings, shown};
 use crate::term::error::CliError;
 
-/// A key with its value, or with one element of its set.
+/// One key to import, with its value or with one element of its set.
 #[derive(Debug)]
 pub(crate) struct ImportEntry {
     pub(crate) line: u64,
     pub(crate) key: Key,
     pub(crate) value: Value,
-    /// In which it was exported.
+    /// The mode that the key had when it was exported, if the input says so.
     pub(crate) mode: Option<Mode>,
     pub(crate) element: bool,
     pub(crate) ttl_ms: Option<u64>,
 }
 
-/// The entries that wait for their requests.
+/// The queue of parsed entries that are not yet sent to the node, and the warnings about them.
 #[derive(Debug)]
 pub(crate) struct ImportEntries {
     prefix: String,
-    /// Whether what another store holds, and distdb can't, is left out.
+    /// Whether keys of etcd or Consul that distdb can't store are skipped (`--partial`) instead of
+    /// failing the import.
     is_partial: bool,
     /// Whether the cluster can store binary keys.
     pub(crate) takes_binary: bool,
@@ -61,7 +62,8 @@ impl ImportEntries {
         self.push(line, key, whole, value)
     }
 
-    /// Like [`Self::add`], for a key that was encoded, and so may be binary.
+    /// Adds an entry like [`Self::add`], but for a key that was decoded from base64, and so may be
+    /// binary.
     pub(crate) fn add_bytes(
         &mut self,
         line: u64,
@@ -83,15 +85,16 @@ impl ImportEntries {
         let wrong = |code, why: String| {
             CliError::from(Failure::new(code, format!("line {line}, key {}: {why}", shown(key))))
         };
-        let value =
-            Value::try_from(value).map_err(|it| wrong(ErrorCode::TooLarge, it.to_string()))?;
-        let whole = whole.map_err(|it| wrong(ErrorCode::BadRequest, it.to_string()))?;
+        let value = Value::try_from(value)
+            .map_err(|error| wrong(ErrorCode::TooLarge, error.to_string()))?;
+        let whole = whole.map_err(|error| wrong(ErrorCode::BadRequest, error.to_string()))?;
         if whole.is_binary() && !self.takes_binary {
             let why = "a binary key needs raft mode and cluster version 3 (upgrade finalize)";
             return Err(wrong(ErrorCode::Version, why.to_owned()));
         }
-        let is_glued = |it: fn(char) -> bool| self.prefix.ends_with(it) && key.starts_with(it);
-        if is_glued(char::is_alphanumeric) || is_glued(|it| it == '/') {
+        let is_glued =
+            |class: fn(char) -> bool| self.prefix.ends_with(class) && key.starts_with(class);
+        if is_glued(char::is_alphanumeric) || is_glued(|c| c == '/') {
             self.remarks.add(ImportWarning::Glued, whole.as_str());
         }
         self.has_had_any = true;
@@ -101,7 +104,8 @@ impl ImportEntries {
         Ok(self.waiting.back_mut().expect("it was just added"))
     }
 
-    /// Adds a key of etcd or Consul, whose limits are not ours.
+    /// Adds a key from etcd or Consul, which may exceed distdb's limits. With `--partial`, such a
+    /// key is skipped with a warning.
     pub(crate) fn add_foreign(
         &mut self,
         line: u64,
@@ -116,15 +120,16 @@ impl ImportEntries {
         added.map_err(|error| error.with_hint("--partial leaves out such keys"))
     }
 
-    /// Of several values for a key among the last `count` entries, keeps the last, as shells and
-    /// JSON parsers do.
+    /// Removes duplicate keys among the newest `count` entries. The last value of each key wins, as
+    /// in shells and JSON parsers.
     pub(crate) fn keep_last(&mut self, count: usize) {
         let mut seen = BTreeSet::new();
         let newest = self.waiting.split_off(self.waiting.len() - count).into_iter().rev();
-        let (kept, replaced): (Vec<_>, Vec<_>) = newest.partition(|it| seen.insert(it.key.clone()));
+        let (kept, replaced): (Vec<_>, Vec<_>) =
+            newest.partition(|entry| seen.insert(entry.key.clone()));
         self.waiting.extend(kept.into_iter().rev());
-        for it in replaced.iter().rev() {
-            self.remarks.add(ImportWarning::Repeated, it.key.as_str());
+        for entry in replaced.iter().rev() {
+            self.remarks.add(ImportWarning::Repeated, entry.key.as_str());
         }
     }
 
@@ -145,15 +150,15 @@ impl ImportEntries {
     }
 }
 
-/// A fault of the input.
+/// Builds the error for invalid input at line number `line`.
 pub(crate) fn wrong(line: u64, why: &str) -> CliError {
     Failure::bad_request(format!("line {line}: {why}")).into()
 }
 
-/// What is read as a whole.
+/// A part of the input that is parsed as a whole: a JSON value, or a .env file.
 #[derive(Debug)]
 pub(crate) struct ImportDocument {
-    /// Where it begins.
+    /// The number of the input line on which the document begins.
     pub(crate) line: u64,
     pub(crate) text: Vec<u8>,
     pub(crate) is_json: bool,

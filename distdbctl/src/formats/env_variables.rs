@@ -1,4 +1,4 @@
-//! Keys as environment variables, for `exec` and `export --format env`.
+//! Converts keys to environment variables, for `exec` and `export --format env`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -11,7 +11,8 @@ use common::ops::failure::{ErrorCode, Failure};
 use crate::term::error::CliError;
 use crate::term::output::CliOutputStreams;
 
-/// Variables with which the writer of a key could choose what code runs. A star is any ending.
+/// The variables that a key may set only with `--allow`, because they would let the key's writer
+/// choose what code runs. A trailing `*` matches any suffix.
 const PROTECTED: &str = "PATH HOME SHELL ENV IFS CDPATH SHELLOPTS BASHOPTS BASH_* PS0 PS1 PS2 PS4 \
     PROMPT_COMMAND ZDOTDIR EDITOR VISUAL PAGER LESSOPEN LD_* GCONV_PATH GLIBC_TUNABLES LOCPATH \
     NLSPATH OPENSSL_CONF OPENSSL_ENGINES OPENSSL_MODULES XDG_CONFIG_* PYTHONPATH PYTHONHOME \
@@ -19,21 +20,24 @@ const PROTECTED: &str = "PATH HOME SHELL ENV IFS CDPATH SHELLOPTS BASHOPTS BASH_
     NODE_OPTIONS NODE_PATH CLASSPATH JAVA_TOOL_OPTIONS JDK_JAVA_OPTIONS _JAVA_OPTIONS \
     DOTNET_STARTUP_HOOKS GIT_SSH* GIT_CONFIG* GIT_EXEC_PATH GIT_ASKPASS SSH_ASKPASS DISTDB_*";
 
-/// Variables whose values bash, dash or zsh evaluate as arithmetic, despite any quotes. That runs
-/// the command in `a[$(...)]`, also if the value only names a variable that holds this text.
+/// Variables whose values bash, dash or zsh evaluate as arithmetic, even if they are quoted. That
+/// evaluation runs the command in `a[$(...)]`, even if the value only names another variable that
+/// holds this text.
 const ARITHMETIC: &str = "COLUMNS EGID ERRNO EUID FUNCNEST GID HISTCMD HISTSIZE KEYTIMEOUT LINES \
     LISTMAX LOGCHECK MAILCHECK OPTIND RANDOM SAVEHIST SECONDS SHLVL SRANDOM TRY_BLOCK_ERROR \
     TRY_BLOCK_INTERRUPT UID ZLE_RPROMPT_INDENT";
 
-/// Like these, but only zsh evaluates them, and not when it reads the file. Programs have settings
-/// with such names, so a word stays unless the file makes it a variable.
+/// Variables that only zsh evaluates as arithmetic, and only later, not while it reads the file.
+/// Ordinary programs have settings with these names, so a plain word is allowed as the value,
+/// unless the same file defines that word as a variable.
 const ARITHMETIC_LATER: &str = "BAUD DIRSTACKSIZE MENUSCROLL PERIOD REPORTMEMORY REPORTTIME TMOUT";
 
-/// Prompts and messages, in which an interactive shell may substitute commands.
+/// Variables for prompts and messages, in whose values an interactive shell may substitute
+/// commands.
 const EXPANDED: &str = "MAILPATH mailpath PROMPT PROMPT2 PROMPT3 PROMPT4 PROMPT_EOL_MARK prompt \
     PS3 RPROMPT RPROMPT2 RPS1 RPS2 SPROMPT";
 
-/// The limit of Linux for `NAME=VALUE`.
+/// The longest `NAME=VALUE` that Linux allows in a process's environment.
 const VARIABLE_BYTES_MAX: usize = 128 * 1024 - 1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, ClapArgs)]
@@ -47,7 +51,8 @@ pub(crate) struct EnvNamingFlags {
 }
 
 impl EnvNamingFlags {
-    /// All keys have the prefix. Those that can't or may not be variables get a warning.
+    /// Converts keys, which must all begin with `prefix`, to variables. A key whose name is invalid
+    /// or protected is skipped with a warning.
     pub(crate) fn variables(
         &self,
         prefix: &str,
@@ -76,7 +81,8 @@ impl EnvNamingFlags {
             .collect())
     }
 
-    /// A .env file, without the values that a shell would run when it reads the file.
+    /// Formats variables as a .env file. A value that could make a shell run a command is skipped
+    /// with a warning, unless `--allow` names its variable.
     pub(crate) fn to_file(
         &self,
         mut variables: BTreeMap<String, OsString>,
@@ -103,9 +109,11 @@ impl EnvNamingFlags {
         }
         let name = rest.replace(['/', '-', '.'], "_");
         let name = if self.upper { name.to_ascii_uppercase() } else { name };
-        let is_valid = name.starts_with(|it: char| !it.is_ascii_digit())
-            && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_');
-        let matches = |it: &str| it.strip_suffix('*').map_or(it == name, |it| name.starts_with(it));
+        let is_valid = name.starts_with(|c: char| !c.is_ascii_digit())
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+        let matches = |pattern: &str| {
+            pattern.strip_suffix('*').map_or(pattern == name, |start| name.starts_with(start))
+        };
         if !is_valid {
             Err(format!("{name:?} can't be the name of a variable"))
         } else if PROTECTED.split(' ').any(matches) && !self.allow.contains(&name) {
@@ -131,30 +139,31 @@ fn check_value(key: &Key, name: &str, value: &[u8]) -> Result<(), Failure> {
 }
 
 fn may_run(name: &str, value: &str, variables: &BTreeSet<String>) -> bool {
-    let is_among = |names: &str| names.split(' ').any(|it| it == name);
-    let is_number = value.chars().all(|it| it.is_ascii_digit() || "+-. ".contains(it));
-    let substitutes = ["$(", "${", "$[", "`"].iter().any(|it| value.contains(it));
-    let mut words = value.split(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+    let is_among = |names: &str| names.split(' ').any(|listed| listed == name);
+    let is_number = value.chars().all(|c| c.is_ascii_digit() || "+-. ".contains(c));
+    let substitutes = ["$(", "${", "$[", "`"].iter().any(|mark| value.contains(mark));
+    let mut words = value.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     is_among(ARITHMETIC) && !is_number
-        || is_among(ARITHMETIC_LATER) && (substitutes || words.any(|it| variables.contains(it)))
+        || is_among(ARITHMETIC_LATER) && (substitutes || words.any(|word| variables.contains(word)))
         || is_among(EXPANDED) && substitutes
 }
 
-/// With quotes that a shell and `import` read alike.
+/// Formats variables as `NAME=VALUE` lines, quoted so that a shell and `import` read the same
+/// values.
 fn quoted_lines(variables: &BTreeMap<String, OsString>) -> Result<String, CliError> {
     let line = |(name, value): (&String, &OsString)| {
-        let text = value.to_str().filter(|it| !it.contains('\r')).ok_or_else(|| {
+        let text = value.to_str().filter(|text| !text.contains('\r')).ok_or_else(|| {
             Failure::bad_request(format!(
                 "the value of {name} has a carriage return, or is not UTF-8"
             ))
             .with_hint("a .env file can't hold it; use distdbctl exec")
         })?;
-        Ok(if text.chars().all(|it| it.is_ascii_alphanumeric() || "_@%+:,./-".contains(it)) {
+        Ok(if text.chars().all(|c| c.is_ascii_alphanumeric() || "_@%+:,./-".contains(c)) {
             format!("{name}={text}\n")
         } else if !text.contains(['\'', '\\']) {
             format!("{name}='{text}'\n")
         } else {
-            let escape = |text: String, it| text.replace(it, &format!("\\{it}"));
+            let escape = |text: String, c| text.replace(c, &format!("\\{c}"));
             format!("{name}=\"{}\"\n", "\\\"$`".chars().fold(text.to_owned(), escape))
         })
     };

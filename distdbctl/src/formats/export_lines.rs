@@ -1,4 +1,4 @@
-//! The lines of JSON that `export` and `backup export` write, and `import` reads.
+//! The JSON lines that `export` and `backup export` write, and that `import` reads.
 
 use common::identity::LeaseId;
 use common::key::Key;
@@ -7,19 +7,21 @@ use common::ops::bytes::{self, Base64Bytes, TextBytes};
 use common::value::Value;
 use serde::{Deserialize, Serialize, Serializer};
 
-/// The TTL of a key whose lease is about to end.
+/// The smallest TTL that an export gives a key, even if its lease is about to expire.
 pub(crate) const TTL_MS_MIN: u64 = 1_000;
 
-/// A key with its value in one of two ways; or one element of a set.
+/// One line of an export: a key with its value, or with one element of its set. The value is in
+/// `value` if it is text, and otherwise in `value_b64`.
 #[derive(Debug, Serialize)]
 pub(crate) struct ExportLine {
     #[serde(flatten, serialize_with = "key_field")]
     pub(crate) key: Key,
-    /// Only `export` writes it, so it tells `import` that there must be a last line.
+    /// The key's mode. Only exports have this field, so it also tells `import` to expect an
+    /// `ExportTrailer`.
     pub(crate) mode: Mode,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) element: bool,
-    /// What was left of its lease.
+    /// The remaining time of the key's lease; `None` if the key has no lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ttl_ms: Option<u64>,
     #[serde(skip)]
@@ -44,7 +46,8 @@ impl ExportLine {
     }
 }
 
-/// Scripts take `key` for a string, so a binary key has a field of its own.
+/// Serializes a text key as `key`, and a binary key as `key_b64`, because scripts expect `key` to
+/// be a plain string.
 fn key_field<S: Serializer>(key: &Key, to: S) -> Result<S::Ok, S::Error> {
     if key.is_binary() {
         return to.collect_map([("key_b64", Base64Bytes::from(key.as_bytes().to_vec()))]);
@@ -52,11 +55,11 @@ fn key_field<S: Serializer>(key: &Key, to: S) -> Result<S::Ok, S::Error> {
     to.collect_map([("key", key)])
 }
 
-/// The last line.
+/// The last line of an export, which shows that the export is complete.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ExportTrailer {
     pub(crate) end: bool,
-    /// The number of lines before it.
+    /// The number of lines before this trailer.
     pub(crate) lines: u64,
 }

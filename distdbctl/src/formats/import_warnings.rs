@@ -1,23 +1,25 @@
-//! Counts what an import drops or may have misread, and warns once for each kind.
+//! Counts the keys that an import skips or may have misread, and prints one warning for each kind
+//! of problem.
 
 use std::collections::BTreeMap;
 
 use common::modes::Mode;
 
-/// More unknown fields than this are not named.
+/// The most unknown fields that get a warning by name. Further ones share one warning.
 const FIELDS_MAX: usize = 8;
 
-/// Of a key or field in a message.
+/// A key or field name is truncated to this many characters in a message.
 const NAME_CHARACTERS_MAX: usize = 80;
 
-/// Each kind that has occurred, with its count and its first key.
+/// The kinds of warning that an import has raised, each with its number of keys and the first key.
 #[derive(Debug, Default)]
 pub(crate) struct ImportWarnings(BTreeMap<ImportWarning, (u64, String)>);
 
-/// Something about a key that the user should know.
+/// A kind of problem with an imported key that deserves a warning, but does not stop the import.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ImportWarning {
-    /// Lines were taken for those of the store that this `--from` names.
+    /// The input was recognized as another store's, and decoded from base64. The text is that
+    /// store's name for `--from`.
     Decoded(&'static str),
     Moved {
         from: Mode,
@@ -49,7 +51,7 @@ impl ImportWarnings {
 
     pub(crate) fn add_unknown(&mut self, field: &str, key: &str) {
         let remark = ImportWarning::Unknown(shown(field));
-        let named = self.0.keys().filter(|it| matches!(it, ImportWarning::Unknown(_))).count();
+        let named = self.0.keys().filter(|kind| matches!(kind, ImportWarning::Unknown(_))).count();
         let is_named = named < FIELDS_MAX || self.0.contains_key(&remark);
         self.add(if is_named { remark } else { ImportWarning::OtherUnknown }, key);
     }
@@ -123,7 +125,8 @@ fn is_about_expiry(field: &str) -> bool {
     ["ttl", "expir", "lease"].iter().any(|part| field.to_lowercase().contains(part))
 }
 
-/// A name of the input, fit for one line on a terminal.
+/// Prepares a key or field name for a one-line message: truncates it, and escapes control
+/// characters.
 pub(crate) fn shown(name: &str) -> String {
     let mut shown = String::new();
     for (count, character) in name.chars().enumerate() {

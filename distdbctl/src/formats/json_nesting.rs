@@ -1,6 +1,7 @@
 //! Finds the end of a JSON object or array in text that arrives in pieces.
 
-/// The brackets and the string that are open. Whether the text is valid is for its parser to say.
+/// Tracks the nesting depth of JSON text, and whether a string is open. It does not validate the
+/// text; that is left to the JSON parser.
 #[derive(Debug, Default)]
 pub(crate) struct JsonNesting {
     depth: usize,

@@ -1,4 +1,5 @@
-//! A JSON object whose fields keep their order and their text: 1.10 must not become 1.1.
+//! A JSON object whose fields keep their order and their original text, so that 1.10 does not
+//! become 1.1.
 
 use std::fmt;
 
@@ -7,7 +8,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-/// The names and values of the fields.
+/// The fields of a JSON object in their original order, with their values still unparsed.
 #[derive(Debug)]
 pub(crate) struct OrderedJsonObject<'a>(Vec<(String, &'a RawValue)>);
 
@@ -20,20 +21,22 @@ impl<'a> OrderedJsonObject<'a> {
         self.fields().map(|(name, _)| name)
     }
 
-    /// The field, unless it is missing or null.
+    /// Returns the value of the field `name`, or `None` if it is missing or null.
     pub(crate) fn get(&self, name: &str) -> Option<&'a RawValue> {
-        let field = self.fields().find(|(its, _)| *its == name);
+        let field = self.fields().find(|(field_name, _)| *field_name == name);
         field.map(|(_, value)| value).filter(|value| value.get() != "null")
     }
 
-    /// Whether it has one of these fields, in any letter case.
+    /// Whether the object has a field with one of these names, in any letter case.
     pub(crate) fn has_any(&self, names: &[&str]) -> bool {
-        self.names().any(|its| names.iter().any(|name| name.eq_ignore_ascii_case(its)))
+        self.names()
+            .any(|field_name| names.iter().any(|name| name.eq_ignore_ascii_case(field_name)))
     }
 
-    /// Consul's HTTP API and PowerShell write `Key` and `Value`.
+    /// Converts the field names to lower case, unless the object already has a lower-case key and
+    /// value. Consul's HTTP API and PowerShell write `Key` and `Value`.
     pub(crate) fn lower_names(&mut self) {
-        let has = |name| self.names().any(|its| its == name);
+        let has = |name| self.names().any(|field_name| field_name == name);
         if !has("key") || !(has("value") || has("value_b64")) {
             for (name, _) in &mut self.0 {
                 name.make_ascii_lowercase();
@@ -63,7 +66,8 @@ impl<'de> Visitor<'de> for OrderedJsonObject<'de> {
     }
 }
 
-/// A string, or a number or truth value as it is written. The error completes "the value ...".
+/// Returns a JSON scalar as text: a string's contents, or a number or boolean as it is written. The
+/// error is a phrase that completes "the value ...".
 pub(crate) fn text(value: &RawValue) -> Result<String, &'static str> {
     match value.get().as_bytes() {
         [b'"', ..] => serde_json::from_str(value.get()).map_err(|_| "has an invalid \\u escape"),
@@ -78,7 +82,7 @@ pub(crate) fn is_nested(value: &RawValue) -> bool {
     value.get().starts_with(['{', '['])
 }
 
-/// The bytes of a string in base64.
+/// Decodes a JSON string that holds base64. Returns `None` for any other value.
 pub(crate) fn decoded(value: &RawValue) -> Option<Vec<u8>> {
     serde_json::from_str(value.get()).ok().map(|bytes: Base64Bytes| bytes.as_bytes().to_vec())
 }

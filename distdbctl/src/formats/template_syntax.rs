@@ -1,21 +1,23 @@
-//! Recognizes the syntax of Handlebars, Mustache, Jinja, confd and consul-template.
+//! Recognizes unsupported template syntax from Handlebars, Mustache, Jinja, confd and
+//! consul-template.
 //!
-//! Nearly any text can be a key. Without this, such a tag would be a key that is awaited for ever,
-//! or a prefix without keys, which gives an empty file.
+//! Nearly any text is a valid key. Without these checks, an unsupported tag would be read as a key
+//! that the template waits for forever, or as a prefix without keys, which renders an empty file.
 
-/// Words that begin a tag with arguments, in Handlebars and in the templates of Go.
+/// The words that begin a tag with arguments in Handlebars and in Go's templates.
 const KEYWORDS: &str = "block define else env if lookup log range template unless with";
 
-/// Why a tag is probably not meant as a key.
+/// Returns an error message if `tag` looks like another template language's syntax rather than a
+/// key.
 pub(crate) fn in_key(tag: &str, is_in_block: bool) -> Option<String> {
-    let is_one_of = |words: &str, word| words.split(' ').any(|it| it == word);
+    let is_one_of = |words: &str, word| words.split(' ').any(|listed| listed == word);
     if tag.starts_with('!') || tag.starts_with("/*") {
         return Some("comment tags are not supported".to_owned());
     }
     if tag.starts_with('{') {
         return Some("{{{ is not supported, and values are never escaped".to_owned());
     }
-    let is_field = ["this.", "this/", "value.", "../"].iter().any(|it| tag.starts_with(it));
+    let is_field = ["this.", "this/", "value.", "../"].iter().any(|start| tag.starts_with(start));
     let is_foreign = is_in_block && is_field
         || is_one_of("else this /if /unless /with", tag)
         || tag.starts_with(['>', '&', '^', '~', '.', '$', '@', '='])
@@ -29,7 +31,8 @@ pub(crate) fn in_key(tag: &str, is_in_block: bool) -> Option<String> {
     is_foreign.then(|| format!("{{{{{tag}}}}} is not supported, and there is no such key"))
 }
 
-/// Why what follows `#each` is probably not meant as a prefix.
+/// Returns an error message if the argument of `#each` looks like another template language's
+/// syntax rather than a key prefix.
 pub(crate) fn in_prefix(prefix: &str) -> Option<String> {
     let why = if prefix.starts_with(['"', '\'', '`', '“', '„', '‘', '[']) {
         "write the prefix without quotes: {{#each PREFIX}}"
@@ -53,7 +56,8 @@ pub(crate) fn in_prefix(prefix: &str) -> Option<String> {
     Some(why.to_owned())
 }
 
-/// Why the argument of Jinja's `keys` is probably not meant as a prefix.
+/// Returns an error message if the argument of Jinja's `keys` looks like a mistake rather than a
+/// key prefix.
 pub(crate) fn in_jinja_prefix(prefix: &str) -> Option<String> {
     let advice = if prefix.contains("{{") {
         "tags are not evaluated within a string; join its parts with ~"
@@ -67,13 +71,14 @@ pub(crate) fn in_jinja_prefix(prefix: &str) -> Option<String> {
     Some(format!("no key has the prefix {prefix:?}; {advice}"))
 }
 
-/// The first line with `\\{{`, which is a backslash and a tag in Handlebars.
+/// Returns the number of the first line with `\\{{`, which Handlebars reads as a backslash followed
+/// by a tag.
 pub(crate) fn doubled_backslash(text: &[u8]) -> Option<usize> {
     let at = memchr::memmem::find(text, br"\\{{")?;
     Some(text[..at].split(|byte| *byte == b'\n').count())
 }
 
-/// The first line with a statement of Jinja.
+/// Returns the number of the first line with a Jinja statement: `{% for`, `{% if` or `{% set`.
 pub(crate) fn jinja_statement(text: &[u8]) -> Option<usize> {
     let at = memchr::memmem::find_iter(text, b"{%").find(|at| {
         let rest = &text[at + 2..];

@@ -1,13 +1,15 @@
-//! Nested settings, whatever their format. Fields keep their order, and scalars their spelling.
+//! A tree of nested settings, parsed from JSON, TOML or YAML. Fields keep their order, and scalars
+//! keep their original spelling.
 
 pub(crate) mod json;
 pub(crate) mod toml;
 pub(crate) mod yaml;
 
-/// As deep as `serde_json` reads. It bounds the recursion of all that walk a tree.
+/// The deepest nesting that is accepted, which equals the limit of `serde_json`. It bounds the
+/// recursion of every function that walks a tree.
 pub(crate) const DEPTH_MAX: usize = 128;
 
-/// A value, and the line in which it begins.
+/// A value in a tree of settings, with the number of the line on which it begins.
 #[derive(Debug, Clone)]
 pub(crate) struct ConfigTreeNode {
     pub(crate) line: u64,
@@ -16,12 +18,12 @@ pub(crate) struct ConfigTreeNode {
 
 #[derive(Debug, Clone)]
 pub(crate) enum ConfigTreeValue {
-    /// A string in quotes, without them.
+    /// The contents of a quoted string, without the quotes.
     Text(String),
-    /// A scalar without quotes, as it is written: a number, a truth value, null, or a word.
+    /// An unquoted scalar, as it is written: a number, a boolean, null, or a word.
     Bare(String),
     List(Vec<ConfigTreeNode>),
-    /// The names are scalars.
+    /// The fields of a map, as pairs of name and value. Every name is a scalar.
     Map(Vec<(ConfigTreeNode, ConfigTreeNode)>),
 }
 
@@ -34,7 +36,7 @@ impl ConfigTreeNode {
     }
 }
 
-/// Why a text can't be read.
+/// A syntax error in JSON, TOML or YAML, with its line number.
 #[derive(Debug, thiserror::Error)]
 #[error("line {line}: {why}")]
 pub(crate) struct ConfigTreeParseError {
@@ -58,7 +60,7 @@ fn check_depth(depth: usize, line: u64) -> Result<(), ConfigTreeParseError> {
     Ok(())
 }
 
-/// A text, and where its lines end.
+/// Maps byte offsets in a text to line numbers.
 struct LineIndex<'a> {
     text: &'a str,
     ends: Vec<usize>,

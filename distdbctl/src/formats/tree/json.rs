@@ -1,4 +1,4 @@
-//! Reads JSON into a tree, and spells the scalars of the other formats in JSON.
+//! Parses JSON into a tree, and converts the unquoted scalars of TOML and YAML to JSON literals.
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -11,7 +11,7 @@ use crate::formats::tree::{
 };
 
 pub(crate) fn read(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
-    // Each level is parsed again, so the depth is checked first.
+    // Check the depth first, because `tree` parses the text again at each level of nesting.
     let mut nesting = JsonNesting::default();
     let mut line = 1;
     for byte in text.bytes() {
@@ -22,8 +22,9 @@ pub(crate) fn read(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
     tree(parse(text, 1)?, &LineIndex::new(text))
 }
 
-/// The null, truth value or number that a scalar without quotes stands for. `None` for a word, for
-/// what JSON lacks, such as `inf`, and for what the versions of YAML disagree on: `no` and `010`.
+/// Converts an unquoted scalar to a JSON null, boolean or number. Returns `None` for a word, for a
+/// value that JSON lacks, such as `inf`, and for values on which the versions of YAML disagree,
+/// such as `no` and `010`.
 pub(crate) fn literal(bare: &str) -> Option<String> {
     match bare {
         "" | "~" | "null" | "Null" | "NULL" => Some("null".to_owned()),
@@ -35,18 +36,19 @@ pub(crate) fn literal(bare: &str) -> Option<String> {
 fn number(bare: &str) -> Option<String> {
     let sign = if bare.starts_with('-') { "-" } else { "" };
     let body = bare.strip_prefix(['+', '-']).unwrap_or(bare);
-    let is_digit = |it: char| it.is_ascii_digit();
+    let is_digit = |c: char| c.is_ascii_digit();
     if !body.strip_prefix('.').unwrap_or(body).starts_with(is_digit) {
         return None;
     }
     for (mark, radix) in [("0x", 16), ("0o", 8), ("0b", 2)] {
-        if let Some(digits) = body.strip_prefix(mark).filter(|it| !it.contains('+')) {
+        if let Some(digits) = body.strip_prefix(mark).filter(|digits| !digits.contains('+')) {
             let number = u64::from_str_radix(&digits.replace('_', ""), radix);
-            return number.ok().map(|it| format!("{sign}{it}"));
+            return number.ok().map(|number| format!("{sign}{number}"));
         }
     }
-    // Such as `2_e4`, which is a word in every format.
-    let is_stray = |pair: &[u8]| matches!(pair, [b'_', it] | [it, b'_'] if !it.is_ascii_digit());
+    // An underscore must be between digits. Text such as `2_e4` is a word in every format.
+    let is_stray =
+        |pair: &[u8]| matches!(pair, [b'_', byte] | [byte, b'_'] if !byte.is_ascii_digit());
     if body.as_bytes().windows(2).any(is_stray) {
         return None;
     }
@@ -78,7 +80,9 @@ fn tree(value: &RawValue, lines: &LineIndex<'_>) -> Result<ConfigTreeNode, Confi
         }
         Some(b'[') => {
             let items: Vec<&RawValue> = parse(text, line)?;
-            ConfigTreeValue::List(items.iter().map(|it| tree(it, lines)).collect::<Result<_, _>>()?)
+            ConfigTreeValue::List(
+                items.iter().map(|item| tree(item, lines)).collect::<Result<_, _>>()?,
+            )
         }
         Some(b'"') => ConfigTreeValue::Text(parse(text, line)?),
         _ => ConfigTreeValue::Bare(text.to_owned()),
@@ -86,7 +90,7 @@ fn tree(value: &RawValue, lines: &LineIndex<'_>) -> Result<ConfigTreeNode, Confi
     Ok(ConfigTreeNode { line, shape })
 }
 
-/// `text` begins in this line.
+/// Parses a piece of JSON. `line` is the line on which `text` begins, for the position in an error.
 fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: u64) -> Result<T, ConfigTreeParseError> {
     serde_json::from_str(text).map_err(|error| {
         let why = error.to_string();
@@ -97,7 +101,8 @@ fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: u64) -> Result<T, ConfigTr
     })
 }
 
-/// Names the cause of an error, if it is something that JSON5 and many editors accept.
+/// Returns a clearer message if a JSON error is caused by a comment or a trailing comma, which
+/// JSON5 and many editors accept.
 pub(crate) fn extension_at(text: &str, error: &serde_json::Error) -> Option<&'static str> {
     let earlier = text.split_inclusive('\n').take(error.line().checked_sub(1)?);
     let at = earlier.map(str::len).sum::<usize>() + error.column().checked_sub(1)?;
@@ -108,7 +113,7 @@ pub(crate) fn extension_at(text: &str, error: &serde_json::Error) -> Option<&'st
     }
     if nesting.is_in_string() {
         None
-    } else if ["//", "/*", "#"].iter().any(|it| rest.starts_with(it)) {
+    } else if ["//", "/*", "#"].iter().any(|mark| rest.starts_with(mark)) {
         Some("JSON allows no comments, but there is one")
     } else {
         let is_trailing = rest.starts_with([']', '}']) && before.trim_end().ends_with(',');

@@ -46,7 +46,7 @@ fn tree(
             ConfigTreeValue::Bare(lines.text[value.span()].to_owned())
         }
         DeValue::Array(items) => ConfigTreeValue::List(
-            items.iter().map(|it| tree(it, lines, depth + 1)).collect::<Result<_, _>>()?,
+            items.iter().map(|item| tree(item, lines, depth + 1)).collect::<Result<_, _>>()?,
         ),
         DeValue::Table(table) => map(table, lines, depth + 1)?,
     };

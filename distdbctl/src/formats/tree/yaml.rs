@@ -8,12 +8,13 @@ use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
 use crate::formats::tree::{ConfigTreeNode, ConfigTreeParseError, ConfigTreeValue, check_depth};
 
-/// The memory for copies of anchored values. A few lines of aliases could otherwise fill all of it.
+/// The most memory that copies of anchored values may take. Without a limit, a few lines of nested
+/// aliases could exhaust all memory.
 const COPIED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// An empty document is an empty scalar.
+/// Parses one YAML document. An empty document gives an empty scalar.
 pub(crate) fn read(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
-    // To the parser, it is the end of the text.
+    // Refuse a NUL byte, because the parser would silently treat it as the end of the text.
     if let Some((before, _)) = text.split_once('\0') {
         return Err(ConfigTreeParseError::new(
             before.split('\n').count() as u64,
@@ -45,18 +46,20 @@ fn parse(text: &str) -> Result<ConfigTreeNode, ConfigTreeParseError> {
 
 struct YamlReader<'a> {
     parser: Parser<'a, StrInput<'a>>,
-    /// The line and column at which the text ends, if it lacks a final newline.
+    /// The line and column at which the text ends; `None` if it ends with a newline.
     open_end: Option<(usize, usize)>,
     anchors: BTreeMap<usize, ConfigTreeNode>,
     copied_bytes: usize,
 }
 
 impl YamlReader<'_> {
-    /// `None` at the end of a list, a map or the text.
+    /// Reads the next value, with all values nested in it. Returns `None` at the end of the
+    /// enclosing list or map, or of the text.
     fn next(&mut self, depth: usize) -> Result<Option<ConfigTreeNode>, ConfigTreeParseError> {
         while let Some(next) = self.parser.next_event() {
-            let (event, span) =
-                next.map_err(|it| ConfigTreeParseError::new(it.marker().line() as u64, it.info()))?;
+            let (event, span) = next.map_err(|error| {
+                ConfigTreeParseError::new(error.marker().line() as u64, error.info())
+            })?;
             let line = span.start.line() as u64;
             check_depth(depth, line)?;
             let (shape, anchor, tag) = match event {
@@ -76,7 +79,8 @@ impl YamlReader<'_> {
                 Event::Scalar(text, ScalarStyle::Plain, anchor, None) => {
                     (ConfigTreeValue::Bare(text.into_owned()), anchor, None)
                 }
-                // The parser adds the newline that the text lacks; PyYAML does not.
+                // If a block scalar ends the text without a final newline, the parser adds one.
+                // Remove it, to match PyYAML.
                 Event::Scalar(text, ScalarStyle::Literal | ScalarStyle::Folded, anchor, tag)
                     if self
                         .open_end
@@ -108,8 +112,8 @@ impl YamlReader<'_> {
         Ok(None)
     }
 
-    /// Own fields override merged ones, and earlier merged maps override later ones. The order is
-    /// that of PyYAML.
+    /// Reads the fields of a map, and resolves its merge keys (`<<`). The map's own fields override
+    /// merged ones, and earlier merged maps override later ones. Fields are ordered as in PyYAML.
     fn map(&mut self, depth: usize) -> Result<ConfigTreeValue, ConfigTreeParseError> {
         let mut own = Vec::new();
         let mut merged = Vec::new();
@@ -164,13 +168,14 @@ impl YamlReader<'_> {
             ConfigTreeValue::Text(_) | ConfigTreeValue::Bare(_) => Ok(()),
             ConfigTreeValue::List(items) => items.iter().try_for_each(count),
             ConfigTreeValue::Map(fields) => {
-                fields.iter().flat_map(|it| [&it.0, &it.1]).try_for_each(count)
+                fields.iter().flat_map(|field| [&field.0, &field.1]).try_for_each(count)
             }
         }
     }
 }
 
-/// Other tags, such as `!vault` and `!!binary`, mean that the text is not the value.
+/// Accepts only the YAML tags `!!str`, `!!seq` and `!!map`. With any other tag, such as `!vault` or
+/// `!!binary`, the text is not the real value.
 fn check_tag(tag: &Tag, line: u64) -> Result<(), ConfigTreeParseError> {
     if tag.is_yaml_core_schema() && ["str", "seq", "map"].contains(&tag.suffix.as_str()) {
         return Ok(());

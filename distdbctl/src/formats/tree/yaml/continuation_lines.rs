@@ -1,20 +1,23 @@
-//! Indents the lines that continue brackets or quotes.
+//! Indents the YAML lines that continue an open bracket or quote, so that the parser accepts them.
 //!
-//! YAML wants them deeper than the name that they belong to, and so does our parser. PyYAML and
-//! Compose accept them anywhere, so many files have a `]` below its name. Spaces at the start of
-//! such a line are no part of any value.
+//! The YAML standard and our parser require these lines to be indented deeper than the field name
+//! that they belong to. PyYAML and Compose accept any indentation, so many files have a `]`
+//! directly below its field name. Leading spaces on such a line are not part of any value.
 
-/// A deep name with very many short lines could otherwise fill the memory.
+/// The most bytes of indentation that are added. Without a limit, a deeply indented field with very
+/// many short lines could exhaust the memory.
 const ADDED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// `None` if there is nothing to indent, too much, or the end of a document. All lines keep their numbers.
+/// Returns `text` with its continuation lines indented; all lines keep their numbers. Returns
+/// `None` if no line needs it, if too much would be added, or if a document ends inside brackets or
+/// quotes.
 pub(super) fn indented(text: &str) -> Option<String> {
     let mut all = String::new();
     let mut open = OpenYamlSyntax::default();
     for line in text.split_inclusive(['\n', '\r']) {
         let indent = line.bytes().take_while(|byte| *byte == b' ').count();
         if open.brackets > 0 || open.quote.is_some() {
-            // The end of a document must not become a part of a value.
+            // Indenting a document marker would turn it into part of a value, so give up.
             if ["---", "..."].contains(&line.split([' ', '\t', '\n', '\r']).next()?) {
                 return None;
             }
@@ -32,15 +35,16 @@ pub(super) fn indented(text: &str) -> Option<String> {
     (all.len() > text.len()).then_some(all)
 }
 
-/// What has begun, and not ended. Whether the text is valid is for the parser to say.
+/// Tracks the brackets, quote and scalar that are open at a point in YAML text. It does not
+/// validate the text; that is left to the parser.
 #[derive(Default)]
 struct OpenYamlSyntax {
     brackets: usize,
     quote: Option<u8>,
-    /// In a scalar without quotes, quotes are text. Outside brackets, so are brackets, and all
-    /// lines that are deeper than `parent`.
+    /// Whether an unquoted scalar is open. Within one, quotes are plain text. Outside brackets, the
+    /// same holds for brackets, and for all lines that are indented deeper than `parent`.
     is_in_scalar: bool,
-    /// The column of the last name or dash outside brackets.
+    /// The column of the last field name or list dash outside brackets.
     parent: usize,
 }
 
@@ -69,11 +73,12 @@ impl OpenYamlSyntax {
                     continue;
                 }
                 (_, b':') if is_flow && is_between => {}
-                // An anchor or a tag.
+                // Skip an anchor (`&name`) or a tag (`!name`).
                 (_, b'&' | b'!') if is_between => {
-                    while bytes.next_if(|(at, it)| !is_blank(*at) && !b",]}".contains(it)).is_some()
-                    {
-                    }
+                    while bytes
+                        .next_if(|(at, next)| !is_blank(*at) && !b",]}".contains(next))
+                        .is_some()
+                    {}
                 }
                 _ => self.is_in_scalar = true,
             }
