@@ -1,6 +1,6 @@
-//! `bench`: a closed-loop load generator. Each client has one request outstanding; the next
-//! follows the answer. One thread serves all clients, because the daemons under test share the
-//! processors with it.
+//! `bench`: a closed-loop load generator, in which each client sends its next request when the last
+//! is answered. One thread runs all clients, because the benchmark shares the processors with the
+//! daemons that it measures.
 
 mod engine;
 mod fanout;
@@ -32,9 +32,9 @@ use crate::tools::bench::report::BenchReport;
 use crate::tools::bench::stats::BenchStats;
 use crate::tools::bench::workload::BenchWorkload;
 
-/// The minimum number of clients that store the keys first, and delete them afterwards: who
-/// measures one client has not asked to wait for it.
-const HELPERS: usize = 64;
+/// The minimum number of clients that store the keys before the run, and delete them afterwards.
+/// With `--clients 1`, these unmeasured phases would otherwise take long.
+const SETUP_CLIENTS_MIN: usize = 64;
 
 pub(crate) fn bench(
     globals: &GlobalFlags,
@@ -55,15 +55,16 @@ pub(crate) fn bench(
     let clients = usize::from(bench.clients);
     let mut engine = BenchEngine::connect(sockets, clients, globals)?;
     let mut limits = BenchLimits { end: None, timeout: globals.timeout, applied: Applied::Unknown };
-    let helpers =
-        || BenchEngine::connect(sockets::several(globals)?, clients.max(HELPERS), globals);
+    let setup_engine = || {
+        BenchEngine::connect(sockets::several(globals)?, clients.max(SETUP_CLIENTS_MIN), globals)
+    };
     if bench.op != BenchOperation::Put {
-        let stats = helpers().as_mut().unwrap_or(&mut engine).run(
+        let stats = setup_engine().as_mut().unwrap_or(&mut engine).run(
             &mut BenchWorkload::fill(bench),
             &limits,
             |_, _| (),
         )?;
-        if let Some(error) = refused(&stats) {
+        if let Some(error) = failure_summary(&stats) {
             return Err(error);
         }
         limits.applied = Applied::No;
@@ -80,13 +81,13 @@ pub(crate) fn bench(
     print(&report, output)?;
     if !bench.keep {
         limits.end = None;
-        let mut engine = helpers().unwrap_or(engine); // Not all nodes may be there by now.
+        let mut engine = setup_engine().unwrap_or(engine); // Connecting fails if a node has died.
         let cleared = engine.run(&mut BenchWorkload::clear(bench), &limits, |_, _| ())?;
-        if let Some(error) = refused(&cleared) {
+        if let Some(error) = failure_summary(&cleared) {
             output.note(&format!("could not delete all benchmark keys: {}", error.message));
         }
     }
-    match refused(&stats) {
+    match failure_summary(&stats) {
         Some(error) if stats.successes == 0 => return Err(error),
         Some(error) => output.note(&error.message),
         None => {}
@@ -101,8 +102,9 @@ fn print(
     output.answer(&CommandOutput::new(TextOutput::plain(report), report)).map(drop)
 }
 
-/// The error for a run with failed requests, based on the first of them.
-fn refused(stats: &BenchStats) -> Option<CliError> {
+/// Returns an error that summarizes a run's failed requests, or `None` if none failed. It has the
+/// code of the first failure.
+fn failure_summary(stats: &BenchStats) -> Option<CliError> {
     let error = stats.first_failure.clone()?;
     let message = format!("{} requests failed; first error: {error}", stats.failed());
     Some(CliError { message, ..error })

@@ -1,16 +1,17 @@
-//! `check`: puts a live cluster under load, and verifies that its clients saw what its modes
-//! guarantee.
+//! `check`: puts a live cluster under load, and verifies that what its clients observed meets the
+//! guarantees of the keys' mode.
 //!
 //! In a [`run`], clients record their requests and answers while [`faults`] are injected. After the
-//! cluster has settled, the history is checked, and a [`report`] is printed. The checkers for
+//! cluster has recovered, the history is checked, and a [`report`] is printed. The checkers for
 //! [`linearizable`] histories come from `common`, and do not depend on where a history was
 //! recorded.
 //!
 //! # Not done
 //!
-//! - Operations on several keys: lists, prefix deletes, transactions. Leases and locks.
-//! - A swap whose condition was false counts as no effect; that it saw another value is not
+//! - Operations on several keys (lists, prefix deletes, transactions), leases and locks are not
 //!   checked.
+//! - A compare-and-swap whose condition was false counts as having no effect. The check does not
+//!   verify that the key really had another value.
 
 mod causal;
 mod converge;

@@ -40,13 +40,13 @@ pub(crate) struct TopArgs {
     pub(crate) interval: Duration,
 }
 
-/// How often the screen is compared with what it should show.
+/// How often the screen is redrawn, if its contents have changed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// An update that is this late is pointed out.
+/// If an update is this much overdue, the status line says that the view is not current.
 const LATE: Duration = Duration::from_secs(2);
 
-/// Each update costs each member a handshake.
+/// The shortest time between updates, because each update costs every member a handshake.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 pub(crate) fn top(
@@ -67,7 +67,7 @@ pub(crate) fn top(
             layout::rows(&cluster),
         ));
     }
-    // Keys must work while a node hangs.
+    // Fetch on another thread, so that the keyboard still works while a node hangs.
     let signals = UnixSignalReader::catch()?;
     let (sender, updates) = mpsc::sync_channel(0);
     thread::spawn(move || {
@@ -123,10 +123,12 @@ fn live(
             return Ok(ProcessTermination::By(signal));
         }
         let mut keys = [0; 64];
-        // A terminal that is gone still reads as empty.
-        let read = keyboard.map_or(Ok(0), |it| tcgetattr(it).and(nix::unistd::read(it, &mut keys)));
+        // Call `tcgetattr` to detect a closed terminal, because `read` would just return no bytes.
+        let read = keyboard.map_or(Ok(0), |terminal| {
+            tcgetattr(terminal).and(nix::unistd::read(terminal, &mut keys))
+        });
         let Ok(read) = read else { return Ok(ProcessTermination::With(CliExitCode::DONE)) };
-        // The arrows end with A and B.
+        // The escape sequences of the up and down arrow keys end with A and B.
         for key in &keys[..read] {
             match key {
                 b'q' | b'Q' | 0x03 | 0x04 => {
@@ -141,7 +143,8 @@ fn live(
     }
 }
 
-/// The page from its line `first` on. Each line is overwritten: to clear the screen would flicker.
+/// Renders one screen, scrolled to line `first`, with the status line `last` at the bottom. Each
+/// line overwrites the previous one, because clearing the screen would flicker.
 fn frame(cluster: &ClusterSample, first: &mut usize, last: &str) -> String {
     let size = terminal_size::terminal_size().map(|(width, height)| (width.0, height.0));
     let (width, height) = size.map_or((80, 24), |(width, height)| (width.into(), height.into()));
@@ -155,12 +158,14 @@ fn frame(cluster: &ClusterSample, first: &mut usize, last: &str) -> String {
     format!("\x1b[H{}", shown.join("\r\n"))
 }
 
-/// A line that erases what was behind it. After the last column, that would take its last sign.
+/// Appends the escape sequence that erases the rest of the screen's line. A line that fills the
+/// width gets none, because the sequence would erase its last character.
 fn erased(line: &str, width: usize) -> String {
     format!("{line}{}", if textwrap::core::display_width(line) < width { "\x1b[K" } else { "" })
 }
 
-/// The terminal while we draw: a screen of its own, no wrapping, no cursor, single keys.
+/// Puts the terminal into full-screen mode until dropped: the alternate screen, no line wrapping,
+/// no cursor, and unbuffered keys.
 struct AlternateScreen {
     before: Option<Termios>,
 }
@@ -170,7 +175,7 @@ impl AlternateScreen {
         let before = tcgetattr(io::stdin()).ok();
         if let Some(mut raw) = before.clone() {
             raw.local_flags.remove(LocalFlags::ICANON | LocalFlags::ECHO | LocalFlags::ISIG);
-            // A read does not wait.
+            // Make reads return at once, even if no key was pressed.
             raw.control_chars[SpecialCharacterIndices::VMIN as usize] = 0;
             raw.control_chars[SpecialCharacterIndices::VTIME as usize] = 0;
             let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &raw);
@@ -189,14 +194,14 @@ impl Drop for AlternateScreen {
     }
 }
 
-/// What is used of a node's report.
+/// The parts of a node's `inspect` report that `top` uses.
 #[derive(Debug, Clone, Deserialize)]
 struct TopNodeReport {
     status: Status,
     members: Members,
     activity: Activity,
     news: Vec<serde_json::Value>,
-    /// The slow disks and links that it knows of.
+    /// The slow disks and links that the node knows of.
     #[serde(default)]
     findings: Vec<Fact>,
 }
@@ -206,19 +211,21 @@ struct InspectReply {
     report: TopNodeReport,
 }
 
-/// The cluster at one time.
+/// The reports of all members from one update of `top`.
 struct ClusterSample {
-    /// The report of the node that we are connected to.
+    /// The report of the node that `top` is connected to.
     own: TopNodeReport,
-    /// The reports of all members that answered, now and the time before.
+    /// The reports of the members that answered in this update. `before` has those of the previous
+    /// update.
     reports: BTreeMap<NodeName, TopNodeReport>,
     before: BTreeMap<NodeName, TopNodeReport>,
 }
 
-/// Where the reports come from.
+/// Fetches the reports of all members through the local node.
 struct NodeReportFetcher {
     client: CliNodeClient,
-    /// A connection for each other member, so that all are queried at once.
+    /// One connection to the local node for each other member, so that all members are queried
+    /// concurrently.
     others: BTreeMap<NodeName, CliNodeClient>,
     before: BTreeMap<NodeName, TopNodeReport>,
 }

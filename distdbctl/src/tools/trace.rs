@@ -50,7 +50,8 @@ pub(crate) fn trace(
     } else {
         (of_files(&trace.files)?, true)
     };
-    // Lamport's order; concurrent events go by the node's name, those of a node by their own order.
+    // Sort by Lamport clock, and ties by node name. The sort is stable, so the events of one node
+    // keep their order.
     events.sort_by(|one, other| (one.lc, &one.node).cmp(&(other.lc, &other.node)));
     let mut names = NodeNames::of(&events);
     if trace.files.is_empty() && all_answered {
@@ -90,7 +91,7 @@ fn cells(event: &TraceEvent, what: Vec<String>) -> Vec<Vec<u8>> {
     when.into_iter().chain(what).map(String::into_bytes).collect()
 }
 
-/// The events that the nodes report, and whether all nodes have answered.
+/// Fetches the recent events of the nodes. Also returns whether all nodes have answered.
 fn of_nodes(
     globals: &GlobalFlags,
     trace: &TraceArgs,
@@ -127,7 +128,7 @@ fn unreadable() -> CliError {
     )
 }
 
-/// The events that `distdbd --trace` has written, or this command with `--output json`.
+/// Reads events from files that `distdbd --trace` or `distdbctl trace --output json` has written.
 fn of_files(files: &[PathBuf]) -> Result<Vec<TraceEvent>, CliError> {
     let mut events = Vec::new();
     for file in files {
@@ -135,9 +136,10 @@ fn of_files(files: &[PathBuf]) -> Result<Vec<TraceEvent>, CliError> {
         let wrong = |what| CliError::new(LocalErrorCode::Input, format!("{name}: {what}"));
         let text = File::open(file).and_then(|file| common::text::read_to_string(file, u64::MAX));
         let text = text.map_err(|error| wrong(error.to_string()))?;
-        // A process that was killed may have left half a line.
+        // Ignore an incomplete last line, which a killed process may have left.
         let whole = text.rfind('\n').map_or("", |end| &text[..end]);
-        for (number, line) in whole.lines().enumerate().filter(|(_, it)| !it.trim().is_empty()) {
+        for (number, line) in whole.lines().enumerate().filter(|(_, line)| !line.trim().is_empty())
+        {
             let event = serde_json::from_str::<Value>(line).ok();
             let event = event.and_then(|line| TraceEvent::read(line, None));
             events

@@ -1,5 +1,6 @@
-//! Drives all clients of a benchmark from one thread, with as few instructions as it can. A client
-//! whose node fails moves to the next one, so that a benchmark survives a failover and measures it.
+//! Runs all clients of a benchmark on one thread, with as little CPU time as possible. A client
+//! whose node fails moves to the next node, so that a benchmark survives a failover and measures
+//! it.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -16,35 +17,37 @@ use crate::term::flags::GlobalFlags;
 use crate::tools::bench::stats::BenchStats;
 use crate::tools::bench::workload::BenchWorkload;
 
-/// The most events handled per wait.
+/// The most epoll events that one wait returns.
 const EVENTS_MAX: usize = 256;
 
-/// The size of a read; usually enough for one answer.
+/// The size of the read buffer, which usually holds a whole answer.
 const READ_BYTES: usize = 64 * 1024;
 
-/// How often the progress is shown, and silent nodes are looked for.
+/// How often the progress bar is updated, and requests are checked for timeouts.
 const TICK: Duration = Duration::from_millis(100);
 
-/// A client's pause after a failure: long enough to leave the CPU to an election, short enough to
-/// measure the gap precisely.
-const REST: Duration = Duration::from_millis(5);
+/// A client's pause after a failure. It is long enough to leave the CPU to an election, and short
+/// enough to measure the outage precisely.
+const FAILURE_PAUSE: Duration = Duration::from_millis(5);
 
-/// The timeout for reconnecting, which blocks all other clients. A live node accepts at once.
-const RECONNECT: Duration = Duration::from_millis(50);
+/// The timeout for reconnecting. It is short because all other clients are blocked meanwhile, and a
+/// live node accepts at once.
+const RECONNECT_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// All clients.
+/// The event loop that runs all clients of a benchmark.
 #[derive(Debug)]
 pub(super) struct BenchEngine {
     epoll: Epoll,
     globals: GlobalFlags,
     sockets: Vec<PathBuf>,
     clients: Vec<BenchClient>,
-    /// The paused clients and when they resume, earliest first.
+    /// The clients that are pausing after a failure, as resume time and client index, earliest
+    /// first.
     resting: VecDeque<(Instant, usize)>,
     buffer: Vec<u8>,
 }
 
-/// A client, which has one request outstanding.
+/// One client of the benchmark. It has at most one request outstanding.
 #[derive(Debug)]
 struct BenchClient {
     /// The index of the socket that the client is connected to, or tries next.
@@ -64,24 +67,25 @@ impl BenchClient {
     }
 }
 
-/// When a run ends.
+/// The end time and the request timeout of a benchmark run.
 #[derive(Debug)]
 pub(super) struct BenchLimits {
-    /// No request starts after this. If `None`, the whole load is sent unless a request fails.
+    /// No request starts after this time. If `None`, the run lasts until the whole workload is sent
+    /// or a request fails.
     pub(super) end: Option<Instant>,
-    /// How long an answer may take.
+    /// How long a client waits for an answer before it moves to the next node.
     pub(super) timeout: Duration,
-    /// What is known of a request whose answer did not come.
+    /// Whether a request that gets no answer is recorded as possibly applied.
     pub(super) applied: Applied,
 }
 
-/// A run, and how far it is.
+/// The state of one benchmark run in progress.
 #[derive(Debug)]
 struct BenchRun<'a> {
     load: &'a mut BenchWorkload,
     limits: &'a BenchLimits,
     stats: BenchStats,
-    /// Clients that have not ended.
+    /// The number of clients that have not finished.
     busy: usize,
 }
 
@@ -95,13 +99,13 @@ impl BenchRun<'_> {
 }
 
 impl BenchEngine {
-    /// Connects the clients to the sockets, in turn.
+    /// Connects `clients` clients, distributed round-robin over the sockets.
     pub(super) fn connect(
         sockets: Vec<PathBuf>,
         clients: usize,
         globals: &GlobalFlags,
     ) -> Result<Self, CliError> {
-        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(broken)?;
+        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(system_call_error)?;
         let clients = (0..clients).map(|at| BenchClient::new(at % sockets.len())).collect();
         let buffer = vec![0; READ_BYTES];
         let mut engine = Self {
@@ -124,10 +128,13 @@ impl BenchEngine {
         let deadline = Instant::now() + timeout;
         let stream = NodeConnection::open(&self.globals, path, deadline)?.into_stream();
         let connection = client.connection.insert(ReplyCountingConnection::new(stream));
-        self.epoll.add(connection, EpollEvent::new(EpollFlags::EPOLLIN, at as u64)).map_err(broken)
+        self.epoll
+            .add(connection, EpollEvent::new(EpollFlags::EPOLLIN, at as u64))
+            .map_err(system_call_error)
     }
 
-    /// Sends the requests of `load` within `limits`, and calls `show` with the progress.
+    /// Sends the requests of `load` within `limits`. Periodically calls `show` with the current
+    /// time and the number of successes.
     pub(super) fn run(
         &mut self,
         load: &mut BenchWorkload,
@@ -154,22 +161,22 @@ impl BenchEngine {
             if now >= tick {
                 tick = now + TICK;
                 show(now, run.stats.successes);
-                self.leave_silent(now, &mut run);
+                self.fail_timed_out_requests(now, &mut run);
             }
         }
         Ok(run.stats.finish(Instant::now()))
     }
 
     fn wait(&self, events: &mut [EpollEvent]) -> Result<usize, CliError> {
-        let pause = if self.resting.is_empty() { TICK } else { REST };
+        let pause = if self.resting.is_empty() { TICK } else { FAILURE_PAUSE };
         let pause = u16::try_from(pause.as_millis()).expect("a tick is short");
         match self.epoll.wait(events, pause) {
             Err(Errno::EINTR) => Ok(0),
-            outcome => outcome.map_err(broken),
+            outcome => outcome.map_err(system_call_error),
         }
     }
 
-    /// Lets a client send its next request, or end.
+    /// Sends the next request of client `at`, or finishes that client if the run is over.
     fn begin(&mut self, at: usize, now: Instant, run: &mut BenchRun<'_>) -> Result<(), CliError> {
         let client = &mut self.clients[at];
         if run.is_over(now) || !run.load.next(&mut client.request) {
@@ -191,7 +198,9 @@ impl BenchEngine {
 
     fn listen(&self, at: usize, events: EpollFlags) -> Result<(), CliError> {
         let connection = self.clients[at].connection.as_ref().expect("it was written to");
-        self.epoll.modify(connection, &mut EpollEvent::new(events, at as u64)).map_err(broken)
+        self.epoll
+            .modify(connection, &mut EpollEvent::new(events, at as u64))
+            .map_err(system_call_error)
     }
 
     fn on_event(
@@ -201,7 +210,8 @@ impl BenchEngine {
         run: &mut BenchRun<'_>,
     ) -> Result<(), CliError> {
         let client = &mut self.clients[at];
-        // A client that rests or has ended hears only that the node closes the connection.
+        // For a client with no request outstanding, an event can only mean that the node has closed
+        // the connection.
         client.connection.take_if(|connection| connection.unanswered() == 0);
         let Some(connection) = &mut client.connection else { return Ok(()) };
         if !connection.is_sent() && events.contains(EpollFlags::EPOLLOUT) {
@@ -216,7 +226,7 @@ impl BenchEngine {
             Ok(CountedReplies { successes: 0, failures }) => {
                 for failure in failures {
                     run.stats.fail(failure.into());
-                    self.resting.push_back((Instant::now() + REST, at));
+                    self.resting.push_back((Instant::now() + FAILURE_PAUSE, at));
                 }
             }
             Ok(_) => {
@@ -229,32 +239,33 @@ impl BenchEngine {
         Ok(())
     }
 
-    /// The connection ended before the answer came.
+    /// Handles the loss of client `at`'s connection before its request was answered.
     fn on_lost(&mut self, at: usize, run: &mut BenchRun<'_>) {
         let path = self.sockets[self.clients[at].socket].display();
         let message = format!("{path} closed the connection");
-        self.leave(at, CliError::new(LocalErrorCode::Disconnected, message), run);
+        self.switch_node(at, CliError::new(LocalErrorCode::Disconnected, message), run);
     }
 
-    fn leave_silent(&mut self, now: Instant, run: &mut BenchRun<'_>) {
+    fn fail_timed_out_requests(&mut self, now: Instant, run: &mut BenchRun<'_>) {
         for at in 0..self.clients.len() {
             let client = &self.clients[at];
             if client.is_waiting() && client.sent_at + run.limits.timeout < now {
                 let path = self.sockets[client.socket].display();
                 let timeout = humantime::format_duration(run.limits.timeout);
                 let message = format!("no answer from {path} within {timeout}");
-                self.leave(at, Failure::new(ErrorCode::Timeout, message).into(), run);
+                self.switch_node(at, Failure::new(ErrorCode::Timeout, message).into(), run);
             }
         }
     }
 
-    /// Gives a node up, and soon tries the next.
-    fn leave(&mut self, at: usize, error: CliError, run: &mut BenchRun<'_>) {
+    /// Records a failed request of client `at`, and makes the client try the next node after a
+    /// pause.
+    fn switch_node(&mut self, at: usize, error: CliError, run: &mut BenchRun<'_>) {
         run.stats.fail(error.applied(run.limits.applied));
         let client = &mut self.clients[at];
         client.connection = None;
         client.socket = (client.socket + 1) % self.sockets.len();
-        self.resting.push_back((Instant::now() + REST, at));
+        self.resting.push_back((Instant::now() + FAILURE_PAUSE, at));
     }
 
     /// Resumes the clients whose pause is over.
@@ -264,19 +275,19 @@ impl BenchEngine {
         {
             self.resting.pop_front();
             let is_connected = self.clients[at].connection.is_some();
-            if is_connected || run.is_over(now) || self.open(at, RECONNECT).is_ok() {
+            if is_connected || run.is_over(now) || self.open(at, RECONNECT_TIMEOUT).is_ok() {
                 self.begin(at, now, run)?;
                 continue;
             }
             let client = &mut self.clients[at];
             client.socket = (client.socket + 1) % self.sockets.len();
-            self.resting.push_back((now + REST, at));
+            self.resting.push_back((now + FAILURE_PAUSE, at));
         }
         Ok(())
     }
 }
 
-fn broken(errno: Errno) -> CliError {
+fn system_call_error(errno: Errno) -> CliError {
     CliError::new(LocalErrorCode::Configuration, format!("a system call failed: {}", errno.desc()))
 }
 

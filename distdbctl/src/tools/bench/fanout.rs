@@ -1,6 +1,8 @@
-//! `bench --op watch`: writes one key as fast as possible while many watchers follow it, several
-//! per connection, and measures the events per second that reach them. A single thread does all the
-//! work, and only looks for line ends; otherwise the benchmark would measure its own parser.
+//! `bench --op watch`: measures how many events per second reach many watchers of one key, which is
+//! written as fast as possible. Several watchers share each connection.
+//!
+//! A single thread does all the work, and only looks for line ends instead of parsing the events.
+//! Otherwise the benchmark would measure its own parser.
 
 use std::fmt;
 use std::os::unix::net::UnixStream;
@@ -25,19 +27,21 @@ use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::flags::GlobalFlags;
 use crate::tools::bench::flags::BenchArgs;
 
-/// The size of a read; usually enough for many changes.
+/// The size of the read buffer, which usually holds many events.
 const READ_BYTES: usize = 256 * 1024;
 
-/// How long the last changes may be on their way.
-const TAIL: Duration = Duration::from_secs(2);
+/// After the writing has stopped, how long to wait for a further event before giving up on the
+/// rest.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How far the writer may be ahead of the watchers. Nodes end watches that are too far behind.
+/// How many puts the writer may be ahead of the average watcher. The limit is needed because nodes
+/// end watches that fall too far behind.
 const LAG_PUTS: u64 = 128;
 
-/// How often to check whether the time is up.
+/// The longest wait for epoll, after which the loop checks whether the run's time is up.
 const TICK_MS: u16 = 50;
 
-/// What was found.
+/// The results of a watch benchmark, as they are printed in JSON.
 #[derive(Debug, Serialize)]
 pub(super) struct FanoutReport {
     op: &'static str,
@@ -48,26 +52,26 @@ pub(super) struct FanoutReport {
     seconds: f64,
     puts: u64,
     puts_per_second: f64,
-    /// Changes that reached a watcher.
+    /// The number of events that were delivered, summed over all watchers.
     events: u64,
     events_per_second: f64,
-    /// Each put, to each watcher.
+    /// The number of events that should have been delivered: puts times watchers.
     expected: u64,
-    /// Watches that the nodes ended, because they were too slow.
+    /// The number of watches that the nodes ended for being too slow.
     ended: u64,
 }
 
-/// The writer and all watchers.
+/// The state of a watch benchmark: one writer and all watchers.
 struct FanoutBench<'a> {
     bench: &'a BenchArgs,
     epoll: Epoll,
-    /// The writer's first, then the watchers'.
+    /// The writer's connection at index 0, followed by the watchers' connections.
     connections: Vec<ReplyCountingConnection>,
     buffer: Vec<u8>,
-    /// The last puts that the writer has begun to send.
+    /// The request lines of the latest batch of puts, which may be only partly sent.
     lines: Vec<u8>,
     line: Vec<u8>,
-    /// Whether `epoll` reports that the writer can send more.
+    /// Whether the writer's connection is registered for `EPOLLOUT`.
     awaits_writable: bool,
     puts: u64,
     events: u64,
@@ -75,13 +79,13 @@ struct FanoutBench<'a> {
     last_event: Instant,
 }
 
-/// The key that is put.
+/// The key that the benchmark writes and watches.
 pub(super) fn watched(bench: &BenchArgs) -> Key {
     let key = Key::try_from(format!("{}watched", bench.key_prefix).as_str());
     key.expect("the command line bounds the prefix")
 }
 
-/// Runs it to its end.
+/// Runs the watch benchmark for its whole duration, and returns the results.
 pub(super) fn run(
     bench: &BenchArgs,
     sockets: &[PathBuf],
@@ -118,7 +122,7 @@ impl<'a> FanoutBench<'a> {
         let bytes: Vec<u8> = (b'a'..=b'z').cycle().take(bench.value_size).collect();
         let value = Value::try_from(bytes).expect("the command line bounds the size");
         let put = Call { id: Some(Id::Unsigned(0)), ..Call::new(Request::put(key.clone(), value)) };
-        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(broken)?;
+        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(epoll_error)?;
         let mut fanout = Self {
             bench,
             epoll,
@@ -147,19 +151,20 @@ impl<'a> FanoutBench<'a> {
 
     fn add(&mut self, stream: UnixStream) -> Result<(), CliError> {
         let event = EpollEvent::new(EpollFlags::EPOLLIN, self.connections.len() as u64);
-        self.epoll.add(&stream, event).map_err(broken)?;
+        self.epoll.add(&stream, event).map_err(epoll_error)?;
         self.connections.push(ReplyCountingConnection::new(stream));
         Ok(())
     }
 
-    /// Puts until `end`, and reads until all has come or nothing more does.
+    /// Sends puts until `end`. Then keeps reading until all events have arrived, or none has for
+    /// `DRAIN_TIMEOUT`.
     fn write_until(&mut self, end: Instant) -> Result<(), CliError> {
         let mut events = [EpollEvent::empty(); 64];
         loop {
             let now = Instant::now();
             if now < end {
                 self.write()?;
-            } else if self.is_complete() || now >= self.last_event.max(end) + TAIL {
+            } else if self.is_complete() || now >= self.last_event.max(end) + DRAIN_TIMEOUT {
                 return Ok(());
             }
             let count = self.wait(&mut events, now < end)?;
@@ -172,17 +177,18 @@ impl<'a> FanoutBench<'a> {
         }
     }
 
-    /// Waits up to a tick. A put that is partly sent has no answer that could end the wait.
+    /// Waits up to `TICK_MS` for epoll events. While a put is only partly sent, this also waits for
+    /// the socket to become writable, because no answer can arrive to end the wait.
     fn wait(&mut self, events: &mut [EpollEvent], is_writing: bool) -> Result<usize, CliError> {
         let is_blocked = is_writing && !self.connections[0].is_sent();
         if std::mem::replace(&mut self.awaits_writable, is_blocked) != is_blocked {
             let writable = if is_blocked { EpollFlags::EPOLLOUT } else { EpollFlags::empty() };
             let mut event = EpollEvent::new(EpollFlags::EPOLLIN | writable, 0);
-            self.epoll.modify(&self.connections[0], &mut event).map_err(broken)?;
+            self.epoll.modify(&self.connections[0], &mut event).map_err(epoll_error)?;
         }
         match self.epoll.wait(events, TICK_MS) {
             Err(Errno::EINTR) => Ok(0),
-            outcome => outcome.map_err(broken),
+            outcome => outcome.map_err(epoll_error),
         }
     }
 
@@ -191,12 +197,13 @@ impl<'a> FanoutBench<'a> {
         self.connections[0].unanswered() == 0 && self.events >= expected
     }
 
-    /// Keeps as many puts outstanding as there are to be clients, unless the watchers fall behind.
+    /// Sends puts until `--clients` of them are outstanding, unless the watchers are too far
+    /// behind.
     fn write(&mut self) -> Result<(), CliError> {
         let clients = u64::from(self.bench.clients);
         let lag = self.puts.saturating_sub(self.events / u64::from(self.bench.watchers));
         let writer = &mut self.connections[0];
-        writer.send_rest(&self.lines).map_err(|_| gone())?;
+        writer.send_rest(&self.lines).map_err(|_| disconnected_error())?;
         let count = clients - writer.unanswered();
         if count == 0 || !writer.is_sent() || lag > clients.max(LAG_PUTS) && self.ended == 0 {
             return Ok(());
@@ -205,18 +212,21 @@ impl<'a> FanoutBench<'a> {
         for _ in 0..count {
             self.lines.extend_from_slice(&self.line);
         }
-        writer.send(&self.lines, count).map_err(|_| gone())
+        writer.send(&self.lines, count).map_err(|_| disconnected_error())
     }
 
-    /// Any failure is an error.
+    /// Reads and counts the answers to the writer's puts. A failed put ends the benchmark with its
+    /// error.
     fn read_answers(&mut self) -> Result<(), CliError> {
-        let replies = self.connections[0].replies(&mut self.buffer).map_err(|_| gone())?;
+        let replies =
+            self.connections[0].replies(&mut self.buffer).map_err(|_| disconnected_error())?;
         self.puts += replies.successes;
         replies.failures.into_iter().next().map_or(Ok(()), |failure| Err(failure.into()))
     }
 
     fn read_events(&mut self, at: usize) -> Result<(), CliError> {
-        let lines = self.connections[at].watch_lines(&mut self.buffer).map_err(|_| gone())?;
+        let lines =
+            self.connections[at].watch_lines(&mut self.buffer).map_err(|_| disconnected_error())?;
         self.events += lines.changes;
         self.ended += lines.ends;
         self.last_event = Instant::now();
@@ -224,7 +234,7 @@ impl<'a> FanoutBench<'a> {
     }
 }
 
-/// How many of all watchers a connection has.
+/// Returns how many of the watchers connection number `at` gets, so that they are spread evenly.
 fn share(watchers: u32, connections: u16, at: u16) -> u32 {
     let watchers = u64::from(watchers);
     let connections = u64::from(connections);
@@ -233,7 +243,7 @@ fn share(watchers: u32, connections: u16, at: u16) -> u32 {
     u32::try_from(below(at + 1) - below(at)).expect("it is no more than all")
 }
 
-/// Begins watches on a connection.
+/// Starts `count` watches of `key` on a connection, and returns its stream.
 fn watch(
     mut connection: NodeConnection,
     key: &Key,
@@ -244,21 +254,21 @@ fn watch(
         let selection = Selection::Key(key.clone());
         let request = Request::Watch(Watch::new(selection));
         let call = Call { id: Some(Id::Unsigned(id.into())), ..Call::new(request) };
-        connection.send(&call.to_line(), deadline).map_err(|_| gone())?;
-        let line = connection.receive(Some(deadline)).map_err(|_| gone())?;
+        connection.send(&call.to_line(), deadline).map_err(|_| disconnected_error())?;
+        let line = connection.receive(Some(deadline)).map_err(|_| disconnected_error())?;
         decode::result::<IgnoredAny>(&line)?;
     }
     Ok(connection.into_stream())
 }
 
-fn gone() -> CliError {
+fn disconnected_error() -> CliError {
     CliError::new(
         LocalErrorCode::Disconnected,
         "a node closed the connection or stopped responding",
     )
 }
 
-fn broken(errno: Errno) -> CliError {
+fn epoll_error(errno: Errno) -> CliError {
     CliError::new(LocalErrorCode::Configuration, format!("epoll: {}", errno.desc()))
 }
 
@@ -299,7 +309,8 @@ mod tests {
         node.set_nonblocking(true).unwrap();
         fanout.write().unwrap();
         node.read_to_end(&mut Vec::new()).expect_err("it would block");
-        let woken = [true, false].map(|it| fanout.wait(&mut [EpollEvent::empty()], it).unwrap());
+        let woken = [true, false]
+            .map(|is_writing| fanout.wait(&mut [EpollEvent::empty()], is_writing).unwrap());
         assert_eq!(woken, [1, 0]);
     }
 

@@ -64,7 +64,7 @@ pub(crate) enum BenchOperation {
     Watch,
 }
 
-/// What the digits of the benchmark's keys are put behind.
+/// Parses `--key-prefix`. Each key of the benchmark is this prefix followed by digits.
 fn key_prefix(text: &str) -> Result<String, String> {
     if text.len() > KEY_PREFIX_BYTES_MAX {
         return Err(format!("must be at most {KEY_PREFIX_BYTES_MAX} bytes"));
@@ -72,7 +72,7 @@ fn key_prefix(text: &str) -> Result<String, String> {
     check_prefix(text).map(|()| text.to_owned()).map_err(|error| error.to_string())
 }
 
-/// Short enough that the digits after it still fit in a key.
+/// The longest `--key-prefix`, so that the prefix and the digits after it still fit in a key.
 const KEY_PREFIX_BYTES_MAX: usize = 1_000;
 
 pub(crate) fn value_size(text: &str) -> Result<usize, String> {

@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::tools::bench::flags::{BenchArgs, BenchOperation};
 use crate::tools::bench::stats::BenchStats;
 
-/// The figures, as JSON has them. Times are microseconds.
+/// The results of a benchmark, as they are printed in JSON. Latencies are in microseconds.
 #[derive(Debug, Serialize)]
 pub(super) struct BenchReport {
     op: &'static str,
@@ -18,14 +18,14 @@ pub(super) struct BenchReport {
     value_bytes: usize,
     keys: u32,
     seconds: f64,
-    /// With those that failed.
+    /// The number of requests, including the failed ones.
     requests: u64,
     failures: u64,
-    /// The failures by error code.
+    /// The number of failed requests for each error code.
     failed: BTreeMap<String, u64>,
-    /// Writes among them that may have been applied.
+    /// The number of failed writes that may nevertheless have been applied.
     unknown: u64,
-    /// The longest time without a success.
+    /// The longest time without a successful request.
     max_gap_ms: f64,
     per_second: f64,
     p50_us: f64,
@@ -66,7 +66,7 @@ impl BenchReport {
     }
 }
 
-/// How many came in a second.
+/// Returns the rate per second of `answers` in the time `elapsed`.
 #[expect(clippy::cast_precision_loss, reason = "nobody counts 2^53 answers")]
 pub(super) fn per_second(answers: u64, elapsed: Duration) -> f64 {
     answers as f64 / elapsed.as_secs_f64().max(1e-9)

@@ -7,21 +7,22 @@ use hdrhistogram::Histogram;
 
 use crate::term::error::CliError;
 
-/// An hour: a longer latency counts as that.
+/// The upper bound of the latency histogram: one hour. A longer latency is recorded as this.
 const LATENCY_NS_MAX: u64 = 3_600_000_000_000;
 
-/// What came of a run.
+/// The counts and latencies that one benchmark run has measured.
 #[derive(Debug)]
 pub(super) struct BenchStats {
     pub(super) successes: u64,
-    /// How many requests failed, by the reason's code.
+    /// The number of failed requests for each error code.
     pub(super) failures: BTreeMap<String, u64>,
-    /// Writes among them that may have been applied.
+    /// The number of failed writes that may nevertheless have been applied.
     pub(super) unknown: u64,
     pub(super) first_failure: Option<CliError>,
-    /// Of the successes, in nanoseconds.
+    /// The latencies of the successful requests, in nanoseconds.
     pub(super) latencies: Histogram<u64>,
-    /// The longest time without a success: how long a failover took, if there was one.
+    /// The longest time without a successful request. If there was a failover, this is how long it
+    /// took.
     pub(super) longest_gap: Duration,
     pub(super) elapsed: Duration,
     started: Instant,
@@ -54,14 +55,14 @@ impl BenchStats {
         self.end_gap(now);
     }
 
-    /// Counts a request that failed, or had no answer.
+    /// Counts a request that has failed, or got no answer.
     pub(super) fn fail(&mut self, error: CliError) {
         self.unknown += u64::from(error.may_be_applied());
         *self.failures.entry(error.code.to_string()).or_default() += 1;
         self.first_failure.get_or_insert(error);
     }
 
-    /// The run is over. What was not answered since the last success is a gap, too.
+    /// Ends the run at `now`. The time since the last success also counts towards `longest_gap`.
     pub(super) fn finish(mut self, now: Instant) -> Self {
         self.end_gap(now);
         self.elapsed = now.duration_since(self.started);

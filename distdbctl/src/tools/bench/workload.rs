@@ -9,48 +9,50 @@ use common::value::Value;
 
 use crate::tools::bench::flags::{BenchArgs, BenchOperation};
 
-/// What `list` reads at a time.
+/// The most keys that one request of `--op list` reads.
 const LIST_ITEMS: u64 = 100;
 
-/// What `range` reads at a time.
+/// The most keys that one request of `--op range` reads.
 const RANGE_ITEMS: u64 = 1_000;
 
 /// The minimum number of digits in a key.
 const DIGITS_MIN: usize = 6;
 
-/// A source of requests.
+/// Generates the request lines of one phase of a benchmark.
 #[derive(Debug)]
 pub(super) struct BenchWorkload {
-    /// A request, with its newline.
+    /// The template: one serialized request, with its newline.
     line: Vec<u8>,
-    /// Where in it the digits of the key begin.
+    /// The offset in `line` at which the key's digits begin.
     digits_at: usize,
     digits: usize,
     keys: u32,
     order: BenchKeyOrder,
 }
 
-/// In which order keys have their turn.
+/// The order in which a workload visits the keys.
 #[derive(Debug)]
 enum BenchKeyOrder {
-    /// Each once; the next one.
+    /// Each key once, in ascending order. Holds the number of the next key.
     Each(u32),
-    /// At random; the state of the dice (xorshift64*, Vigna 2016), never zero.
+    /// Keys at random, without end. Holds the generator's state, which is never zero (xorshift64*,
+    /// Vigna 2016).
     Random(u64),
 }
 
 impl BenchWorkload {
-    /// Writes every key once.
+    /// Returns a workload that writes every key once.
     pub(super) fn fill(bench: &BenchArgs) -> Self {
         Self::new(bench, BenchKeyOrder::Each(1), |key| request(BenchOperation::Put, bench, key))
     }
 
-    /// Removes every key once.
+    /// Returns a workload that deletes every key once.
     pub(super) fn clear(bench: &BenchArgs) -> Self {
         Self::new(bench, BenchKeyOrder::Each(1), |key| Request::delete(Selection::Key(key)))
     }
 
-    /// What is measured. The same keys in the same order in each run.
+    /// Returns the measured workload: `--op` on random keys. The seed is fixed, so every run uses
+    /// the same keys in the same order.
     pub(super) fn random(bench: &BenchArgs) -> Self {
         let order = BenchKeyOrder::Random(0x9e37_79b9_7f4a_7c15);
         Self::new(bench, order, |key| request(bench.op, bench, key))
@@ -63,17 +65,18 @@ impl BenchWorkload {
         let line = Call::new(request(key)).to_line();
         let quoted = serde_json::to_string(&name).expect("text serializes");
         let found = memchr::memmem::find(&line, quoted.as_bytes());
-        // The digits stand at the end, before the quotation mark.
+        // The digits are the end of the key, just before its closing quote.
         let digits_at = found.expect("the key is in the line") + quoted.len() - 1 - digits;
         Self { line, digits_at, digits, keys: bench.keys, order }
     }
 
-    /// A request for a client to begin with.
+    /// The request line that each client copies into its buffer, for [`Self::next`] to rewrite.
     pub(super) fn template(&self) -> &[u8] {
         &self.line
     }
 
-    /// Makes `line`, which began as the template, the next request; `false` if there is none.
+    /// Turns `line`, a copy of the template, into the next request by rewriting the key's digits.
+    /// Returns `false` if the workload has no more requests.
     pub(super) fn next(&mut self, line: &mut [u8]) -> bool {
         let Some(mut key) = self.next_key() else { return false };
         for digit in line[self.digits_at..][..self.digits].iter_mut().rev() {
@@ -102,14 +105,15 @@ impl BenchWorkload {
     }
 }
 
-/// The benchmark's request for a key, or for the range that begins there.
+/// Builds the benchmark's request for `key`, or for the range that begins at `key`.
 fn request(op: BenchOperation, bench: &BenchArgs, key: Key) -> Request {
     let read = bench.freshness.read();
     match op {
         BenchOperation::Put | BenchOperation::Watch => {
             Request::Put(Put { acks: bench.acks, ..Put::new(key, value(bench)) })
         }
-        // What is there is what was filled in, and stays: so the condition holds.
+        // The condition always holds: every key was filled with this value, and the put writes the
+        // same value again.
         BenchOperation::Cas => {
             let if_value = Some(value(bench));
             let conditions = Conditions { if_value, ..Conditions::default() };
@@ -182,7 +186,7 @@ mod tests {
         }
     }
 
-    /// A prefix that JSON spells otherwise is no reason to write digits elsewhere.
+    /// The digits must be rewritten at the right offset even if the prefix needs escapes in JSON.
     #[test]
     fn keys_begin_with_any_prefix() {
         let bench = BenchArgs {

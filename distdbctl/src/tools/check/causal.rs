@@ -1,8 +1,9 @@
-//! Checks sessions in causal mode: no node shows an effect without its cause.
+//! Checks sessions in causal mode: no node may show an effect without its cause.
 //!
-//! Each client is a session that moves from node to node. It reads a key, then overwrites or
-//! deletes exactly the values it saw. So the history alone shows what happened before what, without
-//! trusting the nodes' clocks. `judge` checks the reads against that order.
+//! Each client is a session that moves from node to node. It reads a key, and then overwrites or
+//! deletes exactly the values that it saw. So the history alone shows which operation happened
+//! before which, without trusting the nodes' clocks. `CausalChecker` checks the reads against that
+//! order.
 
 mod checker;
 
@@ -25,11 +26,12 @@ use crate::tools::check::run::{self, CheckClientResults, CheckRun, OutcomeCounts
 
 use checker::CausalChecker;
 
-/// The percentages of reads and of overwrites; the rest are deletions.
+/// The percentages of operations that only read, and that read and then overwrite. The rest read
+/// and then delete.
 const GETS: usize = 50;
 const PUTS: usize = 42;
 
-/// The interval for polling the nodes.
+/// How often the nodes' keys are compared while waiting for them to converge.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) fn check(run: &CheckRun) -> Result<CheckFindings, CliError> {
@@ -41,15 +43,16 @@ pub(super) fn check(run: &CheckRun) -> Result<CheckFindings, CliError> {
         return Err(CliError::from(failure).with_hint(hint));
     }
     let began = Instant::now();
-    let CheckClientResults { counts, noted: events, injected, ran } = run.gather(|number, pace| {
-        let mut session = CausalSession::new(run, number, began);
-        while pace.next() {
-            session.operate();
-        }
-        (session.counts, session.events)
-    });
+    let CheckClientResults { counts, records: events, injected, ran } =
+        run.gather(|number, pace| {
+            let mut session = CausalSession::new(run, number, began);
+            while pace.next() {
+                session.operate();
+            }
+            (session.counts, session.events)
+        });
     let settled = run.settle(&injected);
-    let last = settled.and_then(|()| last_state(run, &run.spared(&injected)));
+    let last = settled.and_then(|()| last_state(run, &run.surviving_nodes(&injected)));
     let began = Instant::now();
     let names = run.names();
     let judged = CausalChecker::of(&names, events).and_then(|judge| match &last {
@@ -62,11 +65,11 @@ pub(super) fn check(run: &CheckRun) -> Result<CheckFindings, CliError> {
         (Ok(()), Err(why)) => Verdict::Inconclusive(format!("the cluster did not settle: {why}")),
         (Ok(()), Ok(_)) => Verdict::Pass,
     };
-    let verdict = verdict.given(counts);
+    let verdict = verdict.require_enough_answers(counts);
     Ok(CheckFindings { counts, injected, ran, judged: began.elapsed(), verdict })
 }
 
-/// What the nodes hold once all is quiet.
+/// The final keys of the nodes: one state on which all agree, or a description of how they differ.
 enum ConvergenceOutcome {
     One(NodeKeyValues),
     Different(ConsistencyViolation),
@@ -97,23 +100,23 @@ fn last_state(run: &CheckRun, nodes: &[usize]) -> Result<ConvergenceOutcome, Str
     }
 }
 
-/// What a session did or saw.
+/// One read or write of a client session, as recorded in the history.
 #[derive(Debug, Clone)]
 struct CausalHistoryEvent {
     client: usize,
     node: usize,
     key: Key,
     invoked: Duration,
-    /// None where nobody knows whether it took effect.
+    /// When the answer arrived; `None` for a write whose outcome is unknown.
     returned: Option<Duration>,
     operation: CausalSessionOperation,
 }
 
 #[derive(Debug, Clone)]
 enum CausalSessionOperation {
-    /// All concurrent values.
+    /// A read, with all the concurrent values that it returned.
     Read(Vec<String>),
-    /// A write that replaces the values in `seen`; `None` deletes them.
+    /// A write that replaces the values in `seen`. A `value` of `None` is a deletion.
     Write { value: Option<String>, seen: Vec<String> },
 }
 
@@ -132,7 +135,7 @@ impl CausalHistoryEvent {
             }
         };
         let key = self.key.as_str();
-        // All keys of a run begin alike.
+        // Show only the key's last part, because all keys of a run have the same prefix.
         let own = key.rsplit_once('/').map_or(key, |(_, own)| own);
         HistoryDiagramOperation {
             client: self.client,
@@ -152,7 +155,7 @@ struct CausalSession<'a> {
     wire: NodeClients,
     number: usize,
     began: Instant,
-    /// What it has seen.
+    /// The session's causal context: the merged contexts of all answers that it has received.
     context: Context,
     writes: u64,
     counts: OutcomeCounts,
@@ -177,12 +180,12 @@ impl<'a> CausalSession<'a> {
         let node = below(self.run.nodes.len());
         let key = below(self.run.keys.len());
         let key = self.run.keys[key].clone();
-        let dice = below(100);
+        let roll = below(100);
         let Some((values, context)) = self.read(node, &key) else { return };
-        if dice < GETS {
+        if roll < GETS {
             return;
         }
-        if dice < GETS + PUTS || values.is_empty() {
+        if roll < GETS + PUTS || values.is_empty() {
             let value = format!("{}.{}", self.number, self.writes);
             let put = keys::Put::new(key.clone(), run::value(&value));
             let request = Request::Put(keys::Put { context: Some(context), ..put });
@@ -211,7 +214,7 @@ impl<'a> CausalSession<'a> {
         let returned = Some(self.began.elapsed());
         self.counts.answered += 1;
         let values = values_of(&get);
-        let context = self.see(get.context);
+        let context = self.merge_context(get.context);
         let operation = CausalSessionOperation::Read(values.clone());
         let client = self.number;
         let key = key.clone();
@@ -231,7 +234,7 @@ impl<'a> CausalSession<'a> {
         let invoked = self.began.elapsed();
         let returned = match self.wire.send::<R>(node, request) {
             CheckRequestOutcome::Answered(_, result) => {
-                self.see(context(result));
+                self.merge_context(context(result));
                 self.counts.answered += 1;
                 Some(self.began.elapsed())
             }
@@ -248,15 +251,15 @@ impl<'a> CausalSession<'a> {
         self.events.push(CausalHistoryEvent { client, node, key, invoked, returned, operation });
     }
 
-    /// Adds a context to what the session has seen.
-    fn see(&mut self, context: Option<String>) -> Context {
+    /// Merges an answer's causal context into the session's, and returns the answer's context.
+    fn merge_context(&mut self, context: Option<String>) -> Context {
         let context: Context = context.unwrap_or_default().parse().unwrap_or_default();
         self.context.merge(&context);
         context
     }
 }
 
-/// All concurrent values of a key.
+/// Returns all concurrent values (siblings) in the answer to a get.
 fn values_of(get: &Get) -> Vec<String> {
     let text = |value: &common::ops::bytes::TextBytes| value.as_str().to_owned();
     if get.siblings.is_empty() {

@@ -16,31 +16,33 @@ use crate::tools::check::report::{CheckFindings, ConsistencyViolation, Verdict};
 use crate::tools::check::run::{CheckClientResults, CheckRun};
 use crate::tools::check::writer::{self, RecordedWrite};
 
-/// The interval for polling the nodes.
+/// How often the nodes' keys are compared while waiting for them to converge.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// After this long without a change, we assume that nobody else is writing.
-const QUIET: Duration = Duration::from_secs(1);
+/// If no node's state hash changes for this long, the check assumes that no other client is
+/// writing.
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
 
 pub(super) fn check(run: &CheckRun) -> CheckFindings {
-    let CheckClientResults { counts, noted, injected, ran } = writer::write(run);
+    let CheckClientResults { counts, records, injected, ran } = writer::write(run);
     let settled = run.settle(&injected);
     let began = Instant::now();
     let verdict = match settled {
         Err(why) => Verdict::Inconclusive(format!("the cluster did not settle: {why}")),
-        Ok(()) => judge(run, &run.spared(&injected), &values_put(noted)).given(counts),
+        Ok(()) => judge(run, &run.surviving_nodes(&injected), &values_put(records))
+            .require_enough_answers(counts),
     };
     CheckFindings { counts, injected, ran, judged: began.elapsed(), verdict }
 }
 
-/// What may be there: each value that was not refused, of each key.
+/// The values that the keys may hold: the key and value of every put that was not refused.
 type PossibleValuesByKey = BTreeSet<(Key, String)>;
 
 fn values_put(writes: Vec<RecordedWrite>) -> PossibleValuesByKey {
     writes.into_iter().filter_map(|write| Some((write.key, write.value?))).collect()
 }
 
-/// What a node holds below the prefix.
+/// The keys that one node holds under the run's prefix, each with its values as JSON.
 pub(super) type NodeKeyValues = BTreeMap<Key, Value>;
 
 fn judge(run: &CheckRun, nodes: &[usize], written: &PossibleValuesByKey) -> Verdict {
@@ -59,11 +61,11 @@ fn judge(run: &CheckRun, nodes: &[usize], written: &PossibleValuesByKey) -> Verd
         let is_one = states.windows(2).all(|pair| pair[0] == pair[1]);
         let hashes = hashes(&mut wire, nodes);
         let has_one_hash = hashes.windows(2).all(|pair| pair[0] == pair[1]);
-        if is_one && (has_one_hash || quiet.is_never()) {
+        if is_one && (has_one_hash || quiet.is_never_quiet()) {
             return invented(&states[0], written).map_or(Verdict::Pass, Verdict::Violation);
         }
-        quiet.see(&hashes);
-        if is_one && quiet.lasts() {
+        quiet.observe(&hashes);
+        if is_one && quiet.is_quiet() {
             return Verdict::Violation(other_keys(run, nodes, &hashes));
         }
         if Instant::now() >= deadline {
@@ -75,7 +77,7 @@ fn judge(run: &CheckRun, nodes: &[usize], written: &PossibleValuesByKey) -> Verd
     }
 }
 
-/// Whether the whole states of the nodes stay as they are.
+/// Tracks whether the nodes' state hashes, which cover all keys, have stopped changing.
 #[derive(Debug, Default)]
 struct QuiescenceCheck {
     hashes: Vec<String>,
@@ -83,11 +85,12 @@ struct QuiescenceCheck {
     changes: u32,
 }
 
-/// This many changes after our clients have finished mean that somebody else is writing.
+/// If the state hashes change more often than this after the check's clients have finished, some
+/// other client is writing.
 const CHANGES_MAX: u32 = 20;
 
 impl QuiescenceCheck {
-    fn see(&mut self, hashes: &[String]) {
+    fn observe(&mut self, hashes: &[String]) {
         if self.hashes != hashes {
             self.hashes = hashes.to_vec();
             self.since = Some(Instant::now());
@@ -95,11 +98,11 @@ impl QuiescenceCheck {
         }
     }
 
-    fn lasts(&self) -> bool {
-        self.since.is_some_and(|since| since.elapsed() >= QUIET)
+    fn is_quiet(&self) -> bool {
+        self.since.is_some_and(|since| since.elapsed() >= QUIET_PERIOD)
     }
 
-    fn is_never(&self) -> bool {
+    fn is_never_quiet(&self) -> bool {
         self.changes > CHANGES_MAX
     }
 }
@@ -112,7 +115,7 @@ fn hashes(wire: &mut NodeClients, nodes: &[usize]) -> Vec<String> {
     nodes.iter().map(&mut hash).collect()
 }
 
-/// All that a node itself holds below a prefix; none if it does not say.
+/// Reads all keys under `prefix` from one node's own state. Returns `None` if a read fails.
 pub(super) fn state(wire: &mut NodeClients, node: usize, prefix: &str) -> Option<NodeKeyValues> {
     let read = Some(Read::Stale);
     let range = Range { prefix: prefix.to_owned(), keys_only: true, read, ..Range::default() };
@@ -125,11 +128,13 @@ pub(super) fn state(wire: &mut NodeClients, node: usize, prefix: &str) -> Option
     .collect()
 }
 
-/// What must be the same everywhere: values and who wrote them.
+/// Reduces the answer to a get to the parts that must be equal on all nodes: the values and their
+/// writers.
 fn comparable(get: &Get) -> Value {
     let mut json = serde_json::to_value(get).expect("strings and numbers serialize");
     if let Some(members) = json.as_object_mut() {
-        // What a node has seen, and how often it has seen a key written, is its own.
+        // These fields may differ between converged nodes, because they depend on which writes each
+        // node has seen.
         for own in ["context", "version", "create_revision"] {
             members.remove(own);
         }
@@ -162,7 +167,8 @@ fn other_keys(run: &CheckRun, nodes: &[usize], hashes: &[String]) -> Consistency
     ConsistencyViolation { property: "one state", what, ..ConsistencyViolation::default() }
 }
 
-/// A line for each key and node.
+/// Builds the violation for nodes that have not converged. It lists each differing key with its
+/// value on each node.
 pub(super) fn difference(
     run: &CheckRun,
     nodes: &[usize],
@@ -187,7 +193,7 @@ fn describe(json: &Value) -> String {
     format!("{} @{}", values(json).join(" | "), json["mod_revision"])
 }
 
-/// All concurrent values.
+/// Returns all concurrent values (siblings) in the JSON of a get's answer.
 pub(super) fn values(json: &Value) -> Vec<String> {
     let siblings = json["siblings"].as_array();
     let all = siblings.map_or_else(|| vec![json], |siblings| siblings.iter().collect());

@@ -1,4 +1,5 @@
-//! Draws operations as a space-time diagram: a column for each client, and a line for each moment.
+//! Draws operations as a space-time diagram, with a column for each client, and a line for each
+//! invocation and each answer.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,24 +7,24 @@ use std::time::Duration;
 use common::history::{Action, Observed, Operation, Outcome};
 use serde::Serialize;
 
-/// As much of a value as is printed.
+/// Values are truncated to this many characters in the diagram.
 const VALUE_CHARS: usize = 20;
 
-/// An operation that is shown.
+/// One operation of a violation, as it appears in the diagram and in the JSON report.
 #[derive(Debug, Clone, Serialize)]
 pub(super) struct HistoryDiagramOperation {
     pub(super) client: usize,
     pub(super) node: String,
     pub(super) key: String,
-    /// The request, in words.
+    /// A short description of the request, such as `put 1.2`.
     pub(super) asked: String,
     pub(super) invoked_ms: f64,
-    /// None where nothing was heard.
+    /// When the answer arrived; `None` if there was no answer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) returned_ms: Option<f64>,
-    /// What was answered.
+    /// A short description of the answer, such as `stored` or the value that was read.
     pub(super) result: String,
-    /// Whether it is one of the answers that contradict each other.
+    /// Whether this operation's answer is one of those that contradict each other.
     pub(super) contradicts: bool,
 }
 
@@ -64,14 +65,14 @@ pub(super) fn ms(time: Duration) -> f64 {
     (time.as_secs_f64() * 1_000_000.0).round() / 1_000.0
 }
 
-/// A moment of an operation: its invocation, or its return.
+/// One line of the diagram: an operation's invocation, or its return.
 struct HistoryDiagramMoment<'a> {
     at_ms: f64,
     is_return: bool,
     shown: &'a HistoryDiagramOperation,
 }
 
-/// Draws them.
+/// Draws `operations` as a space-time diagram, in which time runs down.
 pub(super) fn draw(operations: &[HistoryDiagramOperation]) -> String {
     let clients: BTreeSet<usize> = operations.iter().map(|shown| shown.client).collect();
     let clients: Vec<usize> = clients.into_iter().collect();
@@ -85,7 +86,7 @@ pub(super) fn draw(operations: &[HistoryDiagramOperation]) -> String {
             shown,
         }));
     }
-    // At one time, invocations first: operations that share a moment are concurrent.
+    // At equal times, put invocations before returns: operations that touch in time are concurrent.
     moments.sort_by(|one, other| {
         one.at_ms.total_cmp(&other.at_ms).then(one.is_return.cmp(&other.is_return))
     });
@@ -104,7 +105,8 @@ pub(super) fn draw(operations: &[HistoryDiagramOperation]) -> String {
             in_flight[at] = "";
             format!("└{mark}{}", shown.result)
         } else {
-            // What was never answered may take effect at any time.
+            // An operation that was never answered may take effect at any later time, so its line
+            // continues, dashed.
             in_flight[at] = if shown.returned_ms.is_some() { "│" } else { "┆ ?" };
             format!("┌ {} at {}", shown.asked, shown.node)
         };
@@ -113,7 +115,7 @@ pub(super) fn draw(operations: &[HistoryDiagramOperation]) -> String {
     aligned(&lines)
 }
 
-/// In columns as wide as they need be.
+/// Joins rows of cells into text, with each column padded to its widest cell.
 fn aligned(lines: &[Vec<String>]) -> String {
     let columns = lines.first().map_or(0, Vec::len);
     let width = |column: usize| {

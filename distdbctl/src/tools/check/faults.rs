@@ -16,35 +16,35 @@ use crate::term::error::CliError;
 use crate::tools::check::flags::InjectedFaultKind;
 use crate::tools::check::nodes::{CheckedNode, NodeClients};
 
-/// How long a fault lasts, in milliseconds: some are over before anybody notices, some take an
-/// election and more.
-const LASTS_MS: (u64, u64) = (300, 3_000);
+/// The range of a fault's random duration, in milliseconds. Short faults end before any node
+/// notices, and long ones outlast an election.
+const FAULT_DURATION_MS: (u64, u64) = (300, 3_000);
 
-/// The pause between two faults.
-const REST_MS: (u64, u64) = (200, 800);
+/// The range of the random pause between two faults, in milliseconds.
+const FAULT_PAUSE_MS: (u64, u64) = (200, 800);
 
-/// How often to check whether the run is over.
+/// How often a wait checks whether the run is over, and how often healing is retried.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long healing is tried at a node: one that died needs none.
+/// How long healing a node is retried. A node that has died is skipped at once.
 const HEAL_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The faults that were injected.
+/// The record of the faults that a run has injected.
 #[derive(Debug, Default)]
 pub(super) struct InjectedFaults {
-    /// How often, by kind.
+    /// The number of injected faults of each kind.
     pub(super) counts: BTreeMap<&'static str, u64>,
     killed: BTreeSet<usize>,
 }
 
 impl InjectedFaults {
-    /// Whether the node was killed.
+    /// Whether the run has killed the node with the index `node`.
     pub(super) fn has_killed(&self, node: usize) -> bool {
         self.killed.contains(&node)
     }
 }
 
-/// Fails if the nodes don't allow these faults.
+/// Fails if faults are requested, but a node was started without `--enable-faults`.
 pub(super) fn ensure_allowed(
     kinds: &[InjectedFaultKind],
     nodes: &[CheckedNode],
@@ -57,7 +57,8 @@ pub(super) fn ensure_allowed(
     Err(CliError::from(Failure::new(ErrorCode::Denied, message)).with_hint(hint))
 }
 
-/// Makes one fault after the other until `is_over`. `timeout` is that of a request.
+/// Injects and heals one random fault after another, until `is_over` returns true. `timeout` limits
+/// each request to a node.
 pub(super) fn inject(
     kinds: &[InjectedFaultKind],
     nodes: &[CheckedNode],
@@ -79,24 +80,24 @@ pub(super) fn inject(
             thread::sleep(POLL_INTERVAL);
         }
     };
-    let mut due = Vec::new();
+    let mut remaining_kinds = Vec::new();
     while !kinds.is_empty() && !is_over() {
-        rest(REST_MS);
-        // Each kind comes before any comes again.
-        if due.is_empty() {
-            due.extend_from_slice(kinds);
+        rest(FAULT_PAUSE_MS);
+        // Shuffle in rounds, so that every kind of fault occurs before any is repeated.
+        if remaining_kinds.is_empty() {
+            remaining_kinds.extend_from_slice(kinds);
         }
-        let kind = due.swap_remove(random_range(0..due.len()));
+        let kind = remaining_kinds.swap_remove(random_range(0..remaining_kinds.len()));
         if !is_over() && injector.inject(kind).is_some() {
             *injector.injected.counts.entry(kind.as_str()).or_default() += 1;
-            rest(LASTS_MS);
+            rest(FAULT_DURATION_MS);
             injector.heal();
         }
     }
     std::mem::take(&mut injector.injected)
 }
 
-/// What is broken at the moment. Heals it when it is dropped.
+/// Injects faults into the nodes, and heals them when dropped.
 struct FaultInjector<'a> {
     kinds: &'a [InjectedFaultKind],
     nodes: &'a [CheckedNode],
@@ -107,7 +108,7 @@ struct FaultInjector<'a> {
 }
 
 impl FaultInjector<'_> {
-    /// Breaks something; none if that can't be done at the moment.
+    /// Injects one fault of this kind. Returns `None` if that is not possible at the moment.
     fn inject(&mut self, kind: InjectedFaultKind) -> Option<()> {
         let victim = self.victim();
         let other = self.other_than(victim);
@@ -133,7 +134,8 @@ impl FaultInjector<'_> {
                 Some(())
             }
             InjectedFaultKind::Kill => {
-                // A majority must stay, and a node that came back may be killed again.
+                // Never kill so many nodes that the majority is lost. A node that was killed
+                // before, and has been restarted, may be killed again.
                 let is_enough = 2 * (self.injected.killed.len() + 1) < self.nodes.len();
                 if !is_enough && !self.injected.has_killed(victim) {
                     return None;
@@ -146,7 +148,8 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Picks the leader half of the time, if there is one: that hurts most.
+    /// Picks the node for the next fault. Half of the time this is the leader, if there is one,
+    /// because its failure is the most disruptive.
     fn victim(&mut self) -> usize {
         let node = random_range(0..self.nodes.len());
         let status: Option<Status> = self.wire.send(node, Request::Status).answered();
@@ -172,7 +175,7 @@ impl FaultInjector<'_> {
         self.wire.send::<Faults>(node, Request::Fault(Some(fault))).answered().map(|_| ())
     }
 
-    /// Heals all faults. Killed nodes stay dead.
+    /// Heals all link faults, and resumes paused daemons. Killed daemons are not restarted.
     fn heal(&mut self) {
         for pid in std::mem::take(&mut self.stopped) {
             let _ = kill(pid, Signal::SIGCONT);
@@ -191,7 +194,7 @@ impl FaultInjector<'_> {
 
 impl Drop for FaultInjector<'_> {
     fn drop(&mut self) {
-        // What nobody has broken needs no healing, and may be somebody else's.
+        // Don't heal if this run injects no faults: any existing fault was set by somebody else.
         if !self.kinds.is_empty() {
             self.heal();
         }

@@ -37,7 +37,7 @@ pub(crate) enum CheckCommand {
     },
 }
 
-// What clients do meanwhile.
+// The flags that set the load and the faults of a check.
 #[derive(Debug, Clone, ClapArgs)]
 pub(crate) struct CheckLoadArgs {
     /// The number of keys that the clients share
@@ -81,7 +81,7 @@ pub(crate) enum InjectedFaultKind {
 }
 
 impl InjectedFaultKind {
-    /// The kind as the command line spells it.
+    /// The fault kind's name, as it is written in `--faults`.
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::Isolate => "isolate",

@@ -1,5 +1,5 @@
-//! Checks that a single order of all operations explains every answer, and agrees with real time
-//! and with the revisions.
+//! Checks linearizability: some single order of all operations must explain every answer, and agree
+//! with real time and with the revisions.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -23,7 +23,7 @@ use crate::tools::check::nodes::{CheckRequestOutcome, NodeClients};
 use crate::tools::check::report::{CheckFindings, ConsistencyViolation, Verdict};
 use crate::tools::check::run::{self, CheckRun, OutcomeCounts, below};
 
-/// The percentages of puts, gets and swaps; the rest are deletes.
+/// The percentages of puts, gets and compare-and-swaps among the operations. The rest are deletes.
 const PUTS: usize = 30;
 const GETS: usize = 45;
 const SWAPS: usize = 15;
@@ -39,7 +39,7 @@ pub(super) fn check(run: &CheckRun, read: Option<Read>) -> Result<CheckFindings,
     });
     let settled = run.settle(&injected);
     if settled.is_ok() {
-        // What was lost shows at the latest here.
+        // Finally read every key from every node, so that a lost write shows in the history.
         let mut caller = LinearizabilityClient::new(run, read, run.clients, &log);
         for key in &run.keys {
             for node in 0..run.nodes.len() {
@@ -50,7 +50,7 @@ pub(super) fn check(run: &CheckRun, read: Option<Read>) -> Result<CheckFindings,
     let RecordedHistory { history, nodes } = log.into_recorded();
     let counts = counts(&history);
     let began = Instant::now();
-    let verdict = judge(&history, &nodes, read, run).given(counts);
+    let verdict = judge(&history, &nodes, read, run).require_enough_answers(counts);
     Ok(CheckFindings { counts, injected, ran, judged: began.elapsed(), verdict })
 }
 
@@ -70,7 +70,7 @@ fn judge(
             return Verdict::Inconclusive(format!("checking the history of {keys} takes too long"));
         }
     }
-    // Nobody has promised anything of the revisions of stale reads.
+    // Skip the check of revisions for stale reads, which guarantee nothing about them.
     if read == Some(Read::Stale) {
         return Verdict::Pass;
     }
@@ -120,18 +120,18 @@ fn counts(history: &History) -> OutcomeCounts {
     counts
 }
 
-/// The node that got each request, by client and time of invocation.
+/// The index of the node that got each request, keyed by the request's client and invocation time.
 type NodeByInvocation = BTreeMap<(usize, Duration), usize>;
 
-/// The recorded history.
+/// The history of a run's operations, with the node that each was sent to.
 #[derive(Debug, Default)]
 struct RecordedHistory {
     history: History,
     nodes: NodeByInvocation,
 }
 
-/// A history being recorded. The clock is read before sending and after the answer, so a recorded
-/// interval always contains the real one.
+/// Records the history of all clients. Clients read the clock before sending a request and after
+/// its answer, so the recorded interval always contains the real one.
 #[derive(Debug)]
 struct HistoryRecorder {
     began: Instant,
@@ -152,7 +152,7 @@ impl HistoryRecorder {
     }
 }
 
-/// A client.
+/// One client of the linearizability check, which sends random operations and records them.
 struct LinearizabilityClient<'a> {
     run: &'a CheckRun,
     read: Option<Read>,
@@ -160,11 +160,11 @@ struct LinearizabilityClient<'a> {
     wire: NodeClients,
     log: &'a HistoryRecorder,
     writes: u64,
-    /// What each key held when this client last saw it.
+    /// The value that this client last saw in each key, which its next compare-and-swap expects.
     seen: BTreeMap<Key, String>,
 }
 
-/// What an operation saw, and at which revision.
+/// What an operation observed, with the revision in its answer, if there is one.
 type ObservedAtRevision = (Observed, Option<u64>);
 
 impl<'a> LinearizabilityClient<'a> {
@@ -175,24 +175,24 @@ impl<'a> LinearizabilityClient<'a> {
 
     fn operate(&mut self) {
         let key = &self.run.keys[below(self.run.keys.len())];
-        let dice = below(100);
+        let roll = below(100);
         let seen = self.seen.get(key).cloned();
         let action = match seen {
-            _ if dice < PUTS => Action::Put(self.fresh()),
-            Some(from) if dice < PUTS + SWAPS => Action::Swap { from, to: self.fresh() },
-            None | Some(_) if dice < PUTS + SWAPS + GETS => Action::Get,
+            _ if roll < PUTS => Action::Put(self.unique_value()),
+            Some(from) if roll < PUTS + SWAPS => Action::Swap { from, to: self.unique_value() },
+            None | Some(_) if roll < PUTS + SWAPS + GETS => Action::Get,
             None | Some(_) => Action::Delete,
         };
         self.perform(below(self.run.nodes.len()), key, action);
     }
 
-    /// A value that nobody has stored.
-    fn fresh(&mut self) -> String {
+    /// Returns a value that is unique in the run, so that a read identifies the write that it saw.
+    fn unique_value(&mut self) -> String {
         self.writes += 1;
         format!("{}.{}", self.number, self.writes)
     }
 
-    /// Sends a request and records the outcome.
+    /// Sends one operation to `node`, and records its outcome in the history.
     fn perform(&mut self, node: usize, key: &Key, action: Action) {
         let request = request(key, &action, self.read);
         let invoked = self.log.began.elapsed();
@@ -232,7 +232,8 @@ impl<'a> LinearizabilityClient<'a> {
                 Outcome::Known(Answer { returned, observed, revision })
             }
             CheckRequestOutcome::Refused(error) => {
-                // What was seen there is not there any more, or the node is not well.
+                // Forget the key's value, which may be outdated. Pause unless this was an ordinary
+                // failed swap, because any other refusal suggests that the node is unhealthy.
                 if self.seen.remove(key).is_none() || error.exit() != CliExitCode::CONDITION_FAILED
                 {
                     run::pause();

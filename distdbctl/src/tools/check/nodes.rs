@@ -24,13 +24,14 @@ use crate::term::output::CliOutputStreams;
 pub(super) struct CheckedNode {
     pub(super) name: NodeName,
     pub(super) path: PathBuf,
-    /// The flags with which it is reached.
+    /// The global flags that are used to connect to this node.
     pub(super) globals: GlobalFlags,
-    /// Whether it lets its links fail on request.
+    /// Whether the node accepts injected link faults, which needs `--enable-faults`.
     pub(super) has_faults: bool,
 }
 
-/// The nodes that are named, or else all that answer in the runtime directory.
+/// Finds the nodes to check: those that the flags name, or else all in the runtime directory. Nodes
+/// that don't answer are skipped.
 pub(super) fn find(
     globals: &GlobalFlags,
     output: &CliOutputStreams,
@@ -68,39 +69,42 @@ impl CheckedNode {
         CliNodeClient::at(&self.globals, &self.path, timeout)
     }
 
-    /// The process that listens at the socket, as the kernel says; none unless it is a daemon.
+    /// Returns the id of the process behind the node's socket, from the peer credentials. Returns
+    /// `None` unless that process is a `distdbd`.
     pub(super) fn pid(&self, timeout: Duration) -> Option<Pid> {
         let connection =
             NodeConnection::open(&self.globals, &self.path, Instant::now() + timeout).ok()?;
         let credentials = getsockopt(connection.connection(), sockopt::PeerCredentials).ok()?;
         let pid = credentials.pid();
-        // A socket that systemd has opened is another process's.
+        // Check the process's name: if systemd opened the socket, the credentials are systemd's.
         let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
         (name.trim_end() == "distdbd").then(|| Pid::from_raw(pid))
     }
 }
 
-/// What is known of a request.
+/// The outcome of one request of a check, as far as the client can know it.
 #[derive(Debug)]
 pub(super) enum CheckRequestOutcome<R> {
     Answered(Header, R),
-    /// The request surely took no effect.
+    /// The request certainly had no effect.
     Refused(CliError),
     /// The request may have taken effect, or may still do so.
     Unknown,
 }
 
 impl<R> CheckRequestOutcome<R> {
-    /// Converts the answer, if there is one.
-    pub(super) fn map<S>(self, see: impl FnOnce(R) -> S) -> CheckRequestOutcome<S> {
+    /// Applies `convert` to the result of an answered request, and keeps any other outcome.
+    pub(super) fn map<S>(self, convert: impl FnOnce(R) -> S) -> CheckRequestOutcome<S> {
         match self {
-            Self::Answered(header, result) => CheckRequestOutcome::Answered(header, see(result)),
+            Self::Answered(header, result) => {
+                CheckRequestOutcome::Answered(header, convert(result))
+            }
             Self::Refused(error) => CheckRequestOutcome::Refused(error),
             Self::Unknown => CheckRequestOutcome::Unknown,
         }
     }
 
-    /// The answer, if there is one.
+    /// Returns the result, or `None` if the request was refused or its outcome is unknown.
     pub(super) fn answered(self) -> Option<R> {
         match self {
             Self::Answered(_, result) => Some(result),
@@ -109,7 +113,7 @@ impl<R> CheckRequestOutcome<R> {
     }
 }
 
-/// A client for each node. No request is retried.
+/// One connection to each node of a check. Requests are never retried.
 #[derive(Debug)]
 pub(super) struct NodeClients {
     clients: Vec<CliNodeClient>,
@@ -120,7 +124,7 @@ impl NodeClients {
         Self { clients: nodes.iter().map(|node| node.client(timeout)).collect() }
     }
 
-    /// Sends a request to one node.
+    /// Sends a request once to the node with the index `node`, and classifies the outcome.
     pub(super) fn send<R: DeserializeOwned>(
         &mut self,
         node: usize,
@@ -147,7 +151,8 @@ fn classify<R: DeserializeOwned>(
     }
 }
 
-/// Without `applied`, only a failed condition or a request that was never sent is sure.
+/// Whether a failed request certainly had no effect. If the error has no `applied` field, that is
+/// certain only for a failed condition, or a request that was never sent.
 fn is_surely_not_applied(error: &CliError) -> bool {
     match (error.applied, error.code) {
         (Some(applied), _) => applied == Applied::No,
@@ -171,7 +176,7 @@ mod tests {
         }
     }
 
-    /// What nobody knows of must never count as what did not happen.
+    /// A write whose outcome is unknown must never be counted as refused.
     #[test]
     fn a_write_has_failed_only_where_the_node_says_so() {
         let error = |rest: &str| format!(r#"{{"code":"timeout","message":"late"{rest}}}"#);

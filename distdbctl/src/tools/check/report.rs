@@ -1,4 +1,4 @@
-//! What a check prints.
+//! The verdict of `distdbctl check`, and its report as text and JSON.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::tools::check::diagram::{self, HistoryDiagramOperation};
 use crate::tools::check::faults::InjectedFaults;
 use crate::tools::check::run::{CheckRun, OutcomeCounts};
 
-/// What a check has found.
+/// The verdict of a check, with the counts and durations of its run.
 #[derive(Debug)]
 pub(super) struct CheckFindings {
     pub(super) counts: OutcomeCounts,
@@ -23,7 +23,7 @@ pub(super) struct CheckFindings {
     pub(super) verdict: Verdict,
 }
 
-/// A run with fewer answers is inconclusive.
+/// A check can't pass with fewer answered operations than this; it is inconclusive instead.
 const ANSWERS_MIN: u64 = 20;
 
 /// The result of a check.
@@ -31,13 +31,14 @@ const ANSWERS_MIN: u64 = 20;
 pub(super) enum Verdict {
     Pass,
     Violation(ConsistencyViolation),
-    /// No verdict, for this reason.
+    /// The check neither passed nor found a violation. The text is the reason.
     Inconclusive(String),
 }
 
 impl Verdict {
-    /// Turns a pass into inconclusive if there were too few answers.
-    pub(super) fn given(self, counts: OutcomeCounts) -> Self {
+    /// Turns a pass into an inconclusive verdict if fewer than `ANSWERS_MIN` operations were
+    /// answered.
+    pub(super) fn require_enough_answers(self, counts: OutcomeCounts) -> Self {
         match self {
             Self::Pass if counts.answered < ANSWERS_MIN => {
                 Self::Inconclusive(format!("only {} operations were answered", counts.answered))
@@ -47,19 +48,19 @@ impl Verdict {
     }
 }
 
-/// What is not as it should be.
+/// A violation of a guarantee that a check has found, with its evidence.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct ConsistencyViolation {
-    /// The guarantee that is violated.
+    /// The name of the guarantee that is violated.
     pub(super) property: &'static str,
-    /// How, in some lines.
+    /// An explanation of the violation, which may have several lines.
     pub(super) what: String,
-    /// The operations that demonstrate it.
+    /// The operations that demonstrate the violation.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) operations: Vec<HistoryDiagramOperation>,
 }
 
-/// All of it, as JSON has it.
+/// The complete report of a check, as it is printed in JSON.
 #[derive(Debug, Serialize)]
 pub(super) struct CheckReport<'a> {
     check: &'static str,

@@ -1,4 +1,5 @@
-//! What all checks share: the keys, the clients' pace, and the course of a run.
+//! The parts that all checks share: choosing the keys, running and pacing the clients, waiting for
+//! the cluster to recover, and cleaning up.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -27,39 +28,41 @@ use crate::tools::check::faults::{self, InjectedFaults};
 use crate::tools::check::flags::{CheckLoadArgs, InjectedFaultKind};
 use crate::tools::check::nodes::{CheckedNode, NodeClients};
 
-/// The default number of operations.
-const OPERATIONS: u64 = 10_000;
+/// The default of `--operations`.
+const OPERATIONS_DEFAULT: u64 = 10_000;
 
-/// What is recorded stays in memory.
+/// The most operations of a run that only `--duration` limits. The limit exists because the whole
+/// history stays in memory.
 const OPERATIONS_MAX: u64 = 1_000_000;
 
-/// With faults, the operations are spread over this long.
-const FAULTY: Duration = Duration::from_secs(15);
+/// The default duration of a run with `--faults`, over which its operations are spread.
+const FAULT_RUN_DURATION: Duration = Duration::from_secs(15);
 
-/// Long enough for an election and for a paused node to resume.
+/// The longest timeout of a request. It is long enough for an election, and for a paused node to
+/// resume.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// How long a cluster may take to recover after healing, as a multiple of `--timeout`.
 const SETTLE_TIMEOUT_FACTOR: u32 = 6;
 
-/// The polling interval.
+/// The longest sleep between two checks of a condition, such as a signal or the cluster's recovery.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A client's pause after a refusal, so that it does not spin.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// A run: where, with which keys, by how many, how fast.
+/// The parameters of one check: its nodes, keys, clients, faults and limits.
 #[derive(Debug)]
 pub(super) struct CheckRun {
     pub(super) nodes: Vec<CheckedNode>,
-    /// Unique to this run.
+    /// The prefix of the run's keys. It has a random part, so that runs don't share keys.
     pub(super) prefix: String,
     pub(super) keys: Vec<Key>,
     pub(super) rule: Rule,
     pub(super) clients: usize,
-    /// Of a request.
+    /// The timeout of each request.
     pub(super) timeout: Duration,
-    /// How long nodes are waited for once all is healed.
+    /// How long to wait for the nodes to recover after all faults are healed.
     pub(super) settle_timeout: Duration,
     pub(super) kinds: Vec<InjectedFaultKind>,
     pub(super) stop: StopSignal,
@@ -68,7 +71,8 @@ pub(super) struct CheckRun {
 }
 
 impl CheckRun {
-    /// Nothing is written yet.
+    /// Prepares a run from the flags, and looks up the mode of its keys. It writes nothing to the
+    /// cluster.
     pub(super) fn new(
         globals: &GlobalFlags,
         load: &CheckLoadArgs,
@@ -84,9 +88,9 @@ impl CheckRun {
         kinds.sort_unstable();
         kinds.dedup();
         faults::ensure_allowed(&kinds, &nodes)?;
-        let duration = load.duration.or((!kinds.is_empty()).then_some(FAULTY));
+        let duration = load.duration.or((!kinds.is_empty()).then_some(FAULT_RUN_DURATION));
         let is_bounded_by_time = load.operations.is_none() && load.duration.is_some();
-        let default = if is_bounded_by_time { OPERATIONS_MAX } else { OPERATIONS };
+        let default = if is_bounded_by_time { OPERATIONS_MAX } else { OPERATIONS_DEFAULT };
         Ok(Self {
             rule: rule_of(&prefix, &nodes, globals.timeout)?,
             nodes,
@@ -102,7 +106,7 @@ impl CheckRun {
         })
     }
 
-    /// Fails unless the keys are in `mode`.
+    /// Fails unless the run's keys are in `mode`.
     pub(super) fn require(&self, mode: Mode) -> Result<(), CliError> {
         if self.rule.mode() == mode {
             return Ok(());
@@ -116,18 +120,18 @@ impl CheckRun {
         Err(CliError::from(Failure::new(ErrorCode::ModeMismatch, message)).with_hint(hint))
     }
 
-    /// What the nodes are called.
+    /// Returns the names of the nodes, in the order of `nodes`.
     pub(super) fn names(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.name.to_string()).collect()
     }
 
-    /// Connections of one client.
+    /// Returns a new set of connections to all nodes, for one client.
     pub(super) fn wire(&self) -> NodeClients {
         NodeClients::new(&self.nodes, self.timeout)
     }
 
-    /// Runs `client` in numbered threads until all operations are done, injecting faults meanwhile.
-    /// Returns the faults and the elapsed time.
+    /// Runs `client` on one thread for each client number, and injects faults until all have
+    /// finished. Returns the injected faults and the elapsed time.
     pub(super) fn load(
         &self,
         client: impl Fn(usize, &RequestPacer) + Sync,
@@ -152,28 +156,29 @@ impl CheckRun {
         })
     }
 
-    /// Like `load`, and collects the clients' counts and records.
+    /// Runs the clients like [`Self::load`], and collects the counts and records that they return.
     pub(super) fn gather<T: Send>(
         &self,
         client: impl Fn(usize, &RequestPacer) -> (OutcomeCounts, Vec<T>) + Sync,
     ) -> CheckClientResults<T> {
         let total = Mutex::new((OutcomeCounts::default(), Vec::new()));
         let (injected, ran) = self.load(|number, pace| {
-            let (counts, mut noted) = client(number, pace);
+            let (counts, mut records) = client(number, pace);
             let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
             total.0.add(counts);
-            total.1.append(&mut noted);
+            total.1.append(&mut records);
         });
-        let (counts, noted) = total.into_inner().unwrap_or_else(PoisonError::into_inner);
-        CheckClientResults { counts, noted, injected, ran }
+        let (counts, records) = total.into_inner().unwrap_or_else(PoisonError::into_inner);
+        CheckClientResults { counts, records, injected, ran }
     }
 
-    /// The nodes that were not killed.
-    pub(super) fn spared(&self, injected: &InjectedFaults) -> Vec<usize> {
+    /// Returns the indexes of the nodes that the run has not killed.
+    pub(super) fn surviving_nodes(&self, injected: &InjectedFaults) -> Vec<usize> {
         (0..self.nodes.len()).filter(|node| !injected.has_killed(*node)).collect()
     }
 
-    /// Waits until all nodes that still run are ready and see one another.
+    /// Waits until all surviving nodes are ready and connected to each other. On a timeout, the
+    /// error says what is still wrong.
     pub(super) fn settle(&self, injected: &InjectedFaults) -> Result<(), String> {
         let deadline = Instant::now() + self.settle_timeout;
         loop {
@@ -249,39 +254,40 @@ impl OutcomeCounts {
     }
 }
 
-/// What the clients of a run leave.
+/// The combined results of all clients of a run.
 #[derive(Debug)]
 pub(super) struct CheckClientResults<T> {
     pub(super) counts: OutcomeCounts,
-    /// In the order of each client's own.
-    pub(super) noted: Vec<T>,
+    /// The records of all clients. Those of one client are in the order in which it made them.
+    pub(super) records: Vec<T>,
     pub(super) injected: InjectedFaults,
     pub(super) ran: Duration,
 }
 
-/// The mode of all keys with a prefix.
+/// Queries the first node for the rule that sets the mode of the keys under `prefix`.
 fn rule_of(prefix: &str, nodes: &[CheckedNode], timeout: Duration) -> Result<Rule, CliError> {
     let status: Status = nodes[0].client(timeout).call(&Request::Status)?;
     let known = retry::modes_of(&status).map(|table| table.rule_of(prefix));
     known.ok_or_else(|| Failure::new(ErrorCode::NotReady, status.reason).into())
 }
 
-/// A value out of a short text.
+/// Converts a short text to a value.
 pub(super) fn value(text: &str) -> Value {
     Value::try_from(text.as_bytes().to_vec()).expect("the values of a check are short")
 }
 
-/// A random number below `bound`.
+/// Returns a random number from 0 up to, but not including, `bound`.
 pub(super) fn below(bound: usize) -> usize {
     rand::random_range(0..bound)
 }
 
-/// After a refusal.
+/// Sleeps briefly after a refused request, so that a client does not spin.
 pub(super) fn pause() {
     thread::sleep(PAUSE);
 }
 
-/// When the next operation is due.
+/// Paces the clients of a run: it counts their operations, and spreads them over the run's
+/// duration.
 #[derive(Debug)]
 pub(super) struct RequestPacer<'a> {
     run: &'a CheckRun,
@@ -294,7 +300,7 @@ impl<'a> RequestPacer<'a> {
         Self { run, began: Instant::now(), begun: AtomicU64::new(0) }
     }
 
-    /// Waits until one more is due; `false` once there are none.
+    /// Waits until the next operation may start. Returns `false` once the run is over.
     pub(super) fn next(&self) -> bool {
         let number = self.begun.fetch_add(1, Ordering::Relaxed);
         let CheckRun { operations, duration, stop, .. } = self.run;
@@ -310,7 +316,8 @@ impl<'a> RequestPacer<'a> {
     }
 }
 
-/// Ctrl-C and its like, which must not end a run before it has healed what it broke.
+/// Catches terminating signals such as Ctrl-C, so that an interrupted run can heal its faults
+/// before it exits.
 #[derive(Debug)]
 pub(super) struct StopSignal {
     signals: &'static UnixSignalReader,
@@ -322,12 +329,12 @@ impl StopSignal {
         Ok(Self { signals: UnixSignalReader::catch()?, is_over: AtomicBool::new(false) })
     }
 
-    /// Whether a signal has been noticed.
+    /// Whether an earlier [`Self::wait`] has seen a terminating signal.
     pub(super) fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Relaxed)
     }
 
-    /// Waits up to `timeout` for a signal.
+    /// Waits up to `timeout` for a terminating signal. Returns whether one has arrived.
     pub(super) fn wait(&self, timeout: Duration) -> bool {
         waiting::until_readable_by([self.signals.as_fd()], Some(Instant::now() + timeout));
         if self.signals.ending().is_some() {
@@ -336,7 +343,7 @@ impl StopSignal {
         self.is_over()
     }
 
-    /// The signal that came.
+    /// Returns the terminating signal that has arrived, if any.
     pub(super) fn signal(&self) -> Option<Signal> {
         self.signals.ending()
     }

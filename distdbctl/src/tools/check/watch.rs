@@ -1,8 +1,9 @@
-//! Compares watches on every node with the writes. Each change must arrive once and in revision
-//! order, with none invented or missing, and progress must never be ahead of the events.
+//! Checks watches, by comparing what a watch on every node delivers with what was written. Each
+//! change must arrive once and in revision order, with none invented or missing, and progress must
+//! never be ahead of the events.
 //!
-//! A watch resumes at the next node when its own fails. The last change of a run is a marker that
-//! every watch must reach.
+//! If a watch's node fails, the watch resumes on the next node. The last change of a run is a
+//! marker that every watch must reach.
 
 mod checker;
 
@@ -28,16 +29,16 @@ use crate::tools::check::report::{CheckFindings, Verdict};
 use crate::tools::check::run::{self, CheckClientResults, CheckRun};
 use crate::tools::check::writer::{self, RecordedWrite};
 
-/// How often a quiet watch says how far it is.
-const PROGRESS: Duration = Duration::from_millis(200);
+/// How often an idle watch reports its progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Between two attempts, and between two looks at whether the run is over.
+/// The delay before a retry, and the longest wait between two checks of whether the run is over.
 const PAUSE: Duration = Duration::from_millis(50);
 
 pub(super) fn check(run: &CheckRun) -> Result<CheckFindings, CliError> {
     run.require(Mode::Raft)?;
     let Some(from) = revision(run) else {
-        return Ok(nothing("no node serves reads; there may be no quorum"));
+        return Ok(inconclusive("no node serves reads; there may be no quorum"));
     };
     let end = Mutex::new(None);
     let (delivered, written, settled) = thread::scope(|scope| {
@@ -47,7 +48,9 @@ pub(super) fn check(run: &CheckRun) -> Result<CheckFindings, CliError> {
         };
         let watches: Vec<_> = (0..run.nodes.len()).map(watch).collect();
         let mut written = writer::write(run);
-        let settled = run.settle(&written.injected).and_then(|()| mark(run, &mut written.noted));
+        let settled = run
+            .settle(&written.injected)
+            .and_then(|()| write_end_marker(run, &mut written.records));
         let last = settled.as_ref().map_or(0, |revision| *revision);
         let deadline = Instant::now() + run.settle_timeout;
         *end.lock().unwrap_or_else(PoisonError::into_inner) =
@@ -55,7 +58,7 @@ pub(super) fn check(run: &CheckRun) -> Result<CheckFindings, CliError> {
         let delivered = watches.into_iter().map(|watch| watch.join().expect("a watch ends"));
         (delivered.collect::<Vec<DeliveredWatchEvents>>(), written, settled)
     });
-    let CheckClientResults { counts, noted: writes, injected, ran } = written;
+    let CheckClientResults { counts, records: writes, injected, ran } = written;
     let began = Instant::now();
     let verdict = match settled {
         Err(why) => Verdict::Inconclusive(format!("the cluster did not settle: {why}")),
@@ -65,11 +68,11 @@ pub(super) fn check(run: &CheckRun) -> Result<CheckFindings, CliError> {
                 .map_or_else(Verdict::Violation, |()| Verdict::Pass)
         }
     };
-    let verdict = verdict.given(counts);
+    let verdict = verdict.require_enough_answers(counts);
     Ok(CheckFindings { counts, injected, ran, judged: began.elapsed(), verdict })
 }
 
-fn nothing(why: &str) -> CheckFindings {
+fn inconclusive(why: &str) -> CheckFindings {
     CheckFindings {
         counts: Default::default(),
         injected: Default::default(),
@@ -79,7 +82,8 @@ fn nothing(why: &str) -> CheckFindings {
     }
 }
 
-/// The first revision that is not there yet, or an earlier one.
+/// Returns the revision at which the watches start: at most the next revision to be written.
+/// Returns `None` if no node serves a read.
 fn revision(run: &CheckRun) -> Option<u64> {
     let mut wire = run.wire();
     (0..run.nodes.len()).find_map(|node| {
@@ -92,8 +96,9 @@ fn revision(run: &CheckRun) -> Option<u64> {
     })
 }
 
-/// Writes the last change, at whichever node takes it. Returns its revision.
-fn mark(run: &CheckRun, writes: &mut Vec<RecordedWrite>) -> Result<u64, String> {
+/// Writes the marker that ends the run, trying each node until one accepts it. Returns the marker's
+/// revision.
+fn write_end_marker(run: &CheckRun, writes: &mut Vec<RecordedWrite>) -> Result<u64, String> {
     let mut wire = run.wire();
     let key = &run.keys[0];
     let deadline = Instant::now() + run.settle_timeout;
@@ -120,14 +125,14 @@ fn mark(run: &CheckRun, writes: &mut Vec<RecordedWrite>) -> Result<u64, String> 
     }
 }
 
-/// The revision at which the watches stop.
+/// Tells the watches when to stop: on reaching the revision `last`, or at `deadline`.
 #[derive(Debug, Clone, Copy)]
 struct WatchStopRevision {
     last: u64,
     deadline: Instant,
 }
 
-/// What a watch has delivered, in order.
+/// The changes and progress reports that one watch has delivered, in order.
 #[derive(Debug, Default)]
 struct DeliveredWatchEvents {
     lines: Vec<DeliveredWatchLine>,
@@ -139,8 +144,8 @@ enum DeliveredWatchLine {
     Progress { revision: u64, node: usize },
 }
 
-/// Watches `from` a revision on, at first at `node`, until the end. The library delivers what the
-/// nodes send, without removing a duplicate, so the judge sees their faults.
+/// Watches the run's keys from the revision `from`, starting on `node`, until it reaches `end`. The
+/// client library does not remove duplicates, so the checker sees exactly what the nodes sent.
 fn follow(
     run: &CheckRun,
     from: u64,
@@ -154,7 +159,7 @@ fn follow(
     }
     let selection = Selection::Prefix(run.prefix.clone());
     let policy = client.policy();
-    let progress = Some(PROGRESS);
+    let progress = Some(PROGRESS_INTERVAL);
     let begin = |from, after| {
         let watch = Watch { from: Some(from), progress, ..Watch::new(selection.clone()) };
         Watches::new(Clock::Monotonic.now() + after, vec![Request::Watch(watch)], policy)
@@ -167,7 +172,7 @@ fn follow(
         match client.turn(&mut watches, Clock::Monotonic) {
             Ok(Some(event)) => delivered.take(client.node(), event),
             Ok(None) => waiting::until_readable_by(client.as_fd(), Some(Instant::now() + PAUSE)),
-            // Another node may serve what this one refuses.
+            // Resume on the next node, which may serve the watch that this node has refused.
             Err(_) => {
                 client.leave();
                 from = watches.resume(0).unwrap_or(from);

@@ -1,4 +1,5 @@
-//! Clients that put unique values and delete them, and record what they did.
+//! The clients of the convergence and watch checks. They put unique values, delete keys, and record
+//! each write.
 
 use common::key::Key;
 use common::ops::keys::Selection;
@@ -8,20 +9,21 @@ use common::ops::request::Request;
 use crate::tools::check::nodes::{CheckRequestOutcome, NodeClients};
 use crate::tools::check::run::{self, CheckClientResults, CheckRun, OutcomeCounts, below};
 
-/// The percentage of puts; the rest are deletes.
+/// The percentage of operations that are puts. The rest are deletes.
 const PUTS: usize = 85;
 
-/// A change that a client has requested.
+/// A put or delete that a client has sent, and that took effect or may have.
 #[derive(Debug, Clone)]
 pub(super) struct RecordedWrite {
-    /// None where nobody knows whether it was made.
+    /// The revision of the write; `None` if its outcome is unknown.
     pub(super) revision: Option<u64>,
     pub(super) key: Key,
-    /// `None` for a deletion.
+    /// The value that was put; `None` for a deletion.
     pub(super) value: Option<String>,
 }
 
-/// All that was not refused, once the clients are done.
+/// Runs the writing clients until the run is over. Returns every write that took effect or may
+/// have.
 pub(super) fn write(run: &CheckRun) -> CheckClientResults<RecordedWrite> {
     run.gather(|number, pace| {
         let mut writer = CheckWriterClient {

@@ -1,4 +1,4 @@
-//! The lines of `top`: plain text that fits 80 columns.
+//! Lays out the screen of `top` as lines of plain text that fit in 80 columns.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,24 +13,24 @@ use crate::term::answer::or_dash;
 use crate::tools::top::{ClusterSample, TopNodeReport};
 use crate::tools::trace::event::{NodeNames, TraceEvent};
 
-/// The columns of a member, and the widths of those with numbers.
+/// The headings of the member table. `WIDTHS` has the widths of its numeric columns.
 const HEADER: &str = "NODE ROLE STATE WRITES/S AVG 99% READS/S AVG 99% LAG DISK";
 const WIDTHS: [usize; 8] = [9, 6, 6, 8, 6, 6, 6, 5];
 
 /// The width of a member's row without its name.
 const ROW_WIDTH: usize = 69;
 
-/// The headings, gaps and help below the members.
+/// The number of lines below the member table that headings, blank lines and the status line take.
 const OTHER_LINES: usize = 5;
 
-/// A member. Figures are those of its own clients, since the update before.
+/// One member's row in `top`. Its rates cover the member's own clients, since the previous update.
 #[derive(Debug, Serialize)]
 pub(super) struct TopMemberRow {
     node: NodeName,
     role: String,
     state: &'static str,
     suspected_by: Vec<NodeName>,
-    /// The members that heard this one, although it did not hear them.
+    /// The members that receive this member's messages, but whose messages it does not receive.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     does_not_hear: Vec<NodeName>,
     writes: Option<RequestRate>,
@@ -43,7 +43,8 @@ pub(super) struct TopMemberRow {
 struct RequestRate {
     per_second: f64,
     mean_ms: Option<f64>,
-    /// Rounded up to the bound of a bucket; `None` if it is above all.
+    /// The 99th percentile of the latency, rounded up to a histogram bucket's bound. `None` if
+    /// there were no requests, or if it exceeds the highest bound.
     p99_ms: Option<f64>,
 }
 
@@ -57,7 +58,7 @@ fn row(cluster: &ClusterSample, member: &MemberStatus) -> TopMemberRow {
     let rate = |of: fn(&Activity) -> Histogram| {
         let now = &report?.activity;
         let before = &before?.activity;
-        // Its time begins again with a restart.
+        // A node's clock starts again when it restarts, so there is no rate across a restart.
         let us = now.now_us.checked_sub(before.now_us).filter(|us| *us > 0)?;
         let new = of(now).since(&of(before));
         let count = new.count() as f64;
@@ -72,7 +73,8 @@ fn row(cluster: &ClusterSample, member: &MemberStatus) -> TopMemberRow {
         Some((name, report.status.peers.iter().find(|peer| peer.name == member.name)?))
     });
     let suspecting = views.clone().filter(|(_, peer)| {
-        peer.state == PeerState::Down || peer.suspicion.as_ref().is_some_and(|it| it.suspected)
+        peer.state == PeerState::Down
+            || peer.suspicion.as_ref().is_some_and(|suspicion| suspicion.suspected)
     });
     let suspected_by: Vec<_> = suspecting.map(|(name, _)| name.clone()).collect();
     let unheard = views.clone().filter(|(_, peer)| peer.is_one_way());
@@ -81,7 +83,9 @@ fn row(cluster: &ClusterSample, member: &MemberStatus) -> TopMemberRow {
         (PeerState::Up, None) => "silent",
         (PeerState::Up, Some(_)) if !suspected_by.is_empty() => "suspect",
         (PeerState::Up | PeerState::Syncing, Some(report)) if report.status.disk_full => "full",
-        (PeerState::Syncing, Some(it)) if it.status.progress == Some(MemberProgress::Stalled) => {
+        (PeerState::Syncing, Some(report))
+            if report.status.progress == Some(MemberProgress::Stalled) =>
+        {
             "stalled"
         }
         (state, _) => state.as_str(),
@@ -137,7 +141,10 @@ fn members(rows: &[TopMemberRow], width: usize) -> Vec<String> {
             cells[1],
             cells[2]
         );
-        cells[3..].iter().zip(WIDTHS).fold(start, |line, (it, width)| format!("{line}{it:>width$}"))
+        cells[3..]
+            .iter()
+            .zip(WIDTHS)
+            .fold(start, |line, (cell, width)| format!("{line}{cell:>width$}"))
     };
     let mut lines = vec![line(HEADER.split(' ').map(str::to_owned).collect())];
     for row in rows {
@@ -158,7 +165,7 @@ fn members(rows: &[TopMemberRow], width: usize) -> Vec<String> {
     lines
 }
 
-/// Each disk and each link once, although several nodes may report it.
+/// Returns one warning line for each slow disk or link, even if several nodes report it.
 fn findings(cluster: &ClusterSample) -> Vec<String> {
     let mut lines = BTreeMap::new();
     for Fact { what, is, .. } in cluster.reports.values().flat_map(|report| &report.findings) {
@@ -176,12 +183,13 @@ fn cells(rate: Option<RequestRate>) -> [String; 3] {
         ..999.5 => format!("{ms:.0}ms"),
         _ => format!("{:.0}s", ms / 1e3),
     };
-    let mean = rate.and_then(|it| it.mean_ms).map(time);
-    let p99 = rate.filter(|_| mean.is_some()).map(|it| it.p99_ms.map_or(">5s".to_owned(), time));
-    [rate.map(|it| format!("{:.0}", it.per_second)), mean, p99].map(or_dash)
+    let mean = rate.and_then(|rate| rate.mean_ms).map(time);
+    let p99 =
+        rate.filter(|_| mean.is_some()).map(|rate| rate.p99_ms.map_or(">5s".to_owned(), time));
+    [rate.map(|rate| format!("{:.0}", rate.per_second)), mean, p99].map(or_dash)
 }
 
-/// Side by side.
+/// Lays out the busiest prefixes and the held locks as two tables, side by side.
 fn prefixes_and_locks(cluster: &ClusterSample, width: usize, rows_max: usize) -> Vec<String> {
     let mut rates = BTreeMap::<&str, f64>::new();
     for (prefix, rate) in cluster.reports.values().flat_map(|report| &report.activity.prefixes) {
@@ -191,8 +199,8 @@ fn prefixes_and_locks(cluster: &ClusterSample, width: usize, rows_max: usize) ->
     rates.sort_by(|(_, one), (_, other)| other.total_cmp(one));
     let Activity { locks, locks_held, .. } = &cluster.own.activity;
     let left = (width * 2 / 5).saturating_sub(8);
-    let prefix = |(it, rate): &(&str, f64)| {
-        format!("{}{rate:>8.1}", cut(&format!("{it}{:left$}", ""), left))
+    let prefix = |(name, rate): &(&str, f64)| {
+        format!("{}{rate:>8.1}", cut(&format!("{name}{:left$}", ""), left))
     };
     let lock = |HeldLock { name, holder, waiting }: &HeldLock| {
         let name = cut_inside(name.as_str(), width / 4);
@@ -207,7 +215,7 @@ fn prefixes_and_locks(cluster: &ClusterSample, width: usize, rows_max: usize) ->
     [header].into_iter().chain((0..rows_max.min(rates.len().max(locks.len()))).map(line)).collect()
 }
 
-/// The newest first.
+/// Returns a line for each of the members' latest events, newest first, up to `rows_max`.
 fn events(cluster: &ClusterSample, rows_max: usize) -> Vec<String> {
     let mut events = Vec::new();
     for TopNodeReport { news, activity, .. } in cluster.reports.values() {
@@ -228,7 +236,7 @@ fn events(cluster: &ClusterSample, rows_max: usize) -> Vec<String> {
     events.iter().filter_map(line).take(rows_max).collect()
 }
 
-/// At most `width` columns of signs, of which none can steer the terminal.
+/// Truncates `text` to `width` terminal columns, and replaces control characters with spaces.
 pub(super) fn cut(text: &str, width: usize) -> String {
     let mut text: String = text.replace(char::is_control, " ").chars().take(width).collect();
     while display_width(&text) > width {
@@ -237,7 +245,8 @@ pub(super) fn cut(text: &str, width: usize) -> String {
     text
 }
 
-/// Shortens a text to `width`, but keeps its end, in which names tend to differ.
+/// Shortens `text` to `width` by replacing its middle with `~`. The end is kept, because names
+/// often differ only there.
 fn cut_inside(text: &str, width: usize) -> String {
     let Some(excess) = text.chars().count().checked_sub(width + 1) else { return text.to_owned() };
     let end: String = text.chars().skip(width / 2 + excess + 2).collect();

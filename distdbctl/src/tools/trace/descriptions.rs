@@ -1,9 +1,9 @@
-//! A sentence for operators that describes each event.
+//! The sentences with which `trace` and `top` describe events to operators.
 
 use serde_json::Value;
 
-/// The sentence for an event, in which `{member}` stands for that member of its line. `None` for
-/// details that only checkers of traces need.
+/// Returns the sentence template for an event, in which `{field}` stands for that field of the
+/// event's JSON `line`. Returns `None` for internal events that only trace checkers need.
 pub(super) fn sentence(name: &str, line: &Value) -> Option<&'static str> {
     let is = |member: &str| line[member] == true;
     Some(match name {

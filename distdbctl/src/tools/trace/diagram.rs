@@ -1,5 +1,5 @@
-//! A space-time diagram: a column for each node, a row for each event, time runs down. What was
-//! sent by another node has an arrow from there.
+//! Draws a trace as a space-time diagram, with a column for each node and a row for each event.
+//! Time runs down. An event that a message caused has an arrow from the sender's column.
 //!
 //! ```text
 //!              node1      node2      node3
@@ -10,10 +10,11 @@
 
 use super::event::{NodeNames, TraceEvent};
 
-/// The least width of a column.
+/// The minimum width of a node's column.
 const WIDTH_MIN: usize = 11;
 
-/// An event, and how many follow that are like it.
+/// One row of the diagram: an event, and the number of similar earlier events that it also stands
+/// for.
 struct TraceDiagramRow<'a> {
     event: &'a TraceEvent,
     more: usize,
@@ -43,8 +44,8 @@ pub(super) fn draw(
     lines
 }
 
-/// Events that follow each other on a node, of the same kind and from the same node, are one row,
-/// that of the last.
+/// Merges consecutive events that have the same node, kind and sender into one row, which shows the
+/// last of them.
 fn rows(events: &[TraceEvent]) -> Vec<TraceDiagramRow<'_>> {
     let mut rows: Vec<TraceDiagramRow<'_>> = Vec::new();
     for event in events {

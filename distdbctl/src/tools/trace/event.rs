@@ -1,4 +1,4 @@
-//! An event, and its description.
+//! Parses, filters and describes the events of a trace.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,26 +7,27 @@ use serde_json::{Map, Value};
 
 use super::descriptions;
 
-/// One that a node has observed.
+/// One event of a trace, as a node has recorded it.
 #[derive(Debug, Clone)]
 pub(crate) struct TraceEvent {
-    /// By Lamport's clock.
+    /// The event's Lamport clock.
     pub(super) lc: u64,
     pub(crate) node: String,
-    /// What happened.
+    /// The kind of event, such as `BecomeLeader`.
     pub(super) name: String,
-    /// As the node reported it.
+    /// The event's complete JSON, as the node reported it.
     pub(super) line: Value,
     id: String,
-    /// How long ago, in microseconds.
+    /// How long ago the event happened, in microseconds; `None` for an event from a file.
     pub(crate) age_us: Option<u64>,
 }
 
-/// The fields that each line has, which are printed separately.
-const COMMON: [&str; 8] = ["v", "lab", "lc", "seq", "node", "node_id", "at_us", "ev"];
+/// The fields that every event has. They are left out when an event's own fields are listed.
+const COMMON_FIELDS: [&str; 8] = ["v", "lab", "lc", "seq", "node", "node_id", "at_us", "ev"];
 
 impl TraceEvent {
-    /// None where the line is no event. `now_us` is the node's time when it reported it.
+    /// Parses an event from its JSON, or returns `None` if `line` is not an event. `now_us` is the
+    /// node's clock at the time of the report, from which the event's age is computed.
     pub(crate) fn read(line: Value, now_us: Option<u64>) -> Option<Self> {
         let text = |name: &str| Some(line.get(name)?.as_str()?.to_owned());
         let node = text("node")?;
@@ -44,7 +45,7 @@ impl TraceEvent {
         })
     }
 
-    /// Who has sent the message that made it happen, by id.
+    /// The id of the node whose message caused this event, if there is one.
     pub(super) fn sender(&self) -> Option<&str> {
         let member = if self.name == "MergeChunk" { "donor" } else { "from" };
         self.line.get(member)?.as_str()
@@ -52,11 +53,11 @@ impl TraceEvent {
 
     fn members(&self) -> impl Iterator<Item = (&String, &Value)> {
         let members = self.line.as_object().into_iter().flat_map(Map::iter);
-        members.filter(|(name, _)| !COMMON.contains(&name.as_str()))
+        members.filter(|(name, _)| !COMMON_FIELDS.contains(&name.as_str()))
     }
 }
 
-/// Leaves out heartbeats, their answers, and what is only for checkers of traces.
+/// Removes heartbeats, their answers, and the state records that only trace checkers need.
 pub(super) fn leave_out_routine(events: &mut Vec<TraceEvent>) {
     let mut appended = BTreeMap::new();
     events.retain(|event| {
@@ -72,7 +73,8 @@ pub(super) fn leave_out_routine(events: &mut Vec<TraceEvent>) {
     });
 }
 
-/// Of the replication between two other events, leaves only how far each node has got.
+/// Condenses Raft replication: of the replication and read events between a node's other events,
+/// only its last `Apply` is kept.
 pub(super) fn sum_up_replication(events: &mut Vec<TraceEvent>) {
     let mut applied_later = BTreeSet::new();
     events.reverse();
@@ -88,7 +90,7 @@ pub(super) fn sum_up_replication(events: &mut Vec<TraceEvent>) {
     events.reverse();
 }
 
-/// What the ids are called.
+/// Maps node ids to node names.
 #[derive(Debug, Default)]
 pub(crate) struct NodeNames(BTreeMap<String, String>);
 
@@ -97,7 +99,8 @@ impl NodeNames {
         let mut names = BTreeMap::new();
         for event in events {
             names.insert(event.id.clone(), event.node.clone());
-            // The name of a peer that was not queried is in the events of its peers.
+            // Learn the names of nodes that were not queried from the events that mention them as
+            // peers.
             let text = |name: &str| event.line.get(name).and_then(Value::as_str);
             if let (Some(peer), Some(name)) = (text("peer"), text("name")) {
                 names.entry(peer.to_owned()).or_insert_with(|| name.to_owned());
@@ -107,15 +110,18 @@ impl NodeNames {
     }
 
     pub(crate) fn add(&mut self, list: &Members) {
-        self.0.extend(list.members.iter().map(|it| (it.id.to_string(), it.name.to_string())));
+        self.0.extend(
+            list.members.iter().map(|member| (member.id.to_string(), member.name.to_string())),
+        );
     }
 
-    /// The names of nodes that there are events of, or from.
+    /// Returns the name of the node with this id, or `id` itself if the name is unknown.
     pub(super) fn name<'a>(&'a self, id: &'a str) -> &'a str {
         self.0.get(id).map_or(id, String::as_str)
     }
 
-    /// What happened, in an operator's words.
+    /// Describes an event in a sentence for operators. Returns `None` for an event that has no
+    /// sentence.
     pub(crate) fn sentence(&self, event: &TraceEvent) -> Option<String> {
         let parts = descriptions::sentence(&event.name, &event.line)?.split(['{', '}']).enumerate();
         let filled = |(at, part): (usize, &str)| match at % 2 {
@@ -125,7 +131,7 @@ impl NodeNames {
         Some(parts.map(filled).collect())
     }
 
-    /// What there is to say of an event beside its name.
+    /// Formats an event's own fields as `name=value` pairs, with node ids replaced by names.
     pub(super) fn members(&self, event: &TraceEvent) -> String {
         let fields = event.members().map(|(name, value)| format!("{name}={}", self.value(value)));
         fields.collect::<Vec<_>>().join(" ")
@@ -137,7 +143,7 @@ impl NodeNames {
             Value::Array(items) => {
                 items.iter().map(|item| self.value(item)).collect::<Vec<_>>().join(",")
             }
-            // An entry of a log is called by its term and its index.
+            // Print the id of a log entry as term/index.
             Value::Object(members) => match (members.get("term"), members.get("index")) {
                 (Some(term), Some(index)) if members.len() == 2 => format!("{term}/{index}"),
                 (_, _) => value.to_string(),

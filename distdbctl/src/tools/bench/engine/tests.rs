@@ -7,8 +7,8 @@ use super::*;
 use crate::term::flags::FreshnessFlags;
 use crate::tools::bench::flags::{BenchArgs, BenchOperation};
 
-/// Answers so many lines, and is gone.
-fn mortal(path: &Path, answers: usize, answer: &'static str) {
+/// Starts a fake node that replies to `answers` requests with `answer`, and then disappears.
+fn start_fake_node(path: &Path, answers: usize, answer: &'static str) {
     let listener = UnixListener::bind(path).unwrap();
     let path = path.to_owned();
     thread::spawn(move || {
@@ -61,25 +61,25 @@ const RUN_TIME: Duration = Duration::from_secs(1);
 const YES: &str = r#"{"ok":true,"header":{"node":"n"},"result":{"revision":7}}"#;
 const NO_LEADER: &str = r#"{"ok":false,"header":{"node":"n"},"error":{"code":"no_leader","applied":"no","message":"m"}}"#;
 
-/// A failover is measured by going on elsewhere.
+/// A client must continue on another node, so that the benchmark can measure a failover.
 #[test]
 fn a_client_whose_node_dies_goes_to_the_next() {
     let dir = tempfile::tempdir().unwrap();
     let sockets = ["a", "b"].map(|name| dir.path().join(name)).to_vec();
-    mortal(&sockets[0], 3, YES);
-    mortal(&sockets[1], usize::MAX, YES);
+    start_fake_node(&sockets[0], 3, YES);
+    start_fake_node(&sockets[1], usize::MAX, YES);
     let stats = run(sockets, RUN_TIME);
     assert!(stats.successes > 3, "{stats:?}");
     assert_eq!(stats.failures.get("disconnected"), Some(&1));
     assert_eq!(stats.unknown, 1);
-    assert!(stats.longest_gap >= REST);
+    assert!(stats.longest_gap >= FAILURE_PAUSE);
 }
 
 #[test]
 fn a_run_without_any_node_left_ends_in_time() {
     let dir = tempfile::tempdir().unwrap();
     let sockets = vec![dir.path().join("a")];
-    mortal(&sockets[0], 3, YES);
+    start_fake_node(&sockets[0], 3, YES);
     let stats = run(sockets, RUN_TIME);
     assert_eq!(stats.successes, 3);
     assert!(stats.longest_gap >= Duration::from_millis(100), "{stats:?}");
@@ -89,7 +89,7 @@ fn a_run_without_any_node_left_ends_in_time() {
 fn a_failure_is_counted_and_does_not_end_the_run() {
     let dir = tempfile::tempdir().unwrap();
     let sockets = vec![dir.path().join("a")];
-    mortal(&sockets[0], usize::MAX, NO_LEADER);
+    start_fake_node(&sockets[0], usize::MAX, NO_LEADER);
     let stats = run(sockets, RUN_TIME);
     assert_eq!((stats.successes, stats.unknown), (0, 0));
     assert!(stats.failures["no_leader"] > 1, "{stats:?}");

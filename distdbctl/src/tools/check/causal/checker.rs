@@ -21,28 +21,29 @@ use crate::tools::check::report::ConsistencyViolation;
 
 use super::{CausalHistoryEvent, CausalSessionOperation};
 
-/// How many events of each client are in a past, counted from its first.
+/// A causal past, as a vector clock: for each client, how many of its first events are in the past.
 type CausalPast = Vec<usize>;
 
-/// Events are identified by their index in `events`.
+/// Checks the recorded history of causal sessions. Events are identified by their index in
+/// `events`.
 pub(super) struct CausalChecker<'a> {
     names: &'a [String],
-    /// In the order in which they can be judged: writes when they were invoked, reads when they
-    /// were answered.
+    /// All events, in the order in which they are checked: writes by the time of their invocation,
+    /// and reads by the time of their answer.
     events: Vec<CausalHistoryEvent>,
-    /// Each event's position among those of its client.
+    /// For each event, its position among the events of its client, counted from 1.
     numbers: Vec<usize>,
     pasts: Vec<CausalPast>,
-    /// Who wrote a value of a key.
+    /// For each key and value, the event that wrote that value.
     writers: BTreeMap<(Key, String), usize>,
-    /// The acknowledged writes of each key and client.
+    /// The acknowledged writes, by key and then by client.
     acknowledged: BTreeMap<Key, Vec<Vec<usize>>>,
     /// For each write, the writes that replaced it.
     successors: BTreeMap<usize, Vec<usize>>,
 }
 
 impl<'a> CausalChecker<'a> {
-    /// Judges all reads.
+    /// Builds the checker, and checks every read in `events`. Fails at the first violation.
     pub(super) fn of(
         names: &'a [String],
         mut events: Vec<CausalHistoryEvent>,
@@ -95,7 +96,8 @@ impl<'a> CausalChecker<'a> {
         }
     }
 
-    /// What its session knows once an event is over. What was not acknowledged may not be there.
+    /// Returns the causal past of a session after its event `at`. That past may include
+    /// unacknowledged writes, which need not have taken effect.
     fn past_after(&self, at: usize) -> CausalPast {
         let event = &self.events[at];
         let mut past = self.pasts[at].clone();
@@ -111,7 +113,7 @@ impl<'a> CausalChecker<'a> {
         past
     }
 
-    /// Who wrote what a read shows.
+    /// Returns the writes whose values the read `at` returned; empty if `at` is not a read.
     fn shown(&self, at: usize) -> Vec<usize> {
         let CausalHistoryEvent { key, operation: CausalSessionOperation::Read(values), .. } =
             &self.events[at]
@@ -153,7 +155,8 @@ impl<'a> CausalChecker<'a> {
         Ok(())
     }
 
-    /// Judges what all nodes hold in the end.
+    /// Checks the final `state`, on which all nodes agree: no value is invented, and no
+    /// acknowledged write is lost.
     pub(super) fn judge_last(&self, state: &NodeKeyValues) -> Result<(), ConsistencyViolation> {
         for key in self.acknowledged.keys() {
             let values = state.get(key).map(converge::values).unwrap_or_default();
@@ -176,7 +179,8 @@ impl<'a> CausalChecker<'a> {
         Ok(())
     }
 
-    /// An acknowledged write (in `past`, if given) that is neither shown nor replaced.
+    /// Finds an acknowledged write of `key` that is neither among the `shown` writes nor replaced.
+    /// If `past` is given, only writes in that causal past are considered.
     fn missing(
         &self,
         key: &Key,
@@ -185,7 +189,8 @@ impl<'a> CausalChecker<'a> {
     ) -> Option<usize> {
         let of_key = self.acknowledged.get(key)?;
         let mut due = of_key.iter().enumerate().flat_map(|(client, writes)| {
-            // Earlier ones of a client are behind its latest, which has seen what became of them.
+            // Within a past, check only each client's latest write. That write followed a read of
+            // the key, which already accounted for the client's earlier writes.
             let end = past.map_or(writes.len(), |past| {
                 writes.partition_point(|write| self.number_of(*write) <= past[client])
             });
@@ -195,12 +200,14 @@ impl<'a> CausalChecker<'a> {
         due.find(|write| !self.is_accounted(*write, shown))
     }
 
-    /// As [`Self::numbers`]; of events that were not judged yet, more than any past has.
+    /// Returns an event's position among those of its client. An event that is not checked yet gets
+    /// `usize::MAX`, so that it is in no causal past.
     fn number_of(&self, at: usize) -> usize {
         self.numbers.get(at).copied().unwrap_or(usize::MAX)
     }
 
-    /// Whether a write is shown, is a deletion, or was replaced by one that is accounted for.
+    /// Whether a write is accounted for: it is among the `shown` writes, is a deletion, or was
+    /// replaced by a write that is accounted for.
     fn is_accounted(&self, write: usize, shown: &BTreeSet<usize>) -> bool {
         let mut open = vec![write];
         let mut met = BTreeSet::new();
@@ -219,7 +226,7 @@ impl<'a> CausalChecker<'a> {
         false
     }
 
-    /// A write of the past that took the place of `write`.
+    /// Finds an acknowledged write in `past` that replaced `write`.
     fn replaced_by(&self, write: usize, past: &CausalPast) -> Option<usize> {
         let successors = self.successors.get(&write).into_iter().flatten().copied();
         let mut past_ones = successors.filter(|after| {
@@ -229,7 +236,8 @@ impl<'a> CausalChecker<'a> {
         past_ones.next()
     }
 
-    /// How a write came into the past of a read.
+    /// Returns the events that show how `write` entered the causal past of `read`, for the diagram
+    /// of a violation.
     fn path(&self, write: usize, read: usize) -> Vec<usize> {
         let writer = self.events[write].client;
         let client = self.events[read].client;
@@ -350,65 +358,66 @@ mod tests {
 
     #[test]
     fn what_may_be_is_accepted() {
-        let story = TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]).get(1, "x", &[]).get(
+        let history = TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]).get(1, "x", &[]).get(
             1,
             "x",
             &["a"],
         );
-        let story = story.put(1, "x", "b", &["a"]).put(2, "x", "c", &["a"]);
-        let story = story.get(0, "x", &["b", "c"]).put(0, "x", "d", &["b", "c"]);
-        assert_eq!(story.get(0, "x", &["d"]).judged(&[("x", "d")]), Ok(()));
+        let history = history.put(1, "x", "b", &["a"]).put(2, "x", "c", &["a"]);
+        let history = history.get(0, "x", &["b", "c"]).put(0, "x", "d", &["b", "c"]);
+        assert_eq!(history.get(0, "x", &["d"]).judged(&[("x", "d")]), Ok(()));
     }
 
     #[test]
     fn a_session_reads_its_own_writes() {
-        let story = TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]);
-        assert_eq!(story.get(0, "x", &[]).judged(&[("x", "a")]), ORDER);
+        let history = TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]);
+        assert_eq!(history.get(0, "x", &[]).judged(&[("x", "a")]), ORDER);
     }
 
     #[test]
     fn reads_of_a_session_do_not_go_back() {
-        let story =
+        let history =
             || TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]).put(0, "x", "b", &["a"]);
-        let back = story().get(1, "x", &["b"]).get(1, "x", &["a"]);
+        let back = history().get(1, "x", &["b"]).get(1, "x", &["a"]);
         assert_eq!(back.judged(&[("x", "b")]), ORDER);
-        let forth = story().get(1, "x", &["a"]).get(1, "x", &["b"]);
+        let forth = history().get(1, "x", &["a"]).get(1, "x", &["b"]);
         assert_eq!(forth.judged(&[("x", "b")]), Ok(()));
     }
 
-    /// The effect is of another key, and the cause of another session.
+    /// The effect is a write to another key than the cause, and the reader is another session than
+    /// the writers.
     #[test]
     fn causes_are_seen_before_their_effects() {
-        let story =
+        let history =
             TestHistoryBuilder(Vec::new()).put(0, "x", "cause", &[]).get(1, "x", &["cause"]);
-        let story = story.put(1, "y", "effect", &[]).get(2, "y", &["effect"]);
+        let history = history.put(1, "y", "effect", &[]).get(2, "y", &["effect"]);
         let last = [("x", "cause"), ("y", "effect")];
-        assert_eq!(story.get(2, "x", &[]).judged(&last), ORDER);
+        assert_eq!(history.get(2, "x", &[]).judged(&last), ORDER);
     }
 
     #[test]
     fn what_was_replaced_does_not_come_back() {
-        let story = TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]).delete(0, "x", &["a"]);
-        assert_eq!(story.get(0, "x", &["a"]).judged(&[]), ORDER);
-        let story = TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]).put(0, "x", "b", &["a"]);
-        assert_eq!(story.get(0, "x", &["a", "b"]).judged(&[("x", "b")]), ORDER);
+        let history = TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]).delete(0, "x", &["a"]);
+        assert_eq!(history.get(0, "x", &["a"]).judged(&[]), ORDER);
+        let history = TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]).put(0, "x", "b", &["a"]);
+        assert_eq!(history.get(0, "x", &["a", "b"]).judged(&[("x", "b")]), ORDER);
     }
 
     #[test]
     fn no_acknowledged_write_is_lost() {
-        let story = || TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]);
-        assert_eq!(story().judged(&[]), Err("no acknowledged write is lost"));
-        assert_eq!(story().unanswered().judged(&[]), Ok(()));
-        // It has not seen the other, so it can't have taken its place.
-        let story = story().put(1, "x", "b", &[]);
-        assert_eq!(story.judged(&[("x", "b")]), Err("no acknowledged write is lost"));
+        let history = || TestHistoryBuilder(Vec::new()).put(0, "x", "a", &[]);
+        assert_eq!(history().judged(&[]), Err("no acknowledged write is lost"));
+        assert_eq!(history().unanswered().judged(&[]), Ok(()));
+        // The write of "b" has not seen "a", so it can't have replaced "a".
+        let history = history().put(1, "x", "b", &[]);
+        assert_eq!(history.judged(&[("x", "b")]), Err("no acknowledged write is lost"));
     }
 
     #[test]
     fn nothing_is_invented() {
-        let story = TestHistoryBuilder(Vec::new()).get(0, "x", &["a"]);
-        assert_eq!(story.judged(&[]), Err("nothing invented"));
-        let story = TestHistoryBuilder(Vec::new()).get(0, "x", &["a"]).put(1, "x", "a", &[]);
-        assert_eq!(story.judged(&[]), Err("nothing invented"));
+        let history = TestHistoryBuilder(Vec::new()).get(0, "x", &["a"]);
+        assert_eq!(history.judged(&[]), Err("nothing invented"));
+        let history = TestHistoryBuilder(Vec::new()).get(0, "x", &["a"]).put(1, "x", "a", &[]);
+        assert_eq!(history.judged(&[]), Err("nothing invented"));
     }
 }

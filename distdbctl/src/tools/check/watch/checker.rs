@@ -9,14 +9,14 @@ use crate::tools::check::writer::RecordedWrite;
 
 use super::{DeliveredWatchEvents, DeliveredWatchLine};
 
-/// What watches may and must deliver.
+/// The writes of a run, as those that every watch must deliver and those that it may deliver.
 #[derive(Debug, Default)]
 pub(super) struct ExpectedWatchWrites {
-    /// By revision, those that were answered.
-    made: BTreeMap<u64, (Key, Option<String>)>,
-    /// Values that may have been stored.
+    /// The acknowledged writes, by revision. Every watch must deliver them.
+    acknowledged: BTreeMap<u64, (Key, Option<String>)>,
+    /// The key and value of each put whose outcome is unknown.
     unknown: BTreeSet<(Key, String)>,
-    /// Keys with a deletion of unknown outcome.
+    /// The keys of the deletions whose outcome is unknown.
     unknown_deletes: BTreeSet<Key>,
 }
 
@@ -26,7 +26,7 @@ impl ExpectedWatchWrites {
         for RecordedWrite { revision, key, value } in writes {
             match (revision, value) {
                 (Some(revision), value) => {
-                    known.made.insert(*revision, (key.clone(), value.clone()));
+                    known.acknowledged.insert(*revision, (key.clone(), value.clone()));
                 }
                 (None, Some(value)) => {
                     known.unknown.insert((key.clone(), value.clone()));
@@ -39,10 +39,11 @@ impl ExpectedWatchWrites {
         known
     }
 
-    /// Whether a client has requested such a change.
+    /// Whether a delivered change matches a write that some client has sent. A `value` of `None` is
+    /// a deletion.
     fn explains(&self, revision: u64, key: &Key, value: Option<&String>) -> bool {
-        if let Some((made, stored)) = self.made.get(&revision) {
-            return made == key && stored.as_ref() == value;
+        if let Some((written_key, stored)) = self.acknowledged.get(&revision) {
+            return written_key == key && stored.as_ref() == value;
         }
         match value {
             Some(value) => self.unknown.contains(&(key.clone(), value.clone())),
@@ -99,7 +100,7 @@ fn judge_one(
     last: u64,
 ) -> Result<(), String> {
     let name = |node: &usize| &names[*node];
-    let mut due = known.made.keys().copied().peekable();
+    let mut due = known.acknowledged.keys().copied().peekable();
     let mut before = 0;
     let mut promised = 0;
     for line in lines {
@@ -155,7 +156,8 @@ mod tests {
         DeliveredWatchLine::Progress { revision, node: 0 }
     }
 
-    /// Three puts, and one between them of which nobody knows, as two watches deliver them.
+    /// Checks the lines of two watches against three acknowledged puts, at revisions 1, 2 and 4,
+    /// and one put of unknown outcome.
     fn judged(one: Vec<DeliveredWatchLine>, other: Vec<DeliveredWatchLine>) -> Result<(), String> {
         let write = |revision, value: &str| RecordedWrite {
             revision,
