@@ -47,9 +47,20 @@ impl AwaitedAgent {
         now.log_ms.saturating_sub(self.since_ms) >= self.absence_ms
     }
 
-    /// Its leases may outlast it.
+    fn is_within_hold(&self, now: Stamp) -> bool {
+        now.log_ms.saturating_sub(self.since_ms) < millis(SERVICE_HOLD)
+    }
+
+    /// Whether the agent is reported as missing. An expired agent still is while its services are
+    /// held, because they vanish unless the operator enrols it.
+    fn is_reported(&self, now: Stamp) -> bool {
+        let holds_services = !self.leases.is_empty() && self.is_within_hold(now);
+        holds_services || !self.has_expired(now)
+    }
+
+    /// Whether the state must keep this record. The agent's leases may outlast the agent.
     pub(super) fn is_needed(&self, now: Stamp) -> bool {
-        !self.has_expired(now) || now.log_ms.saturating_sub(self.since_ms) < millis(SERVICE_HOLD)
+        !self.has_expired(now) || self.is_within_hold(now)
     }
 }
 
@@ -66,7 +77,7 @@ impl Agents {
     pub(crate) fn backed_up(&self, now: Stamp) -> Vec<BackedUpAgent> {
         let enrolled = self.enrolled.iter().filter(|(_, it)| it.remaining_ms(now) > 0);
         let enrolled = enrolled.map(|(name, it)| (name, &it.role, it.absence_ms));
-        let awaited = self.awaited.iter().filter(|(_, it)| !it.has_expired(now));
+        let awaited = self.awaited.iter().filter(|(_, agent)| agent.is_reported(now));
         let awaited = awaited.map(|(name, it)| (name, &it.role, it.absence_ms));
         let row = |(name, role, absence_ms): (&NodeName, &NodeName, u64)| BackedUpAgent {
             name: name.clone(),
@@ -78,7 +89,7 @@ impl Agents {
 
     /// The names and roles of the awaited agents.
     pub(crate) fn awaited(&self, now: Stamp) -> impl Iterator<Item = (&NodeName, &NodeName)> {
-        let awaited = self.awaited.iter().filter(move |(_, it)| !it.has_expired(now));
+        let awaited = self.awaited.iter().filter(move |(_, agent)| agent.is_reported(now));
         awaited.map(|(name, it)| (name, &it.role))
     }
 
