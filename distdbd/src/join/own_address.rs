@@ -163,6 +163,8 @@ pub(crate) struct Ipv6Interface {
     pub(crate) prefix_length: u32,
     /// Such an address is replaced about once a day (RFC 8981).
     pub(crate) is_temporary: bool,
+    /// Such an address is about to expire, and should not be used for new connections (RFC 4862).
+    pub(crate) is_deprecated: bool,
 }
 
 pub(crate) fn ipv6_interfaces() -> Vec<Ipv6Interface> {
@@ -172,17 +174,21 @@ pub(crate) fn ipv6_interfaces() -> Vec<Ipv6Interface> {
 
 /// The fields are the address, the interface, the length of the prefix, the scope and the flags.
 fn parse_interface(line: &str) -> Option<Ipv6Interface> {
-    const IFA_F_TEMPORARY: u32 = 1;
+    const IFA_F_TEMPORARY: u32 = 0x01;
+    const IFA_F_DEPRECATED: u32 = 0x20;
     let mut fields = line.split_whitespace();
     let address = u128::from_str_radix(fields.next()?, 16).ok()?.into();
     let mut numbers = fields.map_while(|it| u32::from_str_radix(it, 16).ok());
     let index = numbers.next()?;
     let prefix_length = numbers.next()?;
-    let is_temporary = numbers.nth(1)? & IFA_F_TEMPORARY != 0;
-    Some(Ipv6Interface { address, index, prefix_length, is_temporary })
+    let flags = numbers.nth(1)?;
+    let is_temporary = flags & IFA_F_TEMPORARY != 0;
+    let is_deprecated = flags & IFA_F_DEPRECATED != 0;
+    Some(Ipv6Interface { address, index, prefix_length, is_temporary, is_deprecated })
 }
 
-/// If `source` is temporary, the stable addresses of its network. Routes prefer temporary ones.
+/// If `source` is temporary, the addresses of its network that are neither temporary nor
+/// deprecated. Routes prefer temporary addresses.
 pub(crate) fn stable_instead_of(
     source: IpAddr,
     interfaces: &[Ipv6Interface],
@@ -196,7 +202,7 @@ pub(crate) fn stable_instead_of(
     };
     interfaces
         .iter()
-        .filter(|it| !it.is_temporary)
+        .filter(|interface| !interface.is_temporary && !interface.is_deprecated)
         .filter(shares_network)
         .map(|it| it.address.into())
 }

@@ -136,7 +136,7 @@ impl AddressFacts {
     /// The other addresses of a better rank, the best first.
     pub(super) fn better(&self) -> Vec<RankedAddress> {
         let mut better = self.others.clone();
-        let stable = self.current.filter(|_| !self.rank.is_temporary);
+        let stable = self.current.filter(|_| self.rank.is_stable());
         let is_beside = |it: &RankedAddress| {
             stable.is_some_and(|own| are_neighbours(own.ip(), it.address.ip()))
         };

@@ -6,7 +6,8 @@
 //!    lists none, the address that the node had to leave since its start counts as listed.
 //! 2. An address from which the machine reaches its seeds is better; without seeds, one from which
 //!    it reaches the other members. A default route does not count, because it leads to any target.
-//! 3. A stable IPv6 address is better than a temporary one.
+//! 3. A deprecated IPv6 address is worse than any other, because it is about to expire.
+//! 4. A stable IPv6 address is better than a temporary one.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -17,7 +18,15 @@ use crate::join::own_address::{Ipv6Interface, stable_instead_of};
 pub(super) struct AddressRank {
     pub(super) is_unlisted: bool,
     pub(super) is_off_route: bool,
+    pub(super) is_deprecated: bool,
     pub(super) is_temporary: bool,
+}
+
+impl AddressRank {
+    /// Whether the machine can be expected to keep the address.
+    pub(super) fn is_stable(self) -> bool {
+        !self.is_deprecated && !self.is_temporary
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,10 +50,12 @@ impl LocalNetwork {
         let is_routed = |source: &SocketAddr| {
             source.ip() == ip || stable_instead_of(source.ip(), &self.ipv6).any(|it| it == ip)
         };
+        let interface = self.ipv6.iter().find(|interface| interface.address == ip);
         AddressRank {
             is_unlisted: !self.listed.iter().any(|it| it.ip() == ip),
             is_off_route: !self.routed.iter().any(is_routed),
-            is_temporary: self.ipv6.iter().any(|it| it.is_temporary && it.address == ip),
+            is_deprecated: interface.is_some_and(|interface| interface.is_deprecated),
+            is_temporary: interface.is_some_and(|interface| interface.is_temporary),
         }
     }
 

@@ -172,7 +172,7 @@ impl CheckRound<'_> {
         let mut addresses: Vec<_> = local.preferred().collect();
         // The list of all takes long to read on a router.
         let has_strayed = is_alone && !facts.has_seeds && facts.first != facts.current;
-        if facts.is_failing() || facts.is_unlinked() || facts.rank.is_temporary || has_strayed {
+        if facts.is_failing() || facts.is_unlinked() || !facts.rank.is_stable() || has_strayed {
             addresses.extend(spawn_blocking(own_address::of_interfaces).await.unwrap_or_default());
             addresses.extend(&facts.sources);
         }

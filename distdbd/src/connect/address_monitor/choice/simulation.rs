@@ -113,7 +113,13 @@ fn address(network: u16, host: u16) -> SocketAddr {
 fn interface(address: SocketAddr) -> Ipv6Interface {
     let SocketAddr::V6(address) = address else { unreachable!("the networks use IPv6") };
     let is_temporary = address.ip().segments()[7] >= TEMPORARY_HOST;
-    Ipv6Interface { address: *address.ip(), index: 1, prefix_length: 64, is_temporary }
+    Ipv6Interface {
+        address: *address.ip(),
+        index: 1,
+        prefix_length: 64,
+        is_temporary,
+        is_deprecated: false,
+    }
 }
 
 fn network_of(address: SocketAddr) -> u16 {
