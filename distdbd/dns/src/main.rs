@@ -99,7 +99,12 @@ async fn serve(args: &DnsArgs) -> anyhow::Result<()> {
             address.port() != 0 && args.listen.contains(&SocketAddr::new(ip, address.port()))
         };
         let has_all_ipv4 = has(Ipv4Addr::UNSPECIFIED.into());
-        let is_covered = has(Ipv6Addr::UNSPECIFIED.into()) || address.is_ipv4() && has_all_ipv4;
+        let has_all_ipv6 = has(Ipv6Addr::UNSPECIFIED.into());
+        let is_covered = if address.ip().to_canonical().is_ipv4() {
+            has_all_ipv4 || has_all_ipv6 && transport::is_dual_stack_by_default()
+        } else {
+            has_all_ipv6
+        };
         if is_covered && !address.ip().is_unspecified() {
             continue;
         }

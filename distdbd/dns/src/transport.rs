@@ -45,6 +45,13 @@ pub(crate) fn listen(
     Ok(bound)
 }
 
+/// Whether a socket at `[::]` also receives IPv4. The sysctl `net.ipv6.bindv6only` turns that off.
+pub(crate) fn is_dual_stack_by_default() -> bool {
+    let probe =
+        socket::socket(AddressFamily::Inet6, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None);
+    probe.and_then(|probe| socket::getsockopt(&probe, sockopt::Ipv6V6Only)) == Ok(false)
+}
+
 fn bind(address: SocketAddr, is_ipv6_only: bool) -> io::Result<(TcpListener, UdpSocket)> {
     let mut tries = 1..FREE_PORT_TRIES;
     loop {
