@@ -15,7 +15,7 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::{GlobalFlags, OutputFormat};
 use crate::term::manual::markdown::MarkdownBlock;
 use crate::term::manual::render::TerminalLayout;
-use crate::term::table;
+use crate::term::table::{self, Table};
 
 /// What is written at once.
 const WRITE_BYTES: usize = 64 * 1024;
@@ -195,7 +195,13 @@ impl CliOutputStreams {
         if self.is_for_people() {
             let width = terminal_size::terminal_size().map(|(width, _)| width.0);
             let rows: Vec<_> = rows.iter().map(|row| row.iter().map(shown).collect()).collect();
-            return self.bytes(table::with_header(header, &rows, width).as_bytes());
+            let layout = Table { header, rows: &rows }.layout(width, self.is_verbose);
+            self.bytes(layout.text.as_bytes())?;
+            if layout.omits_content {
+                self.flush()?;
+                self.note("some columns don't fit; -v shows all");
+            }
+            return Ok(());
         }
         self.cells(header)?;
         rows.iter().try_for_each(|row| self.cells(row))

@@ -27,21 +27,109 @@ pub(crate) fn aligned(rows: &[Vec<String>]) -> String {
     text
 }
 
-/// Rows below the names of their columns. If `width` is too small, each column becomes a line.
-pub(super) fn with_header(header: &[&str], rows: &[Vec<String>], width: Option<u16>) -> String {
-    let names = header.iter().map(|name| name.to_uppercase()).collect();
-    let text = aligned(&[&[names], rows].concat());
-    let longest = text.lines().map(display_width).max().unwrap_or(0);
-    let Some(width) = width.filter(|width| longest > usize::from(*width)) else { return text };
-    let column = |at: usize| {
-        let cells = rows.iter().map(move |row| row[at].as_str());
-        std::iter::once(header[at]).chain(cells)
-    };
-    let mut table = comfy_table::Table::new();
-    table.load_style(comfy_table::presets::NOTHING).add_rows((0..header.len()).map(column));
-    table.set_content_arrangement(comfy_table::ContentArrangement::Dynamic).set_width(width);
-    for column in table.column_iter_mut() {
-        column.set_padding((0, GAP));
+/// The columns that a table may omit to fit a terminal, the most important one first. A table always
+/// keeps its first column, and those that are not named here.
+const MINOR_COLUMNS: [&str; 22] = [
+    "address",
+    "link",
+    "member",
+    "away_since",
+    "reason",
+    "peers_up",
+    "leader",
+    "revision",
+    "keys",
+    "zone",
+    "lag",
+    "last_contact_ms",
+    "suspicion",
+    "hears_us",
+    "unacked",
+    "expires",
+    "uses_left",
+    "seen",
+    "client_urls",
+    "id",
+    "last_revision",
+    "first_revision",
+];
+
+/// Rows below the names of their columns.
+pub(super) struct Table<'a> {
+    pub(super) header: &'a [&'a str],
+    pub(super) rows: &'a [Vec<String>],
+}
+
+/// A table's text for a terminal.
+pub(super) struct TableLayout {
+    pub(super) text: String,
+    /// Whether a column with any content was left out.
+    pub(super) omits_content: bool,
+}
+
+impl Table<'_> {
+    /// Lays the table out for a terminal of `width`. A table that is too wide keeps a line for each
+    /// row, and omits minor columns. If it has a single row, or if `needs_all_columns`, each row
+    /// becomes a block with a line for each column instead.
+    pub(super) fn layout(&self, width: Option<u16>, needs_all_columns: bool) -> TableLayout {
+        let all: Vec<_> = (0..self.header.len()).collect();
+        let Some(width) = width.filter(|width| !self.fits(&all, *width)) else {
+            return TableLayout { text: self.text_of(&all), omits_content: false };
+        };
+        if self.rows.len() == 1 || needs_all_columns {
+            let blocks: Vec<_> = self.rows.iter().map(|row| self.block(row, width)).collect();
+            return TableLayout { text: blocks.join("\n"), omits_content: false };
+        }
+        let shown = self.columns_within(width);
+        let is_lost = |column: &usize| !shown.contains(column) && !self.is_blank(*column);
+        TableLayout { text: self.text_of(&shown), omits_content: all.iter().any(is_lost) }
     }
-    table.trim_fmt() + "\n"
+
+    /// The indexes of the essential columns, and of as many minor ones as fit beside them.
+    fn columns_within(&self, width: u16) -> Vec<usize> {
+        let rank_of = |column: usize| {
+            MINOR_COLUMNS.iter().position(|name| column > 0 && *name == self.header[column])
+        };
+        let (mut minor, mut shown): (Vec<_>, Vec<_>) =
+            (0..self.header.len()).partition(|column| rank_of(*column).is_some());
+        minor.sort_by_key(|column| (self.is_blank(*column), rank_of(*column)));
+        for column in minor {
+            let mut wider = shown.clone();
+            wider.push(column);
+            wider.sort_unstable();
+            if self.fits(&wider, width) {
+                shown = wider;
+            }
+        }
+        shown
+    }
+
+    fn is_blank(&self, column: usize) -> bool {
+        self.rows.iter().all(|row| row[column] == "-")
+    }
+
+    fn fits(&self, columns: &[usize], width: u16) -> bool {
+        self.text_of(columns).lines().all(|line| display_width(line) <= usize::from(width))
+    }
+
+    fn text_of(&self, columns: &[usize]) -> String {
+        let names = columns.iter().map(|column| self.header[*column].to_uppercase()).collect();
+        let mut lines = vec![names];
+        for row in self.rows {
+            lines.push(columns.iter().map(|column| row[*column].clone()).collect());
+        }
+        aligned(&lines)
+    }
+
+    /// A line for each cell of `row`, after its column's name. Long cells are wrapped.
+    fn block(&self, row: &[String], width: u16) -> String {
+        let lines = self.header.iter().zip(row).map(|(name, cell)| [*name, cell.as_str()]);
+        let mut block = comfy_table::Table::new();
+        block.load_style(comfy_table::presets::NOTHING).add_rows(lines);
+        block.set_content_arrangement(comfy_table::ContentArrangement::Dynamic).set_width(width);
+        for column in block.column_iter_mut() {
+            column.set_padding((0, GAP));
+        }
+        block.trim_fmt() + "\n"
+    }
 }
