@@ -75,12 +75,12 @@ pub(crate) fn manage(action: &SecretCommand) -> Result<PreparedRequest, CliError
         }
     }
     let added = request.added().map(|it| it.id());
+    let removed = request.remove;
     let is_list = matches!(action, SecretCommand::List);
     let prepared = PreparedRequest::new(Request::Secrets(request), move |reply: SecretList| {
         let shown = reply.secrets.iter().filter(|id| is_list || Some(**id) == added);
         let text = TextOutput::Cells(shown.map(|id| vec![id.to_string().into()]).collect());
-        let warning = "no secret is left, so new machines need a token";
-        let warning = (reply.changed && reply.secrets.is_empty()).then(|| warning.to_owned());
+        let warning = removed.map(|id| removal_summary(id, &reply.secrets));
         CommandOutput::new(text, reply).with_warning(warning)
     });
     Ok(if let SecretCommand::Remove { if_exists, .. } = action {
@@ -88,6 +88,15 @@ pub(crate) fn manage(action: &SecretCommand) -> Result<PreparedRequest, CliError
     } else {
         prepared
     })
+}
+
+/// Names the secrets that are left, so that an operator notices having removed the wrong one.
+fn removal_summary(removed: InvitationId, remaining: &[InvitationId]) -> String {
+    if remaining.is_empty() {
+        return "no secret is left, so new machines need a token".to_owned();
+    }
+    let remaining: Vec<_> = remaining.iter().map(InvitationId::to_string).collect();
+    format!("secret {removed} is removed; the cluster still accepts {}", remaining.join(", "))
 }
 
 fn read(path: &Path) -> Result<Verifier, CliError> {
