@@ -44,7 +44,7 @@ Users: open requests and unread responses take at most 128 MiB each. One uid may
 and as many connections and open requests as --user-limit allows. Its watches may take 160 MiB, \
 of 640 MiB for all. A quarter of each limit is reserved for root and the daemon's user.
 
-File descriptors: the daemon keeps 512 for itself, or up to 1,024 if its limit is high, and needs \
+File descriptors: the daemon keeps 512 for itself, or up to 1,536 if its limit is high, and needs \
 one for each client.
 
 Exit codes: 0 stopped on request; 70 disk failure, corruption or a bug; 71 an address, port, \
@@ -189,17 +189,18 @@ pub(crate) struct DaemonArgs {
     #[arg(long, env = "DISTDB_HISTORY_AGE", value_name = "DURATION", value_parser = age)]
     pub(crate) history_age: Option<Duration>,
 
-    /// The approximate maximum number of changes in the history
+    /// The approximate maximum number of changes in the history. The leader's value applies to all
+    /// members
     #[arg(long, env = "DISTDB_HISTORY_EVENTS", value_name = "N", default_value = "250000", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) history_events: u64,
 
     /// The approximate maximum size of the history; at most a sixteenth of the disk. By default,
-    /// an eighth of the memory, from 256M to 1G
+    /// an eighth of the memory, up to 1G. The leader's value applies to all members
     #[arg(long, env = "DISTDB_HISTORY_SIZE", value_name = "SIZE", value_parser = size)]
     pub(crate) history_size: Option<u64>,
 
     /// The maximum size of keys, history, leases and locks in raft mode; at most a quarter of the
-    /// disk. Above it, puts fail, but deletes work. Use the same value on all members
+    /// disk. Above it, puts fail, but deletes work. The leader's value applies to all members
     #[arg(long, env = "DISTDB_QUOTA", value_name = "SIZE", default_value = "2G", value_parser = size)]
     pub(crate) quota: u64,
 

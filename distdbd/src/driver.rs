@@ -6,6 +6,7 @@
 mod backpressure;
 mod diagnostics;
 mod effects;
+mod history_warning;
 pub(crate) mod housekeeping;
 mod metrics;
 pub(crate) mod requests;
@@ -83,6 +84,8 @@ pub(crate) struct Driver {
     /// When a full disk was last checked; `None` if it was not full.
     pub(crate) full_since: Option<Instant>,
     pub(crate) housekeeping: housekeeping::HousekeepingSchedule,
+    /// Whether the notice that this node was removed may have come from the survivor of a recovery.
+    pub(crate) may_be_left_behind: bool,
     pub(crate) fencing: self_fencing::SelfFencing,
     pub(crate) snapshot_writer: SnapshotWriter,
     pub(crate) written: mpsc::Receiver<SnapshotWriteResult>,
@@ -432,6 +435,7 @@ impl Driver {
         }
         let mut current = self.peers.view_of(&self.node, &self.keyring.used);
         self.log_progress(current.hello.node);
+        self.log_history_warning();
         self.view.send_if_modified(|view| {
             if self.is_view_behind {
                 if view.hello.cluster.is_none() {

@@ -313,6 +313,7 @@ async fn serve(
         synced,
         keyring,
         housekeeping: HousekeepingSchedule::new(Instant::now()),
+        may_be_left_behind: false,
         full_since: None,
         fencing: Default::default(),
         snapshot_writer,

@@ -8,7 +8,6 @@ use common::identity::{NodeId, NodeName};
 use common::node::HostFacts;
 use common::ops::cluster::Fact;
 use common::ops::status::{Check, Health, MemberProgress};
-use common::raft::Raft;
 
 use crate::driver::{Driver, shutdown};
 use crate::peers::link::round_trip::PeerLinkTimings;
@@ -40,8 +39,7 @@ impl Driver {
         let mut host = HostFacts::default();
         host.wal_bytes = self.storage.wal_bytes();
         host.lacks_space_for_snapshot = shared.lacks_space.load(Ordering::Relaxed);
-        let leader = self.node.raft().and_then(Raft::leader);
-        host.leader_limits = leader.and_then(|leader| self.peers.limits_of(leader));
+        host.leader_limits = self.leader_limits();
         host.warnings = self.findings();
         host.warnings.extend(self.forgotten_flag());
         let better = shared.addresses.better();
@@ -133,6 +131,7 @@ impl Driver {
         facts.extend(self.forming_facts());
         facts.extend(self.registry.borrow().turned_away());
         facts.extend(MemoryShortage::current().map(|it| low_memory(&own, it)));
+        facts.extend(self.history_warning().map(|is| fact("history", is)));
         facts.extend(slow_disk(&own, self.node.sync_time(self.now())));
         for MemberTimingMeasurements { name, timing, has_fallen_back } in self.measured() {
             facts.extend(timing.sync.and_then(|sync| slow_disk(&name, sync)));
@@ -160,7 +159,7 @@ fn low_memory(name: &NodeName, shortage: MemoryShortage) -> Fact {
     let limit = shortage.limit_bytes >> 20;
     let is = format!(
         "{name} uses {used} of {limit} MiB, and may need twice that for a snapshot; add memory, \
-         or delete keys and lower --quota and --history-size"
+         or delete keys and lower --quota and --history-size on all members"
     );
     fact("memory", is)
 }

@@ -25,11 +25,19 @@ pub(crate) struct HousekeepingSchedule {
     wall_read: Instant,
     /// Whether the log says that the node is stalled.
     pub(super) is_stall_logged: bool,
+    /// The leader's history size that was last compared with this node's, for a warning in the log.
+    pub(super) compared_history_bytes: Option<u64>,
 }
 
 impl HousekeepingSchedule {
     pub(crate) fn new(now: Instant) -> Self {
-        Self { busy: now, reported: now, wall_read: now, is_stall_logged: false }
+        Self {
+            busy: now,
+            reported: now,
+            wall_read: now,
+            is_stall_logged: false,
+            compared_history_bytes: None,
+        }
     }
 
     pub(super) fn on_work(&mut self, now: Instant) {

@@ -163,6 +163,7 @@ impl Driver {
             let member = self.node.other_members().find(|member| member.address == address);
             let by = member.map_or(address, |member| member.name.as_str());
             tracing::warn!("{by} says that this node was removed");
+            self.may_be_left_behind = true;
         }
         self.node.step(self.now(), Input::Removed, effects);
     }
@@ -183,8 +184,8 @@ impl Driver {
         } else if unsent > 0 {
             tracing::warn!("the removal discards up to {unsent} unsent causal writes of this node");
         }
-        if is_unrecorded {
-            let first = if unsent > 0 { "export its unsent writes, and then " } else { "" };
+        let first = if unsent > 0 { "export its unsent writes, and then " } else { "" };
+        if is_unrecorded && self.may_be_left_behind {
             tracing::warn!(
                 "this node's log does not record its removal. The cause may be distdbctl member \
                  remove or prune, --forget-after, a new machine of this name, or distdbd recover \
@@ -193,6 +194,10 @@ impl Driver {
                  since, move their data directories aside, and start the old members again. That \
                  discards all later writes, and revisions and fencing tokens go backwards. See \
                  distdbctl help recover"
+            );
+        } else if is_unrecorded {
+            tracing::warn!(
+                "this node's data is kept in {path}; to join again, {first}move that aside"
             );
         }
         tracing::warn!("this node was removed from its cluster; shutting down");

@@ -1,0 +1,74 @@
+//! Warns a member that must hold a far larger history than it is configured for.
+//!
+//! Only the leader compacts, by its own limits. A follower's smaller `--history-size` therefore has
+//! no effect, and a machine with little memory may run out of it.
+
+use common::cluster::greeting::StorageLimits;
+use common::raft::Raft;
+
+use crate::driver::Driver;
+
+impl Driver {
+    /// The limits in the leader's greeting; `None` if this node leads, has no leader, or has a
+    /// leader before version 0.7.0.
+    pub(super) fn leader_limits(&self) -> Option<StorageLimits> {
+        self.peers.limits_of(self.node.raft().and_then(Raft::leader)?)
+    }
+
+    /// The warning for the log and for `explain`, if the leader's history is too large.
+    pub(super) fn history_warning(&self) -> Option<String> {
+        warning(self.node.storage_limits().history_bytes, self.leader_limits()?.history_bytes)
+    }
+
+    /// Logs the warning once, and again only after a leader with another size.
+    pub(super) fn log_history_warning(&mut self) {
+        let Some(limits) = self.leader_limits() else { return };
+        let previous = self.housekeeping.compared_history_bytes.replace(limits.history_bytes);
+        if previous != Some(limits.history_bytes)
+            && let Some(warning) = self.history_warning()
+        {
+            tracing::warn!("{warning}");
+        }
+    }
+}
+
+/// Similar machines have slightly different default sizes, so only half of the size is reported.
+fn warning(own_bytes: u64, leader_bytes: u64) -> Option<String> {
+    if own_bytes.saturating_mul(2) >= leader_bytes {
+        return None;
+    }
+    let own = size_flag(own_bytes);
+    let leaders = size_flag(leader_bytes);
+    Some(format!(
+        "this node is sized for a history of {own}, but must hold the leader's, of up to \
+         {leaders}; set --history-size {own} (DISTDB_HISTORY_SIZE={own}) on all members"
+    ))
+}
+
+/// A value for `--history-size` that is at most a tenth below `bytes`.
+fn size_flag(bytes: u64) -> String {
+    for (unit, unit_bytes) in [("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10)] {
+        if bytes.is_multiple_of(unit_bytes) || bytes >= 10 * unit_bytes {
+            return format!("{}{unit}", bytes / unit_bytes);
+        }
+    }
+    bytes.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_size_under_half_of_the_leaders_is_reported() {
+        assert_eq!(warning(512 << 20, 1 << 30), None);
+        assert_eq!(warning(u64::MAX, 1 << 30), None);
+        assert!(warning((512 << 20) - 1, 1 << 30).is_some());
+    }
+
+    #[test]
+    fn the_advised_size_is_rounded_down() {
+        let flags = [1 << 30, (470 << 20) / 8, 3 << 19, 1_000].map(size_flag);
+        assert_eq!(flags, ["1G", "58M", "1536K", "1000"]);
+    }
+}
