@@ -142,3 +142,70 @@ END
     cat "$bin"/distdb{d,ctl} | grep -aoFf quoted | sort -u >found
     sort -u quoted | diff - found
 }
+
+@test "a member's DNS server answers throughout the steps of a restore" {
+    cat >client.bash <<'END'
+use db2
+until [ -e restored ]; do
+    dig @127.0.0.1 -p 8600 +short +tries=1 web.service.distdb >>answers || echo none >>answers
+    echo asked >>questions
+done
+END
+    lines_of restore '^## Restoring a cluster' '^### What clients' | sed "
+        s|distdbctl backup today.backup -->|distdbctl access allow role:web read,write services/; use web1; \
+(distdbctl register web 192.0.2.1:80 -- tail -f /dev/null \&); distdbctl wait key services/web/web1; \
+use db2; systemctl enable --now distdb-dns@db2; \
+eventually eval 'dig @127.0.0.1 -p 8600 +short web.service.distdb \| grep -x 192.0.2.1'; use db1; &|
+        /^\*\*Step 2\./i <!-- test: (source $dir/client.bash) & client=\$!; eventually test -s questions -->
+        \$a <!-- test: touch restored; wait \$client -->" >page.md
+    pages() { echo "$dir/page.md"; }
+    extract_examples examples
+    run_example "$dir/examples/001"
+    [ -e 001/restored ]
+    sed 's/.*/192.0.2.1/' 001/questions | diff - 001/answers
+}
+
+@test "the rehearsal takes every command of the restore from the manual, and no output" {
+    load ../rehearsal/manual
+    for example in 1 2 4 5 6 '7 1' '7 2' 9; do
+        grep -w "follow_restore ${example/ /.}" "$root/tests/rehearsal/steps/fleet-restore.bash" >&2
+        # shellcheck disable=SC2086  # The step, and the block.
+        step_commands "$manual/restore.md" $example
+    done >taken
+    lines_of restore '^## Restoring a cluster' '^### What clients' >page.md
+    {
+        sed -n '/^```sh/,/^```$/ { /^`/!p }' page.md
+        sed -n '/^```console/,/^```$/ { s/^\$ //p; t; /^    /p }' page.md
+    } | sort | diff - <(sort taken)
+    refute step_commands "$manual/restore.md" 3
+}
+
+@test "a password for one service reaches that service, and no other user" {
+    setpriv --reuid nobody true 2>/dev/null || skip 'only root can act as other users'
+    chmod a+x "$BATS_RUN_TMPDIR"
+    # Those users may not be allowed to enter the checkout.
+    mkdir programs
+    ln "$bin"/distdb{d,ctl} programs 2>/dev/null || cp "$bin"/distdb{d,ctl} programs
+    bin=$dir/programs
+    lines_of security '^## A password for one' '^## Untrusted' >page.md
+    pages() { echo "$dir/page.md"; }
+    extract_examples examples
+    run_example "$dir/examples/001"
+    [ -e 001/checked-other-user ]
+}
+
+@test "without the first step for a container's socket, the machine's service fails to restart" {
+    lines_of agents '^## A socket for a container' '^## When a member' |
+        sed '/^Environment=/d; s/eventually has_web_service/eventually grep "several sockets" db1\/web.log/' >page.md
+    pages() { echo "$dir/page.md"; }
+    extract_examples examples
+    run_example "$dir/examples/001"
+    grep 'several sockets' 001/db1/web.log
+}
+
+@test "each unit in the pages for operators names its node" {
+    for page in cluster restore agents upgrading security dns distdbd production; do
+        awk '/^```/ { if (runs && !names) exit 1; runs = names = 0 }
+            /^ExecStart=distdbctl/ { runs = 1 } /^Environment=DISTDB_NODE=/ { names = 1 }' "$manual/$page.md"
+    done
+}

@@ -17,7 +17,7 @@ shift 4
 cd "$dir"
 
 for file in "$here"/../etcd-clients/{checks,processes,cluster,kubernetes,patroni}.bash \
-    "$here"/{../container,machines,operator,clients,judges}.bash; do
+    "$here"/{../container,machines,manual,operator,clients,judges}.bash; do
     # shellcheck source=/dev/null
     source "$file"
 done

@@ -57,6 +57,7 @@ if [[ " ${steps[*]} " == *' ansible '* ]]; then
     bootstrap_debian "$debian-ansible" openssh-server,python3-apt,xz-utils
 fi
 if [[ " ${steps[*]} " == *' fleet-restore '* ]]; then
+    "$root/.ci/tools" dig
     bootstrap_debian "$debian-fleet" socat,haproxy
 fi
 if [[ " ${steps[*]} " == *' containers '* ]]; then

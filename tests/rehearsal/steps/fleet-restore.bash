@@ -1,10 +1,12 @@
 # The fleet of distdb-tutorial(7), with three web servers and HAProxy, loses all its members. It is
-# restored as distdb-restore(7) says, and the agents get their new token only a minute later.
+# restored with the lines of distdb-restore(7), and the agents get their new token only a minute
+# later. Steady clients ask the balancer, and the DNS server of a member.
 # shellcheck shell=bash disable=SC2154,SC2034  # rehearse.sh shares its variables.
 
 FLEET_MEMBERS=(81 82 83)
 FLEET_WEB_SERVERS=(84 85 86)
 BALANCER=84
+DNS_MEMBER=82
 # Six times the TTL of a registration.
 ENROLMENT_DELAY_SECONDS=60
 
@@ -71,33 +73,48 @@ keep_asking_balancer() {
     done >>balancer-answers
 }
 
+start_member_dns() {
+    operate $DNS_MEMBER "systemctl enable --now distdb-dns@machine$DNS_MEMBER"
+    eventually dns_has_all_web_servers
+}
+
+dns_has_all_web_servers() {
+    local answer
+    answer=$(nsenter --net --target "${inits[DNS_MEMBER]}" \
+        dig @127.0.0.1 -p 8600 +short +tries=1 web.service.distdb) || return
+    [ "$(grep -c "^$NET" <<<"$answer")" = ${#FLEET_WEB_SERVERS[@]} ]
+}
+
+keep_asking_dns() {
+    while sleep 0.1; do
+        dns_has_all_web_servers && echo complete || echo "incomplete at $(date -u +%T.%3N)"
+    done >>dns-answers
+}
+
+# follow_restore STEP[.BLOCK] MACHINE...: runs that example of "Restoring a cluster".
+follow_restore() {
+    local n step block commands
+    IFS=. read -r step block <<<"$1"
+    commands=$(step_commands "$here/../../distdbctl/manual/restore.md" "$step" "$block")
+    for n in "${@:2}"; do
+        operate "$n" "${commands//db1/machine81}"
+    done
+}
+
 restore_fleet() {
-    local n
-    for n in "${FLEET_MEMBERS[@]}"; do
-        operate "$n" "systemctl stop 'distdb-*@*.service' distdbd@machine$n
-            mv /var/lib/distdb/machine$n /var/lib/distdb/machine$n.old"
-    done
-    operate 81 'echo DISTDB_RESTORE=/var/lib/distdb-backup/machine81 >>/etc/distdb/machine81.env
-        systemctl start distdbd@machine81
-        distdbctl wait leader --timeout 1m'
-    for n in 82 83; do
-        operate $n "systemctl start distdbd@machine$n"
-    done
-    operate 81 'distdbctl wait members=3 --timeout 1m
-        sed -i /RESTORE/d /etc/distdb/machine81.env
-        systemctl restart distdbd@machine81'
+    operate 81 'cp -r /var/lib/distdb-backup/machine81 today.backup'
+    follow_restore 1 81
+    follow_restore 2 "${FLEET_MEMBERS[@]}"
+    follow_restore 4 81
+    follow_restore 5 82 83
+    follow_restore 6 81
     eventually prints '*' at 81 'distdbctl health'
 }
 
 enrol_fleet_again() {
-    local n
-    operate 81 'distdbctl member invite --agent web --uses 3 >token'
+    follow_restore 7.1 81
     copy_to token "${FLEET_WEB_SERVERS[@]}"
-    for n in "${FLEET_WEB_SERVERS[@]}"; do
-        operate "$n" "install -o distdb -m 0400 token /etc/distdb.token
-            systemctl restart distdbd@machine$n
-            distdbctl wait synced --timeout 1m"
-    done
+    follow_restore 7.2 "${FLEET_WEB_SERVERS[@]}"
 }
 
 backup_has_the_services() {
@@ -114,15 +131,23 @@ no_request_has_failed() {
     echo "$(wc -l <balancer-answers) requests"
 }
 
+no_lookup_has_failed() {
+    { grep -vx complete dns-answers || true; } | none 'lookups have failed'
+    [ "$(wc -l <dns-answers)" -ge $ENROLMENT_DELAY_SECONDS ] || fail 'the client has hardly asked'
+    echo "$(wc -l <dns-answers) lookups"
+}
+
 a_dead_service_leaves_again() {
     operate 86 'systemctl kill --signal KILL distdbd@machine86 && systemctl stop distdbd@machine86'
     WAIT_SECONDS_MAX=30 eventually prints 2 at 81 'distdbctl list services/web/ --count'
 }
 
-step 'the fleet of the tutorial gets a balancer, and a client'
+step 'the fleet of the tutorial gets a balancer, a DNS server on a member, and clients'
 build_fleet
 start_balancer
+start_member_dns
 serve balancer-client keep_asking_balancer
+serve dns-client keep_asking_dns
 eventually backup_has_the_services
 
 step 'all its members are restored'
@@ -135,7 +160,10 @@ enrol_fleet_again
 # The restored leases end one TTL later, unless they are renewed.
 sleep 20
 stop TERM balancer-client
+stop TERM dns-client
+judge follow_restore 9 81
 judge no_request_has_failed
+judge no_lookup_has_failed
 judge a_dead_service_leaves_again
 
 for n in "${FLEET_MEMBERS[@]}" "${FLEET_WEB_SERVERS[@]}"; do
