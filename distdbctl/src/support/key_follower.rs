@@ -91,7 +91,7 @@ impl KeyFollower {
         let observe = &mut |event: &_| self.log.on_event(event);
         let until = self.catch_up_at.map_or(until, |at| at.min(until));
         let outcome = self.changes.wait_observing(Some(until), signals, output, observe)?;
-        if outcome == ChangeWaitOutcome::Due && self.should_catch_up() {
+        if outcome == ChangeWaitOutcome::Due && self.take_due_catch_up() {
             return Ok(ChangeWaitOutcome::Changed);
         }
         let should_look = self.offline_until.is_some_and(|at| at <= Instant::now());
@@ -116,7 +116,7 @@ impl KeyFollower {
             let observe = &mut |event: &_| self.log.on_event(event);
             let until = self.offline_until.into_iter().chain(self.catch_up_at).min();
             let has_changed = self.changes.wait_silently_until(until, observe)?;
-            if has_changed || self.should_catch_up() || self.has_majority_again() {
+            if has_changed || self.take_due_catch_up() || self.has_majority_again() {
                 return Ok(());
             }
         }
@@ -203,8 +203,10 @@ impl KeyFollower {
         by_read
     }
 
-    fn should_catch_up(&self) -> bool {
-        self.catch_up_at.is_some_and(|at| at <= Instant::now())
+    /// Whether it is time for the pass that catches up. It says so only once, because `render`
+    /// waits again before that pass, for the end of a burst.
+    fn take_due_catch_up(&mut self) -> bool {
+        self.catch_up_at.take_if(|at| *at <= Instant::now()).is_some()
     }
 
     fn has_majority_again(&mut self) -> bool {

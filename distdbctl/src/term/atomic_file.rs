@@ -64,7 +64,10 @@ impl AtomicFile {
             WriteDestinationKind::Descriptor => OpenOptions::new().append(true).open(&path),
             WriteDestinationKind::Special => OpenOptions::new().write(true).open(&path),
         });
-        let file = file.map_err(|error| unwritable(&path, &error))?;
+        let file = file.map_err(|error| match unfinished {
+            Some(_) => uncreatable(&path, &error),
+            None => unwritable(&path, &error),
+        })?;
         Ok(Self { path, unfinished, file, unsynced: 0, folder: None })
     }
 
@@ -197,6 +200,19 @@ pub(crate) fn sync_name(path: &Path) -> io::Result<()> {
         }
         directory => directory?.sync_all(),
     }
+}
+
+/// The error for a temporary file that can't be created beside `path`. It names the directory,
+/// because `path` itself may well be writable, as a mount point in a read-only root is.
+fn uncreatable(path: &Path, error: &io::Error) -> CliError {
+    if !matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem) {
+        return unwritable(path, error);
+    }
+    let directory = directory_of(path);
+    let directory = fs::canonicalize(directory).unwrap_or_else(|_| directory.to_owned());
+    let need =
+        format!("the directory {} must be writable, for a temporary file", directory.display());
+    unwritable(path, &format!("{error}; {need}"))
 }
 
 pub(crate) fn unwritable(path: &Path, why: &impl Display) -> CliError {

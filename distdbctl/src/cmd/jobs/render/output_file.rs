@@ -26,8 +26,11 @@ pub(super) struct RenderOutputFile<'a> {
     written: Option<Vec<u8>>,
     /// The owner and the mode that the file had when it was last seen.
     seen: FilePermissions,
-    /// For a stream. That of a file is noted on the disk: see [`mark_of`].
+    /// Whether the last reload has failed, or a stream has got a new text. A file also notes a
+    /// pending reload on the disk: see [`mark_of`].
     is_reload_due: bool,
+    /// Whether the last reload has taken the file away, as one does that moves it into place.
+    was_removed_by_reload: bool,
     /// Whether the last attempt to write a deleted file again has failed.
     is_lost: bool,
 }
@@ -80,6 +83,7 @@ impl<'a> RenderOutputFile<'a> {
             written: None,
             seen: args.rights(),
             is_reload_due: false,
+            was_removed_by_reload: false,
             is_lost: false,
         })
     }
@@ -122,17 +126,24 @@ impl<'a> RenderOutputFile<'a> {
         })
     }
 
-    /// Writes a deleted file again as it was, which needs no node. Returns whether it has.
+    /// Writes a deleted file again as it was, which needs no node. Returns whether that has made a
+    /// reload due. It has not if our own reload removed the file, or the two would never stop.
     pub(super) fn restore(&mut self, mode: u32, output: &CliOutputStreams) -> bool {
         let (true, Some(text)) = (self.is_missing(), &self.written) else { return false };
-        let outcome = self.prepare(text, mode).and_then(|file| self.install(file));
+        let needs_reload = !self.was_removed_by_reload;
+        let outcome = self
+            .prepare(text, mode)
+            .and_then(|file| if needs_reload { self.install(file) } else { file.finish() });
         match &outcome {
-            Ok(()) => output.note(&format!("{} was deleted; writing it again", self.name())),
+            Ok(()) if needs_reload => {
+                output.note(&format!("{} was deleted; writing it again", self.name()));
+            }
+            Ok(()) => self.was_removed_by_reload = false,
             Err(_) if self.is_lost => {}
             Err(error) => output.note(&error.message),
         }
         self.is_lost = outcome.is_err();
-        outcome.is_ok()
+        outcome.is_ok() && needs_reload
     }
 
     /// Whether FILE was deleted. If it is there, notes its owner and mode.
@@ -154,13 +165,18 @@ impl<'a> RenderOutputFile<'a> {
         runner: &ChildCommandRunner<'_>,
     ) -> Result<CliExitCode, CliError> {
         let mark = (self.kind == RenderOutputFileKind::File).then(|| mark_of(&self.args.file));
-        let is_due = mark.as_deref().map_or(self.is_reload_due, Path::exists);
+        let is_due = self.is_reload_due || mark.as_deref().is_some_and(Path::exists);
         let (Some(line), true) = (&self.args.reload, is_due) else { return Ok(CliExitCode::DONE) };
         let limit = CommandTimeLimit::begin("the reload", self.args.command_timeout);
         let exit = run(line, &self.args.file, limit, runner)?;
         self.is_reload_due = exit != CliExitCode::DONE;
-        if let (CliExitCode::DONE, Some(mark)) = (exit, mark) {
-            fs::remove_file(&mark).map_err(|error| unwritable(&mark, &error))?;
+        self.was_removed_by_reload = self.is_missing();
+        // The reload may have removed the mark itself, for example by emptying the directory.
+        if let (CliExitCode::DONE, Some(mark)) = (exit, mark)
+            && let Err(error) = fs::remove_file(&mark)
+            && error.kind() != ErrorKind::NotFound
+        {
+            return Err(unwritable(&mark, &error));
         }
         Ok(exit)
     }

@@ -1,7 +1,7 @@
 //! The template's file, in either language.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 
 use common::identity::NodeName;
@@ -17,6 +17,9 @@ use crate::support::change_watcher::SELECTIONS_MAX;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::output::CliOutputStreams;
+
+/// A larger file is probably not the template that was meant, and `/dev/zero` has no end.
+const TEMPLATE_MIB_MAX: u64 = 64;
 
 /// A template that was read and parsed.
 #[derive(Debug)]
@@ -42,7 +45,14 @@ impl TemplateFile {
         };
         let file = File::open(&args.template).map_err(unreadable)?;
         let own = file.metadata().map_err(unreadable)?;
-        let text = common::text::read(&file, u64::MAX).map_err(unreadable)?;
+        let mut limited = file.take((TEMPLATE_MIB_MAX << 20) + 1);
+        let text = common::text::read(&mut limited, u64::MAX);
+        if limited.limit() == 0 {
+            let message =
+                format!("{name} is larger than {TEMPLATE_MIB_MAX} MiB, the limit for a template");
+            return Err(Failure::new(ErrorCode::TooLarge, message).into());
+        }
+        let text = text.map_err(unreadable)?;
         let target = args.file.metadata();
         if own.is_file() && target.is_ok_and(|it| (it.dev(), it.ino()) == (own.dev(), own.ino())) {
             return Err(CliError::usage("FILE is the template itself"));

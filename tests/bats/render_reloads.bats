@@ -1,0 +1,87 @@
+#!/usr/bin/env bats
+# render with reloads that remove files, with unusual files, and behind a slow link.
+# shellcheck disable=SC2016,SC2154  # Inner shells expand the variables; common.bash has others.
+
+load common
+load jobs
+load render_reloads
+
+mode=raft
+
+prepare() {
+    export DISTDB_NODE=node1
+    echo '{{a}}' >template
+}
+
+has() {
+    [ "$(cat "$1" 2>/dev/null)" = "$2" ]
+}
+
+@test "a reload that moves the file into place runs once for each change" {
+    start_single
+    ctl put a 1
+    job render template file --reload 'mv file live && cat live >>reloads'
+    for value in 1 2; do
+        ctl put a $value
+        eventually has live $value
+        eventually has file $value
+    done
+    [ "$(xargs <reloads)" = '1 2' ]
+    # A deletion by somebody else still causes a reload.
+    rm file
+    eventually has_lines reloads 3
+    eventually has file 2
+    [ "$(grep -c 'was deleted' said)" = 1 ]
+}
+
+@test "a reload may remove its pending mark, and is still retried if it fails" {
+    start_single
+    ctl put a 1
+    expect 0 ctl render template file --once --reload 'rm .file.reload'
+    ctl put a 2
+    job render template file --reload 'rm -f .file.reload; echo >>reloads; [ "$(wc -l <reloads)" = 2 ]'
+    eventually grep -q 'up to date again' said
+    has_lines reloads 2
+}
+
+@test "the error for a writable file in a read-only directory names the directory" {
+    unshare --mount true 2>/dev/null || skip "it needs a mount namespace"
+    start_single
+    ctl put a 1
+    mkdir root
+    touch outside root/app.conf
+    expect 73 unshare --mount sh -ec 'mount --bind -o ro root root; mount --bind outside root/app.conf
+        echo >root/app.conf; exec "$0" render template root/app.conf --once' "$bin/distdbctl"
+    [[ $stderr == *"the directory $(pwd -P)/root must be writable"* ]]
+}
+
+@test "a template above 64 MiB is refused" {
+    start_single
+    truncate -s $((64 * 1024 * 1024 + 1)) large
+    for template in large /dev/zero; do
+        expect 65 ctl render $template file --once
+        [[ $stderr == *'larger than 64 MiB'* ]]
+    done
+    [ ! -e file ]
+}
+
+# In hundredths of a second.
+cpu_ticks() {
+    local fields
+    read -ra fields <"/proc/$1/stat"
+    echo $((fields[13] + fields[14]))
+}
+
+@test "render does not spin while changes overtake its node's reports of progress" {
+    start_single --fsync never
+    ctl put a 0
+    start_overtaking_relay node1
+    background change_steadily a
+    touch reloads
+    DISTDB_NODE='' job --socket relay.sock render template file --settle 300ms --reload 'echo >>reloads'
+    # Each burst lasts 3 s, and a loop that spins would use most of that.
+    eventually has_lines reloads 5
+    ticks=$(cpu_ticks "$helper")
+    echo "$ticks ticks"
+    [ "$ticks" -lt 100 ]
+}
