@@ -15,6 +15,8 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::{Get, Moment, Range, Read, Selection};
 use common::ops::reply::{self, Header, Item};
 use common::ops::request::Request;
+use common::ops::scan::{Page, Scan};
+use common::ops::span::Span;
 use common::ops::status::Hello;
 use serde::de::IgnoredAny;
 
@@ -166,6 +168,34 @@ impl LazyKeyValueSnapshot {
         let revision = at.or(revisions.first().copied()).filter(|_| self.was_raft_mode);
         let message = || format!("not all keys with the prefix {prefix:?} are in raft mode");
         Ok((revision.ok_or_else(|| Failure::new(ErrorCode::ModeMismatch, message()))?, items))
+    }
+
+    /// Counts the keys in raft mode that had a prefix at a revision.
+    pub(crate) fn count_at(&mut self, prefix: &str, at: u64) -> Result<u64, CliError> {
+        let range = Range {
+            prefix: prefix.to_owned(),
+            at: Some(Moment::Revision(at)),
+            read: self.freshness,
+            count_only: true,
+            ..Range::new()
+        };
+        Ok(self.client.call::<reply::List>(&Request::List(range))?.count)
+    }
+
+    /// A page with one of the prefix's keys in raft mode that were written after `revision`, if
+    /// there are any, without its value. The page's `count` is that of the whole prefix.
+    pub(crate) fn find_write_after(
+        &mut self,
+        prefix: &str,
+        revision: u64,
+    ) -> Result<Page, CliError> {
+        let mut scan = Scan::new(Span::prefix(prefix));
+        scan.min_mod_revision = revision + 1;
+        scan.keys_only = true;
+        scan.limit = 1;
+        let page = self.client.call(&Request::Scan(scan))?;
+        self.check_complete(&Selection::Prefix(prefix.to_owned()))?;
+        Ok(page)
     }
 
     /// What was read. The watch of a prefix goes on when we lose the permission for a part of it,

@@ -2,15 +2,18 @@
 
 mod report;
 
+use std::collections::BTreeSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args as ClapArgs;
 
-use crate::cmd::jobs::rollout::report::{RolloutProgress, RolloutReader, RolloutReport};
+use crate::cmd::jobs::rollout::report::RolloutReader;
 use crate::process::signals::{self, UnixSignalReader};
 use crate::support::change_watcher::{ChangeWaitOutcome, KeyChangeWatcher};
 use crate::support::job_flags::name;
+use crate::support::rollout::progress::{FINAL_POLL, RolloutProgress};
+use crate::support::rollout::{LOCK_POLL, QUEUE_TIME};
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, LocalErrorCode};
@@ -18,9 +21,6 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::outage::OutageReporter;
 use crate::term::output::CliOutputStreams;
-
-/// A lock that ends changes no key, so `wait` also looks after this long without a change.
-const LOCK_POLL: Duration = Duration::from_secs(5);
 
 /// How often `wait` looks for a rollout whose first process may be starting.
 const APPEARANCE_POLL: Duration = Duration::from_millis(200);
@@ -39,12 +39,18 @@ pub(crate) fn show(
 ) -> Result<CliExitCode, CliError> {
     let mut reader = RolloutReader::open(&mut CliNodeClient::lasting(globals)?, &args.name)?;
     reader.warn_of_prefixes(output);
-    let mut report = reader.read()?;
-    reader.add_processes(&mut report)?;
+    let mut report = reader.read(true)?;
+    // Only successive looks show whether a sick process that lags is about to take its turn.
+    let give_up_at = Instant::now() + QUEUE_TIME + FINAL_POLL;
+    while report.is_excusing && Instant::now() < give_up_at {
+        thread::sleep(FINAL_POLL);
+        report = reader.read(true)?;
+    }
     if !output.is_json() {
         output.cells(&[report.summary()])?;
     }
-    output.answer(&CommandOutput::new(TextOutput::Cells(report.process_rows()), report))
+    let table = report.process_table(output.is_for_people());
+    output.answer(&CommandOutput::new(table, report))
 }
 
 pub(crate) fn wait(
@@ -58,25 +64,23 @@ pub(crate) fn wait(
     let mut reader = await_appearance(globals, &name, began + globals.timeout, output)?;
     reader.warn_of_prefixes(output);
     if !reader.has_prefix() {
-        let report = reader.read()?;
+        let report = reader.read(true)?;
         return Err(report.halt_error().unwrap_or_else(|| report.unknown_prefix_error()));
     }
     let mut changes = KeyChangeWatcher::new(globals, reader.to_watch()?)?;
     let signals = UnixSignalReader::catch()?;
-    let mut is_stalled = false;
-    let mut named = Vec::new();
+    let mut printed = BTreeSet::new();
     loop {
         let is_late = give_up_at.is_some_and(|at| at <= Instant::now());
-        match look(&mut reader, is_stalled || is_late) {
+        let pause = match reader.read(is_late) {
             Ok(report) => {
                 changes.outage.end();
                 if let Some(error) = report.halt_error() {
                     return Err(error);
                 }
-                for warning in report.warnings() {
-                    if !named.contains(&warning) {
-                        output.note(&warning);
-                        named.push(warning);
+                for warning in &report.warnings {
+                    if printed.insert(warning.clone()) {
+                        output.note(warning);
                     }
                 }
                 if report.state == RolloutProgress::Complete {
@@ -87,26 +91,20 @@ pub(crate) fn wait(
                     let message = format!("timed out: {}", report.summary());
                     return Err(CliError::new(LocalErrorCode::WaitedInVain, message));
                 }
+                report.pause
             }
             Err(error) if is_late => return Err(error),
-            Err(error) => changes.tolerate(error, output)?,
-        }
-        let look_at = give_up_at.into_iter().fold(Instant::now() + LOCK_POLL, Instant::min);
-        match changes.wait(Some(look_at), signals, output)? {
-            ChangeWaitOutcome::Interrupted(signal) => return Ok(signals::die_of(signal)),
-            ChangeWaitOutcome::Due => is_stalled = true,
-            ChangeWaitOutcome::Changed => is_stalled = false,
+            Err(error) => {
+                changes.tolerate(error, output)?;
+                LOCK_POLL
+            }
+        };
+        let look_at = give_up_at.into_iter().fold(Instant::now() + pause, Instant::min);
+        let outcome = changes.wait(Some(look_at), signals, output)?;
+        if let ChangeWaitOutcome::Interrupted(signal) = outcome {
+            return Ok(signals::die_of(signal));
         }
     }
-}
-
-/// Reads the processes only if there is something to say about them: there may be many.
-fn look(reader: &mut RolloutReader, is_stalled: bool) -> Result<RolloutReport, CliError> {
-    let mut report = reader.read()?;
-    if is_stalled || report.state == RolloutProgress::Complete {
-        reader.add_processes(&mut report)?;
-    }
-    Ok(report)
 }
 
 /// Gives a rollout until then to appear with its prefix. A mistyped name must not wait for ever.

@@ -37,7 +37,8 @@ pub(crate) fn halted(client: &mut CliNodeClient) -> Vec<(ListedRollout, RolloutR
     for rollout in rollouts(client, deadline) {
         let Some(failed) = rollout.records.failed.clone() else { continue };
         // While no process runs, nobody deletes the record of an earlier state.
-        if rollout.has_changed_since(&failed, None, client, deadline) != Some(true) {
+        let is_outdated = rollout.has_changed_since(&failed, None, client, deadline) == Some(true);
+        if !is_outdated && !rollout.is_foreign(&failed, client, deadline) {
             halted.push((rollout, failed));
         }
     }
@@ -86,6 +87,21 @@ pub(crate) fn warn_of_lost_states(
 }
 
 impl ListedRollout {
+    /// Whether the prefix is known to have had another number of keys at the record's revision.
+    fn is_foreign(
+        &self,
+        record: &RolloutRecord,
+        client: &mut CliNodeClient,
+        deadline: Deadline,
+    ) -> bool {
+        let Some(prefix) = record.prefix.as_ref().or(self.prefix.as_ref()) else { return false };
+        let at = Some(Moment::Revision(record.revision));
+        let range = Range { prefix: prefix.clone(), at, count_only: true, ..Range::new() };
+        // A user without the permission counts no keys.
+        list(client, range, deadline)
+            .is_some_and(|page| page.count > 0 && page.count != record.keys as u64)
+    }
+
     /// Whether the prefix had changed since the record, if that can be read.
     fn has_changed_since(
         &self,
@@ -118,6 +134,9 @@ fn rollouts(client: &mut CliNodeClient, deadline: Deadline) -> Vec<ListedRollout
         for item in &page.items {
             let Some((name, part)) = split(item.key.as_str()) else { continue };
             let Some(record) = records::parse::<RolloutRecord>(item) else { continue };
+            if !record.can_be_written_at(item.mod_revision) {
+                continue;
+            }
             let (part, apart) = part.split_once('/').unwrap_or((part, ""));
             let record = RolloutRecord { is_set_apart: !apart.is_empty(), ..record };
             let apart = if RolloutRecords::NAMES.contains(&part) { apart } else { "" };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
-use std::{fs, process};
+use std::{array, fs, process};
 
 use common::key::Key;
 use common::ops::reply::Item;
@@ -11,9 +11,12 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::support::rollout;
-use crate::term::answer;
 use crate::term::error::CliError;
 use crate::term::quoting::quoted;
+use crate::term::{answer, escape};
+
+/// Stands for a revision of a cluster that has been replaced. No cluster has this revision.
+pub(crate) const FORGOTTEN_REVISION: u64 = 0;
 
 /// The keys of a prefix at one revision. Two states are the same if their variables are.
 #[derive(Debug, Clone)]
@@ -32,6 +35,15 @@ impl PrefixState {
         self.variables == other.variables
     }
 
+    /// Drops the revision, because the cluster that gave it out has been replaced.
+    pub(crate) fn forget_revision(&mut self) {
+        self.revision = FORGOTTEN_REVISION;
+    }
+
+    pub(crate) fn has_revision(&self) -> bool {
+        self.revision != FORGOTTEN_REVISION
+    }
+
     pub(crate) fn to_record(&self) -> RolloutRecord {
         RolloutRecord {
             revision: self.revision,
@@ -43,7 +55,7 @@ impl PrefixState {
 
     /// Needs no history: if no key was written since, only a deletion could be a change.
     pub(crate) fn is_unchanged_since(&self, record: &RolloutRecord) -> bool {
-        !record.is_foreign_to(&self.prefix)
+        !record.has_other_prefix_than(&self.prefix)
             && self.written_at <= record.revision
             && self.values.len() == record.keys
     }
@@ -71,8 +83,26 @@ pub(crate) struct RolloutRecord {
 }
 
 impl RolloutRecord {
-    pub(crate) fn is_foreign_to(&self, prefix: &str) -> bool {
+    pub(crate) fn has_other_prefix_than(&self, prefix: &str) -> bool {
         self.prefix.as_ref().is_some_and(|it| it != prefix)
+    }
+
+    /// Whether this cluster can have stored the record at `mod_revision`. A record names a revision
+    /// that existed when it was written.
+    pub(crate) fn can_be_written_at(&self, mod_revision: u64) -> bool {
+        self.revision != FORGOTTEN_REVISION && self.revision <= mod_revision
+    }
+
+    /// The process that has written the record, as one line for people.
+    pub(crate) fn process_name(&self) -> String {
+        one_line(self.process.as_deref())
+    }
+
+    pub(crate) fn describe_revision(&self) -> String {
+        match self.revision {
+            FORGOTTEN_REVISION => "a revision of an earlier cluster".to_owned(),
+            revision => format!("revision {revision}"),
+        }
     }
 
     /// What a `trying` becomes once its writer has lost the lock.
@@ -80,10 +110,10 @@ impl RolloutRecord {
         Self { why: Some("the process died or lost contact during its turn".to_owned()), ..self }
     }
 
-    /// What a `failed` says.
+    /// What a `failed` says, as one line.
     pub(crate) fn describe_failure(&self) -> String {
-        let process = self.process.as_deref().unwrap_or("?");
-        let why = self.why.as_deref().unwrap_or("?");
+        let process = self.process_name();
+        let why = one_line(self.why.as_deref());
         format!("revision {} failed on {process} ({why})", self.revision)
     }
 
@@ -98,6 +128,18 @@ impl RolloutRecord {
              {key}"
         )
     }
+}
+
+/// A record may be written by hand, so its texts may have line breaks and other controls.
+fn one_line(text: Option<&str>) -> String {
+    text.unwrap_or("?").replace(escape::is_unsafe, " ")
+}
+
+/// A value, and the revision at which its key was last written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Written<T> {
+    pub(crate) value: T,
+    pub(crate) mod_revision: u64,
 }
 
 /// The three records. They change only by a compare-and-swap of all.
@@ -118,13 +160,30 @@ impl RolloutRecords {
 }
 
 /// The records as they were read.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct StoredRecords {
     pub(crate) records: RolloutRecords,
     /// The revision of each key, in the order of the names; 0 if it is absent.
     pub(crate) mod_revisions: [u64; 3],
     /// Whether each is at its prefix's own key.
     pub(crate) are_set_apart: [bool; 3],
+    /// Whether each key holds a record of an earlier cluster, which `records` leaves out. The next
+    /// write deletes such a record, because processes of earlier releases would believe it.
+    pub(crate) are_foreign: [bool; 3],
+}
+
+impl StoredRecords {
+    /// `at` is the position of the record among the names.
+    pub(super) fn discard_foreign(&mut self, at: usize) {
+        let RolloutRecords { good, trying, failed } = &mut self.records;
+        *[good, trying, failed][at] = None;
+        self.are_foreign[at] = true;
+    }
+
+    /// Whether each key, in the order of the names, must be written or deleted to store `new`.
+    pub(crate) fn differences(&self, new: &RolloutRecords) -> [bool; 3] {
+        array::from_fn(|at| self.are_foreign[at] || self.records.each()[at] != new.each()[at])
+    }
 }
 
 /// The runs of one state that have ended badly on a host, and perhaps one that still may.
@@ -190,4 +249,9 @@ pub(crate) enum ReportedHealth {
 /// The value of one of these keys. One that can't be parsed counts as absent.
 pub(crate) fn parse<T: DeserializeOwned>(item: &Item) -> Option<T> {
     serde_json::from_slice(&answer::of(item).ok()?).ok()
+}
+
+/// Like [`parse`], with the revision of the key.
+pub(crate) fn parse_written<T: DeserializeOwned>(item: &Item) -> Option<Written<T>> {
+    Some(Written { value: parse(item)?, mod_revision: item.mod_revision })
 }

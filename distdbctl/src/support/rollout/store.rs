@@ -6,13 +6,15 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
+use common::identity::ClusterId;
 use common::key::Key;
 use common::ops::compare::{Compare, Relation, Target};
 use common::ops::failure::ErrorCode;
-use common::ops::keys::{Moment, Range, Selection};
+use common::ops::keys::{Get, Moment, Range, Selection};
 use common::ops::locks::{Claimant, Leader, Unlock};
-use common::ops::reply::{Holder, List, TxnDone};
+use common::ops::reply::{self, Holder, List, TxnDone};
 use common::ops::request::Request;
+use common::ops::status::Hello;
 use common::ops::txn::Txn;
 use serde::de::IgnoredAny;
 
@@ -21,9 +23,10 @@ use crate::support::job_flags::FirstReadFlags;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::support::operands;
 use crate::support::rollout::records::{
-    self, CrashCount, HostCrashes, PrefixState, RolloutRecord, RolloutRecords, StoredRecords,
+    self, CrashCount, HostCrashes, PrefixState, ProcessReport, RolloutRecord, RolloutRecords,
+    StoredRecords, Written,
 };
-use crate::support::rollout::view::{LockStatus, RolloutSource};
+use crate::support::rollout::source::{LockStatus, RolloutSource};
 use crate::support::rollout::{self, UNITS};
 use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode};
@@ -34,9 +37,6 @@ use crate::term::{answer, arguments};
 /// A refusal needs no majority, so it comes at once.
 const REFUSAL_MAX: Duration = Duration::from_secs(1);
 
-/// Each record may name an earlier state.
-const KEPT_STATES_MAX: usize = RolloutRecords::NAMES.len();
-
 pub(crate) struct RolloutStore {
     /// `rollout/NAME/`.
     directory: String,
@@ -44,8 +44,6 @@ pub(crate) struct RolloutStore {
     /// Without it, each key counts as a variable.
     naming: Option<EnvNamingFlags>,
     reader: LazyKeyValueSnapshot,
-    /// Earlier states by their revision, so that a look does not read them again.
-    earlier_states: BTreeMap<u64, PrefixState>,
 }
 
 impl RolloutStore {
@@ -62,7 +60,7 @@ impl RolloutStore {
             )));
         }
         let prefix = prefix.to_owned();
-        Ok(Self { directory, prefix, naming, reader, earlier_states: BTreeMap::new() })
+        Ok(Self { directory, prefix, naming, reader })
     }
 
     /// Only a first start may use a stale copy.
@@ -124,8 +122,10 @@ impl RolloutStore {
     pub(crate) fn read_crashes(&mut self) -> Result<Option<CrashCount>, CliError> {
         let key = self.crash_key()?;
         let (_, items) = self.reader.read_apart(key.as_str(), None, None)?;
-        let stored = items.iter().find(|it| it.key == key).and_then(records::parse::<HostCrashes>);
-        Ok(stored.filter(HostCrashes::is_of_ended_process).map(|it| it.count))
+        let Some(item) = items.iter().find(|item| item.key == key) else { return Ok(None) };
+        let stored = records::parse(item).filter(HostCrashes::is_of_ended_process);
+        let count = stored.map(|stored| stored.count);
+        Ok(count.filter(|count| count.state.can_be_written_at(item.mod_revision)))
     }
 
     pub(crate) fn crash_key(&self) -> Result<Key, CliError> {
@@ -140,12 +140,13 @@ impl RolloutStore {
         new: &RolloutRecords,
     ) -> Result<bool, CliError> {
         let mut txn = Txn::new();
+        let differences = old.differences(new);
         for (at, name) in RolloutRecords::NAMES.into_iter().enumerate() {
             let key = self.key(&self.record_name(name, old.are_set_apart[at]))?;
             let target = Target::Mod(old.mod_revisions[at]);
             txn.compares.push(Compare { key: key.clone(), relation: Relation::Equal, target });
             let record = new.each()[at];
-            if record != old.records.each()[at] {
+            if differences[at] {
                 let value = record.map(|it| serde_json::to_vec(it).expect("a record serializes"));
                 txn.then.push(match value {
                     Some(value) => Request::put(key, operands::checked_value(value)?),
@@ -158,6 +159,10 @@ impl RolloutStore {
 }
 
 impl RolloutSource for RolloutStore {
+    fn read_cluster_id(&mut self) -> Result<Option<ClusterId>, CliError> {
+        Ok(self.client().call::<Hello>(&Request::Hello)?.cluster)
+    }
+
     fn read_records(&mut self) -> Result<StoredRecords, CliError> {
         let end = format!("{}{UNITS}", self.directory);
         let (_, items) = self.reader.read_apart(&self.directory, Some(&end), None)?;
@@ -165,7 +170,7 @@ impl RolloutSource for RolloutStore {
             |name: &str| items.iter().find(|it| it.key.as_str()[self.directory.len()..] == *name);
         let are_set_apart = RolloutRecords::NAMES.map(|name| {
             let usual = find(name).and_then(records::parse::<RolloutRecord>);
-            usual.is_some_and(|it| it.is_foreign_to(&self.prefix))
+            usual.is_some_and(|it| it.has_other_prefix_than(&self.prefix))
                 || find(&self.record_name(name, true)).is_some()
         });
         let items: [_; 3] = array::from_fn(|at| {
@@ -177,13 +182,21 @@ impl RolloutSource for RolloutStore {
         });
         let mod_revisions = items.map(|it| it.map_or(0, |it| it.mod_revision));
         let records = RolloutRecords { good, trying, failed };
-        Ok(StoredRecords { records, mod_revisions, are_set_apart })
+        Ok(StoredRecords { records, mod_revisions, are_set_apart, are_foreign: [false; 3] })
+    }
+
+    fn read_good_at(
+        &mut self,
+        is_set_apart: bool,
+        at: u64,
+    ) -> Result<Option<Written<RolloutRecord>>, CliError> {
+        let key = self.key(&self.record_name("good", is_set_apart))?;
+        let get = Get { at: Some(Moment::Revision(at)), ..Get::new(key) };
+        let found: reply::Get = self.client().call(&Request::Get(get))?;
+        Ok(found.item.as_ref().and_then(records::parse_written))
     }
 
     fn read_state(&mut self, at: Option<u64>) -> Result<PrefixState, CliError> {
-        if let Some(state) = at.and_then(|at| self.earlier_states.get(&at)) {
-            return Ok(state.clone());
-        }
         let (revision, items) = self.reader.read_apart(&self.prefix, None, at)?;
         let written_at = items.iter().map(|it| it.mod_revision).max().unwrap_or(0);
         let values = items.iter().map(|it| Ok((it.key.clone(), answer::of(it)?)));
@@ -191,27 +204,34 @@ impl RolloutSource for RolloutStore {
         let silent = CliOutputStreams::new(&GlobalFlags { quiet: true, ..GlobalFlags::default() });
         let variables = self.variables(&values, &silent);
         let prefix = self.prefix.clone();
-        let state = PrefixState { prefix, revision, written_at, values, variables };
-        if at.is_some() {
-            if self.earlier_states.len() == KEPT_STATES_MAX {
-                self.earlier_states.pop_first();
-            }
-            self.earlier_states.insert(revision, state.clone());
-        }
-        Ok(state)
+        Ok(PrefixState { prefix, revision, written_at, values, variables })
+    }
+
+    fn revision_if_unchanged(&mut self, state: &PrefixState) -> Result<Option<u64>, CliError> {
+        let page = self.reader.find_write_after(&self.prefix, state.written_at)?;
+        // Without a write, only a deletion can be a change, and that shows in the number of keys.
+        let is_unchanged = page.items.is_empty() && page.count == Some(state.values.len() as u64);
+        Ok(page.revision.filter(|_| is_unchanged))
     }
 
     fn count_keys(&mut self, at: u64) -> Result<usize, CliError> {
-        let prefix = self.prefix.clone();
-        let at = Some(Moment::Revision(at));
-        let range = Range { prefix, at, count_only: true, ..Range::new() };
-        let page: List = self.client().call(&Request::List(range))?;
-        Ok(usize::try_from(page.count).unwrap_or(usize::MAX))
+        let count = self.reader.count_at(&self.prefix, at)?;
+        Ok(usize::try_from(count).unwrap_or(usize::MAX))
     }
 
     fn read_lock(&mut self) -> Result<LockStatus, CliError> {
         let request = Request::Leader(Leader::new(self.key("lock")?));
         let holder: Holder = self.client().call(&request)?;
         Ok(LockStatus { token: holder.token, waiting: holder.waiting })
+    }
+
+    fn read_processes(&mut self) -> Result<Vec<Written<ProcessReport>>, CliError> {
+        let prefix = format!("{}{UNITS}", self.directory);
+        let mut processes = Vec::new();
+        self.client().pages(Request::List(Range { prefix, ..Range::new() }), |_, page: List| {
+            processes.extend(page.items.iter().filter_map(records::parse_written));
+            Ok(())
+        })?;
+        Ok(processes)
     }
 }

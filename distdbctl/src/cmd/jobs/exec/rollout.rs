@@ -7,26 +7,30 @@
 //! # Rules
 //!
 //! 1. **A start** takes no lock. It uses `good`, or without one the current state. If the command
-//!    exits at its start, it gets the current state at once, unless that is halted.
+//!    fails at its start, it gets the current state at once, unless that is halted.
 //! 2. **A turn.** A process queues for the lock if the current state is neither its own nor halted.
 //!    With the lock, it runs its check, looks again, writes `trying`, and restarts its command. The
 //!    turn passes once the check has passed for `--min-healthy`. It fails if the command can't
 //!    start or exits, or if the check still fails after its timeout: then the process goes back.
-//! 3. **A sick process,** whose check failed before its turn, writes neither `trying` nor `failed`.
-//!    It goes back only if its command exits, and then tries again later.
+//! 3. **A sick process,** whose last check failed, does not check again before its turn, and writes
+//!    neither `trying` nor `failed`. Its turn passes once the check has passed for 3 s at most. It
+//!    goes back only if its command exits, and then tries again later.
 //! 4. **`failed`** is written for the current state: when a turn fails, when a command exits after
 //!    its turn while the state is not yet good, and when the keys give no valid variables. Anybody
 //!    deletes it once the state is another.
 //! 5. **An orphan.** Anybody turns a `trying` whose writer has lost the lock into `failed`. That
 //!    writer ends its turn alone, and replaces the record with its result when it can.
-//! 6. **`good`** becomes the current state when a healthy process runs it, and nobody else wants
-//!    the lock. It moves back only if a turn fails for the state that it names.
-//! 7. **A crash loop** is two crashes with one state on a host, or an OOM kill at the start. With
-//!    `good`, the next process starts with the current state unless that is halted, and for a
-//!    minute its exits halt nothing. With a state that has only passed its turns, it writes
-//!    `failed`. During a rollout, each run counts in advance, because a kill of the whole unit
-//!    leaves nobody to count it. A clean stop ends the count, and so does a minute without a crash,
-//!    except for the state that is being rolled out.
+//! 6. **`good`** becomes the current state when a process has run it healthily for `--min-healthy`,
+//!    and nobody else wants the lock. It moves back only if a turn for its state fails, and that
+//!    process returns to the state that `good` named just before.
+//! 7. **A crash loop** is two unrequested exits with one state on a host, or at the start an OOM
+//!    kill or an exit with 0. With `good`, the next process starts with the current state unless
+//!    that is halted, and for a minute its exits halt nothing. With a state that has only passed
+//!    its turns, it writes `failed`. During a rollout, each run counts in advance, because a kill
+//!    of the whole unit leaves nobody to count it. A clean stop ends the count, and so does a
+//!    minute without a crash, except for the state that is being rolled out.
+//! 8. **A replaced cluster.** [Records of an earlier cluster](crate::support::rollout::observer)
+//!    count as absent, and a process forgets the revisions of that cluster.
 //!
 //! ```text
 //!  process                                       cluster
@@ -48,6 +52,10 @@
 //! - Processes that have passed a state keep it when it fails elsewhere.
 //! - A process that has lost its lock looks dead, so a turn for a newer state may overlap its own.
 //! - An exit after a turn is recorded only if there is contact within a few seconds.
+//! - Crashes are counted only within one boot and one pid namespace, so kills of a whole container
+//!   are not counted.
+//! - The cluster's id is checked before a write, not by it. A write that is being retried during a
+//!   restore may store a lost revision, which then counts as compacted.
 
 mod bookkeeping;
 mod crashes;
@@ -61,6 +69,8 @@ mod start;
 mod threads;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::mpsc::{Receiver, SyncSender};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -76,14 +86,14 @@ use crate::cmd::jobs::exec::rollout::health::HealthLimits;
 use crate::cmd::jobs::exec::rollout::machine::{LEAVE_MAX, RolloutMachine, RolloutSettings};
 use crate::cmd::jobs::exec::rollout::messages::{RolloutAction, RolloutEvent, StoreRequest};
 use crate::cmd::jobs::exec::rollout::reporter::ProcessReporter;
-use crate::cmd::jobs::exec::rollout::threads::{EventBell, LockThread};
+use crate::cmd::jobs::exec::rollout::threads::{EventBell, LockThread, RequestServer};
 use crate::process::check::RunningCheck;
 use crate::process::signals::{self, UnixSignalReader};
 use crate::support::change_watcher::KeyChangeWatcher;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
+use crate::support::rollout::observer::RolloutObserver;
 use crate::support::rollout::records::PrefixState;
 use crate::support::rollout::store::RolloutStore;
-use crate::support::rollout::view::RolloutView;
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
@@ -105,8 +115,9 @@ pub(super) fn run(
     output: &CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
     let mut store = RolloutStore::new(name, prefix, Some(args.naming.clone()), reader)?;
-    let Hello { node, .. } = store.client().call(&Request::Hello)?;
-    let view = RolloutView::read_for_start(&mut store)?;
+    let Hello { node, cluster, .. } = store.client().call(&Request::Hello)?;
+    let mut observer = RolloutObserver::new(cluster);
+    let view = observer.look_for_start(&mut store)?;
     let crashes = store.read_crashes()?;
     let (own, note) = start::first_state(name, &view, crashes.as_ref());
     if let Some(note) = note {
@@ -124,8 +135,15 @@ pub(super) fn run(
     let command = RestartableCommand::start(args, variables, signals, output)?;
 
     let style = output.style();
-    let (requests, replies) =
-        threads::serve_requests(store.into_linearizable(), own.to_record(), &bell, style);
+    let has_reconnected = Arc::<AtomicBool>::default();
+    let server = RequestServer {
+        store: store.into_linearizable(),
+        observer,
+        warned_of: own.to_record(),
+        has_reconnected: Arc::clone(&has_reconnected),
+        style,
+    };
+    let (requests, replies) = server.start(&bell);
     let driver = RolloutDriver {
         args,
         output,
@@ -137,7 +155,7 @@ pub(super) fn run(
         outcomes: VecDeque::new(),
         requests,
         replies,
-        changes: threads::watch(changes, &bell),
+        changes: threads::watch(changes, has_reconnected, &bell),
         reporter: ProcessReporter::start(client.another(), name, style),
         bell,
         client,

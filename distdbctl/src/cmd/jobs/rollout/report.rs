@@ -1,36 +1,33 @@
 //! Reads the state of a rollout, and puts it into words.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::{Range, Selection};
-use common::ops::reply::{Item, List};
+use common::ops::keys::Selection;
+use common::ops::reply::Item;
 use common::ops::request::Request;
+use common::ops::status::Hello;
+use common::time::Time;
 use serde::Serialize;
 
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
+use crate::support::rollout::observer::RolloutObserver;
+use crate::support::rollout::progress::{
+    ListedProcess, ProgressLook, ProgressTracker, RolloutProgress,
+};
 use crate::support::rollout::records::{
-    self, PrefixState, ProcessReport, ReportedHealth, RolloutRecord, RolloutRecords,
+    self, ProcessReport, ReportedHealth, RolloutRecord, RolloutRecords,
 };
 use crate::support::rollout::store::RolloutStore;
-use crate::support::rollout::view::{self, RecordSubject, RolloutSource, RolloutView};
-use crate::support::rollout::{self, UNITS};
+use crate::support::rollout::{self, LOCK_POLL};
+use crate::term::answer::TextOutput;
 use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::output::CliOutputStreams;
 
-/// The least advanced comes first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum RolloutProgress {
-    Halted,
-    Running,
-    /// `good` is the current state.
-    Complete,
-    /// Only processes of 0.5.0 have taken part, and those don't record their prefix.
-    Unknown,
-}
+/// The last column is left out if no process is sick.
+const COLUMNS: [&str; 5] = ["host:pid at node", "revision", "keys", "health", "reason"];
 
 /// What `rollout` prints as JSON.
 #[derive(Serialize)]
@@ -43,16 +40,16 @@ pub(super) struct RolloutReport {
     #[serde(flatten)]
     records: RolloutRecords,
     processes: Vec<ListedProcess>,
+    /// Whether `good` names the current keys.
     #[serde(skip)]
-    current: Option<PrefixState>,
-}
-
-#[derive(Serialize)]
-struct ListedProcess {
-    #[serde(flatten)]
-    report: ProcessReport,
-    /// Whether it runs with the current keys.
-    current: bool,
+    is_good: bool,
+    /// These three sum up the fields of [`ProgressLook`] for all prefixes.
+    #[serde(skip)]
+    pub(super) warnings: Vec<String>,
+    #[serde(skip)]
+    pub(super) is_excusing: bool,
+    #[serde(skip)]
+    pub(super) pause: Duration,
 }
 
 pub(super) struct RolloutReader {
@@ -60,13 +57,14 @@ pub(super) struct RolloutReader {
     /// The records when it was opened.
     first_records: RolloutRecords,
     /// By the prefixes of the processes; without any, by that of the records, if they have one.
-    stores: BTreeMap<String, RolloutStore>,
+    stores: BTreeMap<String, (RolloutStore, ProgressTracker)>,
+    opened_at: Instant,
 }
 
 impl RolloutReader {
     /// Fails if nothing is stored under the name.
     pub(super) fn open(client: &mut CliNodeClient, name: &str) -> Result<Self, CliError> {
-        let hello = client.call(&Request::Hello)?;
+        let hello: Hello = client.call(&Request::Hello)?;
         let directory = rollout::directory(name);
         // The caller may poll, and over SSH each new connection is a login.
         let mut lister = LazyKeyValueSnapshot::new(client.another(), &hello);
@@ -79,22 +77,30 @@ impl RolloutReader {
             return Err(failure.with_hint("it appears with its first exec --rollout").into());
         }
         let part = |it: &Item| it.key.as_str()[directory.len()..].to_owned();
-        let [good, trying, failed] = RolloutRecords::NAMES
-            .map(|name| items.iter().find(|it| part(it) == name).and_then(records::parse));
+        let [good, trying, failed] = RolloutRecords::NAMES.map(|name| {
+            let item = items.iter().find(|item| part(item) == name)?;
+            records::parse(item)
+                .filter(|record: &RolloutRecord| record.can_be_written_at(item.mod_revision))
+        });
         let first_records = RolloutRecords { good, trying, failed };
         let processes = items.iter().filter_map(records::parse::<ProcessReport>);
         let mut prefixes: BTreeSet<_> = processes.filter_map(|it| it.runs.prefix).collect();
         if prefixes.is_empty() {
-            prefixes
-                .extend(first_records.each().into_iter().rev().find_map(|it| it?.prefix.clone()));
+            // Even a record of an earlier cluster shows the prefix.
+            let prefix_in = |name| {
+                let item = items.iter().find(|item| part(item) == name)?;
+                records::parse::<RolloutRecord>(item)?.prefix
+            };
+            prefixes.extend(RolloutRecords::NAMES.into_iter().rev().find_map(prefix_in));
         }
         let mut stores = BTreeMap::new();
         for prefix in prefixes {
             let reader = LazyKeyValueSnapshot::new(client.another(), &hello);
             let store = RolloutStore::new(name, &prefix, None, reader)?;
-            stores.insert(prefix, store);
+            let tracker = ProgressTracker::new(RolloutObserver::new(hello.cluster));
+            stores.insert(prefix, (store, tracker));
         }
-        Ok(Self { name: name.to_owned(), first_records, stores })
+        Ok(Self { name: name.to_owned(), first_records, stores, opened_at: Instant::now() })
     }
 
     pub(super) fn has_prefix(&self) -> bool {
@@ -103,7 +109,7 @@ impl RolloutReader {
 
     pub(super) fn to_watch(&self) -> Result<Vec<Selection>, CliError> {
         let mut selections = Vec::new();
-        for store in self.stores.values() {
+        for (store, _) in self.stores.values() {
             selections.extend(store.to_watch()?);
         }
         Ok(selections)
@@ -121,83 +127,39 @@ impl RolloutReader {
         }
     }
 
-    /// All but the processes. Of several prefixes, it is about the least advanced one.
-    pub(super) fn read(&mut self) -> Result<RolloutReport, CliError> {
-        let mut reports = Vec::new();
-        for store in self.stores.values_mut() {
-            reports.push(Self::read_prefix(&self.name, store)?);
-        }
-        if let Some(report) = reports.into_iter().min_by_key(|it| it.state) {
-            return Ok(report);
+    /// Of several prefixes, the report is about the least advanced one. With `is_last`, its
+    /// warnings name all processes that lag.
+    pub(super) fn read(&mut self, is_last: bool) -> Result<RolloutReport, CliError> {
+        let mut looks = Vec::new();
+        for (store, tracker) in self.stores.values_mut() {
+            looks.push(tracker.look(store, Time(self.opened_at.elapsed()), is_last)?);
         }
         let is_halted = self.first_records.failed.is_some();
-        Ok(RolloutReport {
+        let report = RolloutReport {
             name: self.name.clone(),
             state: if is_halted { RolloutProgress::Halted } else { RolloutProgress::Unknown },
             prefix: None,
             revision: None,
             records: self.first_records.clone(),
             processes: Vec::new(),
-            current: None,
-        })
-    }
-
-    fn read_prefix(name: &str, store: &mut RolloutStore) -> Result<RolloutReport, CliError> {
-        let view = RolloutView::read(store, None)?;
-        let mut halt = view.halt().cloned();
-        // If no process is left, nobody records that. But the turn may also have just ended.
-        if let Some(orphan) = view.orphan().filter(|_| view.trying == Some(RecordSubject::Current))
-            && store.read_records()?.records.trying.as_ref() == Some(orphan)
-        {
-            halt.get_or_insert(orphan.clone().into_orphaned());
-        }
-        // A process of 0.5.0, which records no prefix, moves `good` after the first turn.
-        let is_early = view.records().good.as_ref().is_some_and(|it| it.prefix.is_none())
-            && view.lock.token.is_some();
-        let state = if halt.is_some() {
-            RolloutProgress::Halted
-        } else if view.is_good(&view.current) && !is_early {
-            RolloutProgress::Complete
-        } else {
-            RolloutProgress::Running
+            is_good: false,
+            warnings: looks.iter().flat_map(|look| look.warnings.clone()).collect(),
+            is_excusing: looks.iter().any(|look| look.is_excusing),
+            pause: looks.iter().map(|look| look.pause).fold(LOCK_POLL, Duration::min),
+        };
+        let least_advanced = looks.into_iter().min_by_key(|look| look.progress);
+        let Some(ProgressLook { progress, view, halt, processes, .. }) = least_advanced else {
+            return Ok(report);
         };
         Ok(RolloutReport {
-            name: name.to_owned(),
-            state,
+            state: progress,
             prefix: Some(view.current.prefix.clone()),
             revision: Some(view.current.revision),
             records: RolloutRecords { failed: halt, ..view.records().clone() },
-            processes: Vec::new(),
-            current: Some(view.current),
+            processes,
+            is_good: view.is_good(&view.current),
+            ..report
         })
-    }
-
-    pub(super) fn add_processes(&mut self, report: &mut RolloutReport) -> Result<(), CliError> {
-        let Some(current) = &report.current else { return Ok(()) };
-        let store = self.stores.get_mut(&current.prefix).expect("the report was read from one");
-        let prefix = rollout::directory(&self.name) + UNITS;
-        let mut processes = Vec::<ProcessReport>::new();
-        store.client().pages(
-            Request::List(Range { prefix, ..Range::new() }),
-            |_, page: List| {
-                processes.extend(page.items.iter().filter_map(records::parse));
-                Ok(())
-            },
-        )?;
-        processes.retain(|it| !it.runs.is_foreign_to(&current.prefix));
-        processes.sort_by(|one, other| one.runs.process.cmp(&other.runs.process));
-        let mut is_current = BTreeMap::new();
-        for process in processes {
-            let revision = process.runs.revision;
-            if let Entry::Vacant(unknown) = is_current.entry(revision) {
-                let state = view::state_of(store, Some(&process.runs), current)?;
-                unknown.insert(state.is_some_and(|it| it.is_same_as(current)));
-            }
-            report
-                .processes
-                .push(ListedProcess { report: process, current: is_current[&revision] });
-        }
-        Ok(())
     }
 }
 
@@ -210,14 +172,18 @@ impl RolloutReport {
             Some(good) => format!("the last good revision is {}", good.revision),
             None => "no revision is good yet".to_owned(),
         };
-        let trying = self.records.trying.as_ref().map(|it| {
-            format!("; {} is trying revision {}", it.process.as_deref().unwrap_or("?"), it.revision)
+        let trying = self.records.trying.as_ref().map(|trying| {
+            format!("; {} is trying revision {}", trying.process_name(), trying.revision)
         });
         let trying = trying.unwrap_or_default();
         let failure = self.records.failed.as_ref().map(RolloutRecord::describe_failure);
         match self.state {
             RolloutProgress::Complete => {
                 format!("rollout {name} is complete at revision {revision}")
+            }
+            RolloutProgress::Running if self.is_good => {
+                let rest = "it is good, but not all processes have finished their turns";
+                format!("rollout {name} is running for revision {revision}; {rest}{trying}")
             }
             RolloutProgress::Running => {
                 format!("rollout {name} is running for revision {revision}; {good}{trying}")
@@ -231,8 +197,21 @@ impl RolloutReport {
         }
     }
 
-    /// Who, its revision, whether that is current, its health, and why it is sick.
-    pub(super) fn process_rows(&self) -> Vec<Vec<Vec<u8>>> {
+    /// A row for each process. Scripts get no column names, as in earlier releases.
+    pub(super) fn process_table(&self, is_for_people: bool) -> TextOutput {
+        let mut rows = self.process_rows();
+        let width = rows.iter().map(Vec::len).max().filter(|_| is_for_people);
+        let Some(width) = width else {
+            let to_bytes = |row: Vec<String>| row.into_iter().map(String::into_bytes).collect();
+            return TextOutput::Cells(rows.into_iter().map(to_bytes).collect());
+        };
+        for row in &mut rows {
+            row.resize(width, String::new());
+        }
+        TextOutput::Table(&COLUMNS[..width], rows)
+    }
+
+    fn process_rows(&self) -> Vec<Vec<String>> {
         let row = |ListedProcess { report, current }: &ListedProcess| {
             let health = match report.health {
                 ReportedHealth::Starting => "starting",
@@ -245,25 +224,9 @@ impl RolloutReport {
                 if *current { "current" } else { "behind" }.to_owned(),
                 health.to_owned(),
             ];
-            cells.into_iter().chain(report.runs.why.clone()).map(String::into_bytes).collect()
+            cells.into_iter().chain(report.runs.why.clone()).collect()
         };
         self.processes.iter().map(row).collect()
-    }
-
-    /// Names the processes that are sick, and after the end those that lag.
-    pub(super) fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
-        for ListedProcess { report, current } in &self.processes {
-            let process = report.runs.process.as_deref().unwrap_or("?");
-            if !current && self.state == RolloutProgress::Complete {
-                let revision = report.runs.revision;
-                warnings.push(format!("warning: {process} still runs revision {revision}"));
-            }
-            if let Some(why) = &report.runs.why {
-                warnings.push(format!("warning: {process} is sick: {why}"));
-            }
-        }
-        warnings
     }
 
     pub(super) fn halt_error(&self) -> Option<CliError> {

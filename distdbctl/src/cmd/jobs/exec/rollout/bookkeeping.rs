@@ -26,8 +26,8 @@ impl RolloutTurn {
 pub(super) enum TurnResult {
     /// It has passed, or was interrupted.
     Harmless,
-    /// `previous` is the state to which the process returns, if that was once good.
-    Failed { why: String, previous: Option<RolloutRecord> },
+    /// The process returns to its `previous` state.
+    Failed { why: String, previous: Box<PrefixState> },
     /// The command has exited after it.
     ExitedLater { why: String },
 }
@@ -48,8 +48,12 @@ pub(super) fn wanted_records(view: &RolloutView, facts: ProcessFacts<'_>) -> Rol
     let mut records = view.records().clone();
     follow_current_state(view, &mut records);
     if let Some((turn, result)) = facts.unrecorded {
-        records.trying.take_if(|it| it.turn == Some(turn.token));
-        records.failed.take_if(|it| it.turn == Some(turn.token));
+        // The token alone is not enough: a new cluster gives out the same tokens again.
+        let is_of_turn = |record: &mut RolloutRecord| {
+            record.turn == Some(turn.token) && record.process.as_deref() == Some(facts.process)
+        };
+        records.trying.take_if(is_of_turn);
+        records.failed.take_if(is_of_turn);
         if turn.state.is_same_as(&view.current) {
             let marker = marker(&view.current, Some(turn.token), facts.process);
             record_failure(view, result, marker, &mut records);
@@ -105,8 +109,10 @@ fn record_failure(
         TurnResult::ExitedLater { .. } if is_good => return,
         TurnResult::ExitedLater { why } => why,
         TurnResult::Failed { why, previous } => {
-            if previous.is_some() && (is_good || records.good.is_none()) {
-                records.good.clone_from(previous);
+            // A machine that was away for several rollouts must not take the others back with it.
+            let one_step_back = view.previous_good.as_ref().filter(|_| is_good);
+            if let Some(state) = one_step_back.filter(|state| state.is_same_as(previous)) {
+                records.good = Some(state.to_record());
             }
             why
         }

@@ -63,6 +63,19 @@ impl CommandHealth {
         matches!(self.verdict, Some(HealthVerdict::Healthy | HealthVerdict::Proven))
     }
 
+    /// Whether a turn may begin under a lock that was granted at this time. A command that seemed
+    /// healthy is checked again, or the turn might be blamed for an earlier failure. A sick one is
+    /// not: its turn can halt nothing, and its check may hang until the timeout.
+    pub(super) fn is_known_for_turn(&self, granted_at: Time) -> bool {
+        match self.verdict {
+            Some(HealthVerdict::Sick(_)) => true,
+            Some(HealthVerdict::Healthy | HealthVerdict::Proven) => {
+                self.was_checked_since(granted_at)
+            }
+            None => false,
+        }
+    }
+
     /// Whether a check that began at or after this time has ended.
     pub(super) fn was_checked_since(&self, time: Time) -> bool {
         self.last_check.is_some_and(|(began, _)| began >= time)

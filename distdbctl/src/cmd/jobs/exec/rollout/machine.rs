@@ -18,6 +18,7 @@ use crate::cmd::jobs::exec::rollout::messages::{
 use crate::cmd::jobs::exec::updates::{RETRY_PAUSE, SETTLE};
 use crate::support::rollout::records::{CrashCount, PrefixState, ProcessReport, RolloutRecords};
 use crate::support::rollout::view::RolloutView;
+use crate::support::rollout::{LOCK_POLL, QUEUE_TIME};
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 
@@ -26,12 +27,6 @@ pub(super) const LOCK_TTL: Duration = Duration::from_secs(10);
 
 /// How long our exit waits for a result to be recorded. That outlasts an election.
 pub(super) const LEAVE_MAX: Duration = Duration::from_secs(5);
-
-/// A lock can't be watched. While it matters, we look again after this long without a change.
-const LOCK_POLL: Duration = Duration::from_secs(5);
-
-/// Within this time, all processes that have contact queue for a state that needs their turn.
-const QUEUE_TIME: Duration = Duration::from_secs(3);
 
 /// A state whose failure here was not recorded is tried again after this long.
 const RETRY_TURN_AFTER: Duration = Duration::from_secs(60);
@@ -51,10 +46,8 @@ enum TurnPhase {
     Queued,
     /// It has had the lock since this time, and finds out whether its command is healthy.
     Checking(Time),
-    /// It looks again, and decides anew.
-    Deciding {
-        was_healthy: bool,
-    },
+    /// It has had the lock since this time, looks again, and decides anew.
+    Deciding(Time),
     /// It writes `trying`.
     Announcing(RolloutTurn),
     Trying(RolloutTurn),
@@ -125,7 +118,7 @@ impl RolloutMachine {
         crashes: Option<CrashCount>,
     ) -> Self {
         let mut machine = Self {
-            was_own_good: view.is_good(&own) || view.good.is_none() && view.halt().is_none(),
+            was_own_good: view.is_good(&own) || view.accepts_any_start(),
             own,
             own_turn: None,
             command: CommandPhase::Running,
@@ -184,7 +177,8 @@ impl RolloutMachine {
         }
         if self.next_look_at().is_some_and(|at| at <= now) {
             self.look_at = None;
-            self.request(now, StoreRequest::Look);
+            let is_for_turn = matches!(self.phase, TurnPhase::Trying(_) | TurnPhase::Closing);
+            self.request(now, StoreRequest::Look { is_for_turn });
         }
         self.report();
         mem::take(&mut self.actions)
@@ -231,7 +225,7 @@ impl RolloutMachine {
             unrecorded.is_sent = false;
         }
         // A write that seems to have failed may have left `trying`, too.
-        if matches!(self.phase, TurnPhase::Deciding { .. } | TurnPhase::Announcing(_)) {
+        if matches!(self.phase, TurnPhase::Deciding(_) | TurnPhase::Announcing(_)) {
             self.withdraw(now);
         }
         self.look_at = Some(now + pause);
@@ -241,7 +235,7 @@ impl RolloutMachine {
         self.learn(now, view);
         self.blame_vanished_processes(now);
         let wanted = bookkeeping::wanted_records(&self.view, self.facts(now));
-        if wanted != *self.view.records() {
+        if self.view.stored.differences(&wanted).contains(&true) {
             if let Some(unrecorded) = &mut self.unrecorded {
                 unrecorded.is_sent = true;
             }
@@ -259,8 +253,11 @@ impl RolloutMachine {
                 self.phase = TurnPhase::Queued;
                 self.actions.push(RolloutAction::Lock);
             }
-            TurnPhase::Deciding { was_healthy } if needs_turn => self.announce(now, was_healthy),
-            TurnPhase::Deciding { .. } => self.phase = TurnPhase::Closing,
+            TurnPhase::Deciding(_) if !needs_turn => self.phase = TurnPhase::Closing,
+            TurnPhase::Deciding(since) if self.health.is_known_for_turn(since) => {
+                self.announce(now)
+            }
+            TurnPhase::Deciding(since) => self.phase = TurnPhase::Checking(since),
             TurnPhase::Idle
             | TurnPhase::Queued
             | TurnPhase::Checking(_)
@@ -273,6 +270,9 @@ impl RolloutMachine {
     /// Brings what this process remembers up to date with a look.
     fn learn(&mut self, now: Time, view: RolloutView) {
         self.last_error = None;
+        if view.epoch != self.view.epoch {
+            self.forget_cluster();
+        }
         if !view.current.is_same_as(&self.view.current) || view.halt().is_some() {
             self.open_since = None;
         }
@@ -280,7 +280,10 @@ impl RolloutMachine {
             self.open_since.get_or_insert(now);
         }
         if self.own.is_same_as(&view.current) {
+            self.was_own_good |= !self.own.has_revision() && view.accepts_any_start();
             self.own = view.current.clone();
+        } else if let Some(good) = view.good.as_ref().filter(|good| good.is_same_as(&self.own)) {
+            self.own = good.clone();
         }
         if view.is_good(&self.own) {
             self.was_own_good = true;
@@ -295,6 +298,19 @@ impl RolloutMachine {
             has_recovered || now >= *until || !turn.state.is_same_as(&view.current)
         });
         self.view = view;
+    }
+
+    /// Rule 8. The command keeps its variables, which get a revision again once a look finds them.
+    fn forget_cluster(&mut self) {
+        self.own.forget_revision();
+        if let TurnPhase::Trying(turn) = &mut self.phase {
+            turn.state.forget_revision();
+        }
+        self.was_own_good = false;
+        self.token = None;
+        self.open_since = None;
+        self.last_report = None;
+        self.reset_crashes();
     }
 
     /// Earlier processes here have passed the current state, and were then killed with their unit.
@@ -392,7 +408,7 @@ impl RolloutMachine {
         match &self.phase {
             TurnPhase::Idle | TurnPhase::Trying(_) | TurnPhase::Closing => {}
             TurnPhase::Announcing(turn) => self.conclude(now, turn.clone(), TurnResult::Harmless),
-            TurnPhase::Queued | TurnPhase::Checking(_) | TurnPhase::Deciding { .. } => {
+            TurnPhase::Queued | TurnPhase::Checking(_) | TurnPhase::Deciding(_) => {
                 self.unlock(now);
             }
         }
@@ -406,11 +422,12 @@ impl RolloutMachine {
         }
     }
 
-    fn announce(&mut self, now: Time, was_healthy: bool) {
+    fn announce(&mut self, now: Time) {
         let Some(token) = self.token.filter(|it| self.view.lock.token == Some(*it)) else {
             return self.unlock(now);
         };
         assert!(self.unrecorded.is_none(), "a result is recorded before the next turn");
+        let was_healthy = self.health.is_healthy();
         let was_looping = self.crashes.is_looping(now, &self.own);
         let turn =
             RolloutTurn { token, state: self.view.current.clone(), was_healthy, was_looping };
@@ -472,8 +489,8 @@ impl RolloutMachine {
     fn advance_turn(&mut self, now: Time) {
         let has_verdict = self.health.verdict().is_some();
         match &self.phase {
-            TurnPhase::Checking(since) if has_verdict && self.health.was_checked_since(*since) => {
-                self.phase = TurnPhase::Deciding { was_healthy: self.health.is_healthy() };
+            TurnPhase::Checking(since) if self.health.is_known_for_turn(*since) => {
+                self.phase = TurnPhase::Deciding(*since);
                 self.look_by(now);
             }
             TurnPhase::Trying(_) if self.turn_ends_at().is_some_and(|at| at <= now) => {
@@ -490,7 +507,7 @@ impl RolloutMachine {
             TurnPhase::Idle
             | TurnPhase::Queued
             | TurnPhase::Checking(_)
-            | TurnPhase::Deciding { .. }
+            | TurnPhase::Deciding(_)
             | TurnPhase::Announcing(_)
             | TurnPhase::Trying(_) => {}
         }
@@ -504,11 +521,11 @@ impl RolloutMachine {
     }
 
     fn judge_turn(&mut self, now: Time, turn: &RolloutTurn) {
-        // A revert does not wait for a long `--min-healthy`.
-        let is_outdated = !turn.state.is_same_as(&self.view.current);
+        // Neither a revert nor a repair waits for the `--min-healthy` of a turn that can't halt.
+        let can_halt = turn.was_healthy && turn.state.is_same_as(&self.view.current);
         match self.health.verdict().cloned() {
             Some(HealthVerdict::Proven) => self.keep_new_state(now),
-            Some(HealthVerdict::Healthy) if is_outdated => self.keep_new_state(now),
+            Some(HealthVerdict::Healthy) if !can_halt => self.keep_new_state(now),
             Some(HealthVerdict::Sick(why)) if turn.was_healthy => self.go_back(now, why),
             Some(HealthVerdict::Sick(_)) => {
                 self.note("the check failed before the change, too; keeping the change".to_owned());
@@ -548,7 +565,7 @@ impl RolloutMachine {
             self.postponed = Some((turn.clone(), now + RETRY_TURN_AFTER));
             return self.conclude(now, turn, TurnResult::Harmless);
         }
-        let previous = self.was_own_good.then(|| self.own.to_record());
+        let previous = Box::new(self.own.clone());
         self.conclude(now, turn, TurnResult::Failed { why, previous });
     }
 
@@ -598,16 +615,16 @@ impl RolloutMachine {
         let is_at_start = self.start_ends_at.is_none_or(|at| now < at);
         // A state that was to end a loop, and fails at once, gives way to `good` again.
         let is_no_repair = is_at_start && !self.view.is_good(&self.own);
-        let has_crashed = is_failure && code != CliExitCode::DONE;
-        if has_passed_turn || !has_crashed || is_no_repair {
+        if has_passed_turn || !is_failure || is_no_repair {
             self.reset_crashes();
         }
+        // A command that exits with 0 may have done its work, so it must not run a second time.
         if is_at_start && !is_signalled && code != CliExitCode::DONE {
             self.command = CommandPhase::AwaitingRepair(now + LEAVE_MAX);
             self.look_by(now);
             return;
         }
-        if has_crashed && self.view.is_good(&self.own) {
+        if is_failure && self.view.is_good(&self.own) {
             let mut count = self.crashes.one_more(self.view.good.as_ref().unwrap_or(&self.own));
             if is_at_start {
                 count.crashes = CrashCount::LOOP;
@@ -623,7 +640,10 @@ impl RolloutMachine {
             self.command = CommandPhase::Exited(now);
             return;
         }
-        self.note(format!("revision {} fails here; using the current keys", self.own.revision));
+        self.note(format!(
+            "{} fails here; using the current keys",
+            self.own.to_record().describe_revision()
+        ));
         self.own = self.view.current.clone();
         self.was_own_good = false;
         self.start_ends_at = Some(now);

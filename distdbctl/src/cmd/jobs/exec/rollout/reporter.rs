@@ -1,19 +1,21 @@
-//! Keeps the key of this process below `rollout/NAME/units/`. No decision depends on it, so its
-//! failures are silent, and are repaired at the next renewal.
+//! Keeps the key of this process below `rollout/NAME/units/`. Only `rollout` and `wait rollout`
+//! depend on that key, so failures are silent, and are repaired at the next renewal.
 
 use std::ffi::OsStr;
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use common::identity::LeaseId;
+use common::identity::{ClusterId, LeaseId};
 use common::ops::keys::{Put, Range};
 use common::ops::locks::{LeaseGrant, NamedLease};
 use common::ops::reply::{Lease, List};
 use common::ops::request::Request;
+use common::ops::status::Hello;
 use common::time::millis;
 use serde::de::IgnoredAny;
 
+use crate::cmd::jobs::exec::rollout::messages::OwnReport;
 use crate::support::locking::unlogged::UnloggedLeaseClient;
 use crate::support::operands;
 use crate::support::rollout::records::{self, ProcessReport, RolloutRecord};
@@ -37,7 +39,7 @@ pub(super) struct ProcessReporter {
 
 #[derive(Default)]
 struct ReportSlot {
-    newest: Option<ProcessReport>,
+    newest: Option<OwnReport>,
     is_closed: bool,
 }
 
@@ -47,6 +49,7 @@ impl ProcessReporter {
         let key = ProcessKey {
             client: UnloggedLeaseClient::new(client, TTL),
             name: name.to_owned(),
+            cluster_id: None,
             lease: None,
             stored: None,
             has_searched: false,
@@ -57,7 +60,7 @@ impl ProcessReporter {
         Self { slot, thread }
     }
 
-    pub(super) fn report(&self, report: ProcessReport) {
+    pub(super) fn report(&self, report: OwnReport) {
         self.slot.0.lock().expect("no holder panics").newest = Some(report);
         self.slot.1.notify_one();
     }
@@ -73,6 +76,8 @@ impl ProcessReporter {
 struct ProcessKey {
     client: UnloggedLeaseClient,
     name: String,
+    /// The cluster that has granted the lease.
+    cluster_id: Option<ClusterId>,
     lease: Option<LeaseId>,
     stored: Option<ProcessReport>,
     has_searched: bool,
@@ -89,19 +94,36 @@ impl ProcessKey {
             if slot.is_closed {
                 break;
             }
+            if slot.newest.is_some() {
+                self.stored = None;
+            }
             report = slot.newest.take().or(report);
             drop(slot);
-            if let Some(report) = &report {
-                let _ = self.keep(report).and_then(|()| self.search_once(&report.runs, output));
+            if let Some(own) = &report {
+                let _ = self.keep(own).and_then(|()| self.search_once(&own.report.runs, output));
             }
         }
-        if let Some(lease) = self.lease {
+        if self.forget_lease_of_replaced_cluster().is_ok()
+            && let Some(lease) = self.lease
+        {
             let _ = self.client.call::<IgnoredAny>(&Request::LeaseRevoke(NamedLease { lease }));
         }
     }
 
+    /// In a new cluster, the id of our lease may be that of somebody else's.
+    fn forget_lease_of_replaced_cluster(&mut self) -> Result<(), CliError> {
+        let Hello { cluster, .. } = self.client.call(&Request::Hello)?;
+        if cluster != self.cluster_id {
+            self.cluster_id = cluster;
+            self.lease = None;
+        }
+        Ok(())
+    }
+
     /// Renews the lease, and puts the key if it is missing or out of date.
-    fn keep(&mut self, report: &ProcessReport) -> Result<(), CliError> {
+    fn keep(&mut self, own: &OwnReport) -> Result<(), CliError> {
+        self.forget_lease_of_replaced_cluster()?;
+        let report = &own.for_cluster(self.cluster_id);
         let Lease { lease, keys_count, .. } =
             match self.client.on_lease(self.lease, Request::LeaseKeepAlive)? {
                 Some(lease) => lease,

@@ -10,7 +10,17 @@
 //! 3. **A repair is never refused.** A process whose check has already failed keeps the newest
 //!    state while its command runs, and halts nobody.
 //! 4. **A start does not loop.** A command that exits at its start gets the current state, unless
-//!    that is halted. A failing check waits for its turn.
+//!    that is halted. A failing check waits for its turn. A command that exits with 0 is not run
+//!    again, and the next start on its host gets the current state.
+//! 5. **`wait rollout` tells the truth.** It succeeds only if `good` is current, nobody holds or
+//!    awaits the lock, and every listed process runs the current state. A sick one that lags is
+//!    excused, and named, once the lock has been free for 3 s. One that leaves the list is named.
+//! 6. **Nobody waits for nothing.** A turn that can halt nothing ends once its check has passed for
+//!    3 s, or for `--min-healthy` if that is shorter. `good` still waits for `--min-healthy`. Only
+//!    a process whose last check failed skips the check before its turn.
+//! 7. **A foreign record is no record.** After the cluster was rebuilt, imported or restored,
+//!    commands start, and no process writes a revision of the earlier cluster.
+//! 8. **`good` moves back one step at most,** to the state that it named just before.
 //!
 //! `FIRST_SEED` and `TEST_SEEDS` choose the seeds, and `SHOW_EVENTS=1` prints every step.
 
@@ -19,7 +29,9 @@
 mod checks;
 mod faults;
 mod fleet;
+mod replacement;
 mod store;
+mod waiter;
 
 use std::env;
 
@@ -36,6 +48,7 @@ fn rollouts_keep_their_properties() {
         fleet.end_faults();
         fleet.check_outcome();
         fleet.repair();
+        fleet.return_after_absence();
         fleet.repair_crash_loop();
         fleet.kill_units();
     }

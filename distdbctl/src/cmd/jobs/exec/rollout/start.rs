@@ -15,9 +15,7 @@ pub(super) fn first_state(
     let has_repair = halt.is_none() && usable(current.variables.clone()).is_ok();
     match view.good.as_ref().filter(|it| it.variables.is_ok()) {
         // A count of crashes names the state by the revision of that record.
-        Some(good) if good.is_same_as(&current) => {
-            (PrefixState { revision: good.revision, ..current }, None)
-        }
+        Some(good) if good.is_same_as(&current) => (good.clone(), None),
         Some(good) if has_repair && crashes.is_some_and(|it| it.is_loop_of(good)) => {
             let note =
                 format!("revision {} keeps crashing here; using the current keys", good.revision);

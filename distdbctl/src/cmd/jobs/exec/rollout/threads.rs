@@ -3,10 +3,12 @@
 use std::io::{self, PipeReader, PipeWriter};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use common::client::watch::Event;
 use common::key::Key;
 use common::ops::keys::{Put, Selection};
 use common::ops::locks::{LeaseGrant, Sharing};
@@ -26,9 +28,9 @@ use crate::support::locking::claim::{LockClaimOutcome, PendingLockClaim};
 use crate::support::locking::held_lease::HeldLease;
 use crate::support::locking::{self, LockSpec};
 use crate::support::operands;
+use crate::support::rollout::observer::RolloutObserver;
 use crate::support::rollout::records::{CrashCount, HostCrashes, RolloutRecord};
 use crate::support::rollout::store::RolloutStore;
-use crate::support::rollout::view::RolloutView;
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
@@ -66,13 +68,23 @@ impl EventBell {
     }
 }
 
-/// Reports each change of the prefix or the records.
-pub(super) fn watch(mut changes: KeyChangeWatcher, bell: &EventBell) -> Receiver<RolloutEvent> {
+/// Reports each change of the prefix or the records. Sets `has_reconnected` whenever the watches
+/// begin again.
+pub(super) fn watch(
+    mut changes: KeyChangeWatcher,
+    has_reconnected: Arc<AtomicBool>,
+    bell: &EventBell,
+) -> Receiver<RolloutEvent> {
     let (send, events) = bell.channel();
     thread::spawn(move || {
+        let mut observe = |event: &Event| {
+            if matches!(event, Event::Begun(..)) {
+                has_reconnected.store(true, Ordering::SeqCst);
+            }
+        };
         loop {
             // The look that follows reports the error.
-            if changes.wait_silently().is_err() {
+            if changes.wait_silently_until(None, &mut observe).is_err() {
                 changes.rest(RETRY_PAUSE);
             }
             if !send(RolloutEvent::Changed) {
@@ -83,38 +95,46 @@ pub(super) fn watch(mut changes: KeyChangeWatcher, bell: &EventBell) -> Receiver
     events
 }
 
-/// Answers requests. `warned_of` is the last state whose keys have got their warnings.
-pub(super) fn serve_requests(
-    mut store: RolloutStore,
-    mut warned_of: RolloutRecord,
-    bell: &EventBell,
-    style: StderrMessageStyle,
-) -> (SyncSender<StoreRequest>, Receiver<RolloutEvent>) {
-    let (send, events) = bell.channel();
-    let (sender, requests) = mpsc::sync_channel(1);
-    thread::spawn(move || {
-        let mut known = None;
-        for request in requests {
-            let reply = match request {
-                StoreRequest::Look => RolloutView::read(&mut store, known.as_ref()).map(|view| {
-                    if !view.current.is_unchanged_since(&warned_of) {
-                        let output = CliOutputStreams::with_style(style);
-                        let _ = store.variables(&view.current.values, &output);
-                    }
-                    warned_of = view.current.to_record();
-                    known = Some(view.current.to_record());
-                    StoreReply::View(Box::new(view))
-                }),
-                StoreRequest::Replace(change) => {
-                    store.replace(&change.0, &change.1).map(|is_done| {
-                        if is_done { StoreReply::Replaced } else { StoreReply::Conflict }
-                    })
-                }
-            };
-            send(RolloutEvent::Replied(reply));
+/// Carries out the requests of the state machine.
+pub(super) struct RequestServer {
+    pub(super) store: RolloutStore,
+    pub(super) observer: RolloutObserver,
+    /// The last state whose keys have got their warnings.
+    pub(super) warned_of: RolloutRecord,
+    pub(super) has_reconnected: Arc<AtomicBool>,
+    pub(super) style: StderrMessageStyle,
+}
+
+impl RequestServer {
+    /// Starts the thread, and returns the channels for its requests and its replies.
+    pub(super) fn start(
+        mut self,
+        bell: &EventBell,
+    ) -> (SyncSender<StoreRequest>, Receiver<RolloutEvent>) {
+        let (send, events) = bell.channel();
+        let (sender, requests) = mpsc::sync_channel(1);
+        thread::spawn(move || {
+            for request in requests {
+                send(RolloutEvent::Replied(self.answer(request)));
+            }
+        });
+        (sender, events)
+    }
+
+    fn answer(&mut self, request: StoreRequest) -> Result<StoreReply, CliError> {
+        if self.has_reconnected.swap(false, Ordering::SeqCst) {
+            self.observer.forget_states();
         }
-    });
-    (sender, events)
+        let reply = request.execute(&mut self.observer, &mut self.store, RolloutStore::replace)?;
+        if let StoreReply::View(view) = &reply {
+            if !view.current.is_unchanged_since(&self.warned_of) {
+                let output = CliOutputStreams::with_style(self.style);
+                let _ = self.store.variables(&view.current.values, &output);
+            }
+            self.warned_of = view.current.to_record();
+        }
+        Ok(reply)
+    }
 }
 
 /// Stores or deletes the count, after the `previous` such thread. If that fails, a loop is found

@@ -4,7 +4,7 @@ use crate::cmd::jobs::exec::command::KEPT;
 use crate::cmd::jobs::exec::rollout::bookkeeping;
 use crate::cmd::jobs::exec::rollout::health::HealthVerdict;
 use crate::cmd::jobs::exec::rollout::machine::{RolloutMachine, TurnPhase};
-use crate::cmd::jobs::exec::rollout::messages::RolloutAction;
+use crate::cmd::jobs::exec::rollout::messages::{OwnReport, RolloutAction};
 use crate::support::rollout::records::{ProcessReport, ReportedHealth, RolloutRecord};
 use crate::term::error::CliError;
 
@@ -21,7 +21,8 @@ impl RolloutMachine {
         let report = ProcessReport { runs, health };
         if self.is_running() && self.last_report.as_ref() != Some(&report) {
             self.last_report = Some(report.clone());
-            self.actions.push(RolloutAction::Report(report));
+            let cluster_id = self.view.cluster_id;
+            self.actions.push(RolloutAction::Report(OwnReport { report, cluster_id }));
         }
     }
 

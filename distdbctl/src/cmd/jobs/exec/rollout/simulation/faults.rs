@@ -35,6 +35,7 @@ pub(super) enum ServiceBehavior {
 impl SimulatedFleet {
     pub(super) fn play_faults(&mut self) {
         self.machines[0].is_always_sick = self.rng.random_bool(0.2);
+        self.backup = Some(self.store.clone());
         for _ in 0..self.rng.random_range(1..25) {
             let longest = [300, 4_000, 4_000, 15_000, 60_000][self.rng.random_range(..5_usize)];
             let pause = self.up_to(longest);
@@ -55,9 +56,14 @@ impl SimulatedFleet {
 
     /// A working change reaches everybody, also while their checks fail.
     pub(super) fn repair(&mut self) {
-        let is_incident = self.rng.random_bool(0.5);
+        let is_incident = self.rng.random_bool(0.6);
         if is_incident {
-            self.dependency_down_until = Time(Duration::MAX);
+            // Either the settings are the cause, so that the repair ends the incident, or not.
+            let good = self.store.good().filter(|good| self.stays_up(*good));
+            match good.filter(|_| self.rng.random_bool(0.5)) {
+                Some(good) => self.behaviors[good.value] = ServiceBehavior::FailsCheck,
+                None => self.dependency_down_until = Time(Duration::MAX),
+            }
             self.run_for(self.limits.check_timeout * 2 + self.limits.min_healthy);
         }
         self.change_to(ServiceBehavior::Works);
@@ -66,6 +72,26 @@ impl SimulatedFleet {
         self.dependency_down_until = self.now;
         self.run_for(self.limits.min_healthy + Duration::from_secs(20));
         self.check_outcome();
+        self.check_wait_ends();
+    }
+
+    /// A machine misses one or two rollouts, and the latest state then fails on that machine alone.
+    pub(super) fn return_after_absence(&mut self) {
+        let at = self.rng.random_range(..self.machines.len());
+        let missed = self.rng.random_range(0..6);
+        if !(1..=2).contains(&missed) {
+            return;
+        }
+        self.cut(at, self.time_for_all_turns() * missed);
+        for _ in 0..missed {
+            self.change_to(ServiceBehavior::Works);
+            self.let_all_take_turns();
+        }
+        self.machines[at].sick_with = Some(self.store.current());
+        self.run_for(self.limits.check_timeout + Duration::from_secs(20));
+        self.change_to(ServiceBehavior::Works);
+        self.let_all_take_turns();
+        self.check_all_repaired();
     }
 
     /// A change that kills each unit some time after its turn must not circle for ever.
@@ -78,15 +104,21 @@ impl SimulatedFleet {
         self.check_no_circling();
     }
 
-    /// The good state begins to exhaust a shared database, so that all commands crash while any
-    /// has that state. A working change still reaches everybody.
+    /// The good state stops working. Either its password is revoked, so that commands exit at their
+    /// start; or it exhausts a shared database, so that all commands crash while any has that
+    /// state. A working change still reaches everybody.
     pub(super) fn repair_crash_loop(&mut self) {
         let Some(good) = self.store.good().filter(|it| *it == self.store.current()) else { return };
-        self.exhausting = Some(good);
+        if self.rng.random_bool(0.5) {
+            let lifetime = self.up_to(500);
+            self.behaviors[good.value] = ServiceBehavior::Exits(lifetime, self.crash_code);
+        } else {
+            self.exhausting = Some(good);
+        }
         for at in 0..self.machines.len() {
             if let Some(run) = self.machines[at].process.as_ref().and_then(|it| it.run) {
                 let delay = self.up_to(10_000);
-                self.after(delay, at, MachineOccurrence::Exit(run, 1));
+                self.after(delay, at, MachineOccurrence::Exit(run, self.crash_code));
             }
         }
         self.run_for(Duration::from_secs(60));
@@ -96,9 +128,13 @@ impl SimulatedFleet {
     }
 
     fn let_all_take_turns(&mut self) {
+        self.run_for(self.time_for_all_turns());
+    }
+
+    fn time_for_all_turns(&self) -> Duration {
         let turn = self.limits.check_timeout.max(self.limits.min_healthy) + Duration::from_secs(5);
         let turns = u32::try_from(self.machines.len()).unwrap() + 2;
-        self.run_for(Duration::from_secs(80) + turn * turns);
+        Duration::from_secs(80) + turn * turns
     }
 
     fn operate(&mut self) {
@@ -106,11 +142,12 @@ impl SimulatedFleet {
         let early = self.up_to(3_500);
         let late = self.up_to(FAULT_MS_MAX);
         let current = self.store.current();
-        match self.rng.random_range(0..21) {
+        let code = [0, 1, 3][self.rng.random_range(..3_usize)];
+        match self.rng.random_range(0..25) {
             0..4 => self.change_to(ServiceBehavior::Works),
             4..6 => self.change_to(ServiceBehavior::FailsCheck),
-            6 => self.change_to(ServiceBehavior::Exits(early, 1)),
-            7..9 => self.change_to(ServiceBehavior::Exits(late, 1)),
+            6 => self.change_to(ServiceBehavior::Exits(early, code)),
+            7..9 => self.change_to(ServiceBehavior::Exits(late, code)),
             9 => self.change_to(ServiceBehavior::Exits(late, KILLED)),
             10 => self.change_to(ServiceBehavior::FailsCheckUntil(until)),
             11 => self.change_to(ServiceBehavior::ExitsUntil(until)),
@@ -125,10 +162,14 @@ impl SimulatedFleet {
             18 => {
                 self.show("the operator deletes failed");
                 let old = self.store.stored.clone();
-                self.store.replace(&old, RolloutRecords { failed: None, ..old.records.clone() });
+                self.store.replace(&old, &RolloutRecords { failed: None, ..old.records.clone() });
                 self.notify();
             }
             19 => self.change_to(ServiceBehavior::KillsUnit(late)),
+            20 => self.backup = Some(self.store.clone()),
+            21 => self.rebuild_cluster(false),
+            22 => self.rebuild_cluster(true),
+            23 => self.restore_cluster(),
             _ => {
                 self.show("compaction");
                 self.store.compact();
@@ -147,6 +188,7 @@ impl SimulatedFleet {
         self.show(("change", settings, self.behaviors[settings.value]));
         self.store.change(settings);
         self.notify();
+        self.start_waiter();
     }
 
     fn break_something(&mut self) {
@@ -213,7 +255,7 @@ impl SimulatedFleet {
     pub(super) fn draw_crash(&mut self, settings: ModelSettings) -> Option<(Duration, u8)> {
         let mut processes = self.machines.iter().filter_map(|it| it.process.as_ref());
         if processes.any(|it| Some(it.settings) == self.exhausting) {
-            return Some((Duration::from_secs(10), 1));
+            return Some((Duration::from_secs(10), self.crash_code));
         }
         match self.behaviors[settings.value] {
             ServiceBehavior::Exits(lifetime, code) => Some((lifetime, code)),
@@ -238,7 +280,9 @@ impl SimulatedFleet {
             | ServiceBehavior::CannotStart
             | ServiceBehavior::Invalid => true,
         };
-        works && self.now >= self.dependency_down_until && !self.machines[at].is_always_sick
+        let machine = &self.machines[at];
+        let is_sick_here = machine.is_always_sick || machine.sick_with == Some(settings);
+        works && self.now >= self.dependency_down_until && !is_sick_here
     }
 
     /// Whether the command keeps running with these settings, once all that passes is over.

@@ -11,20 +11,25 @@ use rand_chacha::ChaCha8Rng;
 use crate::cmd::jobs::exec::rollout::health::HealthLimits;
 use crate::cmd::jobs::exec::rollout::machine::{LOCK_TTL, RolloutMachine, RolloutSettings};
 use crate::cmd::jobs::exec::rollout::messages::{
-    RolloutAction, RolloutEvent, StoreReply, StoreRequest,
+    OwnReport, RolloutAction, RolloutEvent, StoreReply, StoreRequest,
 };
 use crate::cmd::jobs::exec::rollout::simulation::checks::{ObservedProcess, PropertyChecker};
 use crate::cmd::jobs::exec::rollout::simulation::faults::ServiceBehavior;
 use crate::cmd::jobs::exec::rollout::simulation::store::{ModelClaim, ModelSettings, ModelStore};
+use crate::cmd::jobs::exec::rollout::simulation::waiter::SimulatedWaiter;
 use crate::cmd::jobs::exec::rollout::start;
-use crate::support::rollout::records::{CrashCount, RolloutRecord};
-use crate::support::rollout::view::RolloutView;
+use crate::support::rollout::observer::RolloutObserver;
+use crate::support::rollout::progress::FINAL_POLL;
+use crate::support::rollout::records::CrashCount;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 
 /// As `RestartSec=` and `--timeout` have it.
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the key of a process outlasts its last renewal.
+pub(super) const REPORT_TTL: Duration = Duration::from_secs(15);
 
 pub(super) const KILLED: u8 = 137;
 /// Stands for an end that `exec` does not live to see.
@@ -49,7 +54,10 @@ pub(super) enum MachineOccurrence {
 pub(super) struct SimulatedProcess {
     machine: RolloutMachine,
     pub(super) observed: ObservedProcess,
-    known: Option<RolloutRecord>,
+    pub(super) name: String,
+    observer: RolloutObserver,
+    /// Its latest report, and whether the store has got that.
+    report: Option<(OwnReport, bool)>,
     /// The token that it waits for or holds.
     pub(super) claim: Option<u64>,
     /// The number of the command's run, while it runs.
@@ -64,6 +72,8 @@ pub(super) struct SimulatedMachine {
     pub(super) process: Option<SimulatedProcess>,
     pub(super) is_retired: bool,
     pub(super) is_always_sick: bool,
+    /// Settings with which the check fails on this machine alone.
+    pub(super) sick_with: Option<ModelSettings>,
     /// A frozen machine has no contact, either.
     pub(super) frozen_until: Time,
     pub(super) cut_until: Time,
@@ -82,6 +92,15 @@ pub(super) struct SimulatedFleet {
     pub(super) dependency_down_until: Time,
     /// While any machine has these settings, all commands crash.
     pub(super) exhausting: Option<ModelSettings>,
+    /// The exit code of those crashes.
+    pub(super) crash_code: u8,
+    /// Whether a check hangs until its timeout while the dependency is down.
+    do_checks_hang: bool,
+    pub(super) backup: Option<ModelStore>,
+    pub(super) waiter: Option<SimulatedWaiter>,
+    /// When the lock was last wanted for long enough that the waiter must have seen it.
+    pub(super) lock_busy_at: Time,
+    lock_wanted_since: Time,
     pub(super) checker: PropertyChecker,
     agenda: BTreeMap<(Time, u64), (usize, MachineOccurrence)>,
     /// When the claims end that nobody renews.
@@ -97,15 +116,23 @@ impl SimulatedFleet {
         let min_healthy = Duration::from_secs(pick(&[0, 1, 3, 3, 3, 20]));
         let check_timeout = Duration::from_secs(pick(&[5, 15]));
         let count = pick(&[1, 2, 2, 3, 3, 4, 6, 9, 20]);
+        let crash_code = u8::try_from(pick(&[0, 1])).unwrap();
+        let do_checks_hang = pick(&[0, 0, 1]) == 1;
         let mut fleet = Self {
             rng,
             now: Time::default(),
             limits: HealthLimits { min_healthy, check_timeout },
-            store: ModelStore::default(),
+            store: ModelStore::new(0, 1),
             machines: Vec::new(),
             behaviors: Vec::new(),
             dependency_down_until: Time::default(),
             exhausting: None,
+            crash_code,
+            do_checks_hang,
+            backup: None,
+            waiter: None,
+            lock_busy_at: Time::default(),
+            lock_wanted_since: Time::default(),
             checker: PropertyChecker::default(),
             agenda: BTreeMap::new(),
             lapses: BTreeMap::new(),
@@ -129,9 +156,15 @@ impl SimulatedFleet {
         Duration::from_millis(self.rng.random_range(0..=millis))
     }
 
-    pub(super) fn after(&mut self, delay: Duration, at: usize, what: MachineOccurrence) {
+    /// A number that no earlier call has returned.
+    pub(super) fn next_number(&mut self) -> u64 {
         self.counter += 1;
-        self.agenda.insert((self.now + delay, self.counter), (at, what));
+        self.counter
+    }
+
+    pub(super) fn after(&mut self, delay: Duration, at: usize, what: MachineOccurrence) {
+        let number = self.next_number();
+        self.agenda.insert((self.now + delay, number), (at, what));
     }
 
     fn soon(&mut self, at: usize, what: MachineOccurrence) {
@@ -148,7 +181,8 @@ impl SimulatedFleet {
             let tick = self.machines.iter().enumerate().filter_map(wake_at).min();
             let planned_at = self.agenda.first_key_value().map(|((at, _), _)| *at);
             let lapse = self.lapses.iter().map(|(token, at)| (*at, *token)).min();
-            let times = [tick.map(|it| it.0), planned_at, lapse.map(|it| it.0)];
+            let wait_at = self.waiter.as_ref().map(|waiter| waiter.look_at);
+            let times = [tick.map(|it| it.0), planned_at, lapse.map(|it| it.0), wait_at];
             let next = times.into_iter().flatten().fold(end, Time::min);
             self.now = self.now.max(next);
             self.check_recorded();
@@ -159,6 +193,8 @@ impl SimulatedFleet {
             } else if planned_at == Some(next) {
                 let (_, (at, what)) = self.agenda.pop_first().unwrap();
                 self.occur(at, what);
+            } else if wait_at.is_some_and(|at| at <= next) {
+                self.step_waiter();
             } else {
                 self.step(tick.unwrap().1, RolloutEvent::Tick);
             }
@@ -202,6 +238,7 @@ impl SimulatedFleet {
             MachineOccurrence::CheckEnds(of) if run == Some(of) => self.end_check(at),
             MachineOccurrence::Claim(token) if claim == Some(token) => self.claim(at, token),
             MachineOccurrence::Grant(token) if claim == Some(token) => {
+                self.on_granted(at);
                 self.step(at, RolloutEvent::Granted(token));
             }
             MachineOccurrence::Loss(token) if claim == Some(token) => {
@@ -218,7 +255,9 @@ impl SimulatedFleet {
     }
 
     fn boot(&mut self, at: usize) {
-        let view = RolloutView::read_for_start(&mut self.store).unwrap();
+        let mut observer = RolloutObserver::new(self.store.cluster_id());
+        let view = observer.look_for_start(&mut self.store);
+        let view = view.unwrap_or_else(|error| panic!("7: a start fails: {error}"));
         let crashes = self.machines[at].crashes.clone();
         let (own, _) = start::first_state("web", &view, crashes.as_ref());
         if own.variables.is_err() {
@@ -226,14 +265,18 @@ impl SimulatedFleet {
         }
         let settings = ModelSettings::of(&own);
         self.show(("boot", at, settings));
-        self.check_boot(at, settings, view.good.is_none());
+        let is_good_lost = view.good.as_ref().is_none_or(|good| good.variables.is_err());
+        self.check_boot(at, settings, is_good_lost);
         let observed = self.observe_start(at);
-        let name = "web".to_owned();
-        let options = RolloutSettings { name, process: at.to_string(), limits: self.limits };
+        let name = format!("{at}:{}", self.next_number());
+        let options =
+            RolloutSettings { name: "web".to_owned(), process: name.clone(), limits: self.limits };
         self.machines[at].process = Some(SimulatedProcess {
             machine: RolloutMachine::new(self.now, options, own, view, crashes),
             observed,
-            known: None,
+            name,
+            observer,
+            report: None,
             claim: None,
             run: None,
             settings,
@@ -246,6 +289,7 @@ impl SimulatedFleet {
     /// The process is gone. Its claim stays until its lease ends, unless it was released.
     pub(super) fn end_process(&mut self, at: usize, downtime: Duration) {
         self.agenda.retain(|_, (machine, _)| *machine != at);
+        self.stop_renewing_report(at);
         if let Some(token) = self.machines[at].process.take().and_then(|it| it.claim) {
             self.lapses.entry(token).or_insert(self.now + LOCK_TTL);
         }
@@ -271,10 +315,7 @@ impl SimulatedFleet {
                     self.soon(at, MachineOccurrence::Claim(token));
                 }
                 RolloutAction::Unlock => self.release(at),
-                RolloutAction::Check => {
-                    let run = self.process(at).run.unwrap();
-                    self.soon(at, MachineOccurrence::CheckEnds(run));
-                }
+                RolloutAction::Check => self.begin_check(at),
                 RolloutAction::Try(state) if self.is_refused(ModelSettings::of(&state)) => {
                     self.on_command_failed(at);
                     outcome = Some(RolloutEvent::Refused("no such program".to_owned()));
@@ -286,23 +327,59 @@ impl SimulatedFleet {
                 RolloutAction::CountCrashes(count) if self.has_contact(at) => {
                     self.machines[at].crashes = count;
                 }
-                RolloutAction::CountCrashes(_)
-                | RolloutAction::Report(_)
-                | RolloutAction::Note(_) => {}
+                RolloutAction::Report(report) => self.process(at).report = Some((report, false)),
+                RolloutAction::CountCrashes(_) | RolloutAction::Note(_) => {}
                 RolloutAction::Exit => {
                     self.release(at);
+                    if self.has_contact(at) {
+                        let name = self.process(at).name.clone();
+                        self.store.reports.remove(&name);
+                    }
                     return self.end_process(at, RESTART_PAUSE);
                 }
             }
         }
         if let Some(outcome) = outcome {
-            self.step(at, outcome);
+            return self.step(at, outcome);
+        }
+        self.renew_report(at);
+    }
+
+    /// As the reporter does: puts the key of the process if it is new or missing.
+    fn renew_report(&mut self, at: usize) {
+        if !self.has_contact(at) {
+            return;
+        }
+        let process = self.machines[at].process.as_mut().unwrap();
+        let Some((report, is_stored)) = &mut process.report else { return };
+        let listed = self.store.reports.get(&process.name);
+        if !*is_stored || listed.is_none_or(|listed| listed.expires_at.is_some()) {
+            *is_stored = true;
+            self.store.put_report(report.for_cluster(self.store.cluster_id()));
+            self.checker.reported_states.insert(process.name.clone(), process.settings);
+        }
+    }
+
+    fn stop_renewing_report(&mut self, at: usize) {
+        let process = self.machines[at].process.as_ref();
+        if let Some(listed) = process.and_then(|process| self.store.reports.get_mut(&process.name))
+        {
+            listed.expires_at.get_or_insert(self.now + REPORT_TTL);
+        }
+    }
+
+    fn begin_check(&mut self, at: usize) {
+        let end = MachineOccurrence::CheckEnds(self.process(at).run.unwrap());
+        if self.do_checks_hang && self.now < self.dependency_down_until {
+            let hang = self.limits.check_timeout.min(self.dependency_down_until.since(self.now));
+            self.after(hang, at, end);
+        } else {
+            self.soon(at, end);
         }
     }
 
     fn start_command(&mut self, at: usize, settings: ModelSettings) {
-        self.counter += 1;
-        let run = self.counter;
+        let run = self.next_number();
         let now = self.now;
         let process = self.process(at);
         process.run = Some(run);
@@ -325,6 +402,7 @@ impl SimulatedFleet {
         self.process(at).run = None;
         if code == KILLED || !self.process(at).is_signalled {
             self.on_command_failed(at);
+            self.on_exit_code(at, code);
         }
         let code = CliExitCode::of_code(Some(code.into()));
         self.step(at, RolloutEvent::Exited(code, "it exited".to_owned()));
@@ -352,24 +430,27 @@ impl SimulatedFleet {
 
     fn execute(&mut self, at: usize, request: StoreRequest) -> StoreReply {
         self.on_request(at);
-        let StoreRequest::Replace(change) = request else {
-            let known = self.process(at).known.take();
-            let view = RolloutView::read(&mut self.store, known.as_ref()).unwrap();
-            self.process(at).known = Some(view.current.to_record());
-            self.on_look(at);
-            return StoreReply::View(Box::new(view));
-        };
-        let (old, new) = *change;
-        if !self.store.replace(&old, new) {
-            return StoreReply::Conflict;
+        let before = self.observe_records();
+        let observer = &mut self.machines[at].process.as_mut().unwrap().observer;
+        let reply = request
+            .execute(observer, &mut self.store, |store, old, new| Ok(store.replace(old, new)));
+        let reply = reply.unwrap_or_else(|error| panic!("7: a request of {at} fails: {error}"));
+        match reply {
+            StoreReply::View(_) => self.on_look(at),
+            StoreReply::Replaced => {
+                self.check_write(at, &before);
+                self.notify();
+            }
+            StoreReply::Conflict => {}
         }
-        self.check_write(at, &old.records);
-        self.notify();
-        StoreReply::Replaced
+        reply
     }
 
     /// Tells the watches.
     pub(super) fn notify(&mut self) {
+        if let Some(waiter) = &mut self.waiter {
+            waiter.look_at = self.now;
+        }
         for at in 0..self.machines.len() {
             if self.machines[at].process.is_some() {
                 self.soon(at, MachineOccurrence::Event(RolloutEvent::Changed));
@@ -384,6 +465,7 @@ impl SimulatedFleet {
         }
         self.store.claims.push(ModelClaim { token, machine: at });
         if self.store.claims.len() == 1 {
+            self.lock_wanted_since = self.now;
             self.soon(at, MachineOccurrence::Grant(token));
         }
     }
@@ -402,9 +484,28 @@ impl SimulatedFleet {
         if let Some(token) = claim.filter(|_| until.since(self.now) >= LOCK_TTL) {
             self.lapses.entry(token).or_insert(self.now + LOCK_TTL);
         }
+        self.stop_renewing_report(at);
         // A watch that begins again counts as a change.
         if self.machines[at].process.is_some() {
             self.after(duration, at, MachineOccurrence::Event(RolloutEvent::Changed));
+        }
+    }
+
+    /// The cluster is gone with all its leases, and each process learns that of its own claim.
+    pub(super) fn drop_claims(&mut self) {
+        self.lapses.clear();
+        self.agenda.retain(|_, (_, what)| {
+            use MachineOccurrence::{Claim, Grant, Loss};
+            !matches!(what, Claim(_) | Grant(_) | Loss(_))
+        });
+        for at in 0..self.machines.len() {
+            let process = self.machines[at].process.as_mut();
+            if let Some(claim) = process.and_then(|process| process.claim.as_mut()) {
+                // The new cluster may give the same token to somebody else.
+                *claim = u64::MAX - at as u64;
+                let loss = MachineOccurrence::Loss(*claim);
+                self.soon(at, loss);
+            }
         }
     }
 
@@ -412,6 +513,10 @@ impl SimulatedFleet {
         self.lapses.remove(&token);
         let Some(rank) = self.store.claims.iter().position(|it| it.token == token) else { return };
         let ended = self.store.claims.remove(rank);
+        if self.now.since(self.lock_wanted_since) > FINAL_POLL * 2 {
+            // The waiter counts from its first look that finds the lock free.
+            self.lock_busy_at = self.now;
+        }
         let next = self.store.claims.first().copied().filter(|_| rank == 0);
         let loss = (ended.machine, MachineOccurrence::Loss(token));
         let grant = next.map(|it| (it.machine, MachineOccurrence::Grant(it.token)));

@@ -1,16 +1,27 @@
-//! A model of the store: a prefix with its history, the three records, and the lock.
+//! A model of the store: a prefix with its history, the three records, the processes, and the lock.
 
-use std::collections::BTreeMap;
+mod real_node;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
+use std::ops::Range;
 
+use common::identity::ClusterId;
 use common::key::Key;
 use common::ops::failure::{ErrorCode, Failure};
+use common::time::Time;
 
-use crate::support::rollout::records::{PrefixState, RolloutRecords, StoredRecords};
-use crate::support::rollout::view::{LockStatus, RolloutSource};
+use crate::support::rollout::records::{
+    PrefixState, ProcessReport, RolloutRecord, RolloutRecords, StoredRecords, Written,
+};
+use crate::support::rollout::source::{LockStatus, RolloutSource};
 use crate::term::error::CliError;
 
 const PREFIX: &str = "app/";
+
+/// A node answers for skipped revisions that are this close to the next write. Its own margin is
+/// larger, like its gaps.
+const GAP_MARGIN: u64 = 100;
 
 /// What the prefix holds. The value decides how the service behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,8 +35,13 @@ pub(super) struct ModelSettings {
 impl ModelSettings {
     pub(super) fn of(state: &PrefixState) -> Self {
         let text = |name: &str| state.values.get(format!("{PREFIX}{name}").as_str());
-        let value = String::from_utf8_lossy(text("V").unwrap()).parse().unwrap();
+        let value =
+            String::from_utf8_lossy(text("V").expect("7: a state has no keys")).parse().unwrap();
         Self { value, has_extra: text("EXTRA").is_some(), is_invalid: state.variables.is_err() }
+    }
+
+    fn key_count(self) -> usize {
+        1 + usize::from(self.has_extra)
     }
 }
 
@@ -36,113 +52,251 @@ pub(super) struct ModelClaim {
     pub(super) machine: usize,
 }
 
-#[derive(Default)]
+/// The key of a process.
+#[derive(Debug, Clone)]
+pub(super) struct ModelReport {
+    pub(super) report: Written<ProcessReport>,
+    /// `None` while its lease is being renewed.
+    pub(super) expires_at: Option<Time>,
+}
+
+#[derive(Default, Clone)]
 pub(super) struct ModelStore {
+    cluster: u64,
     revision: u64,
     floor: u64,
+    /// The revisions that restores have skipped.
+    gaps: Vec<Range<u64>>,
+    /// The revisions at which any key was written or deleted.
+    writes: BTreeSet<u64>,
     /// Each change by its revision, with the revision of the last write.
     history: BTreeMap<u64, (ModelSettings, u64)>,
+    /// The revision of the last write to the key of the value.
+    value_written_at: u64,
+    /// Each version of the key `good`; `None` for a deletion.
+    good_history: BTreeMap<u64, Option<RolloutRecord>>,
     pub(super) stored: StoredRecords,
+    /// By the name of the process.
+    pub(super) reports: BTreeMap<String, ModelReport>,
     /// The first one holds the lock.
     pub(super) claims: Vec<ModelClaim>,
 }
 
 impl ModelStore {
+    /// A cluster without keys, which has reached this revision.
+    pub(super) fn new(cluster: u64, revision: u64) -> Self {
+        Self { cluster, revision, ..Self::default() }
+    }
+
+    /// A new cluster with the contents of this one. Its revisions continue at `next`.
+    pub(super) fn restored(mut self, cluster: u64, next: u64) -> Self {
+        let last_write = self.writes.last().unwrap();
+        self.gaps.push(last_write + 1..next);
+        Self { cluster, revision: next, claims: Vec::new(), ..self }
+    }
+
+    pub(super) fn cluster_id(&self) -> Option<ClusterId> {
+        Some(ClusterId(self.cluster))
+    }
+
+    pub(super) fn revision(&self) -> u64 {
+        self.revision
+    }
+
     pub(super) fn next_revision(&mut self) -> u64 {
         self.revision += 1;
         self.revision
     }
 
-    pub(super) fn current(&self) -> ModelSettings {
-        self.at(self.revision)
+    fn next_write(&mut self) -> u64 {
+        self.writes.insert(self.revision + 1);
+        self.next_revision()
     }
 
-    /// Unlike a process, the checks can read what is compacted.
-    pub(super) fn at(&self, revision: u64) -> ModelSettings {
-        self.history.range(..=revision).next_back().unwrap().1.0
+    pub(super) fn current(&self) -> ModelSettings {
+        self.at(self.revision).unwrap()
+    }
+
+    /// Unlike a process, the checks can read what is compacted. `None` before the first key.
+    pub(super) fn at(&self, revision: u64) -> Option<ModelSettings> {
+        self.history.range(..=revision).next_back().map(|(_, (settings, _))| *settings)
     }
 
     /// The earlier and the current settings.
     pub(super) fn past(&self) -> Vec<ModelSettings> {
-        self.history.values().map(|it| it.0).collect()
+        self.history.values().map(|(settings, _)| *settings).collect()
     }
 
     pub(super) fn is_change(&self, revision: u64) -> bool {
-        self.history.contains_key(&revision) || revision <= self.floor
+        // A change that a gap hides is named by a revision after that gap.
+        let follows_gap = self.gaps.iter().any(|gap| gap.end <= revision);
+        self.history.contains_key(&revision) || revision <= self.floor || follows_gap
+    }
+
+    /// The state that a record names, unless the record is foreign or its revision was skipped.
+    pub(super) fn named_by(
+        &self,
+        record: &RolloutRecord,
+        written_at: u64,
+    ) -> Option<ModelSettings> {
+        let is_skipped = self.gaps.iter().any(|gap| gap.contains(&record.revision));
+        let has_existed = record.revision <= written_at && !is_skipped;
+        self.at(record.revision).filter(|state| has_existed && state.key_count() == record.keys)
     }
 
     pub(super) fn good(&self) -> Option<ModelSettings> {
-        self.stored.records.good.as_ref().map(|it| self.at(it.revision))
+        self.named_by(self.stored.records.good.as_ref()?, self.stored.mod_revisions[0])
+    }
+
+    /// The state that `good` has named before its present one, even if that is compacted.
+    pub(super) fn previous_good(&self) -> Option<ModelSettings> {
+        let versions = self.good_history.iter().rev();
+        let mut states = versions.map(|(at, record)| self.named_by(record.as_ref()?, *at));
+        states.find(|state| *state != self.good())?
     }
 
     /// Whether `failed` names the current state, and compaction has not taken that knowledge.
     pub(super) fn is_halted(&self) -> bool {
-        self.stored.records.failed.as_ref().is_some_and(|it| {
-            let is_unchanged = self.history.range(it.revision + 1..).next().is_none();
-            self.at(it.revision) == self.current() && (it.revision >= self.floor || is_unchanged)
+        self.stored.records.failed.as_ref().is_some_and(|failed| {
+            let is_unchanged = self.history.range(failed.revision + 1..).next().is_none();
+            let is_known = failed.revision >= self.floor || is_unchanged;
+            is_known && self.is_failed_current()
         })
     }
 
+    /// Whether `failed` names the current state. A process may know that from before a compaction.
+    pub(super) fn is_failed_current(&self) -> bool {
+        let failed = self.stored.records.failed.as_ref();
+        let named = failed.and_then(|failed| self.named_by(failed, self.stored.mod_revisions[2]));
+        named == Some(self.current())
+    }
+
     pub(super) fn change(&mut self, new: ModelSettings) {
-        let last = self.history.last_key_value().map(|(_, last)| *last);
-        let is_deletion =
-            |old: ModelSettings| old.has_extra && new == ModelSettings { has_extra: false, ..old };
-        let revision = self.next_revision();
-        let written_at = last.filter(|it| is_deletion(it.0)).map_or(revision, |it| it.1);
+        let revision = self.next_write();
+        let toggled = ModelSettings { has_extra: !new.has_extra, ..new };
+        if self.at(revision) != Some(toggled) {
+            self.value_written_at = revision;
+        }
+        let written_at = if new.has_extra { revision } else { self.value_written_at };
         self.history.insert(revision, (new, written_at));
     }
 
     pub(super) fn compact(&mut self) {
-        self.floor = self.next_revision();
+        self.floor = self.next_write();
     }
 
     /// Whether the records were unchanged.
-    pub(super) fn replace(&mut self, old: &StoredRecords, new: RolloutRecords) -> bool {
+    pub(super) fn replace(&mut self, old: &StoredRecords, new: &RolloutRecords) -> bool {
         if old.mod_revisions != self.stored.mod_revisions {
             return false;
         }
-        let revision = self.next_revision();
+        let revision = self.next_write();
+        let differences = old.differences(new);
         for (at, record) in new.each().into_iter().enumerate() {
-            if record != self.stored.records.each()[at] {
+            if differences[at] {
                 self.stored.mod_revisions[at] = record.map_or(0, |_| revision);
             }
         }
-        self.stored.records = new;
+        if differences[0] {
+            self.good_history.insert(revision, new.good.clone());
+        }
+        self.stored.records = new.clone();
         true
+    }
+
+    pub(super) fn put_report(&mut self, report: ProcessReport) {
+        let name = report.runs.process_name();
+        let report = Written { value: report, mod_revision: self.next_write() };
+        self.reports.insert(name, ModelReport { report, expires_at: None });
+    }
+
+    pub(super) fn expire_reports(&mut self, now: Time) {
+        self.reports.retain(|_, report| report.expires_at.is_none_or(|at| now < at));
+    }
+
+    /// Fails as a node does for a read at this revision.
+    fn check_readable(&self, revision: u64) -> Result<(), CliError> {
+        if revision > self.revision {
+            return Err(Failure::bad_request("that revision does not exist yet").into());
+        }
+        let oldest = revision.max(self.floor);
+        let next_write = self.writes.range(oldest..).next().map_or(self.revision, |at| *at);
+        let is_skipped = self.gaps.iter().any(|gap| gap.contains(&oldest));
+        let next =
+            if is_skipped && next_write - oldest >= GAP_MARGIN { next_write } else { oldest };
+        if next == revision {
+            return Ok(());
+        }
+        let error = CliError::from(Failure::new(ErrorCode::Compacted, "compacted"));
+        Err(CliError { floor: NonZeroU64::new(next), ..error })
     }
 }
 
 impl RolloutSource for ModelStore {
+    fn read_cluster_id(&mut self) -> Result<Option<ClusterId>, CliError> {
+        Ok(self.cluster_id())
+    }
+
     fn read_records(&mut self) -> Result<StoredRecords, CliError> {
         Ok(self.stored.clone())
     }
 
+    fn read_good_at(
+        &mut self,
+        _: bool,
+        at: u64,
+    ) -> Result<Option<Written<RolloutRecord>>, CliError> {
+        self.check_readable(at)?;
+        let version = self.good_history.range(..=at).next_back();
+        Ok(version.and_then(|(at, good)| Some(Written { value: good.clone()?, mod_revision: *at })))
+    }
+
     fn read_state(&mut self, at: Option<u64>) -> Result<PrefixState, CliError> {
         let revision = at.unwrap_or(self.revision);
-        if revision < self.floor {
-            let error = CliError::from(Failure::new(ErrorCode::Compacted, "compacted"));
-            return Err(CliError { floor: NonZeroU64::new(self.floor), ..error });
-        }
-        let (settings, written_at) = *self.history.range(..=revision).next_back().unwrap().1;
+        self.check_readable(revision)?;
+        let mut state = PrefixState {
+            prefix: PREFIX.to_owned(),
+            revision,
+            written_at: 0,
+            values: BTreeMap::new(),
+            variables: Ok(BTreeMap::new()),
+        };
+        let Some((_, &(settings, written_at))) = self.history.range(..=revision).next_back() else {
+            return Ok(state);
+        };
         let mut pairs = vec![("V", settings.value.to_string())];
         pairs.extend(settings.has_extra.then(|| ("EXTRA", String::new())));
         let key = |name| Key::try_from(format!("{PREFIX}{name}").as_str()).unwrap();
-        let values = pairs.iter().map(|(name, text)| (key(name), text.clone().into_bytes()));
-        let variables = if settings.is_invalid {
+        state.written_at = written_at;
+        state
+            .values
+            .extend(pairs.iter().map(|(name, text)| (key(name), text.clone().into_bytes())));
+        state.variables = if settings.is_invalid {
             Err(Failure::bad_request(format!("{settings:?}")).into())
         } else {
             Ok(pairs.iter().map(|(name, text)| ((*name).to_owned(), text.into())).collect())
         };
-        let prefix = PREFIX.to_owned();
-        Ok(PrefixState { prefix, revision, written_at, values: values.collect(), variables })
+        Ok(state)
+    }
+
+    fn revision_if_unchanged(&mut self, state: &PrefixState) -> Result<Option<u64>, CliError> {
+        let (_, (settings, written_at)) = self.history.last_key_value().unwrap();
+        let is_unchanged =
+            *written_at <= state.written_at && settings.key_count() == state.values.len();
+        Ok(is_unchanged.then_some(self.revision))
     }
 
     fn count_keys(&mut self, at: u64) -> Result<usize, CliError> {
-        Ok(self.read_state(Some(at))?.values.len())
+        self.check_readable(at)?;
+        Ok(self.at(at).map_or(0, ModelSettings::key_count))
     }
 
     fn read_lock(&mut self) -> Result<LockStatus, CliError> {
-        let token = self.claims.first().map(|it| it.token);
+        let token = self.claims.first().map(|claim| claim.token);
         Ok(LockStatus { token, waiting: self.claims.len().saturating_sub(1) as u64 })
+    }
+
+    fn read_processes(&mut self) -> Result<Vec<Written<ProcessReport>>, CliError> {
+        Ok(self.reports.values().map(|listed| listed.report.clone()).collect())
     }
 }

@@ -1,0 +1,213 @@
+//! Takes one look at a rollout after the other, and notices when the cluster is replaced.
+//!
+//! Revisions mean something only in the cluster that gave them out. Two rules keep those of an
+//! earlier cluster out of a view:
+//!
+//! - A record is *foreign*, and counts as absent, if its revision exceeds that of its own key, or
+//!   if the prefix had another number of keys at its revision. `import` leaves such records.
+//! - If the cluster's id changes, or its revision goes back, the observer forgets what it has read,
+//!   and its views get a new `epoch`.
+
+use common::identity::ClusterId;
+use common::ops::failure::{ErrorCode, Failure};
+
+use crate::support::rollout::records::{PrefixState, RolloutRecord, RolloutRecords, Written};
+use crate::support::rollout::source::{LockStatus, RolloutSource};
+use crate::support::rollout::state_cache::{COMPACTED, NamedState, StateCache};
+use crate::support::rollout::view::{RecordSubject, RolloutView};
+use crate::term::error::CliError;
+
+/// A look is repeated if the cluster was replaced before or during it.
+const LOOKS_MAX: usize = 3;
+
+/// `good` is written again whenever the keys are rewritten with the same values. This many of its
+/// versions are searched for the previous state.
+const GOOD_VERSIONS_MAX: usize = 100;
+
+/// Enough for a binary search among all revisions.
+const SEARCH_STEPS_MAX: usize = 70;
+
+#[derive(Debug, Default)]
+pub(crate) struct RolloutObserver {
+    cluster_id: Option<ClusterId>,
+    /// How often the cluster was found replaced.
+    epoch: u32,
+    /// The highest revision at which the keys were read.
+    latest_revision: u64,
+    /// The current state of the previous look.
+    last_change: Option<RolloutRecord>,
+    states: StateCache,
+}
+
+impl RolloutObserver {
+    pub(crate) fn new(cluster_id: Option<ClusterId>) -> Self {
+        Self { cluster_id, ..Self::default() }
+    }
+
+    /// Reads only what a node's own copy can answer: neither the lock, nor the revision of the last
+    /// change.
+    pub(crate) fn look_for_start(
+        &mut self,
+        source: &mut impl RolloutSource,
+    ) -> Result<RolloutView, CliError> {
+        let mut stored = source.read_records()?;
+        let current = self.states.read_current(source)?;
+        let mut states = [None, None, None];
+        for (at, state) in states.iter_mut().enumerate() {
+            let Some(record) = stored.records.each()[at].cloned() else { continue };
+            let written = Written { value: record, mod_revision: stored.mod_revisions[at] };
+            match self.resolve(source, &written, &current)? {
+                NamedState::Found(found) => *state = Some(found),
+                NamedState::Lost => {}
+                NamedState::Foreign => stored.discard_foreign(at),
+            }
+        }
+        let [good, trying, failed] = states;
+        let RolloutRecords { trying: trying_record, failed: failed_record, .. } = &stored.records;
+        let trying = trying_record.as_ref().map(|_| RecordSubject::of(trying, &current));
+        let failed = failed_record.as_ref().map(|_| RecordSubject::of(failed, &current));
+        Ok(RolloutView {
+            stored,
+            current,
+            good,
+            trying,
+            failed,
+            lock: LockStatus::default(),
+            previous_good: None,
+            cluster_id: self.cluster_id,
+            epoch: self.epoch,
+        })
+    }
+
+    /// A complete view, all of which comes from one cluster.
+    pub(crate) fn look(
+        &mut self,
+        source: &mut impl RolloutSource,
+    ) -> Result<RolloutView, CliError> {
+        for _ in 0..LOOKS_MAX {
+            let mut view = self.look_for_start(source)?;
+            let read_at = view.current.revision;
+            let known = view.records().each().into_iter().chain([self.last_change.as_ref()]);
+            view.current.revision = last_change(source, &view.current, known.flatten())?;
+            view.lock = source.read_lock()?;
+            let cluster_id = source.read_cluster_id()?;
+            if cluster_id == self.cluster_id && read_at >= self.latest_revision {
+                self.latest_revision = read_at;
+                self.last_change = Some(view.current.to_record());
+                return Ok(view);
+            }
+            *self = Self { epoch: self.epoch + 1, ..Self::new(cluster_id) };
+        }
+        let message = "the nodes that answer belong to different clusters";
+        Err(Failure::new(ErrorCode::Behind, message).into())
+    }
+
+    /// Whether the last view is of a cluster that has since been replaced. Nothing may then be
+    /// written on the basis of that view.
+    pub(crate) fn is_cluster_replaced(
+        &self,
+        source: &mut impl RolloutSource,
+    ) -> Result<bool, CliError> {
+        Ok(source.read_cluster_id()? != self.cluster_id)
+    }
+
+    /// Makes the next look read the keys again. Call it after a connection was lost: a node that
+    /// was started from an old copy of its data keeps its id, and uses revisions a second time.
+    pub(crate) fn forget_states(&mut self) {
+        self.states = StateCache::default();
+    }
+
+    /// The state that `good` named before the one in `view`, if the history of its key shows that.
+    pub(crate) fn read_previous_good(
+        &mut self,
+        source: &mut impl RolloutSource,
+        view: &RolloutView,
+    ) -> Result<Option<PrefixState>, CliError> {
+        let [is_set_apart, ..] = view.stored.are_set_apart;
+        let [mut written_at, ..] = view.stored.mod_revisions;
+        for _ in 0..GOOD_VERSIONS_MAX {
+            let version = match source.read_good_at(is_set_apart, written_at.saturating_sub(1)) {
+                Err(error) if error.code == COMPACTED => None,
+                version => version?,
+            };
+            let Some(version) = version else { break };
+            let Some(state) = self.state_of(source, &version, &view.current)? else { break };
+            if !view.is_good(&state) {
+                return Ok(Some(state));
+            }
+            written_at = version.mod_revision;
+        }
+        Ok(None)
+    }
+
+    /// The state that a record names, unless the record is foreign or the state is lost.
+    pub(super) fn state_of(
+        &mut self,
+        source: &mut impl RolloutSource,
+        record: &Written<RolloutRecord>,
+        current: &PrefixState,
+    ) -> Result<Option<PrefixState>, CliError> {
+        Ok(match self.resolve(source, record, current)? {
+            NamedState::Found(state) => Some(state),
+            NamedState::Lost | NamedState::Foreign => None,
+        })
+    }
+
+    fn resolve(
+        &mut self,
+        source: &mut impl RolloutSource,
+        record: &Written<RolloutRecord>,
+        current: &PrefixState,
+    ) -> Result<NamedState, CliError> {
+        if !record.value.can_be_written_at(record.mod_revision.min(current.revision)) {
+            return Ok(NamedState::Foreign);
+        }
+        self.states.state_of(source, &record.value, current)
+    }
+}
+
+/// The revision that `apply` or `delete` has printed for a state that was just read.
+///
+/// After its last write, only deletions can have followed, and those show in the number of keys.
+fn last_change<'a>(
+    source: &mut impl RolloutSource,
+    state: &PrefixState,
+    known: impl Iterator<Item = &'a RolloutRecord>,
+) -> Result<u64, CliError> {
+    let is_relevant = |record: &&RolloutRecord| {
+        !record.has_other_prefix_than(&state.prefix)
+            && (state.written_at..=state.revision).contains(&record.revision)
+    };
+    let latest = known.filter(is_relevant).max_by_key(|record| record.revision);
+    let mut before = latest.map_or(state.written_at.max(1), |record| record.revision);
+    let mut after = state.revision;
+    if before >= after {
+        return Ok(after);
+    }
+    if latest.is_some_and(|record| state.is_unchanged_since(record)) {
+        return Ok(before);
+    }
+    let mut at = before;
+    for _ in 0..SEARCH_STEPS_MAX {
+        match source.count_keys(at) {
+            Ok(count) if count == state.values.len() => after = at,
+            Ok(_) => before = at,
+            // Go on where the history does. Just below that, a node also answers for revisions
+            // that a restore has skipped, and those must not get into a record.
+            Err(error) if error.code == COMPACTED => {
+                at = error.floor.map_or(after, u64::from);
+                if at >= after {
+                    break;
+                }
+                before = at - 1;
+                continue;
+            }
+            Err(error) => return Err(error),
+        }
+        if after <= before + 1 {
+            break;
+        }
+        at = before.midpoint(after);
+    }
+    Ok(after)
+}

@@ -1,0 +1,237 @@
+//! Decides whether a rollout is complete, for `rollout` and `wait rollout`.
+//!
+//! A rollout is complete if `good` is the current state, nobody holds or awaits the lock, and every
+//! listed process runs the current state. A sick process may never manage that, so it is excused
+//! once the lock has been free for long enough that it would have asked for a turn.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::time::Duration;
+
+use common::time::Time;
+use serde::Serialize;
+
+use crate::support::rollout::observer::RolloutObserver;
+use crate::support::rollout::records::{ProcessReport, ReportedHealth, RolloutRecord, Written};
+use crate::support::rollout::source::RolloutSource;
+use crate::support::rollout::view::{RecordSubject, RolloutView};
+use crate::support::rollout::{LOCK_POLL, QUEUE_TIME};
+use crate::term::error::CliError;
+
+/// The pause between looks while only the lock or the processes keep a rollout from being complete.
+pub(crate) const FINAL_POLL: Duration = Duration::from_millis(250);
+
+/// The processes that lag are named after this long without a new turn. An ordinary turn is
+/// shorter, so an ordinary rollout prints no warning.
+const STALL_TIME: Duration = Duration::from_secs(15);
+
+/// The least advanced comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum RolloutProgress {
+    Halted,
+    Running,
+    Complete,
+    /// Only processes of 0.5.0 have taken part, and those don't record their prefix.
+    Unknown,
+}
+
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct ListedProcess {
+    #[serde(flatten)]
+    pub(crate) report: ProcessReport,
+    /// Whether it runs with the current keys.
+    pub(crate) current: bool,
+}
+
+/// The result of one look at the rollout of one prefix.
+pub(crate) struct ProgressLook {
+    pub(crate) progress: RolloutProgress,
+    pub(crate) view: RolloutView,
+    /// Why the current state is halted. If its process has died, nobody may have recorded that.
+    pub(crate) halt: Option<RolloutRecord>,
+    /// The processes as they were last listed.
+    pub(crate) processes: Vec<ListedProcess>,
+    /// Names the processes that are sick or lag. Successive looks repeat a warning.
+    pub(crate) warnings: Vec<String>,
+    /// Whether the rollout will be complete within [`QUEUE_TIME`], unless a turn begins.
+    pub(crate) is_excusing: bool,
+    /// When to look again even if no key changes, because a lock can't be watched.
+    pub(crate) pause: Duration,
+}
+
+/// Follows the rollout of one prefix over successive looks.
+#[derive(Debug, Default)]
+pub(crate) struct ProgressTracker {
+    observer: RolloutObserver,
+    processes: Vec<ListedProcess>,
+    listed_at: Option<Time>,
+    /// The current revision and `trying` of the last look, and since when they have been the same.
+    turn: Option<(u64, Option<RolloutRecord>)>,
+    turn_since: Time,
+    /// Since when each look has found the lock free, and only sick processes behind.
+    excusable_since: Option<Time>,
+}
+
+impl ProgressTracker {
+    pub(crate) fn new(observer: RolloutObserver) -> Self {
+        Self { observer, ..Self::default() }
+    }
+
+    /// With `is_last`, the caller will not look again, so all processes that lag are named.
+    pub(crate) fn look(
+        &mut self,
+        source: &mut impl RolloutSource,
+        now: Time,
+        is_last: bool,
+    ) -> Result<ProgressLook, CliError> {
+        // A look that fails says nothing about the lock, so the time starts again.
+        let mut excusable_since = self.excusable_since.take();
+        let is_list_due = is_last
+            || excusable_since.is_some()
+            || self.listed_at.is_none_or(|at| now.since(at) >= LOCK_POLL);
+        let (view, reports) = self.read(source, is_list_due)?;
+        let halt = read_halt(source, &view)?;
+        let turn = Some((view.current.revision, view.records().trying.clone()));
+        if self.turn != turn {
+            self.turn = turn;
+            self.turn_since = now;
+            excusable_since = None;
+        }
+        let mut warnings = Vec::new();
+        if let Some(reports) = reports {
+            let processes = self.compare_with_current(source, reports, &view)?;
+            let earlier = mem::replace(&mut self.processes, processes);
+            warnings = departure_warnings(&earlier, &self.processes);
+            self.listed_at = Some(now);
+        }
+
+        let lagging = || self.processes.iter().filter(|process| !process.current);
+        let is_done = halt.is_none() && are_turns_over(&view);
+        if is_done && lagging().all(|process| process.report.health == ReportedHealth::Sick) {
+            self.excusable_since = excusable_since.or(Some(now));
+        }
+        let is_complete = self
+            .excusable_since
+            .is_some_and(|since| lagging().count() == 0 || now.since(since) >= QUEUE_TIME);
+        let progress = if halt.is_some() {
+            RolloutProgress::Halted
+        } else if is_complete {
+            RolloutProgress::Complete
+        } else {
+            RolloutProgress::Running
+        };
+
+        let is_good = view.is_good(&view.current);
+        if self.listed_at == Some(now) {
+            let is_stalled = now.since(self.turn_since) >= STALL_TIME;
+            warnings.extend(process_warnings(&self.processes, is_good || is_stalled || is_last));
+        }
+        let is_between_turns = is_good && view.trying.is_none();
+        Ok(ProgressLook {
+            progress,
+            halt,
+            processes: self.processes.clone(),
+            warnings,
+            is_excusing: self.excusable_since.is_some() && !is_complete,
+            pause: if is_between_turns || is_done { FINAL_POLL } else { LOCK_POLL },
+            view,
+        })
+    }
+
+    /// The list of processes may be long, so it is read only if it is due or decides the result.
+    /// It is read before the view: a process reports the new state from the start of its turn, and
+    /// only a lock that is free afterwards shows that this turn has ended.
+    fn read(
+        &mut self,
+        source: &mut impl RolloutSource,
+        is_list_due: bool,
+    ) -> Result<(RolloutView, Option<Vec<Written<ProcessReport>>>), CliError> {
+        if !is_list_due {
+            let view = self.observer.look(source)?;
+            if !are_turns_over(&view) {
+                return Ok((view, None));
+            }
+        }
+        let reports = source.read_processes()?;
+        Ok((self.observer.look(source)?, Some(reports)))
+    }
+
+    fn compare_with_current(
+        &mut self,
+        source: &mut impl RolloutSource,
+        mut reports: Vec<Written<ProcessReport>>,
+        view: &RolloutView,
+    ) -> Result<Vec<ListedProcess>, CliError> {
+        reports.retain(|report| !report.value.runs.has_other_prefix_than(&view.current.prefix));
+        reports.sort_by(|one, other| one.value.runs.process.cmp(&other.value.runs.process));
+        let mut verdicts = BTreeMap::new();
+        let mut processes = Vec::new();
+        for Written { value: report, mod_revision } in reports {
+            let runs = &report.runs;
+            let state_id = (runs.revision, runs.keys, runs.can_be_written_at(mod_revision));
+            let current = match verdicts.get(&state_id) {
+                Some(is_current) => *is_current,
+                None => {
+                    let record = Written { value: runs.clone(), mod_revision };
+                    let state = self.observer.state_of(source, &record, &view.current)?;
+                    state.is_some_and(|state| state.is_same_as(&view.current))
+                }
+            };
+            verdicts.insert(state_id, current);
+            processes.push(ListedProcess { report, current });
+        }
+        Ok(processes)
+    }
+}
+
+/// `good` alone does not show this: after a revert, it names the current state from the start.
+fn are_turns_over(view: &RolloutView) -> bool {
+    view.is_good(&view.current)
+        && view.lock.is_idle()
+        && view.trying != Some(RecordSubject::Current)
+}
+
+fn read_halt(
+    source: &mut impl RolloutSource,
+    view: &RolloutView,
+) -> Result<Option<RolloutRecord>, CliError> {
+    if let Some(failed) = view.halt() {
+        return Ok(Some(failed.clone()));
+    }
+    let orphan = view.orphan().filter(|_| view.trying == Some(RecordSubject::Current));
+    let Some(orphan) = orphan else { return Ok(None) };
+    // The turn may have ended normally between the reads of the records and of the lock.
+    let is_still_there = source.read_records()?.records.trying.as_ref() == Some(orphan);
+    Ok(is_still_there.then(|| orphan.clone().into_orphaned()))
+}
+
+fn process_warnings(processes: &[ListedProcess], names_lagging: bool) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for ListedProcess { report, current } in processes {
+        if names_lagging && !current {
+            warnings.push(lag_warning(&report.runs));
+        }
+        if let Some(why) = &report.runs.why {
+            warnings.push(format!("warning: {} is sick: {why}", report.runs.process_name()));
+        }
+    }
+    warnings
+}
+
+/// A process that loses contact leaves the list, but its command keeps the old settings.
+fn departure_warnings(earlier: &[ListedProcess], sorted_now: &[ListedProcess]) -> Vec<String> {
+    let has_left = |gone: &&ListedProcess| {
+        let name = &gone.report.runs.process;
+        sorted_now.binary_search_by(|listed| listed.report.runs.process.cmp(name)).is_err()
+    };
+    let departed = earlier.iter().filter(|process| !process.current).filter(has_left);
+    let warning = |process: &ListedProcess| {
+        format!("{}, unless it has ended: it has left the list", lag_warning(&process.report.runs))
+    };
+    departed.map(warning).collect()
+}
+
+fn lag_warning(runs: &RolloutRecord) -> String {
+    format!("warning: {} still runs {}", runs.process_name(), runs.describe_revision())
+}

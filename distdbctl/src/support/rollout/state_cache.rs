@@ -1,0 +1,117 @@
+//! Keeps the states of a prefix between looks, so that a look transfers only a state that is new.
+
+use std::collections::BTreeMap;
+
+use common::ops::failure::ErrorCode;
+
+use crate::support::rollout::records::{PrefixState, RolloutRecord};
+use crate::support::rollout::source::RolloutSource;
+use crate::term::error::{CliError, CliErrorCode};
+
+/// Enough for the three records, the previous `good`, and a process that lags.
+const REVISIONS_MAX: usize = 5;
+
+/// Compaction may go on while we read the oldest revision.
+const HISTORY_READS_MAX: usize = 4;
+
+pub(super) const COMPACTED: CliErrorCode = CliErrorCode::Node(ErrorCode::Compacted);
+
+/// What the revision in a record stands for in this cluster.
+pub(super) enum NamedState {
+    Found(PrefixState),
+    /// The history no longer has the state.
+    Lost,
+    /// The prefix had another number of keys at that revision, so the record is of another cluster.
+    Foreign,
+}
+
+/// Invariant: all revisions are those of one cluster. The owner drops the cache when the cluster
+/// is replaced.
+#[derive(Debug, Default)]
+pub(super) struct StateCache {
+    current: Option<PrefixState>,
+    earlier_states: BTreeMap<u64, PrefixState>,
+    key_counts: BTreeMap<u64, usize>,
+}
+
+impl StateCache {
+    /// The current state, named by the cluster's latest revision.
+    pub(super) fn read_current(
+        &mut self,
+        source: &mut impl RolloutSource,
+    ) -> Result<PrefixState, CliError> {
+        if let Some(state) = &self.current
+            && let Some(revision) = source.revision_if_unchanged(state)?
+        {
+            return Ok(PrefixState { revision, ..state.clone() });
+        }
+        Ok(self.current.insert(source.read_state(None)?).clone())
+    }
+
+    /// The state that a record names. A compacted revision can still be read if the keys stayed
+    /// unchanged until the oldest revision in the history.
+    pub(super) fn state_of(
+        &mut self,
+        source: &mut impl RolloutSource,
+        record: &RolloutRecord,
+        current: &PrefixState,
+    ) -> Result<NamedState, CliError> {
+        match self.count_keys(source, record.revision)? {
+            Some(count) if count != record.keys => return Ok(NamedState::Foreign),
+            Some(_) | None => {}
+        }
+        let found = |state| NamedState::Found(PrefixState { revision: record.revision, ..state });
+        if current.is_unchanged_since(record) {
+            return Ok(found(current.clone()));
+        }
+        let mut at = record.revision;
+        for _ in 0..HISTORY_READS_MAX {
+            match self.read_earlier(source, at) {
+                Ok(state) if state.is_unchanged_since(record) => return Ok(found(state)),
+                Ok(_) => break,
+                Err(error) if error.code == COMPACTED => at = error.floor.map_or(at, u64::from),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(NamedState::Lost)
+    }
+
+    /// `None` if the revision is compacted.
+    fn count_keys(
+        &mut self,
+        source: &mut impl RolloutSource,
+        at: u64,
+    ) -> Result<Option<usize>, CliError> {
+        if let Some(count) = self.key_counts.get(&at) {
+            return Ok(Some(*count));
+        }
+        match source.count_keys(at) {
+            Ok(count) => {
+                remember(&mut self.key_counts, at, count);
+                Ok(Some(count))
+            }
+            Err(error) if error.code == COMPACTED => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn read_earlier(
+        &mut self,
+        source: &mut impl RolloutSource,
+        at: u64,
+    ) -> Result<PrefixState, CliError> {
+        if let Some(state) = self.earlier_states.get(&at) {
+            return Ok(state.clone());
+        }
+        let state = source.read_state(Some(at))?;
+        remember(&mut self.earlier_states, at, state.clone());
+        Ok(state)
+    }
+}
+
+fn remember<T>(by_revision: &mut BTreeMap<u64, T>, revision: u64, value: T) {
+    if by_revision.len() == REVISIONS_MAX {
+        by_revision.pop_first();
+    }
+    by_revision.insert(revision, value);
+}
