@@ -14,7 +14,7 @@ macro_rules! files {
 }
 
 /// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
-const TOPICS: [&str; 32] = files![
+const TOPICS: [&str; 33] = files![
     "tutorial",
     "distdb",
     "distdbctl",
@@ -25,6 +25,7 @@ const TOPICS: [&str; 32] = files![
     "peers",
     "storage",
     "configuration",
+    "rollouts",
     "scripts",
     "processes",
     "security",
