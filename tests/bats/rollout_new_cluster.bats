@@ -34,7 +34,8 @@ good_value() {
 rollouts_work_with() {
     local name
     start_machine new
-    eventually runs_with new "$1"
+    eventually grep -q '^new ' runs
+    [ "$(grep '^new ' runs)" = "new $1" ]
     wait_rollout 0
     [ "$(good_value)" = "$1" ]
     ctl put app/V crash
@@ -82,6 +83,12 @@ rollouts_work_with() {
     ctl put rollout/web/failed "{\"revision\":$revision,\"keys\":1,\"prefix\":\"app/\"}"
     [[ $(ctl explain) != *rollout* ]]
     rollouts_work_with 1
+}
+
+@test "a binary key below the prefix makes no record foreign" {
+    printf '{"key_b64":"%s","value":"1"}\n' "$(printf 'app/\xff' | base64)" | ctl import --partial -
+    start_machines a
+    rollouts_work_with 1 a
 }
 
 @test "running processes go on in a cluster that is created anew" {
