@@ -1,6 +1,5 @@
 #!/usr/bin/env bats
 # render with reloads that remove files, with unusual files, and behind a slow link.
-# shellcheck disable=SC2016,SC2154  # Inner shells expand the variables; common.bash has others.
 
 load common
 load jobs

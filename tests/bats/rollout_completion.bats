@@ -1,6 +1,5 @@
 #!/usr/bin/env bats
 # When a rollout counts as complete, how long a repair takes, and what a rollout costs.
-# shellcheck disable=SC2016,SC2046,SC2154  # Inner shells expand the variables; rollout.bash has others.
 
 load common
 load jobs
@@ -211,7 +210,7 @@ fail_after_missing() {
 }
 
 @test "a process transfers a large prefix no more often while the others take their turns" {
-    printf 'put app/K%s %01000d\n' $(seq -f '%.0f 0' 40) | ctl txn
+    seq -f "put app/K%.0f $(printf %01000d 0)" 40 | ctl txn
     ctl put app/V 1
     start_relay node1
     DISTDB_NODE='' start_machine a --socket relay.sock --min-healthy 500ms

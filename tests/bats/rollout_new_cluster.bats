@@ -1,6 +1,5 @@
 #!/usr/bin/env bats
 # exec --rollout when its cluster is created anew, imported or restored.
-# shellcheck disable=SC2016,SC2154  # eval expands some variables, and rollout.bash has others.
 
 load common
 load jobs

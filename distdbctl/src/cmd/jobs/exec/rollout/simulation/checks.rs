@@ -235,7 +235,9 @@ impl SimulatedFleet {
         for other in (0..self.machines.len()).filter(|it| *it != at) {
             let machine = &self.machines[other];
             let Some(observed) = machine.process.as_ref().map(|it| &it.observed) else { continue };
-            let has_had_contact = machine.cut_until + RECORDING_MAX * 4 < self.now;
+            // A turn loses its lock when the cluster is replaced, as it does without contact.
+            let cut_until = machine.cut_until.max(self.checker.replaced_at.unwrap_or_default());
+            let has_had_contact = cut_until + RECORDING_MAX * 4 < self.now;
             let is_unrecorded = observed.failure.is_some_and(|it| it.0 == settings);
             let is_overtaken = has_had_contact && observed.is_in_turn && is_unrecorded;
             assert!(!is_overtaken, "1: the failure of {other} has not stopped {at}");

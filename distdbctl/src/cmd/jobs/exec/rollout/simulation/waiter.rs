@@ -79,7 +79,9 @@ impl SimulatedFleet {
         for (at, machine) in self.machines.iter().enumerate() {
             let Some(process) = &machine.process else { continue };
             let Some(listed) = self.store.reports.get(&process.name) else { continue };
-            let is_heard = machine.cut_until + REPORT_DELAY_MAX < self.now;
+            // A restore brings back an old report, until the process renews it.
+            let is_renewed = listed.expires_at.is_none();
+            let is_heard = is_renewed && machine.cut_until + REPORT_DELAY_MAX < self.now;
             if process.settings == current || !is_heard || process.is_signalled {
                 continue;
             }
