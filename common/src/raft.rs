@@ -325,6 +325,7 @@ impl Protocol for Raft {
         }
         self.begin_due_round();
         self.replicate(now, effects);
+        self.confirm_stops(now, effects);
         self.feed(now, effects);
         self.save(now, effects);
         let when = SendTiming::after_save(effects.saving);
@@ -481,7 +482,7 @@ impl Raft {
             }
             Message::Volunteer => self.on_volunteer(now, from, effects),
             Message::Reaches(members) => self.on_reaches(from, members),
-            Message::Stopping => self.on_stopping(now, from, effects),
+            Message::Stopping => self.on_stopping(now, from),
             Message::StopConfirmed => self.on_stop_confirmed(from),
             Message::Failures(counts) => self.on_failures(now, counts),
             Message::AgedFailures { uptime, counts } => {

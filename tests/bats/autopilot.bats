@@ -15,6 +15,25 @@ keep_writing() {
     while true; do ctl --node "$1" incr count >/dev/null 2>&1 || true; done
 }
 
+proposals() {
+    grep -c 'membership change proposed' node1.log
+}
+
+has_proposed() {
+    [ "$(proposals)" -gt "$1" ]
+}
+
+# Stops node3 of four members, and returns while its demotion waits for the disk of node2.
+begin_demotion() {
+    export DISTDB_SEAT_AFTER=$((2 * slowness))s
+    start_members 4
+    ctl --node node2 fault disk 900ms
+    local before
+    before=$(proposals)
+    stop node3
+    eventually has_proposed "$before"
+}
+
 @test "an observer with a slow disk does not keep a dead voter's seat from a sound one" {
     export DISTDB_SEAT_AFTER=$((2 * slowness))s
     start_zones a1 b1 c1 c2 a2
@@ -81,14 +100,36 @@ keep_writing() {
     # Then node2 is the first choice.
     for _ in 1 2; do crash node3; done
     ctl fault delay node2 250ms --out
-    proposals() { grep -c 'membership change proposed' node1.log; }
-    has_proposed() { [ "$(proposals)" -gt "$1" ]; }
     before=$(proposals)
     kill -TERM "${pids[node1]}"
     eventually has_proposed "$before"
     stop node2
     reap node1
     ctl --node node3 put after both
+}
+
+@test "a successor that is stopped during the demotion leaves no seat empty" {
+    begin_demotion
+    stop node4
+    eventually voters_are node1 'node1 node2 node4'
+}
+
+@test "after a shutdown during a demotion, any one member may stay off" {
+    begin_demotion
+    stop node4 node2 node1
+    for node in node{2..4}; do start_node "$node"; done
+    eventually ctl --node node2 put without leader
+}
+
+@test "a reboot gives an observer with a slow disk no vote" {
+    start_members 4
+    # The removal of node5 shows that the 5 s of a stopped voter have passed.
+    join node5 --observer --forget-after 9s
+    ctl --node node4 fault disk 1200ms
+    background keep_writing node1
+    stop node3 node5
+    eventually has_members 4
+    voters_are node1 'node1 node2 node3'
 }
 
 @test "health fails on the leader while its followers have no link to each other" {

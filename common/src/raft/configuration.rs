@@ -410,6 +410,17 @@ impl Configurations {
         later.iter().take_while(|(at, _)| *at <= to).cloned().collect()
     }
 
+    /// The member whose demotion has led to the voters and seats of `members`. `None` if another
+    /// change has, or if the log no longer has the configuration before that change.
+    pub(crate) fn last_demoted(&self, members: &Configuration) -> Option<NodeId> {
+        let is_same =
+            |other: &&Configuration| other.voters == members.voters && other.seats == members.seats;
+        let newest_first = self.all.iter().rev().map(|(_, configuration)| configuration);
+        let mut earlier = newest_first.skip_while(|other| !is_same(other));
+        let before = earlier.find(|other| !is_same(other))?;
+        before.voters().find(|voter| members.get(*voter).is_some_and(|member| !member.votes))
+    }
+
     /// A configuration was appended to the log.
     pub fn append(&mut self, index: Index, configuration: Configuration) {
         assert!(index > self.latest_index(), "a log grows at its end");

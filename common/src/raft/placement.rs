@@ -60,6 +60,8 @@ pub(super) struct Steering {
     committed: (Index, Time),
     /// The observers that are to be promoted.
     pub(super) successors: Vec<NodeId>,
+    /// The observer for which this leader has last demoted a voter.
+    tried_successor: Option<NodeId>,
     /// Whether stopping voters wait for votes to move.
     pub(super) is_hurried: bool,
 }
@@ -148,15 +150,16 @@ impl Raft {
 
     /// Decides, and notes the result. There is a step only if the members may change now.
     fn next_step(&mut self, now: Time) -> Option<Step> {
-        let Decision { step, successors, delays_stops, .. } =
-            decide(&self.facts(now, self.configuration()));
+        let facts = self.facts(now, self.configuration());
+        let has_vacancy = facts.vacancy.is_some();
+        let Decision { step, successors, delays_stops, .. } = decide(&facts);
         let step = step.filter(|_| self.check_change().is_ok() && !self.is_transferring());
         let RaftRole::Leader(leader) = &mut self.role else { return None };
         let steering = &mut leader.steering;
         steering.successors = successors;
         steering.is_hurried = delays_stops;
         steering.volunteer = None;
-        steering.trial.take_if(|_| step != Some(Step::Trial));
+        steering.trial.take_if(|_| step != Some(Step::Trial) && !has_vacancy);
         step
     }
 
@@ -182,13 +185,22 @@ impl Raft {
         match step {
             Step::Trial => {}
             Step::Promote(node) => self.change_voters(now, &Change::Promote(node), effects),
-            Step::Demote(node) => self.change_voters(now, &Change::Demote(node), effects),
+            Step::Demote(node) => self.demote(now, node, effects),
             Step::Transfer(None) if is_stopping => drop(self.begin_transfer(now, None, effects)),
             Step::Transfer(None) => self.try_transfer(now, None, effects),
             Step::Transfer(Some(_)) | Step::Remove(_) if !self.may_reconfigure(now) => {}
             Step::Transfer(target) => self.try_transfer(now, target, effects),
             Step::Remove(nodes) => self.forget(now, &nodes, effects),
         }
+    }
+
+    fn demote(&mut self, now: Time, voter: NodeId, effects: &mut Effects) {
+        self.change_voters(now, &Change::Demote(voter), effects);
+        let RaftRole::Leader(leader) = &mut self.role else { return };
+        let steering = &mut leader.steering;
+        steering.tried_successor = steering.successors.first().copied();
+        // The demotion is the trial entry for the seat that it empties.
+        steering.trial = Some((self.log.last().index, now));
     }
 
     fn change_voters(&mut self, now: Time, change: &Change, effects: &mut Effects) {

@@ -8,7 +8,7 @@ use common::ops::request::Request;
 use tests::host::HeartbeatTiming;
 
 use super::faults::FaultKind;
-use super::{NEVER, OperatedFleet, RECOVERY_MAX, beats, profile};
+use super::{AFTER_STOP, NEVER, OperatedFleet, RECOVERY_MAX, REPLACEMENT_MAX, beats, profile};
 use crate::in_memory::{Fleet, StopKind};
 
 fn healthy(seats: usize, seat_after: usize, zones: &[&str]) -> OperatedFleet {
@@ -135,6 +135,21 @@ fn a_stop_does_not_wait_for_a_hung_observer_that_the_zones_prefer() {
     assert!(run.takes_write(), "writes have stopped");
 }
 
+/// The observer has stored a recent entry, so only the demotion shows that its disk hangs.
+#[test]
+fn an_observer_whose_disk_hangs_just_after_its_trial_does_not_get_the_seat() {
+    let mut run = healthy(3, NEVER, &["a", "b", "c"]);
+    run.join(profile(Some("c"), false));
+    run.join(profile(Some("a"), false));
+    run.await_rest();
+    run.inject(2, FaultKind::Crash, false);
+    run.write();
+    run.pass(2);
+    run.inject(3, FaultKind::HungDisk, false);
+    run.switch_off(&BTreeSet::from([1]), StopKind::Clean);
+    assert!(run.takes_write(), "writes have stopped");
+}
+
 /// A slow disk does not explain a lost link.
 #[test]
 fn a_voter_that_flaps_loses_its_vote_although_all_disks_are_slow() {
@@ -210,4 +225,103 @@ fn a_stop_moves_no_vote_if_its_link_to_a_follower_ends_first() {
     run.fleet.cut_link(voters[1], voters[2], false);
     run.pass(4);
     assert_eq!(run.voters(), voters);
+}
+
+#[test]
+fn a_successor_that_stops_during_the_demotion_still_gets_the_seat() {
+    let mut run = healthy(3, NEVER, &["a"; 4]);
+    let (voter, successor) = (run.voters()[2], run.spares()[0]);
+    run.signal(voter);
+    run.pass(AFTER_STOP - 2);
+    assert!(run.stop_in_next_demotion(successor));
+    run.await_exits();
+    assert!(run.voters().contains(&successor), "the voters are {:?}", run.voters());
+}
+
+#[test]
+fn a_voter_gets_its_seat_back_if_its_successor_dies_during_the_demotion() {
+    let mut run = healthy(3, NEVER, &["a"; 4]);
+    let voters = run.voters();
+    let successor = run.spares()[0];
+    run.fleet.sync_time = beats(2);
+    run.signal(voters[2]);
+    await_demotion(&mut run);
+    run.fleet.stop(successor);
+    run.pass(8);
+    assert_eq!(run.voters(), voters);
+}
+
+/// The next leader does not know whom its predecessor has chosen.
+#[test]
+fn a_new_leader_fills_the_seat_that_its_predecessor_has_vacated() {
+    let mut run = healthy(5, NEVER, &["a"; 6]);
+    let successor = run.spares()[0];
+    run.fleet.sync_time = beats(2);
+    run.signal(run.voters()[4]);
+    await_demotion(&mut run);
+    run.signal(successor);
+    run.await_exits();
+    run.fleet.stop(0);
+    run.pass(30);
+    assert_eq!(run.voters().len(), 5);
+}
+
+/// One voter is off. The stops of the two others and of the observer cross each step of its
+/// replacement, and each other.
+#[test]
+fn no_timing_of_a_shutdown_leaves_two_voters() {
+    for seed in tests::seeds(200) {
+        println!("seed {seed}");
+        let mut run = OperatedFleet::new(seed, 3, NEVER, vec![profile(None, false); 4]);
+        run.await_health();
+        run.switch_off(&BTreeSet::from([run.voters()[2]]), StopKind::Clean);
+        let mut order = run.fleet.running();
+        order.sort_by_cached_key(|_| run.fleet.dice.draw());
+        run.pass(seed as usize % AFTER_STOP);
+        for machine in order {
+            run.signal(machine);
+            let messages = run.fleet.dice.below(12);
+            run.fleet.deliver(messages);
+        }
+        run.await_exits();
+        run.check_seats_and_writes(3);
+    }
+}
+
+#[test]
+fn a_slow_observer_replaces_a_stopped_voter_only_after_seat_after() {
+    let mut run = beside_slow_observer(60);
+    run.signal(2);
+    run.pass_without_vote_for(&[3], 55);
+    run.pass(60);
+    assert_eq!(run.voters(), [0, 1, 3]);
+}
+
+#[test]
+fn a_slow_observer_replaces_a_stopped_voter_if_another_stop_would_end_the_majority() {
+    let mut run = beside_slow_observer(NEVER);
+    run.signal(2);
+    run.pass_without_vote_for(&[3], AFTER_STOP * 3);
+    run.switch_off(&BTreeSet::from([1]), StopKind::Clean);
+    assert!(run.takes_write(), "writes have stopped");
+}
+
+/// The first three machines vote, and the fourth is known to have a slow disk.
+fn beside_slow_observer(seat_after: usize) -> OperatedFleet {
+    let mut run = healthy(3, seat_after, &["a"; 3]);
+    run.join(profile(Some("a"), false));
+    run.await_rest();
+    run.is_loaded = true;
+    run.inject(3, FaultKind::SlowDisk(12), false);
+    run.pass(30);
+    run
+}
+
+/// Returns while the demotion of a voter that has stopped is not committed yet.
+fn await_demotion(run: &mut OperatedFleet) {
+    let deadline = run.beat + AFTER_STOP + REPLACEMENT_MAX;
+    while run.voters().len() == run.seats {
+        assert!(run.beat < deadline, "no voter is demoted");
+        run.pass(1);
+    }
 }

@@ -10,6 +10,9 @@ const UPTIME_MAX: usize = 14;
 /// A sync of this length never ends in a run.
 const HUNG: usize = 100_000;
 
+/// With syncs up to this length, all votes can move before a stopping daemon's deadline.
+const STOP_SYNC_MAX: usize = 2;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FaultKind {
     Crash,
@@ -187,6 +190,11 @@ impl OperatedFleet {
 
     pub(super) fn is_hung(&self, machine: usize) -> bool {
         self.faults.get(&machine).is_some_and(|fault| fault.kind == FaultKind::HungDisk)
+    }
+
+    pub(super) fn is_too_slow_for_stop(&self, machine: usize) -> bool {
+        let kind = self.faults.get(&machine).map(|fault| fault.kind);
+        matches!(kind, Some(FaultKind::SlowDisk(time)) if time > STOP_SYNC_MAX)
     }
 
     pub(super) fn slowest_sync(&self) -> usize {

@@ -18,11 +18,13 @@ const MACHINES_MAX: usize = 8;
 impl OperatedFleet {
     pub(super) fn play_scene(&mut self) -> bool {
         let asked = self.await_health();
-        match self.fleet.dice.below(30) {
+        match self.fleet.dice.below(42) {
             0..12 => self.take_away(asked),
             12..20 => self.stop_healthy_member(),
             20..26 => self.lose_voter(),
             26..29 => self.stop_successor(),
+            29..37 => self.shut_down_many(),
+            37..41 => self.reboot_beside_impaired(),
             _ => self.miss_a_probation(),
         }
     }
@@ -134,12 +136,12 @@ impl OperatedFleet {
     /// Whether the reliable members allow a placement that survives the step. A clean stop names
     /// its machines in advance. For a loss of power, one placement must survive each such loss.
     fn can_survive(&self, taken: &BTreeSet<usize>, is_zone: bool, kind: StopKind) -> bool {
-        // No placement is promised for the first two, and slow disks may outlast a stop.
-        let voids_promise = |fault| {
-            matches!(fault, FaultKind::Cut { .. } | FaultKind::HungDisk)
-                || matches!(fault, FaultKind::SlowDisk(_)) && kind == StopKind::Clean
-        };
-        if self.has_fault(voids_promise) {
+        if self.has_fault(|fault| matches!(fault, FaultKind::Cut { .. } | FaultKind::HungDisk)) {
+            return false;
+        }
+        // Only the voters' disks have to store the moves before a stop's deadline.
+        let is_too_slow = |voter| self.is_too_slow_for_stop(voter);
+        if kind == StopKind::Clean && self.voters().into_iter().any(is_too_slow) {
             return false;
         }
         let eligible: Vec<_> = self.machines().filter(|it| self.may_vote(*it)).collect();

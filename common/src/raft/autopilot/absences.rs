@@ -53,7 +53,7 @@ pub(in crate::raft) struct AbsentMember {
 #[derive(Debug, Clone, Copy)]
 pub(in crate::raft) struct SeatTimes {
     pub(in crate::raft) usual: Duration,
-    /// If it has stopped cleanly, or flaps.
+    /// If it has stopped cleanly, or flaps. After this time, only some observers get the seat.
     pub(in crate::raft) short: Duration,
 }
 
@@ -66,14 +66,15 @@ impl SeatTimes {
     ) -> Grace {
         let is_down = condition == Condition::Down;
         let is_late = absence.idle >= self.usual && (is_down || condition == Condition::CatchingUp);
-        let down_max = if absence.has_stopped { self.short } else { self.usual };
+        let has_stopped = is_down && absence.has_stopped && absence.down >= self.short;
         match reliability {
-            _ if is_down && absence.down >= down_max => Grace::Over,
+            _ if is_down && absence.down >= self.usual => Grace::Over,
             Reliability::Unreliable { flaps: true, .. } if absence.idle >= self.short => {
                 Grace::Overdue
             }
             Reliability::Steady | Reliability::New if is_late && is_down => Grace::Over,
             _ if is_late => Grace::Overdue,
+            _ if has_stopped => Grace::Stopped,
             Reliability::Steady | Reliability::New | Reliability::Unreliable { .. } => {
                 Grace::Running
             }

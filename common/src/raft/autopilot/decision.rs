@@ -1,4 +1,4 @@
-//! Rules 2 to 7: the next step, and the reason for waiting.
+//! Rules 2 to 8: the next step, and the reason for waiting.
 
 use std::fmt;
 
@@ -42,13 +42,17 @@ pub(in crate::raft) enum Pending<'a> {
 
 pub(in crate::raft) fn decide<'a>(facts: &Facts<'a>) -> Decision<'a> {
     facts.assert_invariants();
-    let delays_stops = must_replace_stopping(facts);
+    let is_urgent = must_replace_stopping(facts);
+    let heir = heir_to_vacancy(facts);
+    let delays_stops = is_urgent || heir.is_some();
     let (basis, reserved) =
-        if delays_stops { (Basis::Present, 0) } else { (Basis::Incumbency, reserved_seats(facts)) };
+        if is_urgent { (Basis::Present, 0) } else { (Basis::Incumbency, reserved_seats(facts)) };
     let mut successors = wanted_voters(facts, facts.seats - reserved, basis);
     successors.retain(|member| !member.votes());
     let namesake = candidates(facts, basis).find(|it| facts.reserved.contains(&it.name));
-    let vote = if let Some(namesake) = namesake.filter(|_| reserved > 0) {
+    let vote = if let Some(heir) = heir {
+        Some(fill_vacancy(facts, heir, successors.first().copied()))
+    } else if let Some(namesake) = namesake.filter(|_| reserved > 0) {
         successors = vec![namesake];
         promote(facts, namesake)
     } else {
@@ -80,7 +84,26 @@ fn must_replace_stopping(facts: &Facts<'_>) -> bool {
     is_move && is_majority(wanted.into_iter(), |it| it.condition < Condition::Stopping)
 }
 
-/// Rule 5: how many of the free seats are kept.
+/// Rule 5: the member that gets a vacated seat, whatever its condition, unless a sound observer can.
+fn heir_to_vacancy<'f, 'a>(facts: &'f Facts<'a>) -> Option<&'f MemberStatus<'a>> {
+    let vacancy = facts.vacancy?;
+    let heir = facts.spares().min_by_key(|spare| {
+        (Some(spare.node) != vacancy.successor, spare.node != vacancy.demoted, spare.condition)
+    })?;
+    is_majority(facts.voters().chain([heir]), MemberStatus::works).then_some(heir)
+}
+
+/// Rule 5. `best` is the observer with the best claim.
+fn fill_vacancy(
+    facts: &Facts<'_>,
+    heir: &MemberStatus<'_>,
+    best: Option<&MemberStatus<'_>>,
+) -> Step {
+    let sound = best.filter(|best| claim(facts, best, Basis::Present) <= Claim::New);
+    sound.and_then(|sound| promote(facts, sound)).unwrap_or(Step::Promote(heir.node))
+}
+
+/// Rule 6: how many of the free seats are kept.
 fn reserved_seats(facts: &Facts<'_>) -> usize {
     facts.reserved.len().min(facts.seats.saturating_sub(facts.voters().count()))
 }
@@ -100,7 +123,11 @@ fn move_vote(
     if voters + reserved < facts.seats {
         return promote(facts, successor);
     }
-    if let Some(down) = last_voter(facts, basis).filter(|voter| !voter.works()) {
+    let stays =
+        |voter: &MemberStatus<'_>| voter.works() && !facts.free_to_exit.contains(&voter.node);
+    if let Some(down) = last_voter(facts, basis).filter(|voter| !voter.works())
+        && is_majority(without(facts, down), stays)
+    {
         return demote(facts, down, Some(successor));
     }
     // With one voter more, the seat that is kept would look taken.
@@ -156,14 +183,14 @@ fn after_trial<'f, 'a: 'f>(
     is_majority(next, MemberStatus::works).then_some(Step::Trial)
 }
 
-/// Rule 6.
+/// Rule 7.
 fn remove_absent(facts: &Facts<'_>) -> Option<Step> {
     let due = facts.members.iter().filter(|it| !it.votes() && it.grace == Grace::Over);
     let due: Vec<_> = due.map(|member| member.node).collect();
     (!due.is_empty()).then_some(Step::Remove(due))
 }
 
-/// Rule 7.
+/// Rule 8.
 fn yield_to_zone(facts: &Facts<'_>) -> Option<Step> {
     let zone = Some(facts.leader_zone?);
     let leader = facts.leader()?;

@@ -12,6 +12,8 @@ pub(super) enum Claim {
     Firm,
     Outgoing,
     New,
+    /// A voter that may be rebooting. It gives way only to a sound observer.
+    Stopped,
     Impaired,
     Overdue,
     /// With the rest of its probation.
@@ -40,6 +42,7 @@ pub(super) fn claim(facts: &Facts<'_>, member: &MemberStatus<'_>, basis: Basis) 
     let by_time = match member.grace {
         Grace::Over => Claim::Gone,
         Grace::Overdue => Claim::Overdue,
+        Grace::Stopped => Claim::Stopped,
         Grace::Running if is_outgoing => Claim::Outgoing,
         Grace::Running => Claim::Firm,
     };

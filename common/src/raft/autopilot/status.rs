@@ -61,6 +61,9 @@ pub(in crate::raft) enum Reliability {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::raft) enum Grace {
     Running,
+    /// A voter has stopped cleanly, and has been down for longer than a restart of its daemon
+    /// takes. Its machine may be rebooting.
+    Stopped,
     /// A voter has used it up by flapping, or by staying behind.
     Overdue,
     /// It has been down or stalled for all of it: `--seat-after`, or for a non-voter
@@ -68,10 +71,19 @@ pub(in crate::raft) enum Grace {
     Over,
 }
 
+/// A seat that is empty because a voter was demoted before its successor was promoted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::raft) struct Vacancy {
+    pub(in crate::raft) demoted: NodeId,
+    /// The observer that passed the trial for the seat, unless it has failed since. Only the leader
+    /// that began the move knows it.
+    pub(in crate::raft) successor: Option<NodeId>,
+}
+
 /// The cluster, as this node sees it.
 ///
 /// Invariants: the members are in the order of their ids, and at most one leads. Only voters are
-/// `unwilling` or overdue.
+/// `unwilling`, stopped or overdue. There is a `vacancy` only while a seat is free.
 #[derive(Debug, Clone, Default)]
 pub(in crate::raft) struct Facts<'a> {
     pub(in crate::raft) members: Vec<MemberStatus<'a>>,
@@ -80,6 +92,9 @@ pub(in crate::raft) struct Facts<'a> {
     pub(in crate::raft) leader_zone: Option<&'a str>,
     /// Whether a change of the voters is not committed yet.
     pub(in crate::raft) is_changing: bool,
+    pub(in crate::raft) vacancy: Option<Vacancy>,
+    /// The members whose stop this node has confirmed, so that they may exit at any moment.
+    pub(in crate::raft) free_to_exit: Vec<NodeId>,
     /// The voters that have `--observer`.
     pub(in crate::raft) unwilling: Vec<NodeId>,
     /// The voter that an operator has swapped for another.
@@ -108,7 +123,10 @@ impl<'a> Facts<'a> {
         for member in self.members.iter().filter(|member| !member.votes()) {
             assert!(!self.unwilling.contains(&member.node), "only a voter is unwilling");
             assert_ne!(member.grace, Grace::Overdue, "only a voter is overdue");
+            assert_ne!(member.grace, Grace::Stopped, "only a voter has a time for a restart");
         }
+        let has_free_seat = self.voters().count() < self.seats;
+        assert!(self.vacancy.is_none() || has_free_seat, "a vacancy is a free seat");
     }
 
     pub(super) fn voters(&self) -> impl Iterator<Item = &MemberStatus<'a>> + Clone {

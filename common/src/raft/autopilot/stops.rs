@@ -6,13 +6,15 @@ use std::time::Duration;
 use crate::identity::NodeId;
 use crate::time::Time;
 
-/// A voter that takes longer to confirm a stop is not waited for.
+/// A follower that takes longer to confirm a stop is not waited for.
 const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(in crate::raft) struct StopNotices {
     /// The nodes that have announced their stop, and have not restarted since. This may be one.
     stopping: BTreeSet<NodeId>,
+    /// The peers whose notices this node has not confirmed yet.
+    unanswered: BTreeSet<NodeId>,
     /// The peers that have confirmed this node's notice.
     confirmed: BTreeSet<NodeId>,
     /// Since when this node's daemon has been waiting to exit.
@@ -28,15 +30,43 @@ impl StopNotices {
         self.due_since.is_some()
     }
 
-    /// Whether this node still waits for a peer to confirm its notice.
-    pub(in crate::raft) fn awaits(&self, now: Time, peer: NodeId) -> bool {
-        let is_early = self.due_since.is_none_or(|since| now.since(since) < CONFIRMATION_TIME_MAX);
-        is_early && !self.confirmed.contains(&peer)
+    /// Whether a peer has confirmed this node's notice.
+    pub(in crate::raft) fn is_confirmed_by(&self, peer: NodeId) -> bool {
+        self.confirmed.contains(&peer)
     }
 
-    /// Returns whether the notice is new.
-    pub(in crate::raft) fn on_notice(&mut self, member: NodeId) -> bool {
-        self.stopping.insert(member)
+    /// Whether the followers still have time to confirm this node's notice.
+    pub(in crate::raft) fn awaits_followers(&self, now: Time) -> bool {
+        self.due_since.is_none_or(|since| now.since(since) < CONFIRMATION_TIME_MAX)
+    }
+
+    /// The peers whose notices this node has not confirmed yet.
+    pub(in crate::raft) fn unanswered(&self) -> Vec<NodeId> {
+        self.unanswered.iter().copied().collect()
+    }
+
+    /// The peers whose notices this node, `own`, has confirmed.
+    pub(in crate::raft) fn answered(&self, own: NodeId) -> Vec<NodeId> {
+        self.stopping.difference(&self.unanswered).copied().filter(|node| *node != own).collect()
+    }
+
+    /// This node, `own`, is about to stop. Returns whether that is new.
+    pub(in crate::raft) fn on_own_stop(&mut self, own: NodeId) -> bool {
+        self.stopping.insert(own)
+    }
+
+    pub(in crate::raft) fn on_notice(&mut self, peer: NodeId) {
+        self.stopping.insert(peer);
+        self.unanswered.insert(peer);
+    }
+
+    pub(in crate::raft) fn on_answered(&mut self, peer: NodeId) {
+        self.unanswered.remove(&peer);
+    }
+
+    /// This node repeats its notice on a new link, and the peer has to confirm it again.
+    pub(in crate::raft) fn on_repeated(&mut self, peer: NodeId) {
+        self.confirmed.remove(&peer);
     }
 
     pub(in crate::raft) fn on_confirmed(&mut self, peer: NodeId) {
@@ -49,10 +79,12 @@ impl StopNotices {
 
     /// A peer has started again. Returns whether it had announced its stop.
     pub(in crate::raft) fn on_restart(&mut self, peer: NodeId) -> bool {
+        self.unanswered.remove(&peer);
         self.stopping.remove(&peer)
     }
 
     pub(in crate::raft) fn retain(&mut self, is_known: impl Fn(NodeId) -> bool) {
         self.stopping.retain(|node| is_known(*node));
+        self.unanswered.retain(|node| is_known(*node));
     }
 }

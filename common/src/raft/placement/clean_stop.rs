@@ -5,7 +5,9 @@
 //!    And an observer hears of a promotion that has crossed its notice.
 //! 2. A voter keeps running while the autopilot moves votes for the stop. The leader and the voter
 //!    decide that by the same function, from the same reports. The daemon limits the time.
-//! 3. Until then, the node may still lead: all voters may be stopping, and one has to move the
+//! 3. Reports reach the two at different moments, so the voter may see no move where the leader has
+//!    just begun one. So the leader withholds its confirmation for as long as it needs the voter.
+//! 4. While it waits, the node may still lead: all voters may be stopping, and one has to move the
 //!    votes. A leader hands over only afterwards, because on slow disks an election would use up
 //!    the time.
 
@@ -24,7 +26,7 @@ impl Raft {
 
     /// Notifies the peers, once, that this node is about to stop.
     pub(crate) fn announce_stop(&mut self, effects: &mut Effects) {
-        if self.placement.stops.on_notice(self.config.node) {
+        if self.placement.stops.on_own_stop(self.config.node) {
             for peer in self.peers() {
                 self.send_at_version_3(peer, Message::Stopping, effects);
             }
@@ -32,14 +34,24 @@ impl Raft {
         }
     }
 
-    pub(in crate::raft) fn on_stopping(&mut self, now: Time, from: NodeId, effects: &mut Effects) {
+    pub(in crate::raft) fn on_stopping(&mut self, now: Time, from: NodeId) {
         self.placement.stops.on_notice(from);
         self.note_state(now, from);
-        self.send_on_link(4, from, Message::StopConfirmed, effects);
         if self.is_stopping(self.config.node) {
             self.cancel_transfer_to(from);
         }
         self.review_placement();
+    }
+
+    /// Confirms the peers' notices at the end of a batch, except those of voters that this node
+    /// needs as the leader.
+    pub(in crate::raft) fn confirm_stops(&mut self, now: Time, effects: &mut Effects) {
+        for peer in self.placement.stops.unanswered() {
+            if !(self.leads() && self.is_needed_for_move(now, peer)) {
+                self.placement.stops.on_answered(peer);
+                self.send_on_link(4, peer, Message::StopConfirmed, effects);
+            }
+        }
     }
 
     pub(in crate::raft) fn on_stop_confirmed(&mut self, from: NodeId) {
@@ -78,22 +90,30 @@ impl Raft {
         if !self.is_stopping(own) || !is_supported {
             return false;
         }
+        self.awaits_confirmation(now) || self.is_needed_for_move(now, own)
+    }
+
+    /// Whether `member` votes, and stopping voters have to wait for a move or for its commit.
+    fn is_needed_for_move(&self, now: Time, member: NodeId) -> bool {
         let is_needed_in = |members: &Configuration| {
-            members.is_voter(own) && decide(&self.facts(now, members)).delays_stops
+            members.is_voter(member) && decide(&self.facts(now, members)).delays_stops
         };
-        self.awaits_confirmation(now)
-            || is_needed_in(self.configuration())
+        is_needed_in(self.configuration())
             || is_needed_in(self.configurations.at(self.commit_index))
     }
 
-    /// Whether votes can move, and a voter may not have heard of this node's stop yet.
+    /// Whether votes can move, and a voter has yet to confirm this node's stop. An observer that is
+    /// down counts, because the leader may have begun a move just before.
     fn awaits_confirmation(&self, now: Time) -> bool {
         let own = self.config.node;
         let members = self.configuration();
-        let can_move_vote = members.voters().count() > members.seats()
-            || members.spares().any(|spare| self.can_store(spare));
+        let stops = &self.placement.stops;
+        let can_move_vote =
+            members.voters().count() > members.seats() || members.spares().next().is_some();
         let is_awaited = |voter| {
-            voter != own && self.supports(voter, 4) && self.placement.stops.awaits(now, voter)
+            let may_need_this_voter = self.leader() == Some(voter) && members.is_voter(own);
+            let has_time = may_need_this_voter || stops.awaits_followers(now);
+            voter != own && self.supports(voter, 4) && has_time && !stops.is_confirmed_by(voter)
         };
         can_move_vote && !members.is_permanent_observer(own) && members.voters().any(is_awaited)
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::identity::{NodeId, NodeName};
 use crate::ops::status::MemberProgress;
 use crate::raft::autopilot::absences::SeatTimes;
-use crate::raft::autopilot::status::{Condition, Facts, Grace, MemberStatus, Seat};
+use crate::raft::autopilot::status::{Condition, Facts, Grace, MemberStatus, Seat, Vacancy};
 use crate::raft::configuration::Configuration;
 use crate::raft::{Raft, RaftRole};
 use crate::storage::FreeSpace;
@@ -15,7 +15,7 @@ use crate::time::{Time, millis};
 /// A member of a version without health reports has not caught up if it lacks more entries.
 const UNREPORTED_LAG_MAX: u64 = 1_000;
 
-/// While a stop waits, an observer that needs longer for the trial counts as impaired.
+/// While stops have to wait, an observer that needs longer for the trial counts as impaired.
 const HURRIED_TRIAL_MAX: Duration = Duration::from_millis(300);
 
 impl Raft {
@@ -61,11 +61,23 @@ impl Raft {
             seats: members.seats(),
             leader_zone: members.leader_zone(),
             is_changing: !members.voters().eq(self.configurations.at(self.commit_index).voters()),
+            vacancy: self.vacancy(members, steering.and_then(|steering| steering.tried_successor)),
+            free_to_exit: self.placement.stops.answered(self.config.node),
             unwilling: unwilling.map(|(node, _)| node).collect(),
             swapped: members.outgoing(),
             reserved: self.placement.reservations.names(now, members, times.usual),
             volunteer: steering.and_then(|it| it.volunteer),
         }
+    }
+
+    /// The log shows a vacancy, so every member knows of it, and so does the next leader.
+    fn vacancy(&self, members: &Configuration, successor: Option<NodeId>) -> Option<Vacancy> {
+        if members.voters().count() >= members.seats() {
+            return None;
+        }
+        let demoted = self.configurations.last_demoted(members)?;
+        let successor = successor.filter(|node| self.can_store(*node) || self.is_stopping(*node));
+        Some(Vacancy { demoted, successor })
     }
 
     fn seat_times(&self) -> SeatTimes {

@@ -106,6 +106,7 @@ impl Raft {
         self.note_state(now, peer);
         self.send_failures(now, peer, effects);
         if self.is_stopping(self.config.node) {
+            self.placement.stops.on_repeated(peer);
             self.send_at_version_3(peer, Message::Stopping, effects);
         }
     }

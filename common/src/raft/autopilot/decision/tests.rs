@@ -9,6 +9,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
+use crate::raft::autopilot::status::Vacancy;
 
 const ZONES: &[&str] = &["a", "b", "c", "d"];
 
@@ -127,6 +128,55 @@ fn a_surplus_voter_is_one_that_has_failed_recently() {
             Reliability::Unreliable { left: Duration::from_secs(9), flaps: false };
         assert_eq!(settle(&mut facts), [Step::Demote(NodeId(failed as u64))]);
     }
+}
+
+#[test]
+fn a_voter_that_may_be_rebooting_gives_way_only_to_a_sound_observer() {
+    let mut facts = sound(&["a"; 4], 3);
+    facts.members[2].condition = Condition::Down;
+    facts.members[2].grace = Grace::Stopped;
+    facts.members[3].condition = Condition::Impaired;
+    assert_eq!(decide(&facts).step, None);
+    facts.members[3].reliability = Reliability::Unreliable { left: Duration::ZERO, flaps: false };
+    assert_eq!(decide(&facts).step, None);
+    facts.members[3].condition = Condition::Sound;
+    facts.members[3].reliability = Reliability::New;
+    assert_eq!(settle(&mut facts), [Step::Demote(NodeId(2)), Step::Promote(NodeId(3))]);
+}
+
+#[test]
+fn no_seat_is_emptied_if_the_majority_needs_a_voter_that_is_free_to_exit() {
+    let mut facts = sound(&["a"; 4], 3);
+    facts.members[1].condition = Condition::Stopping;
+    facts.members[2].condition = Condition::Down;
+    assert_eq!(decide(&facts).step, Some(Step::Demote(NodeId(2))));
+    facts.free_to_exit = vec![NodeId(1)];
+    assert_eq!(decide(&facts).step, Some(Step::Promote(NodeId(3))));
+}
+
+#[test]
+fn a_vacancy_goes_to_a_sound_observer_or_the_successor_or_back_to_the_demoted_voter() {
+    let mut facts = sound(&["a"; 5], 2);
+    facts.vacancy = Some(Vacancy { demoted: NodeId(2), successor: Some(NodeId(3)) });
+    facts.members[2].condition = Condition::Down;
+    facts.members[3].condition = Condition::Stopping;
+    assert!(decide(&facts).delays_stops);
+    assert_eq!(decide(&facts).step, Some(Step::Promote(NodeId(4))));
+    facts.members[4].condition = Condition::Impaired;
+    assert_eq!(decide(&facts).step, Some(Step::Promote(NodeId(3))));
+    facts.vacancy = Some(Vacancy { demoted: NodeId(2), successor: None });
+    assert_eq!(decide(&facts).step, Some(Step::Promote(NodeId(2))));
+}
+
+/// Four voters need a larger majority than three.
+#[test]
+fn a_vacancy_stays_if_filling_it_would_end_the_majority() {
+    let mut facts = Facts { seats: 4, ..sound(&["a"; 4], 3) };
+    facts.vacancy = Some(Vacancy { demoted: NodeId(3), successor: None });
+    facts.members[2].condition = Condition::Down;
+    facts.members[3].condition = Condition::Down;
+    let decision = decide(&facts);
+    assert_eq!((decision.step, decision.delays_stops), (None, false));
 }
 
 /// Three seats. The first members vote, and the very first leads.
