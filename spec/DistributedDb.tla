@@ -64,7 +64,11 @@
 (* - A chunk has one key. There is no time: a crash is noticed at any      *)
 (*   later point.                                                          *)
 (* - A repair is one step, and compares the stores directly. The           *)
-(*   implementation compares hashes, and merges chunk by chunk.            *)
+(*   implementation compares hash trees, and merges the entries that       *)
+(*   differ chunk by chunk. TraceDistributedDb.tla checks that this has    *)
+(*   the effect of Repair.                                                 *)
+(* - There is no wall clock, so a restarted node never raises its Lamport  *)
+(*   clock to one. The simulator checks that rule.                         *)
 (* - history, best, baseline and short are ghost variables.                *)
 (*                                                                         *)
 (* The properties are at the end. mc/runs.tsv lists the configurations and *)
@@ -284,6 +288,9 @@ Unlink(n, x) == UnlinkCrashed(n, x) \/ UnlinkRunning(n, x)
 (***************************************************************************)
 (* Replication.                                                            *)
 (***************************************************************************)
+\* A delete of a key that is not there is not a write.
+MayDelete(n, k) == store[n][k].value \in Value
+
 Write(n, k, value) ==
     LET version == <<clock[n] + 1, n, IF Bug = "VersionReuse" THEN 0 ELSE incarnation[n]>>
         entry == [version |-> version, value |-> value]
@@ -292,8 +299,7 @@ Write(n, k, value) ==
     /\ up[n]
     /\ ready[n] \/ Bug = "WriteBeforeReady"
     /\ Cardinality(history) < MaxWrites
-    \* A delete of a key that is not there is not a write.
-    /\ value = Tombstone => store[n][k].value \in Value
+    /\ value = Tombstone => MayDelete(n, k)
     /\ clock' = [clock EXCEPT ![n] = @ + 1]
     /\ number' = [number EXCEPT ![n] = @ + 1]
     /\ store' = [store EXCEPT ![n][k] = Merged(@, entry, FALSE)]

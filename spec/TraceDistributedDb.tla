@@ -43,6 +43,11 @@
 (*   has written nothing. A donor that stays behind is eventually          *)
 (*   accepted, which sets `doubt`.                                         *)
 (* - A repair is a sync of a ready node, which may begin at any time.      *)
+(* - A chunk of an incremental repair has some keys of the donor, or none. *)
+(*   Hashes and turns are not in the trace. Instead, the node must end up  *)
+(*   with all that the donor had at the first chunk (HasAllOf).            *)
+(* - A restarted node may raise its clock before a write, and may delete a *)
+(*   key that it does not have. Large clocks are renumbered.               *)
 (* - Tombstones are dropped (Tombstones.tla). The rounds that lead there   *)
 (*   are not in the trace; no linked node may have an older value.         *)
 (* - A single member is ready at once. Bootstrapping relies on heartbeats; *)
@@ -78,6 +83,9 @@ TraceLastKey == Largest({Header[i].keys : i \in 1..Len(Header)})
 
 \* Replaces Connected: a linked node sends, whether the peer has noticed or not.
 Sends(a, b) == b \in linked[a]
+
+\* Replaces MayDelete: an absent member may have the key from an earlier process of n.
+MayDeleteAfterRestart(n, k) == store[n][k].value \in Value \/ incarnation[n] > 1
 
 \* How often a donor that is behind is asked again before it is taken.
 BehindMax == 10
@@ -193,6 +201,16 @@ TWrite ==
     /\ store'[n0][line.key].version = line.version
     /\ KeepSync /\ KeepKnown /\ Step(n0)
 
+\* A restarted node reads the wall clock.  Its Lamport clock never goes back.
+TRaiseClock ==
+    /\ Is("RaiseClock")
+    /\ up[n0] /\ ready[n0] /\ incarnation[n0] > 1
+    /\ line.clock >= clock[n0]
+    /\ clock' = [clock EXCEPT ![n0] = line.clock]
+    /\ UNCHANGED <<up, incarnation, ready, number, store, seen, linked, required,
+                   session, channel, faults, ghosts>>
+    /\ KeepSync /\ KeepKnown /\ Step(n0)
+
 \* The numbers are without a gap: a Miss comes before.
 TDeliver ==
     /\ Is("Deliver")
@@ -301,28 +319,44 @@ RECURSIVE FirstOf(_, _)
 FirstOf(S, count) ==
     IF count = 0 \/ S = {} THEN {} ELSE {Min(S)} \cup FirstOf(S \ {Min(S)}, count - 1)
 
-TServeSync ==
-    /\ Is("ServeSync")
+\* The requests that the chunk of this line may answer.
+Answerable ==
+    {q \in asked : /\ q.from = line.to /\ q.to = n0
+                   /\ q.incarnation = at[n0][line.to]
+                   /\ q.session = line.session /\ q.chunk = line.chunk}
+
+\* The keys of the donor that follow the cursor of a request.
+PresentAfter(q) == {k \in Key : k > q.after /\ store[n0][k] # Missing}
+
+\* The donor answers request q with the entries of `keys`.
+Give(q, keys, incremental) ==
+    LET first == q.chunk = 0 IN
     /\ up[n0] /\ ready[n0] /\ line.to \in linked[n0]
-    /\ \E q \in asked :
-       /\ q.from = line.to /\ q.to = n0
-       /\ q.incarnation = at[n0][line.to]
-       /\ q.session = line.session /\ q.chunk = line.chunk
-       /\ LET present == {k \in Key : k > q.after /\ store[n0][k] # Missing}
-              keys == FirstOf(present, line.entries)
-              first == q.chunk = 0
-          IN
-          /\ Cardinality(keys) = line.entries
-          /\ line.done = (keys = present)
-          /\ given' = given \cup
-                 {[from |-> n0, to |-> line.to, session |-> q.session, chunk |-> q.chunk,
-                   clock |-> clock[n0], entries |-> [k \in keys |-> store[n0][k]],
-                   done |-> line.done, base |-> IF first THEN store[n0] ELSE EmptyStore,
-                   seen |-> IF first THEN SeenBy(n0) ELSE NothingSeen,
-                   links |-> IF first THEN {Incarnated(n0, x) : x \in linked[n0] \ {line.to}}
-                             ELSE {}]}
+    /\ Cardinality(keys) = line.entries
+    /\ given' = given \cup
+           {[from |-> n0, to |-> line.to, session |-> q.session, chunk |-> q.chunk,
+             clock |-> clock[n0], entries |-> [k \in keys |-> store[n0][k]],
+             done |-> line.done, incremental |-> incremental,
+             base |-> IF first THEN store[n0] ELSE EmptyStore,
+             seen |-> IF first THEN SeenBy(n0) ELSE NothingSeen,
+             links |-> IF first THEN {Incarnated(n0, x) : x \in linked[n0] \ {line.to}}
+                       ELSE {}]}
     /\ UNCHANGED <<vars, asked>>
     /\ KeepKnown /\ Step(n0)
+
+TServeSync ==
+    /\ Is("ServeSync")
+    /\ \E q \in Answerable :
+       LET keys == FirstOf(PresentAfter(q), line.entries) IN
+       /\ line.done = (keys = PresentAfter(q))
+       /\ Give(q, keys, FALSE)
+
+TServeRepair ==
+    /\ Is("ServeRepair")
+    /\ \E q \in Answerable :
+       /\ Range(line.selection.keys) \subseteq PresentAfter(q)
+       /\ line.done = line.selection.done
+       /\ Give(q, Range(line.selection.keys), TRUE)
 
 TRefuseSync ==
     /\ Is("RefuseSync")
@@ -349,7 +383,7 @@ TDonorBehind ==
     /\ up[n0]
     /\ \E m \in given :
        /\ m.from = line.donor /\ Awaited(n0, m) /\ m.chunk = 0
-       /\ ~Covered(n0, m)
+       /\ ~m.incremental /\ ~Covered(n0, m)
        /\ session[n0].behind < BehindMax
     /\ session' = [session EXCEPT ![n0].behind = @ + 1]
     /\ UNCHANGED <<up, incarnation, ready, clock, number, store, seen, linked, required,
@@ -364,15 +398,25 @@ SeenAfter(n, theirs) ==
                \/ (~ready[n] /\ theirs[x] # Zero /\ seen[n][x][1] = theirs[x][1])
        THEN theirs[x] ELSE seen[n][x]]
 
+\* Whether a store has the entries of `base`, or later ones.  The donor may have
+\* dropped a tombstone during the repair; then the key must not have a value.
+HasAllOf(own, base) ==
+    \A k \in Key :
+        \/ ~VersionLess(own[k].version, base[k].version)
+        \/ base[k].value = Tombstone /\ (own[k].value \notin Value \/ doubt)
+
+\* An incremental repair also ends at a chunk of hashes, if none of them differs.
 TMergeChunk ==
     /\ Is("MergeChunk")
     /\ up[n0]
     /\ \E m \in given :
        /\ m.from = line.donor /\ Awaited(n0, m)
-       /\ m.session = line.session /\ m.done = line.done
+       /\ m.session = line.session
+       /\ IF m.incremental THEN ready[n0] /\ (m.done => line.done) ELSE m.done = line.done
        /\ Cardinality(DOMAIN m.entries) = line.entries
-       /\ m.chunk = 0 => Covered(n0, m) \/ session[n0].behind >= BehindMax
-       /\ doubt' = (doubt \/ (m.chunk = 0 /\ ~Covered(n0, m)))
+       /\ LET isBehind == m.chunk = 0 /\ ~m.incremental /\ ~Covered(n0, m) IN
+          /\ isBehind => session[n0].behind >= BehindMax
+          /\ doubt' = (doubt \/ isBehind)
        /\ LET news == {k \in DOMAIN m.entries :
                            VersionLess(store[n0][k].version, m.entries[k].version)}
               theirs == IF m.chunk = 0 THEN m.seen ELSE session[n0].theirs
@@ -387,11 +431,12 @@ TMergeChunk ==
           /\ clock' = [clock EXCEPT ![n0] = Max(@, m.clock)]
           /\ \A k \in DOMAIN m.entries : m.entries[k].version[1] <= m.clock
           /\ baseline' = IF m.chunk = 0 THEN [baseline EXCEPT ![n0] = m.base] ELSE baseline
+          /\ m.incremental /\ line.done => HasAllOf(store'[n0], baseline'[n0])
           /\ session' = [session EXCEPT ![n0] =
-                 IF m.done /\ ready[n0] THEN NoSession
-                 ELSE [@ EXCEPT !.cursor = IF m.done THEN 0 ELSE m.chunk + 2,
+                 IF line.done /\ ready[n0] THEN NoSession
+                 ELSE [@ EXCEPT !.cursor = IF line.done THEN 0 ELSE m.chunk + 2,
                                 !.after = after, !.theirs = theirs]]
-          /\ seen' = IF m.done THEN [seen EXCEPT ![n0] = SeenAfter(n0, theirs)] ELSE seen
+          /\ seen' = IF line.done THEN [seen EXCEPT ![n0] = SeenAfter(n0, theirs)] ELSE seen
     /\ UNCHANGED <<up, incarnation, ready, number, linked, required, channel, faults,
                    history, short, at, told, founded>>
     /\ KeepSync /\ Step(n0)
@@ -494,9 +539,10 @@ TDone == l > Len(Trace) /\ UNCHANGED traceVars
 
 TraceNext ==
     \/ TStart \/ TCrash \/ TLink \/ TUnlink
-    \/ TWrite \/ TDeliver \/ TMiss \/ THear
-    \/ TRequestSync \/ TServeSync \/ TRefuseSync \/ TDonorBehind \/ TMergeChunk
-    \/ TAbandonSync \/ TRepair \/ TDropTombstones \/ TBecomeReady \/ TState \/ TDone
+    \/ TRaiseClock \/ TWrite \/ TDeliver \/ TMiss \/ THear
+    \/ TRequestSync \/ TServeSync \/ TServeRepair \/ TRefuseSync \/ TDonorBehind
+    \/ TMergeChunk \/ TAbandonSync
+    \/ TRepair \/ TDropTombstones \/ TBecomeReady \/ TState \/ TDone
 
 \* While nobody has served in doubt, nobody serves when another founds: what
 \* DistributedDb.MayFound demands.

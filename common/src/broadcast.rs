@@ -32,7 +32,11 @@
 //!    election timeouts, the connected one with the lowest id becomes ready in doubt. As soon as it
 //!    meets a ready member, it merges that one's state ([`doubt`]).
 //! 6. **Repair.** A node merges the state of a peer whose writes it has missed, or whose copy
-//!    differs from its own (`comparison`). On request, it merges those of all ready peers.
+//!    differs from its own (`comparison`). On request, it merges those of all ready peers. It
+//!    finds the differing keys with a hash tree, and fetches only these (`repair`).
+//! 7. **Restart.** If a member was absent when a restarted node became ready, that member may hold
+//!    the node's earlier writes. So the node's first write raises its clock to a reading of the
+//!    wall clock (`restart`).
 //!
 //! ```text
 //!  joiner            donor         another writer
@@ -52,12 +56,15 @@
 //! - A node that is not ready answers no requests for keys.
 //! - A synced node has at least what its donor had when the session began.
 //! - Members that all reach each other have equal copies once faults and writes have ended.
+//! - While the wall clocks are roughly right, a node's write has a higher version than the writes
+//!   that it made before a restart, if any member still has those.
 //! - A tombstone is dropped only if no older value of its key is on a member, or in flight.
 //!
 //! # Not done
 //!
 //! - Only the membership is durable, not the keys. Use causal or raft mode where that matters.
-//! - A repair transfers the peer's whole state, however little differs.
+//! - A starting node fetches a whole copy, and so does a repair from a peer of release 0.6.0 or
+//!   earlier. These transfers do not take turns with others.
 
 mod comparison;
 pub mod doubt;
@@ -67,6 +74,7 @@ mod peer_links;
 mod prefix_deletion;
 mod read;
 mod repair;
+mod restart;
 mod standalone;
 mod status_report;
 pub mod store;
@@ -86,6 +94,8 @@ use std::time::Duration;
 use crate::broadcast::comparison::ComparisonRounds;
 use crate::broadcast::peer_links::{BroadcastPeer, BroadcastPeers};
 use crate::broadcast::prefix_deletion::BroadcastPrefixDeletions;
+use crate::broadcast::repair::RepairTurns;
+use crate::broadcast::restart::RestartGuard;
 use crate::broadcast::store::Store;
 use crate::broadcast::sync::BroadcastSyncProgress;
 use crate::cluster::hello::Hello;
@@ -117,6 +127,8 @@ pub(crate) struct BroadcastReplica {
     links: BroadcastPeers,
     ready: bool,
     sync: BroadcastSyncProgress,
+    turns: RepairTurns,
+    restart: RestartGuard,
     rounds: ComparisonRounds,
     deletions: BroadcastPrefixDeletions,
     timers: Timers<BroadcastTimer>,
@@ -132,6 +144,8 @@ enum BroadcastTimer {
     Gather,
     /// The donor has not answered.
     Retry,
+    /// The peer to which a chunk of a repair is in flight has stalled.
+    RepairTurn,
     /// No ready member was found.
     DonorWait,
     /// Time to continue a deletion.
@@ -154,6 +168,8 @@ impl BroadcastReplica {
             links: BroadcastPeers::default(),
             ready: false,
             sync: BroadcastSyncProgress::default(),
+            turns: RepairTurns::default(),
+            restart: RestartGuard::default(),
             rounds: ComparisonRounds::default(),
             deletions: BroadcastPrefixDeletions::default(),
             timers: Timers::default(),
@@ -200,6 +216,7 @@ impl BroadcastReplica {
                     self.consider_sync(now, effects);
                 }
                 BroadcastTimer::Retry => self.on_donor_silent(now, effects),
+                BroadcastTimer::RepairTurn => self.serve_next_repair(now, effects),
                 BroadcastTimer::Deletion => self.go_on_deleting(now, effects),
                 BroadcastTimer::DropTombstones => self.drop_tombstones(now, effects),
             }
@@ -235,6 +252,8 @@ impl BroadcastReplica {
                 }
                 self.links.disconnect(peer);
                 self.on_relinked(now, None, effects);
+                self.turns.forget(peer);
+                self.serve_next_repair(now, effects);
                 self.on_donor_gone(now, peer, effects);
                 self.consider_sync(now, effects);
             }
@@ -259,7 +278,7 @@ impl BroadcastReplica {
             return effects.answer(id, Answer::Reply(self.header(), Err(unknown(name))));
         };
         let outcome = match op {
-            BroadcastModeRequest::Put(put) => Some(self.put(put.key, put.value, effects)),
+            BroadcastModeRequest::Put(put) => Some(self.put(now, put.key, put.value, effects)),
             BroadcastModeRequest::Delete(delete) => self.delete(now, id, delete.selection, effects),
             BroadcastModeRequest::Get(get) => Some(self.get(&get.key)),
             BroadcastModeRequest::List(range) => Some(self.list(&range)),

@@ -394,6 +394,14 @@ impl Node {
         self.policy = Some(policy);
     }
 
+    /// Lets broadcast mode fetch only the differing keys when it repairs from `peer`. Call it after
+    /// each [`Input::PeerUp`] whose greeting has `repairs_incrementally`. Without this call, a repair
+    /// fetches the peer's whole copy.
+    #[doc(hidden)]
+    pub fn allow_incremental_repair(&mut self, peer: NodeId) {
+        self.broadcast.allow_incremental_repair(peer);
+    }
+
     /// Handles [`Input::SnapshotProgress`], and is its released form.
     #[doc(hidden)]
     pub fn on_snapshot_progress(&mut self, now: Time, to: NodeId, bytes: u64) {

@@ -298,8 +298,13 @@ impl Driver {
                 }
                 // Messages for the previous link must not be sent on this one.
                 self.commit(std::mem::take(effects))?;
+                let peer = hello.node;
+                let repairs_incrementally = link.repairs_incrementally;
                 self.peers.connect(&hello, link);
                 self.node.step(now, Input::PeerUp(hello), effects);
+                if repairs_incrementally {
+                    self.node.allow_incremental_repair(peer);
+                }
             }
             PeerInput::Messages { from, serial, messages, bytes: _ } => {
                 if self.peers.is_current(from, serial) {

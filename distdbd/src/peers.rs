@@ -248,6 +248,7 @@ impl PeerLinkClusterView {
         let mut greeting = Greeting::of(self.hello.clone());
         greeting.generation = self.generation;
         greeting.limits = Some(self.limits);
+        greeting.repairs_incrementally = true;
         greeting.process = Some(*twin_detection::PROCESS);
         greeting
     }

@@ -186,3 +186,26 @@ has_freed_most() {
     wait_for restored key cache/3
     [ "$(ctl --node restored list cache/ --count)" = 1998 ]
 }
+
+# bats test_tags=traced:broadcast
+@test "a member that restarts without links replaces and deletes what it wrote before" {
+    start_cluster 3 --enable-faults
+    fill node3 5
+    ctl --node node3 put replaced old
+    ctl --node node3 put deleted old
+    for node in node1 node2; do
+        wait_for $node key deleted
+        ctl --node $node fault partition node3
+    done
+    kill_node node3
+    start_node node3 --heartbeat-interval $((100 * slowness))ms --election-timeout $((500 * slowness))ms
+    wait_for node3 synced
+    ctl --node node3 put replaced new
+    ctl --node node3 call delete '{"key":"deleted"}'
+    heal node1
+    heal node2
+    eventually holds node3 key00005 value00005
+    eventually have_one_state node1 node2 node3
+    holds node1 replaced new
+    lacks node1 deleted
+}

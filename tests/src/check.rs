@@ -20,6 +20,7 @@ mod peers;
 pub mod raft;
 mod readiness;
 mod recipients;
+mod restart;
 mod resurrection;
 mod sync;
 mod versions;
@@ -145,6 +146,14 @@ impl Checks {
             ("answered once", Box::<answers::AnsweredOnce>::default()),
         ];
         Self { checks, nodes: BTreeMap::new() }
+    }
+
+    /// Adds the checkers that need right wall clocks on all nodes.
+    #[must_use]
+    pub fn with_right_clocks(mut self) -> Self {
+        let check = Box::<restart::RestartUndoesNothing>::default();
+        self.checks.push(("a restart undoes no later write", check));
+        self
     }
 
     /// Shows a commit to all checkers.

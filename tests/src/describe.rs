@@ -2,6 +2,7 @@
 
 mod causal;
 mod raft;
+mod repair;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -146,6 +147,7 @@ impl Names {
                 format!("SyncRequest {session}.{chunk}")
             }
             message::Message::SyncChunk(chunk) => self.chunk(chunk),
+            message::Message::Repair(message) => repair::message(message),
             message::Message::RotateKey => "RotateKey".to_owned(),
             message::Message::Version(version) => format!("Version {version}"),
             message::Message::SyncRefused { session } => format!("SyncRefused {session}"),

@@ -37,6 +37,8 @@ pub struct Host {
     stalled_client: Option<u64>,
     /// How far its wall clock is ahead of where it began.
     wall_ahead: Duration,
+    /// Whether this node and a peer, given in that order, both announce incremental repairs.
+    repairs_incrementally: fn(NodeId, NodeId) -> bool,
     state: State,
 }
 
@@ -148,6 +150,7 @@ impl Host {
             commits: 0,
             stalled_client,
             wall_ahead: Duration::ZERO,
+            repairs_incrementally: |_, _| true,
             state,
         }
     }
@@ -156,6 +159,15 @@ impl Host {
     #[must_use]
     pub fn with_policy(self, policy: Policy) -> Self {
         Self { policy, ..self }
+    }
+
+    /// This host with a rule for the pairs of nodes that repair incrementally. By default, all do.
+    #[must_use]
+    pub fn with_incremental_repair(
+        self,
+        repairs_incrementally: fn(NodeId, NodeId) -> bool,
+    ) -> Self {
+        Self { repairs_incrementally, ..self }
     }
 
     /// Whether its nodes run with `--observer`.
@@ -393,6 +405,8 @@ impl Host {
         self.commits = self.commits.wrapping_add(1);
         let clients_read = self.commits.is_multiple_of(self.setup.reads_every);
         let stalled = self.stalled_client;
+        let own = self.id;
+        let repairs_incrementally = self.repairs_incrementally;
         let NodeProcess { node, storage, jobs } = self.process();
         jobs.end_due(now);
         let mut effects = Effects::default();
@@ -403,7 +417,11 @@ impl Host {
         }
         for input in inputs {
             node.check_free_space(now, storage, bytes_of(&input), &mut effects)?;
+            let new_peer = if let Input::PeerUp(hello) = &input { Some(hello.node) } else { None };
             node.step(now, input, &mut effects);
+            if let Some(peer) = new_peer.filter(|peer| repairs_incrementally(own, *peer)) {
+                node.allow_incremental_repair(peer);
+            }
         }
         if clients_read {
             for connection in node.catching_up().filter(|it| Some(*it) != stalled) {

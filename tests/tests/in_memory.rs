@@ -3,6 +3,7 @@
 //!
 //! With `SHOW_EVENTS=1`, a test prints what the nodes observe.
 
+mod broadcast_repair;
 mod faults;
 mod thin_link;
 
@@ -12,6 +13,7 @@ pub(super) use thin_link::ThinLink;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use common::broadcast::message::Message as Broadcast;
 use common::causal::message::Message as Causal;
 use common::cluster::hello::{Hello, HelloError, Purpose, Relation};
 use common::cluster::members::Member;
@@ -31,7 +33,7 @@ use common::time::Time;
 use tests::describe::Names;
 use tests::host::{HeartbeatTiming, Host, Setup, key_of};
 use tests::sim::dice::Dice;
-use thin_link::Transfer;
+use thin_link::{Route, Transfer};
 
 const BEAT: Duration = Duration::from_millis(100);
 
@@ -71,6 +73,10 @@ pub(super) struct Fleet {
     pub(super) snapshots_sent: usize,
     /// How many causal writes were sent by another node than their writer.
     pub(super) writes_relayed: usize,
+    /// How many messages of incremental repairs were sent.
+    repair_messages: usize,
+    /// The bytes of all messages, by sender and receiver; `None` unless a test counts them.
+    bytes_sent: Option<BTreeMap<Route, usize>>,
     /// Whether `SHOW_EVENTS` is set.
     shows_events: bool,
     setup: Setup,
@@ -138,6 +144,8 @@ impl Fleet {
             syncing: BTreeMap::new(),
             snapshots_sent: 0,
             writes_relayed: 0,
+            repair_messages: 0,
+            bytes_sent: None,
             shows_events: std::env::var_os("SHOW_EVENTS").is_some(),
             setup,
             policies: BTreeMap::new(),
@@ -491,6 +499,7 @@ impl Fleet {
                 if let Some(to) = to.filter(|to| self.links.contains(&(machine, *to))) {
                     let message = envelope.message.clone();
                     let route = (machine, to);
+                    self.count(route, &message);
                     let link = self.thin_link.as_mut().filter(|link| link.carries(route));
                     match link.and_then(|it| Some((it.delays(route, &message)?, it))) {
                         Some((bytes, link)) => {
@@ -517,6 +526,15 @@ impl Fleet {
             }
         }
         outbox.tasks
+    }
+
+    fn count(&mut self, route: Route, message: &Message) {
+        self.repair_messages +=
+            usize::from(matches!(message, Message::Broadcast(Broadcast::Repair(_))));
+        if let Some(bytes_sent) = &mut self.bytes_sent {
+            let encoded = postcard::to_stdvec(message).expect("it has no unsized part");
+            *bytes_sent.entry(route).or_default() += encoded.len();
+        }
     }
 
     #[expect(clippy::print_stdout, reason = "it shows how a seed fails")]

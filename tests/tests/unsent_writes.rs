@@ -138,7 +138,8 @@ fn both_ends_of_a_thin_link_merge_each_others_broadcast_keys() {
         let bytes_per_beat = run.fleet.dice.pick(&[6_000, 25_000]);
         run.fleet.thin_link = Some(ThinLink::both_ways(run.site, bytes_per_beat));
         run.set_offline(false);
-        let copy_beats = 2 * keys * VALUE_BYTES / bytes_per_beat;
+        // The site sends its keys to one peer after another.
+        let copy_beats = run.site.max(2) * keys * VALUE_BYTES / bytes_per_beat;
         run.fleet.run(2 * copy_beats);
         for machine in 0..=run.site {
             assert!(run.health(machine).ok, "n{machine} has not finished its merges");

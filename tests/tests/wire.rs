@@ -8,9 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::broadcast::doubt::Doubt;
 use common::broadcast::message::{
-    self, ComparisonReport, CopyHashes, Heard, Heartbeat, RoundOutcome, SyncChunk,
+    self, ComparisonReport, CopyHashes, Heard, Heartbeat, RepairChunk, RepairChunkId,
+    RepairContent, RepairMessage, RepairQuery, RepairRequest, RoundOutcome, SyncChunk,
 };
 use common::broadcast::store::{Entry, Write};
+use common::causal::tree::Bucket;
 use common::clock::version::Version;
 use common::cluster::hello::{Hello, Purpose};
 use common::cluster::members::{Member, Members};
@@ -176,6 +178,64 @@ fn a_refusal_keeps_its_bytes() {
 fn a_version_keeps_its_bytes() {
     let bytes = postcard::to_stdvec(&message::Message::Version(2)).expect("two numbers");
     assert_eq!(to_hex(&bytes), "0702");
+}
+
+/// From release 0.7.0 on.
+#[test]
+fn the_messages_of_a_repair_keep_their_bytes() {
+    let id = RepairChunkId { session: 1, chunk: 2 };
+    let key = || Some(Key::try_from("k").expect("a key"));
+    let request = |differing, query| RepairMessage::Request(RepairRequest { id, differing, query });
+    let chunk = |content| RepairMessage::Chunk(RepairChunk { id, clock: 300, content });
+    let heard = [(NodeId(7), Heard { incarnation: Incarnation(2), number: 5, missed: 1 })].into();
+    let cases = [
+        (request(vec![], RepairQuery::Branches), "00 0102 00 00"),
+        (request(vec![], RepairQuery::Leaves(vec![3, 255])), "00 0102 00 01 0203ff"),
+        (
+            request(vec![(Bucket(300), 9)], RepairQuery::Entries { after: key() }),
+            "00 0102 01ac0209 02 01016b",
+        ),
+        (
+            chunk(RepairContent::Branches { heard, hashes: vec![(255, 9)] }),
+            "01 0102 ac02 00 0107020501 01ff09",
+        ),
+        (
+            chunk(RepairContent::Leaves { through: 255, hashes: vec![(Bucket(300), 9)] }),
+            "01 0102 ac02 01 ff 01ac0209",
+        ),
+        (
+            chunk(RepairContent::Entries { entries: vec![write(None)], continues_after: key() }),
+            "01 0102 ac02 02 01016bac020702ab020300 01016b",
+        ),
+        (RepairMessage::Poll(id), "02 0102"),
+        (RepairMessage::Status { id, is_queued: true }, "03 0102 01"),
+        (RepairMessage::End { session: 300 }, "04 ac02"),
+    ];
+    for (repair, hex) in cases {
+        let message = message::Message::Repair(repair);
+        let bytes = postcard::to_stdvec(&message).expect("no unsized part");
+        assert_eq!(to_hex(&bytes), format!("09{}", hex.replace(' ', "")));
+        assert!(message.is_plausible());
+        assert_eq!(postcard::from_bytes(&bytes), Ok(message));
+    }
+}
+
+#[test]
+fn a_repair_with_impossible_contents_is_not_plausible() {
+    let id = RepairChunkId::default();
+    let chunk = |clock, content| RepairMessage::Chunk(RepairChunk { id, clock, content });
+    let mut late = write(None);
+    late.entry.version.clock = u64::MAX;
+    let binary = Key::from_bytes(&[255]).ok();
+    let query = RepairQuery::Entries { after: binary };
+    for repair in [
+        chunk(u64::MAX, RepairContent::Leaves { through: 0, hashes: Vec::new() }),
+        chunk(1, RepairContent::Branches { heard: BTreeMap::new(), hashes: vec![(0, 1); 257] }),
+        chunk(1, RepairContent::Entries { entries: vec![late], continues_after: None }),
+        RepairMessage::Request(RepairRequest { id, differing: Vec::new(), query }),
+    ] {
+        assert!(!message::Message::Repair(repair).is_plausible());
+    }
 }
 
 /// The hello is JSON, for it must be understood before versions are agreed upon.

@@ -229,6 +229,12 @@ impl BroadcastReplica {
             && self.roster.others.iter().all(|(member, _)| self.is_peer_ready(*member))
     }
 
+    /// Whether all members are present, and the last report of each had this node's hash.
+    pub(super) fn is_copy_equal_on_all(&self) -> bool {
+        let is_equal = |link: &BroadcastPeer| link.is_verified() && !link.had_other_hash;
+        self.are_all_present() && self.links.iter().all(|(_, link)| is_equal(link))
+    }
+
     /// Takes part in the latest round. A node that can't compare has ended it at once.
     fn mark(&mut self, now: Time, effects: &mut Effects) {
         self.rounds.begun_at = Some(now);
@@ -295,10 +301,11 @@ impl BroadcastReplica {
         }
     }
 
-    /// Whether the comparison needs no more heartbeats of a ready peer.
+    /// Whether the comparison needs no more heartbeats of a ready peer. A node needs none while it
+    /// merges a peer's state, which may take minutes on a thin link: it can't compare meanwhile.
     pub(super) fn is_comparison_settled(&self, link: &BroadcastPeer) -> bool {
         let has_ended = self.rounds.is_ended_by(link) && !link.report.is_repairing;
-        !link.compares || has_ended && link.is_verified()
+        !link.compares || self.sync.is_under_way() || has_ended && link.is_verified()
     }
 
     /// Why the copies of the ready members may differ, in words.

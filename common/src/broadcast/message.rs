@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::broadcast::repair::message::{
+    RepairChunk, RepairChunkId, RepairContent, RepairMessage, RepairQuery, RepairRequest,
+};
+
 use crate::broadcast::doubt::Doubt;
 use crate::broadcast::store::Write;
 use crate::clock::version::CLOCK_PEER_MAX;
@@ -49,6 +53,8 @@ pub enum Message {
     Version(u32),
     /// The heartbeat of a ready node that has seen a write. Only for peers that know version 5.
     Compare(Heartbeat, ComparisonReport),
+    /// A part of an incremental repair. Only for peers that have announced it in their greeting.
+    Repair(RepairMessage),
 }
 
 /// The state of the sender.
@@ -145,15 +151,21 @@ impl Message {
             Self::Heartbeat(beat) => beat.is_plausible(),
             Self::Compare(beat, report) => beat.is_plausible() && report.round < CLOCK_PEER_MAX,
             Self::SyncChunk(chunk) => {
-                let heard = chunk.heard.values();
                 chunk.clock < CLOCK_PEER_MAX
-                    && heard.clone().all(|h| h.number < CLOCK_PEER_MAX && h.missed <= h.number)
+                    && chunk.heard.values().all(Heard::is_plausible)
                     && chunk.entries.iter().all(is_plausible)
             }
+            Self::Repair(message) => message.is_plausible(),
             Self::Members(members) => members.is_plausible(),
             Self::Version(version) => *version <= PROTOCOL,
             Self::SyncRequest { .. } | Self::SyncRefused { .. } | Self::RotateKey => true,
         }
+    }
+}
+
+impl Heard {
+    pub(super) fn is_plausible(&self) -> bool {
+        self.number < CLOCK_PEER_MAX && self.missed <= self.number
     }
 }
 
@@ -163,7 +175,7 @@ impl Heartbeat {
     }
 }
 
-fn is_plausible(write: &Write) -> bool {
+pub(super) fn is_plausible(write: &Write) -> bool {
     write.entry.version.clock < CLOCK_PEER_MAX
         && write.entry.writes < CLOCK_PEER_MAX
         && !write.key.is_binary()

@@ -30,6 +30,8 @@ pub(super) struct BroadcastPeer {
     pub(super) acknowledged: u64,
     /// Whether its program takes part in comparisons.
     pub(super) compares: bool,
+    /// Whether the peer understands the messages of an incremental repair.
+    pub(super) repairs_incrementally: bool,
     pub(super) report: ComparisonReport,
     /// Whether its last report had another hash than this node had at that time.
     pub(super) had_other_hash: bool,
@@ -63,6 +65,7 @@ impl BroadcastPeer {
             digest: 0,
             acknowledged: 0,
             compares: false,
+            repairs_incrementally: false,
             report: ComparisonReport::default(),
             had_other_hash: false,
             judged_round: 0,

@@ -64,7 +64,7 @@ impl BroadcastReplica {
         deletion.start = rest;
         deletion.deleted += keys.len() as u64;
         for key in keys {
-            self.write(key, None, effects);
+            self.write(now, key, None, effects);
         }
         if deletion.start.is_some() {
             self.deletions.all.push_front(deletion);

@@ -3,11 +3,58 @@
 //! At a client's request, it merges those of all ready peers. By itself, it merges the state of one
 //! peer at a time: one whose writes it has missed, or whose copy differs (`comparison`). The first
 //! attempt begins at once. The pause after each doubles until the copies have proved equal.
+//!
+//! # The rules of an incremental repair
+//!
+//! 1. **Search.** The node that repairs, the *requester*, compares its hash tree with that of its
+//!    peer, the *donor*: first the branches, then the leaves of the branches that differ
+//!    ([`search`]). The tree covers tombstones, too.
+//! 2. **Fetch.** The donor sends its entries in the leaves that differ, in key order, and the
+//!    requester merges them by version.
+//! 3. **Take turns.** A donor has one small chunk in flight, and queues the requests of its other
+//!    peers ([`turns`]).
+//! 4. **Poll.** A requester that waits polls its donor twice in each election timeout. Waiting for
+//!    a turn is no failure, however long it takes. The requester repeats a request only if the
+//!    answer to a poll shows that the request or its chunk was lost.
+//!
+//! ```text
+//!  requester                        donor
+//!    │── Request: Branches ───────────▶│
+//!    │◀── Chunk: hashes of branches ───│
+//!    │── Request: Leaves ─────────────▶│   another peer has the turn
+//!    │── Poll ────────────────────────▶│
+//!    │◀── Status: queued ──────────────│
+//!    │◀── Chunk: hashes of leaves ─────│
+//!    │── Request: buckets, Entries ───▶│
+//!    │◀── Chunk: entries ──────────────│
+//!    │── End ─────────────────────────▶│
+//! ```
+//!
+//! If the donor has not announced these messages, the requester fetches the donor's whole copy, as
+//! a starting node does (`sync`).
+//!
+//! # Not done
+//!
+//! - The tree has 65,536 leaves, and a leaf that differs is sent with all its keys. So a missed
+//!   write costs at least 1/65,536 of the copy, on average.
+//! - If many peers lack the writes of one node, each fetches them from that node, and not from a
+//!   peer that has already fetched them.
+
+mod differing_buckets;
+mod donor;
+pub(super) mod message;
+mod requester;
+mod search;
+mod turns;
+
+pub(super) use search::DifferenceSearch;
+pub(super) use turns::RepairTurns;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::broadcast::peer_links::{BroadcastPeer, CopyAgreement};
+use crate::broadcast::repair::message::RepairMessage;
 use crate::broadcast::{BroadcastReplica, Effects};
 use crate::identity::{NodeId, NodeName};
 use crate::observe::Event;
@@ -78,6 +125,32 @@ impl BroadcastReplica {
         None
     }
 
+    /// Lets repairs from a connected peer be incremental, until its link ends.
+    pub(crate) fn allow_incremental_repair(&mut self, peer: NodeId) {
+        if let Some(link) = self.links.get_mut(peer) {
+            link.repairs_incrementally = true;
+        }
+    }
+
+    pub(super) fn on_repair_message(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        message: RepairMessage,
+        effects: &mut Effects,
+    ) {
+        match message {
+            RepairMessage::Request(request) => self.on_repair_request(now, from, request, effects),
+            RepairMessage::Chunk(chunk) => self.on_repair_chunk(now, from, chunk, effects),
+            RepairMessage::Poll(id) => self.on_repair_poll(now, from, id, effects),
+            RepairMessage::Status { id, is_queued } => {
+                self.on_repair_status(now, from, id, is_queued, effects);
+            }
+            RepairMessage::End { session } => self.turns.end_session(from, session),
+        }
+        self.serve_next_repair(now, effects);
+    }
+
     /// The ready peers that may have writes which this node lacks.
     pub(super) fn lacked_peers(&self) -> impl Iterator<Item = (NodeId, &BroadcastPeer)> {
         self.links.iter().filter(|(peer, link)| {
@@ -89,6 +162,7 @@ impl BroadcastReplica {
     /// Begins a merge or a round of comparison, if one is due. Spec: Repair.
     pub(super) fn consider_repair(&mut self, now: Time, effects: &mut Effects) {
         self.consider_doubt(now, effects);
+        self.review_restart_guard();
         if self.clock == 0 || self.sync.is_under_way() {
             return;
         }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::broadcast::message::CopyHashes;
+use crate::causal::tree::{Bucket, HashTree};
 use crate::clock::version::Version;
 use crate::key::Key;
 use crate::key_map::{KeyMap, SummarizedMapValue};
@@ -40,10 +41,10 @@ pub enum Merged {
     Lost,
 }
 
-/// The keys of a node, in the order of their bytes. A clone takes no time.
+/// The keys of a node, in the order of their bytes. A clone shares all its data.
 ///
-/// Invariants: an entry's version only grows, until its tombstone is dropped; `tombstones`, `bytes`
-/// and the hashes are computed from `entries`.
+/// Invariants: an entry's version only grows, until its tombstone is dropped; `tombstones`, `bytes`,
+/// the hashes and `tree` are computed from `entries`.
 #[derive(Debug, Default, Clone)]
 pub struct Store {
     entries: KeyMap<Entry>,
@@ -53,6 +54,7 @@ pub struct Store {
     bytes: u64,
     hash_of_values: u64,
     hash_of_tombstones: u64,
+    tree: HashTree,
 }
 
 impl SummarizedMapValue for Entry {}
@@ -86,9 +88,8 @@ impl Store {
         if before.as_ref().filter(is_later).is_some() {
             return Merged::Lost;
         }
-        if let Some(before) = &before {
-            self.subtract(&key, before);
-        }
+        let replaced_hash = before.as_ref().map_or(0, |before| self.subtract(&key, before));
+        self.tree.add(Bucket::of(&key), added.hash.wrapping_sub(replaced_hash));
         self.bytes += added.bytes;
         if added.is_tombstone {
             self.hash_of_tombstones = self.hash_of_tombstones.wrapping_add(added.hash);
@@ -102,11 +103,13 @@ impl Store {
     /// Forgets a key, and leaves no tombstone.
     pub(crate) fn remove(&mut self, key: &Key) {
         if let Some(before) = self.entries.set(key, |_| None) {
-            self.subtract(key, &before);
+            let removed_hash = self.subtract(key, &before);
+            self.tree.add(Bucket::of(key), removed_hash.wrapping_neg());
         }
     }
 
-    fn subtract(&mut self, key: &Key, entry: &Entry) {
+    /// Takes an entry out of the totals. Returns its hash, which the caller takes out of `tree`.
+    fn subtract(&mut self, key: &Key, entry: &Entry) -> u64 {
         let removed = EntryTotals::of(key, entry);
         self.bytes -= removed.bytes;
         if removed.is_tombstone {
@@ -115,6 +118,7 @@ impl Store {
         } else {
             self.hash_of_values = self.hash_of_values.wrapping_sub(removed.hash);
         }
+        removed.hash
     }
 
     pub(crate) fn has_tombstones_through(&self, clock: u64) -> bool {
@@ -189,6 +193,11 @@ impl Store {
     /// It is a sum over the entries, so each write updates it at once, in any order.
     pub fn hash(&self) -> u64 {
         self.hash_of_values.wrapping_add(self.hash_of_tombstones)
+    }
+
+    /// The hashes of all entries, including tombstones, by the buckets of their keys.
+    pub(crate) fn tree(&self) -> &HashTree {
+        &self.tree
     }
 
     /// The parts of [`Self::hash`].
@@ -311,6 +320,11 @@ mod tests {
             prop_assert_eq!((after.keys(), after.tombstones(), after.hash()), counted(&after));
             prop_assert_eq!(after.hashes().values, before.hashes().values);
             prop_assert!(after.has_all_of(&before));
+            let mut tree = HashTree::default();
+            for (key, entry) in after.entries_after(None) {
+                tree.add(Bucket::of(key), entry_hash(key, entry));
+            }
+            prop_assert_eq!(after.tree(), &tree);
         }
     }
 

@@ -1,11 +1,14 @@
 //! How a node gets the state of other nodes: at its start, and for a repair.
+//!
+//! Both are sessions of numbered chunks. `repair` has the chunks of an incremental repair.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::broadcast::doubt::Doubt;
-use crate::broadcast::message::{Heard, Message, SyncChunk};
-use crate::broadcast::repair::RepairProgress;
+use crate::broadcast::message::{Heard, Message, RepairChunkId, RepairMessage, SyncChunk};
+use crate::broadcast::repair::{DifferenceSearch, RepairProgress};
+use crate::broadcast::store::Write;
 use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects, FOUND_PATIENCE};
 use crate::identity::{Incarnation, NodeId};
 use crate::key::Key;
@@ -14,7 +17,7 @@ use crate::protocol::RequestId;
 use crate::time::Time;
 
 /// How often a silent donor is asked for a chunk before another one is chosen.
-const TRIES_MAX: u32 = 5;
+pub(super) const TRIES_MAX: u32 = 5;
 
 /// The longest wait for a chunk that may be behind the donor's writes, in election timeouts.
 const WAIT_TIMEOUTS_MAX: u32 = 64;
@@ -28,7 +31,7 @@ const BEHIND_MAX: u32 = 10;
 pub(super) struct BroadcastSyncProgress {
     /// Numbers the sessions, to recognise answers to old ones.
     sessions: u64,
-    session: Option<BroadcastStateTransfer>,
+    pub(super) session: Option<BroadcastStateTransfer>,
     /// Donors that have failed since the last success.
     failed: BTreeSet<NodeId>,
     /// Until then, the node waits for members that are not connected.
@@ -42,17 +45,19 @@ pub(super) struct BroadcastSyncProgress {
 
 /// The transfer of one donor's state, chunk by chunk.
 #[derive(Debug)]
-struct BroadcastStateTransfer {
-    donor: NodeId,
+pub(super) struct BroadcastStateTransfer {
+    pub(super) donor: NodeId,
+    /// Set in an incremental repair; `None` if the donor sends its whole copy.
+    pub(super) search: Option<DifferenceSearch>,
     number: u64,
     chunk: u64,
     after: Option<Key>,
-    tries: u32,
+    pub(super) tries: u32,
     /// When the chunk was last asked for, and how long to wait for it.
     requested_at: Time,
-    wait: Duration,
+    pub(super) wait: Duration,
     /// The number of the donor's latest write when the wait began.
-    writes: u64,
+    pub(super) writes: u64,
     behind: u32,
     /// The doubt of the donor.
     doubt: Option<Doubt>,
@@ -62,7 +67,7 @@ struct BroadcastStateTransfer {
     /// arrive.
     subscribed: BTreeMap<NodeId, Heard>,
     /// What the donor had heard of each node.
-    theirs: BTreeMap<NodeId, Heard>,
+    pub(super) theirs: BTreeMap<NodeId, Heard>,
     won: u64,
 }
 
@@ -75,9 +80,23 @@ impl BroadcastSyncProgress {
     pub(super) fn donor(&self) -> Option<NodeId> {
         self.session.as_ref().map(|session| session.donor)
     }
+
+    /// The current session, if it waits for this chunk of this donor.
+    pub(super) fn session_awaiting(
+        &mut self,
+        donor: NodeId,
+        id: RepairChunkId,
+    ) -> Option<&mut BroadcastStateTransfer> {
+        self.session.as_mut().filter(|session| (session.donor, session.chunk_id()) == (donor, id))
+    }
 }
 
 impl BroadcastStateTransfer {
+    /// The chunk that the session waits for.
+    pub(super) fn chunk_id(&self) -> RepairChunkId {
+        RepairChunkId { session: self.number, chunk: self.chunk }
+    }
+
     /// Whether the donor had all writes that this node will not get directly: those from before it
     /// was connected to the writer, and those that it has dropped since.
     fn is_covered_by(&self, first: &SyncChunk) -> bool {
@@ -134,11 +153,7 @@ impl BroadcastReplica {
             self.become_ready(now, Readiness::Alone, effects);
             return;
         }
-        let gathered = others.iter().all(|peer| {
-            self.links
-                .get(*peer)
-                .is_some_and(|link| link.subscribed_at.is_some() && link.same_members)
-        });
+        let gathered = self.has_heard_all_members();
         let mesh = self.mesh;
         if let Some(donor) = self.choose_donor() {
             if gathered || now >= self.sync.gather_until {
@@ -157,6 +172,14 @@ impl BroadcastReplica {
         }
     }
 
+    /// Whether each member is connected, and has sent a heartbeat with the same list of members.
+    pub(super) fn has_heard_all_members(&self) -> bool {
+        self.roster.others.iter().all(|(member, _)| {
+            let link = self.links.get(*member);
+            link.is_some_and(|link| link.subscribed_at.is_some() && link.same_members)
+        })
+    }
+
     /// Chooses a ready peer that has not just failed, preferably one without a doubt. Different
     /// nodes choose different donors.
     fn choose_donor(&mut self) -> Option<NodeId> {
@@ -171,6 +194,7 @@ impl BroadcastReplica {
 
     fn become_ready(&mut self, now: Time, how: Readiness, effects: &mut Effects) {
         self.ready = true;
+        self.begin_restart_guard();
         self.restart_comparison(now);
         self.timers.cancel(BroadcastTimer::Gather);
         self.timers.cancel(BroadcastTimer::DonorWait);
@@ -184,8 +208,11 @@ impl BroadcastReplica {
             self.store.clear();
         }
         self.rounds.abandon();
+        let is_incremental =
+            self.ready && self.links.get(donor).is_some_and(|link| link.repairs_incrementally);
         self.sync.session = Some(BroadcastStateTransfer {
             donor,
+            search: is_incremental.then(DifferenceSearch::new),
             number: 0,
             chunk: 0,
             after: None,
@@ -204,7 +231,7 @@ impl BroadcastReplica {
     }
 
     /// Asks for the next chunk, or repeats the last request. Spec: RequestSync.
-    fn request_chunk(&mut self, now: Time, effects: &mut Effects) {
+    pub(super) fn request_chunk(&mut self, now: Time, effects: &mut Effects) {
         let Some(session) = &mut self.sync.session else { return };
         if session.chunk == 0 {
             // An answer to an earlier request would not cover the peers that were connected since
@@ -216,9 +243,15 @@ impl BroadcastReplica {
         let donor = session.donor;
         let number = session.number;
         let chunk = session.chunk;
-        let after = session.after.clone();
+        let id = session.chunk_id();
+        let request = match &mut session.search {
+            Some(search) => {
+                Message::Repair(RepairMessage::Request(search.request(id, self.store.tree())))
+            }
+            None => Message::SyncRequest { session: number, chunk, after: session.after.clone() },
+        };
         effects.observe(Event::RequestSync { donor, session: number, chunk });
-        effects.send(donor, Message::SyncRequest { session: number, chunk, after });
+        effects.send(donor, request);
         session.requested_at = now;
         session.writes = self.links.latest_write(donor);
         self.timers.set(BroadcastTimer::Retry, now + session.wait);
@@ -226,7 +259,12 @@ impl BroadcastReplica {
 
     /// A chunk that is arriving, or waits behind a long message, is not asked for again.
     pub(super) fn await_chunk_from(&mut self, now: Time, peer: NodeId) {
-        if let Some(session) = self.sync.session.as_ref().filter(|it| it.donor == peer) {
+        let session = self.sync.session.as_mut();
+        let Some(session) = session.filter(|session| session.donor == peer) else { return };
+        if session.search.is_some() {
+            // The polls must go on, or this node would lose its turn.
+            session.tries = 0;
+        } else {
             self.timers.set(BroadcastTimer::Retry, now + session.wait);
         }
     }
@@ -239,11 +277,11 @@ impl BroadcastReplica {
         chunk: SyncChunk,
         effects: &mut Effects,
     ) {
-        let Some(session) = &mut self.sync.session else { return };
-        let expected = (session.donor, session.number, session.chunk);
-        if (from, chunk.session, chunk.chunk) != expected {
+        let id = RepairChunkId { session: chunk.session, chunk: chunk.chunk };
+        let session = self.sync.session_awaiting(from, id);
+        let Some(session) = session.filter(|session| session.search.is_none()) else {
             return; // An answer to a repeated request.
-        }
+        };
         // A late answer to an earlier request would shorten the wait too much, so it at most halves.
         let took = now.since(session.requested_at);
         session.wait = session.wait.min(took * 2).max(session.wait / 2);
@@ -258,34 +296,42 @@ impl BroadcastReplica {
             }
             session.theirs = chunk.heard;
         }
-        session.tries = 0;
-        session.chunk += 1;
         session.after = chunk.entries.last().map(|write| write.key.clone());
-        let number = session.number;
         let is_stuck = session.after.is_none() && !chunk.done;
-        let entries = chunk.entries.len();
-        self.see_clock(chunk.clock);
-        let done = chunk.done;
-        let mut won = 0;
-        for write in chunk.entries {
-            won += usize::from(self.merge(write, effects));
-        }
-        effects.observe(Event::MergeChunk { donor: from, session: number, entries, won, done });
-        if let Some(session) = &mut self.sync.session {
-            session.won += won as u64;
-        }
+        self.merge_chunk(chunk.clock, chunk.entries, chunk.done, effects);
         if is_stuck {
             self.on_donor_failed(now, effects);
-        } else if done {
+        } else if chunk.done {
             self.finish_session(now, effects);
         } else {
             self.request_chunk(now, effects);
         }
     }
 
-    fn finish_session(&mut self, now: Time, effects: &mut Effects) {
-        let session = self.sync.session.take().expect("a chunk of it has just come");
-        self.timers.cancel(BroadcastTimer::Retry);
+    /// Merges the entries of the chunk that the session waits for, and advances the session.
+    pub(super) fn merge_chunk(
+        &mut self,
+        donor_clock: u64,
+        writes: Vec<Write>,
+        done: bool,
+        effects: &mut Effects,
+    ) {
+        self.see_clock(donor_clock);
+        let entries = writes.len();
+        let mut won = 0;
+        for write in writes {
+            won += usize::from(self.merge(write, effects));
+        }
+        let session = self.sync.session.as_mut().expect("a chunk of it has just come");
+        session.tries = 0;
+        session.chunk += 1;
+        session.won += won as u64;
+        let donor = session.donor;
+        effects.observe(Event::MergeChunk { donor, session: session.number, entries, won, done });
+    }
+
+    pub(super) fn finish_session(&mut self, now: Time, effects: &mut Effects) {
+        let session = self.end_session(effects).expect("a chunk of it has just come");
         self.sync.failed.clear();
         self.links.forgive(&session.before, &session.theirs, !self.ready);
         self.settle_doubt(session.donor, session.doubt);
@@ -304,6 +350,17 @@ impl BroadcastReplica {
         }
     }
 
+    /// Ends the current session, and lets the donor of an incremental repair serve its next peer.
+    fn end_session(&mut self, effects: &mut Effects) -> Option<BroadcastStateTransfer> {
+        let session = self.sync.session.take()?;
+        self.timers.cancel(BroadcastTimer::Retry);
+        if session.search.is_some() && self.links.get(session.donor).is_some() {
+            let end = RepairMessage::End { session: session.number };
+            effects.send(session.donor, Message::Repair(end));
+        }
+        Some(session)
+    }
+
     fn back_off_from(&mut self, now: Time, donor: NodeId) {
         if let Some(link) = self.links.get_mut(donor) {
             link.backoff.on_attempt_ended(now, self.config.heartbeat_interval);
@@ -312,6 +369,9 @@ impl BroadcastReplica {
 
     pub(super) fn on_donor_silent(&mut self, now: Time, effects: &mut Effects) {
         let Some(session) = &mut self.sync.session else { return };
+        if session.search.is_some() {
+            return self.poll_donor(now, effects);
+        }
         let least = self.config.election_timeout / 2;
         let writes = self.links.latest_write(session.donor);
         if writes == session.writes {
@@ -354,9 +414,8 @@ impl BroadcastReplica {
 
     /// Drops an incomplete state. It may have keys that no other node has, and this node would
     /// differ from the others for good.
-    fn on_donor_failed(&mut self, now: Time, effects: &mut Effects) {
-        let Some(session) = self.sync.session.take() else { return };
-        self.timers.cancel(BroadcastTimer::Retry);
+    pub(super) fn on_donor_failed(&mut self, now: Time, effects: &mut Effects) {
+        let Some(session) = self.end_session(effects) else { return };
         if self.config.is_traced {
             let donor = session.donor;
             let session = session.number;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::broadcast::message::{Heard, Message, SyncChunk};
-use crate::broadcast::store::Write;
+use crate::broadcast::store::{Entry, Write};
 use crate::broadcast::{BroadcastReplica, Effects};
 use crate::identity::NodeId;
 use crate::key::Key;
@@ -12,7 +12,7 @@ use crate::sizes::{FRAME_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// The size of a chunk, in bytes; the entry that exceeds it is its last. Large enough to make round
 /// trips cheap, small enough not to delay heartbeats.
-const CHUNK_BYTES_MAX: usize = 256 * 1024;
+pub(super) const CHUNK_BYTES_MAX: usize = 256 * 1024;
 
 /// The most bytes that an entry takes in a frame beyond its key and value.
 const ENTRY_BYTES: usize = 80;
@@ -33,19 +33,14 @@ impl BroadcastReplica {
         effects: &mut Effects,
     ) {
         if !self.ready {
-            if self.config.is_traced {
-                effects.observe(BroadcastEvent::RefuseSync { to, session });
-            }
-            effects.send(to, Message::SyncRefused { session });
-            return;
+            return self.refuse_sync(to, session, effects);
         }
         let mut left = self.store.entries_after(after);
         let mut entries = Vec::new();
         let mut bytes = 0;
         while bytes < CHUNK_BYTES_MAX {
             let Some((key, entry)) = left.next() else { break };
-            bytes += key.as_str().len() + ENTRY_BYTES;
-            bytes += entry.value.as_ref().map_or(0, |value| value.as_bytes().len());
+            bytes += bytes_in_chunk(key, entry);
             entries.push(Write { key: key.clone(), entry: entry.clone() });
         }
         let done = left.next().is_none();
@@ -62,10 +57,24 @@ impl BroadcastReplica {
         effects.send(to, Message::SyncChunk(chunk));
     }
 
-    fn heard_with_own(&self) -> BTreeMap<NodeId, Heard> {
+    /// Answers a request for a chunk while this node is not ready.
+    pub(super) fn refuse_sync(&self, to: NodeId, session: u64, effects: &mut Effects) {
+        if self.config.is_traced {
+            effects.observe(BroadcastEvent::RefuseSync { to, session });
+        }
+        effects.send(to, Message::SyncRefused { session });
+    }
+
+    pub(super) fn heard_with_own(&self) -> BTreeMap<NodeId, Heard> {
         let own = Heard { incarnation: self.incarnation, number: self.number, missed: 0 };
         let mut heard = self.links.heard().clone();
         heard.insert(self.config.node, own);
         heard
     }
+}
+
+/// The most bytes that an entry takes in a frame.
+pub(super) fn bytes_in_chunk(key: &Key, entry: &Entry) -> usize {
+    let value_bytes = entry.value.as_ref().map_or(0, |value| value.as_bytes().len());
+    key.as_str().len() + value_bytes + ENTRY_BYTES
 }

@@ -60,6 +60,7 @@ impl ReplicaWithMembership<'_> {
             Input::Durable(_) => self.membership.on_durable(),
             Input::Disk(free_space) => self.replica.disk_full = free_space != FreeSpace::Free,
             Input::KeyMade(key) => self.membership.on_key_made(key),
+            Input::Wall(unix_ms) => self.replica.restart.set_wall(now, unix_ms),
             Input::Removed => self.membership.on_removed(),
             Input::Verified { node, outcome } => self.membership.on_verified(node, outcome),
             // The state is only in memory, and there is no leader.
@@ -81,7 +82,6 @@ impl ReplicaWithMembership<'_> {
             | Input::SnapshotReceived(_)
             | Input::SnapshotSent { .. }
             | Input::Room { .. }
-            | Input::Wall(_)
             | Input::Retire => {}
             Input::Stop => self.replica.on_stop(effects),
         }
@@ -171,6 +171,7 @@ impl ReplicaWithMembership<'_> {
                 self.replica.serve_sync(from, session, chunk, after.as_ref(), effects);
             }
             Message::SyncChunk(chunk) => self.replica.on_sync_chunk(now, from, chunk, effects),
+            Message::Repair(message) => self.replica.on_repair_message(now, from, message, effects),
             Message::SyncRefused { session } => {
                 self.replica.on_sync_refused(now, from, session, effects);
             }

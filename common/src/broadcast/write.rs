@@ -19,12 +19,13 @@ use crate::value::Value;
 impl BroadcastReplica {
     pub(super) fn put(
         &mut self,
+        now: Time,
         key: Key,
         value: Value,
         effects: &mut Effects,
     ) -> Result<Reply, Failure> {
         self.check_ready()?;
-        let revision = self.write(key, Some(value), effects);
+        let revision = self.write(now, key, Some(value), effects);
         Ok(Reply::Put(Written { sent_to: Some(self.links.all().len()), ..Written::at(revision) }))
     }
 
@@ -42,8 +43,8 @@ impl BroadcastReplica {
         match selection {
             Selection::Key(key) => {
                 let is_there = self.store.live(&key).is_some();
-                if is_there {
-                    self.write(key, None, effects);
+                if is_there || self.restart.may_lack_own_writes() {
+                    self.write(now, key, None, effects);
                 }
                 Some(Ok(self.deleted(u64::from(is_there))))
             }
@@ -55,7 +56,14 @@ impl BroadcastReplica {
     }
 
     /// Stores a write of this node and sends it to every connected peer. Spec: Write.
-    pub(super) fn write(&mut self, key: Key, value: Option<Value>, effects: &mut Effects) -> u64 {
+    pub(super) fn write(
+        &mut self,
+        now: Time,
+        key: Key,
+        value: Option<Value>,
+        effects: &mut Effects,
+    ) -> u64 {
+        self.raise_clock_after_restart(now, effects);
         let clock = self.next_clock();
         self.number += 1;
         let number = self.number;

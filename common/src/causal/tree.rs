@@ -110,6 +110,12 @@ impl HashTree {
         self.branches.get(usize::from(branch))?.as_ref().map(|branch| Arc::clone(&branch.leaves))
     }
 
+    /// The hash of a bucket; zero if the bucket is empty.
+    pub(crate) fn leaf(&self, bucket: Bucket) -> u64 {
+        let branch = self.branches.get(usize::from(bucket.branch())).and_then(Option::as_ref);
+        branch.map_or(0, |branch| branch.leaves[usize::from(bucket.leaf())])
+    }
+
     /// The branches whose hash differs from `theirs`, in order. Missing ones count as zero.
     pub fn differing_tops(&self, theirs: &[u64]) -> Vec<u8> {
         differing(&self.tops(), theirs)

@@ -4,6 +4,7 @@
 use serde::Serialize;
 
 use crate::identity::{Incarnation, NodeId};
+use crate::key::Key;
 use crate::observe::Event;
 
 /// Something that a step did, or the state after it.
@@ -51,6 +52,15 @@ pub enum BroadcastEvent {
     },
     /// The tombstones up to this clock were dropped.
     DropTombstones { through: u64 },
+    /// The next `ServeSync` is a chunk of an incremental repair.
+    SelectRepairKeys {
+        /// The keys of the chunk's entries. A chunk of hashes has none.
+        keys: Vec<Key>,
+        /// Whether the donor has reached the end of its keys.
+        done: bool,
+    },
+    /// A restarted node has raised its Lamport clock to the wall clock, before its first write.
+    RaiseClock { clock: u64 },
 }
 
 impl From<BroadcastEvent> for Event {

@@ -60,6 +60,8 @@ pub(crate) struct PeerLink {
     pub(super) local_ip: Option<IpAddr>,
     /// The limits that the peer has announced in its greeting.
     pub(super) limits: Option<StorageLimits>,
+    /// Whether the peer's greeting has announced the messages of an incremental repair.
+    pub(crate) repairs_incrementally: bool,
     /// Frames that are written together; only while the link is idle.
     piece: Vec<u8>,
     outgoing: Arc<LinkSender>,
@@ -166,7 +168,7 @@ impl PeerLink {
 /// Starts the two tasks of a connection, and reports it to the driver.
 pub(crate) async fn start(
     TlsChannel { stream, tls, rest, .. }: TlsChannel,
-    Greeting { hello, process, limits, .. }: Greeting,
+    Greeting { hello, process, limits, repairs_incrementally, .. }: Greeting,
     ours: &Hello,
     shared: &SharedPeerState,
 ) {
@@ -188,6 +190,7 @@ pub(crate) async fn start(
         serial,
         local_ip,
         limits,
+        repairs_incrementally,
         piece: Vec::new(),
         outgoing: Arc::clone(&outgoing),
         pulses: RoundTripMeter::new(Instant::now()),

@@ -22,6 +22,7 @@
 //! | | `Deliver` | the head of `channel[from][n]`; `store[n]`, for the field `won` |
 //! | | `Hear` | `past[from]` must contain the state that the heartbeat reports |
 //! | | `MergeChunk`, `DonorBehind` | `given` must contain the chunk; `required[n]`, `session[n]` |
+//! | | the last `MergeChunk` of a repair | `store[n]` must have all of `baseline[n]` |
 //! | causal | `State` | `mem[n]`, for `held` and `log`; `written[i]` is the write numbered `i` |
 //! | | `Deliver`, `HandleAck` | `sent` and the sender's disk: its `Sync` is missing or late |
 //! | raft | `RaftState` | the field that differs |

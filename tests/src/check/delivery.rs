@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use common::broadcast::message;
+use common::broadcast::message::{self, RepairChunk, RepairContent, RepairMessage, SyncChunk};
 use common::clock::version::Version;
 use common::identity::{Incarnation, NodeId};
 use common::key::Key;
@@ -100,9 +100,13 @@ impl DeliveryCheck {
                 come.1 = come.1.max(beat.number);
                 None
             }
-            message::Message::SyncChunk(chunk) => {
+            message::Message::SyncChunk(SyncChunk { heard, .. })
+            | message::Message::Repair(RepairMessage::Chunk(RepairChunk {
+                content: RepairContent::Branches { heard, .. },
+                ..
+            })) => {
                 // Where it knew nothing of a writer, it takes the donor's word.
-                for (writer, heard) in &chunk.heard {
+                for (writer, heard) in heard {
                     let come = self.come.entry((node, *writer)).or_default();
                     *come = (*come).max((heard.incarnation, heard.number));
                 }
@@ -110,6 +114,7 @@ impl DeliveryCheck {
             }
             message::Message::RotateKey
             | message::Message::Version(_)
+            | message::Message::Repair(_)
             | message::Message::Members(_)
             | message::Message::SyncRequest { .. }
             | message::Message::SyncRefused { .. } => None,

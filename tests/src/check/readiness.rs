@@ -4,7 +4,7 @@
 //! Source: pitfalls S2, S8. TLA+: `ServesOnlyWhenSynced`. Within the commit in which a node becomes
 //! ready, either behaviour is accepted, because the order of answers and events is unknown.
 
-use common::broadcast::message;
+use common::broadcast::message::{self, RepairMessage};
 use common::node::Message;
 use common::observe::Event;
 use common::ops::failure::ErrorCode;
@@ -85,7 +85,11 @@ fn gives_state(batch: &Batch<'_>) -> bool {
     batch.outbox.messages.iter().any(|envelope| {
         matches!(
             &envelope.message,
-            Message::Broadcast(message::Message::SyncChunk(_) | message::Message::Write { .. })
+            Message::Broadcast(
+                message::Message::SyncChunk(_)
+                    | message::Message::Repair(RepairMessage::Chunk(_))
+                    | message::Message::Write { .. }
+            )
         )
     })
 }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::broadcast::message;
+use common::broadcast::message::{self, RepairMessage};
 use common::clock::version::Version;
 use common::identity::NodeId;
 use common::key::Key;
@@ -61,6 +61,17 @@ impl Check for SyncComplete {
     }
 }
 
+/// The number of the session, if `message` is its first chunk.
+fn session_begun_by(message: &message::Message) -> Option<u64> {
+    if let message::Message::SyncChunk(chunk) = message {
+        (chunk.chunk == 0).then_some(chunk.session)
+    } else if let message::Message::Repair(RepairMessage::Chunk(chunk)) = message {
+        (chunk.id.chunk == 0).then_some(chunk.id.session)
+    } else {
+        None
+    }
+}
+
 impl SyncComplete {
     /// Takes the donor's store before the commit: what was written in it may have come later than
     /// the chunk was made. A first chunk that is given again does not raise the floor, as the
@@ -68,14 +79,9 @@ impl SyncComplete {
     fn note_first_chunks(&mut self, batch: &Batch<'_>) {
         for envelope in &batch.outbox.messages {
             let Message::Broadcast(message) = &envelope.message else { continue };
-            let message::Message::SyncChunk(chunk) = message else {
-                continue;
-            };
-            if chunk.chunk > 0 {
-                continue;
-            }
+            let Some(number) = session_begun_by(message) else { continue };
             for requester in envelope.to.as_slice() {
-                let session = (*requester, batch.node, chunk.session);
+                let session = (*requester, batch.node, number);
                 self.floors.entry(session).or_insert_with(|| {
                     let entries = batch.before.iter();
                     entries.map(|(key, entry)| (key.clone(), entry.version)).collect()

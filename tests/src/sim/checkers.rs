@@ -27,6 +27,9 @@ impl ModeCheckers {
             Lab::Broadcast if profile.is_lossless() => {
                 Self::Broadcast(Box::new(Checks::new(check::Network::Lossless)))
             }
+            Lab::Broadcast if profile.clock_steps.is_none() => {
+                Self::Broadcast(Box::new(Checks::new(check::Network::Lossy).with_right_clocks()))
+            }
             Lab::Broadcast => Self::Broadcast(Box::new(Checks::new(check::Network::Lossy))),
             Lab::Raft if has_model => {
                 Self::Raft(Box::new(RaftChecks::new(profile.mode).with_model()))

@@ -14,6 +14,7 @@ use common::check::Violation;
 use super::gateways;
 use super::lab::Lab;
 use super::network::Packet;
+use super::repair_cost;
 use super::world::{ScheduledEvent, World};
 
 impl World {
@@ -209,6 +210,10 @@ impl World {
         let clock = self.machines[index].host.node().map_or(0, Node::clock);
         for envelope in outbox.messages {
             self.judge_message(&envelope.message)?;
+            repair_cost::judge_recipients(self.machines[index].host.id(), &envelope)?;
+            if let Some(traffic) = &mut self.traffic {
+                traffic.count(self.machines[index].host.id(), &envelope);
+            }
             for peer in envelope.to.as_slice() {
                 if let Some(connection) = self.machines[index].connections.get(peer).copied() {
                     let packet = Packet::Message(envelope.message.clone(), clock);

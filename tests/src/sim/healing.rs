@@ -29,10 +29,17 @@ impl World {
         let has_dropped = |node: &Node| node.store().dropped_through() > 0;
         let has_any_dropped = self.ours().filter_map(|it| it.host.node()).any(has_dropped);
         self.statistics.tombstone_drops += u64::from(has_any_dropped);
+        let may_miss_writes = !self.profile.is_lossless();
         self.end_chaos()?;
         self.become_whole()?;
         self.repeat_finalization()?;
         self.converge_unasked()?;
+        if may_miss_writes {
+            self.judge_repair_cost()?;
+        }
+        if may_miss_writes && self.profile.clock_steps.is_none() {
+            self.judge_offline_restart()?;
+        }
         self.judge_status()?;
         self.sync_everywhere()?;
         self.rest()?;
@@ -52,7 +59,7 @@ impl World {
 
     /// Liveness: members that all reach each other converge, drop their tombstones, and report that
     /// they are healthy. TLA+: `Convergence`.
-    fn converge_unasked(&mut self) -> Result<(), Violation> {
+    pub(super) fn converge_unasked(&mut self) -> Result<(), Violation> {
         let until = self.now + self.profile.pace.election_timeout * HEALING_TIMEOUTS_MAX;
         loop {
             self.rest()?;
@@ -123,7 +130,7 @@ impl World {
     }
 
     /// Liveness: every node is ready within a bound, and sees that all are. TLA+: `SyncCompletes`.
-    fn become_whole(&mut self) -> Result<(), Violation> {
+    pub(super) fn become_whole(&mut self) -> Result<(), Violation> {
         let until = self.now + self.profile.pace.election_timeout * HEALING_TIMEOUTS_MAX;
         let count = self.ours().count();
         let is_whole = |world: &Self| world.ours().all(|m| m.sees_all_up(count));
@@ -161,6 +168,16 @@ impl World {
             self.run(pause, |_| false)?;
         }
         Ok(())
+    }
+
+    /// Sends a request to one machine, and waits for the answer.
+    pub(super) fn request_once(
+        &mut self,
+        index: usize,
+        request: &Request,
+    ) -> Result<(), Violation> {
+        let until = self.now + self.profile.pace.election_timeout * HEALING_TIMEOUTS_MAX;
+        self.inquire(&[index], request, until).map(drop)
     }
 
     /// Asks some machines, and waits for their answers.

@@ -29,6 +29,7 @@ use super::network::{Arrival, Network};
 use super::profile::Profile;
 use super::raft_clients::RaftClients;
 use super::recorder::{Recorder, Recording};
+use super::repair_cost::{self, PairTraffic};
 use super::size_limits;
 use super::statistics::Statistics;
 use super::watch_clients::WatchClients;
@@ -39,6 +40,10 @@ const PORT: u64 = 7_101;
 /// Of so many seeds one is held against the plain model of the state. The model knows no bounds, which
 /// storms are about.
 const MODELLED_EVERY: u64 = 5;
+
+/// In broadcast mode, all wall clocks start so far after the hosts' epoch. That is in 2027: a
+/// restarted node ignores a wall clock from before 2026.
+const RIGHT_WALL_AHEAD: Duration = Duration::from_secs(4 * 365 * 86_400);
 
 /// All there is.
 #[derive(Debug)]
@@ -73,6 +78,8 @@ pub(super) struct World {
     pub(super) statistics: Statistics,
     /// How many causal writes each removed node has reported as unsent.
     pub(super) reported_unsent: BTreeMap<NodeId, u64>,
+    /// Set while the bytes of a repair are counted.
+    pub(super) traffic: Option<PairTraffic>,
 }
 
 /// What the agenda holds.
@@ -172,6 +179,7 @@ impl World {
             recorder: Recorder::new(recording),
             statistics: Statistics::default(),
             reported_unsent: BTreeMap::new(),
+            traffic: None,
             profile,
         };
         world.statistics.lossless = u64::from(world.profile.is_lossless());
@@ -213,8 +221,13 @@ impl World {
         }
         let is_founder = index == 0 || index == self.profile.machines;
         let policy = self.profile.placement.draw_policy(&mut self.dice, is_founder);
-        let host = Host::new(name, format!("machine{index}:{PORT}"), setup).with_policy(policy);
+        let host = Host::new(name, format!("machine{index}:{PORT}"), setup)
+            .with_policy(policy)
+            .with_incremental_repair(repair_cost::is_incremental);
         let mut machine = Machine::new(host, self.draw_clock());
+        if self.lab == Lab::Broadcast {
+            machine.host.set_wall(RIGHT_WALL_AHEAD - machine.clock.offset);
+        }
         if index == 0 {
             let id = NodeId(self.dice.draw());
             let cluster = ClusterId(self.dice.draw());

@@ -4,7 +4,10 @@
 //! keep their order. Three facts are inferred: a crash, from the next start of the same name; the
 //! links behind the hash in a heartbeat, from all links that the node has had; and the members that
 //! a node knew when it became ready, from its state after that step.
+//!
+//! TLC's integers have 32 bits, so the clocks that follow a reading of the wall clock are renumbered.
 
+mod clocks;
 mod corrupt;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +40,7 @@ pub(super) fn behaviour(lines: &[Line]) -> Result<Behaviour, String> {
             steps.push(json!({"ev": "Crash", "n": converter.node(own_id(line)?)?}));
         }
     }
+    clocks::renumber(&mut steps);
     let nodes = converter.nodes.len().max(1);
     let keys = converter.keys.len().max(1);
     let header = Map::from_iter(
@@ -69,6 +73,8 @@ struct Converter {
     linked: BTreeMap<NodeId, Mesh>,
     /// Whom the node has for members behind the step of the line.
     left: Vec<NodeId>,
+    /// The `SelectRepairKeys` of each node whose `ServeSync` has yet to follow.
+    selections: BTreeMap<NodeId, Value>,
 }
 
 impl Converter {
@@ -157,15 +163,21 @@ impl Converter {
             "DropTombstones" => json!({"through": field("through")}),
             "Repair" => json!({"changed": field("changed")}),
             "BroadcastState" => self.state(line)?,
-            "Member" | "NameTaken" => return Ok(None),
+            "RaiseClock" => json!({"clock": field("clock")}),
+            "Member" | "NameTaken" | "SelectRepairKeys" => return Ok(None),
             other => return Err(format!("{other} is no event of this mode")),
         };
+        let selection = self.selections.remove(&own_id(line)?);
         // What serves and what does not counts lost writes alike.
         let name = match ev {
             "Skip" => "Miss",
+            "ServeSync" if selection.is_some() => "ServeRepair",
             "BroadcastState" => "State",
             other => other,
         };
+        if let Some(selection) = selection {
+            step["selection"] = selection;
+        }
         step["ev"] = json!(name);
         step["n"] = json!(n);
         Ok(Some(step))
@@ -188,6 +200,14 @@ impl Converter {
                 let peer: NodeId = member(line, "peer")?;
                 self.linked.entry(id).or_default().remove(&peer);
             }
+            "SelectRepairKeys" => {
+                let keys: Vec<String> = member(line, "keys")?;
+                let keys = keys.iter().map(|key| self.number_of_key(key));
+                let keys: Vec<usize> = keys.collect::<Result<_, _>>()?;
+                let done: bool = member(line, "done")?;
+                self.selections.insert(id, json!({"keys": keys, "done": done}));
+                return Ok(());
+            }
             _ => return Ok(()),
         }
         let mesh = self.linked.entry(id).or_default().clone();
@@ -196,8 +216,11 @@ impl Converter {
     }
 
     fn key(&self, line: &Line) -> Result<usize, String> {
-        let key: String = member(line, "key")?;
-        self.keys.get(&key).copied().ok_or_else(|| format!("{key} is no key of the trace"))
+        self.number_of_key(&member::<String>(line, "key")?)
+    }
+
+    fn number_of_key(&self, key: &str) -> Result<usize, String> {
+        self.keys.get(key).copied().ok_or_else(|| format!("{key} is no key of the trace"))
     }
 
     fn version(&self, line: &Line) -> Result<Value, String> {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use common::broadcast::message::Message as Broadcast;
+use common::broadcast::message::{Message as Broadcast, RepairMessage};
 use common::causal::message::Message as Causal;
 use common::node::Message;
 
@@ -32,7 +32,12 @@ enum Lane {
 impl Lane {
     fn of(message: &Message) -> Self {
         match message {
-            Message::Broadcast(Broadcast::SyncRequest { .. })
+            Message::Broadcast(
+                Broadcast::SyncRequest { .. }
+                | Broadcast::Repair(
+                    RepairMessage::Request(_) | RepairMessage::Poll(_) | RepairMessage::End { .. },
+                ),
+            )
             | Message::Causal(Causal::Ack(_))
             | Message::Raft(_)
             | Message::Probe(_) => Self::Messages,
@@ -51,8 +56,10 @@ enum ThinDirection {
 pub(crate) struct ThinLink {
     machine: usize,
     direction: ThinDirection,
-    /// For each receiver.
+    /// For each receiver, unless `is_shared`.
     pub(crate) bytes_per_beat: usize,
+    /// Whether all receivers share the bandwidth.
+    is_shared: bool,
     /// What is under way, with its remaining bytes.
     lanes: BTreeMap<(Route, Lane), VecDeque<(usize, Transfer)>>,
 }
@@ -60,11 +67,15 @@ pub(crate) struct ThinLink {
 impl ThinLink {
     pub(crate) fn to(machine: usize, bytes_per_beat: usize) -> Self {
         let direction = ThinDirection::Incoming;
-        Self { machine, direction, bytes_per_beat, lanes: BTreeMap::new() }
+        Self { machine, direction, bytes_per_beat, is_shared: false, lanes: BTreeMap::new() }
     }
 
     pub(crate) fn from(machine: usize, bytes_per_beat: usize) -> Self {
         Self { direction: ThinDirection::Outgoing, ..Self::to(machine, bytes_per_beat) }
+    }
+
+    pub(crate) fn shared_uplink(machine: usize, bytes_per_beat: usize) -> Self {
+        Self { is_shared: true, ..Self::from(machine, bytes_per_beat) }
     }
 
     pub(crate) fn both_ways(machine: usize, bytes_per_beat: usize) -> Self {
@@ -77,6 +88,11 @@ impl ThinLink {
             ThinDirection::Outgoing => from == self.machine,
             ThinDirection::Both => to == self.machine || from == self.machine,
         }
+    }
+
+    /// The bytes that have yet to cross the link.
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.lanes.values().flatten().map(|(bytes, _)| bytes).sum()
     }
 
     /// The size of a message that has to wait.
@@ -104,7 +120,8 @@ impl ThinLink {
         let mut budgets = BTreeMap::new();
         let mut arrived = Vec::new();
         for ((route, _), queue) in &mut self.lanes {
-            let left = budgets.entry(route.1).or_insert(self.bytes_per_beat);
+            let bottleneck = if self.is_shared { self.machine } else { route.1 };
+            let left = budgets.entry(bottleneck).or_insert(self.bytes_per_beat);
             while let Some((bytes, _)) = queue.front_mut() {
                 let taken = (*left).min(*bytes);
                 *left -= taken;

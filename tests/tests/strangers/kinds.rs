@@ -6,7 +6,10 @@
 use std::iter::successors;
 use std::sync::Arc;
 
-use common::broadcast::message::{ComparisonReport, Heartbeat, Message as Broadcast, SyncChunk};
+use common::broadcast::message::{
+    ComparisonReport, Heartbeat, Message as Broadcast, RepairChunk, RepairChunkId, RepairContent,
+    RepairMessage, RepairQuery, RepairRequest, SyncChunk,
+};
 use common::broadcast::store::{Entry, Write};
 use common::causal::hybrid::Timestamp;
 use common::causal::message as causal;
@@ -91,7 +94,25 @@ fn after_broadcast(kind: &Broadcast) -> Option<Broadcast> {
         Broadcast::SyncChunk(_) => Broadcast::SyncRefused { session: 1 },
         Broadcast::SyncRefused { .. } => Broadcast::RotateKey,
         Broadcast::RotateKey => Broadcast::Version(2),
-        Broadcast::Version(_) => return None,
+        Broadcast::Version(_) => Broadcast::Repair(RepairMessage::End { session: 1 }),
+        Broadcast::Repair(kind) => Broadcast::Repair(after_repair(kind)?),
+    })
+}
+
+fn after_repair(kind: &RepairMessage) -> Option<RepairMessage> {
+    let id = RepairChunkId { session: 1, chunk: 0 };
+    Some(match kind {
+        RepairMessage::End { .. } => {
+            let query = RepairQuery::Branches;
+            RepairMessage::Request(RepairRequest { id, differing: Vec::new(), query })
+        }
+        RepairMessage::Request(_) => {
+            let content = RepairContent::Entries { entries: vec![write()], continues_after: None };
+            RepairMessage::Chunk(RepairChunk { id, clock: HIGH, content })
+        }
+        RepairMessage::Chunk(_) => RepairMessage::Poll(id),
+        RepairMessage::Poll(_) => RepairMessage::Status { id, is_queued: false },
+        RepairMessage::Status { .. } => return None,
     })
 }
 

@@ -17,6 +17,7 @@
 //! | `Requests` | the leader ignores a request whose number is below that of the last |
 //! | `Answers` | writes of a connection would be answered out of order |
 //! | `Causal`, `Broadcast` | a heartbeat declares the writes lost that it has overtaken |
+//! | `Broadcast` | the status of a repair declares the chunk lost that it has overtaken |
 //!
 //! A leader's heartbeat can't overtake its entries, but a [`LinkBacklog::beat`] stands in for it.
 
@@ -27,7 +28,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
-use common::broadcast::message::Message as Broadcast;
+use common::broadcast::message::{Message as Broadcast, RepairMessage};
 use common::causal::message::Message as Causal;
 use common::node::Message;
 use common::peer::{fragment, frame};
@@ -64,7 +65,12 @@ const LANES: usize = MessageLane::Broadcast as usize + 1;
 impl MessageLane {
     fn of(message: &Message) -> Self {
         match message {
-            Message::Broadcast(Broadcast::SyncRequest { .. })
+            Message::Broadcast(
+                Broadcast::SyncRequest { .. }
+                | Broadcast::Repair(
+                    RepairMessage::Request(_) | RepairMessage::Poll(_) | RepairMessage::End { .. },
+                ),
+            )
             | Message::Causal(Causal::Ack(_))
             | Message::Probe(_) => Self::Urgent,
             Message::Broadcast(_) => Self::Broadcast,

@@ -56,6 +56,10 @@ const RULES: &[Rule] = &[
             && !serves_before(lines, at)
             && flip(&mut lines[at], "ready")
     }),
+    ("RaiseClock", "to a later clock", |lines, at| add(&mut lines[at], "clock", 1)),
+    ("SelectRepairKeys", "one key less", |lines, at| {
+        lines[at].fields["keys"].as_array_mut().is_some_and(|keys| keys.pop().is_some())
+    }),
     ("RequestSync", "a chunk too far", |lines, at| add(&mut lines[at], "chunk", 1)),
     ("RequestSync", "it is not there", drop_line),
     ("ServeSync", "it was refused", |lines, at| {

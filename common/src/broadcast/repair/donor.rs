@@ -1,0 +1,161 @@
+//! The donor's side of an incremental repair: it answers each request when that has its turn.
+
+use crate::broadcast::message::Message;
+use crate::broadcast::repair::differing_buckets::DifferingBuckets;
+use crate::broadcast::repair::message::{
+    RepairChunk, RepairChunkId, RepairContent, RepairMessage, RepairQuery, RepairRequest,
+};
+use crate::broadcast::repair::turns::CHUNK_BYTES_MIN;
+use crate::broadcast::store::{Store, Write};
+use crate::broadcast::sync_donor::bytes_in_chunk;
+use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects};
+use crate::causal::tree::{Bucket, HashTree};
+use crate::identity::NodeId;
+use crate::key::Key;
+use crate::observe::{BroadcastEvent, Event};
+use crate::time::Time;
+
+/// The most keys that the donor examines for one chunk, so that a step takes a few milliseconds.
+/// The store has no index by bucket, which would cost memory and time for every write.
+const EXAMINED_KEYS_MAX: usize = 50_000;
+
+/// The most bytes that the hash of a branch or leaf takes in a frame, with its position.
+const HASH_BYTES: usize = 13;
+
+impl BroadcastReplica {
+    pub(super) fn on_repair_request(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        request: RepairRequest,
+        effects: &mut Effects,
+    ) {
+        if self.ready {
+            self.turns.enqueue(now, from, request, self.config.heartbeat_interval);
+        } else {
+            self.refuse_sync(from, request.id.session, effects);
+        }
+    }
+
+    pub(super) fn on_repair_poll(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        id: RepairChunkId,
+        effects: &mut Effects,
+    ) {
+        self.turns.on_poll(now, from);
+        let is_queued = self.turns.is_queued(from, id);
+        effects.send(from, Message::Repair(RepairMessage::Status { id, is_queued }));
+    }
+
+    /// Answers the oldest request, unless a chunk is in flight. Called whenever a turn may have
+    /// ended. Spec: TServeRepair.
+    pub(in crate::broadcast) fn serve_next_repair(&mut self, now: Time, effects: &mut Effects) {
+        let timeout = self.config.election_timeout;
+        if self.turns.deadline(timeout).is_none_or(|deadline| deadline <= now) {
+            self.begin_next_turn(now, effects);
+        }
+        match self.turns.deadline(timeout) {
+            Some(deadline) => self.timers.set(BroadcastTimer::RepairTurn, deadline),
+            None => self.timers.cancel(BroadcastTimer::RepairTurn),
+        }
+    }
+
+    /// The chunk is read from the current store, not from a copy made for the session. The dropping
+    /// of tombstones relies on that: no chunk has older values than the heartbeats before it report.
+    fn begin_next_turn(&mut self, now: Time, effects: &mut Effects) {
+        let Some(turn) = self.turns.take_next() else { return };
+        let content = match &turn.query {
+            RepairQuery::Branches => {
+                let hashes = filled(&self.store.tree().tops()).collect();
+                RepairContent::Branches { heard: self.heard_with_own(), hashes }
+            }
+            RepairQuery::Leaves(branches) => read_leaves(self.store.tree(), branches),
+            RepairQuery::Entries { after } => {
+                read_entries(&self.store, &turn.differing, after.as_ref(), turn.chunk_bytes)
+            }
+        };
+        self.turns.on_sent(now, turn.requester, bytes_of(&content));
+        self.observe_repair_chunk(turn.requester, turn.id, &content, effects);
+        let chunk = RepairChunk { id: turn.id, clock: self.clock, content };
+        effects.send(turn.requester, Message::Repair(RepairMessage::Chunk(chunk)));
+    }
+
+    fn observe_repair_chunk(
+        &self,
+        to: NodeId,
+        RepairChunkId { session, chunk }: RepairChunkId,
+        content: &RepairContent,
+        effects: &mut Effects,
+    ) {
+        let (entries, done) = match content {
+            RepairContent::Branches { .. } | RepairContent::Leaves { .. } => (&[][..], false),
+            RepairContent::Entries { entries, continues_after } => {
+                (entries.as_slice(), continues_after.is_none())
+            }
+        };
+        if self.config.is_traced {
+            let keys = entries.iter().map(|write| write.key.clone()).collect();
+            effects.observe(BroadcastEvent::SelectRepairKeys { keys, done });
+        }
+        effects.observe(Event::ServeSync { to, session, chunk, entries: entries.len(), done });
+    }
+}
+
+/// The hashes that are not zero, with their positions.
+fn filled(hashes: &[u64]) -> impl Iterator<Item = (u8, u64)> {
+    (0..=u8::MAX).zip(hashes.iter().copied()).filter(|(_, hash)| *hash != 0)
+}
+
+/// The leaves of as many of `branches` as fill a chunk of the smallest size. That size also limits
+/// the list of buckets in the next request, and requests do not take turns.
+fn read_leaves(tree: &HashTree, branches: &[u8]) -> RepairContent {
+    let mut hashes = Vec::new();
+    let mut through = 0;
+    for branch in branches.iter().copied() {
+        if hashes.len() * HASH_BYTES >= CHUNK_BYTES_MIN {
+            break;
+        }
+        through = branch;
+        if let Some(leaves) = tree.leaves(branch) {
+            hashes.extend(filled(&*leaves).map(|(leaf, hash)| (Bucket::at(branch, leaf), hash)));
+        }
+    }
+    RepairContent::Leaves { through, hashes }
+}
+
+/// The next entries in the `differing` buckets. The entry that exceeds `chunk_bytes` is the last.
+fn read_entries(
+    store: &Store,
+    differing: &DifferingBuckets,
+    after: Option<&Key>,
+    chunk_bytes: usize,
+) -> RepairContent {
+    let mut left = store.entries_after(after);
+    let mut entries = Vec::new();
+    let mut bytes = 0;
+    let mut last_examined = None;
+    for (key, entry) in left.by_ref().take(EXAMINED_KEYS_MAX) {
+        last_examined = Some(key);
+        if differing.contains(Bucket::of(key), store.tree()) {
+            bytes += bytes_in_chunk(key, entry);
+            entries.push(Write { key: key.clone(), entry: entry.clone() });
+        }
+        if bytes >= chunk_bytes {
+            break;
+        }
+    }
+    let continues_after = left.next().and(last_examined).cloned();
+    RepairContent::Entries { entries, continues_after }
+}
+
+fn bytes_of(content: &RepairContent) -> usize {
+    match content {
+        RepairContent::Branches { hashes, .. } => hashes.len() * HASH_BYTES,
+        RepairContent::Leaves { hashes, .. } => hashes.len() * HASH_BYTES,
+        RepairContent::Entries { entries, .. } => {
+            entries.iter().map(|write| bytes_in_chunk(&write.key, &write.entry)).sum()
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The requester's side of an incremental repair: it merges chunks, and polls while it waits.
+
+use std::collections::BTreeMap;
+
+use crate::broadcast::message::Message;
+use crate::broadcast::repair::message::{RepairChunk, RepairChunkId, RepairContent, RepairMessage};
+use crate::broadcast::repair::search::SearchProgress;
+use crate::broadcast::sync::TRIES_MAX;
+use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects};
+use crate::identity::NodeId;
+use crate::time::Time;
+
+impl BroadcastReplica {
+    /// Compares or merges a chunk, and requests the next one. Spec: TMergeChunk.
+    pub(super) fn on_repair_chunk(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        chunk: RepairChunk,
+        effects: &mut Effects,
+    ) {
+        let Some(session) = self.sync.session_awaiting(from, chunk.id) else { return };
+        let Some(search) = &mut session.search else { return };
+        let progress = search.advance(&chunk.content, self.store.tree());
+        if progress == SearchProgress::Stuck {
+            return self.on_donor_failed(now, effects);
+        }
+        let (heard, entries) = match chunk.content {
+            RepairContent::Branches { heard, .. } => (heard, Vec::new()),
+            RepairContent::Leaves { .. } => (BTreeMap::new(), Vec::new()),
+            RepairContent::Entries { entries, .. } => (BTreeMap::new(), entries),
+        };
+        session.theirs.extend(heard);
+        let is_complete = progress == SearchProgress::Complete;
+        self.merge_chunk(chunk.clock, entries, is_complete, effects);
+        if is_complete {
+            self.finish_session(now, effects);
+        } else {
+            self.request_chunk(now, effects);
+        }
+    }
+
+    /// Polls the donor, because the chunk has not arrived yet. A repeated request would make the
+    /// donor send a second chunk while the first may still be under way.
+    pub(in crate::broadcast) fn poll_donor(&mut self, now: Time, effects: &mut Effects) {
+        let Some(session) = &mut self.sync.session else { return };
+        let Some(search) = &mut session.search else { return };
+        // On a thin link, the chunk and the statuses may wait behind many of the donor's writes.
+        let writes = self.links.latest_write(session.donor);
+        session.tries = if writes == session.writes { session.tries + 1 } else { 0 };
+        session.writes = writes;
+        if session.tries > TRIES_MAX {
+            return self.on_donor_failed(now, effects);
+        }
+        search.has_polled = true;
+        effects.send(session.donor, Message::Repair(RepairMessage::Poll(session.chunk_id())));
+        self.timers.set(BroadcastTimer::Retry, now + session.wait);
+    }
+
+    /// A status follows the donor's chunks on the link. So if the request is not queued, and its
+    /// chunk has not arrived, one of the two is lost, and the request is repeated.
+    pub(super) fn on_repair_status(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        id: RepairChunkId,
+        is_queued: bool,
+        effects: &mut Effects,
+    ) {
+        let Some(session) = self.sync.session_awaiting(from, id) else { return };
+        let has_polled = session.search.as_ref().is_some_and(|search| search.has_polled);
+        if is_queued {
+            session.tries = 0;
+        } else if has_polled {
+            self.request_chunk(now, effects);
+        }
+    }
+}

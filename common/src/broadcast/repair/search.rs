@@ -1,0 +1,108 @@
+//! The requester's descent through a donor's hash tree: from the branches to the leaves of the
+//! branches that differ, and then to the entries of the leaves that differ.
+//!
+//! Both nodes accept writes meanwhile. A part of the tree is skipped if the donor's hash equals the
+//! requester's at any moment of the session: the requester then had all that the donor had there
+//! when the session began. The search tries two moments, that of the request and that of the chunk,
+//! so that most writes in flight do not look like differences.
+
+use std::collections::BTreeSet;
+
+use crate::broadcast::repair::message::{RepairChunkId, RepairContent, RepairQuery, RepairRequest};
+use crate::causal::tree::{Bucket, HashTree};
+
+/// The state of the search between a request and its chunk.
+#[derive(Debug)]
+pub(in crate::broadcast) struct DifferenceSearch {
+    query: RepairQuery,
+    /// The buckets that differed in the previous chunk, each with the requester's hash.
+    differing: Vec<(Bucket, u64)>,
+    has_found_difference: bool,
+    tree_at_request: HashTree,
+    /// Whether the donor was polled since the last request.
+    pub(super) has_polled: bool,
+}
+
+/// What follows a chunk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SearchProgress {
+    Continues,
+    Complete,
+    /// The chunk does not answer the query, or does not advance it.
+    Stuck,
+}
+
+impl DifferenceSearch {
+    pub(in crate::broadcast) fn new() -> Self {
+        Self {
+            query: RepairQuery::Branches,
+            differing: Vec::new(),
+            has_found_difference: false,
+            tree_at_request: HashTree::default(),
+            has_polled: false,
+        }
+    }
+
+    /// The request for the next chunk. `tree` is the requester's current hash tree.
+    pub(in crate::broadcast) fn request(
+        &mut self,
+        id: RepairChunkId,
+        tree: &HashTree,
+    ) -> RepairRequest {
+        self.tree_at_request = tree.clone();
+        self.has_polled = false;
+        RepairRequest { id, differing: self.differing.clone(), query: self.query.clone() }
+    }
+
+    /// Compares a chunk with the requester's current hash tree, and chooses the next query.
+    pub(super) fn advance(&mut self, content: &RepairContent, tree: &HashTree) -> SearchProgress {
+        self.differing.clear();
+        let trees = [tree, &self.tree_at_request];
+        match (content, &self.query) {
+            (RepairContent::Branches { hashes, .. }, RepairQuery::Branches) => {
+                let tops = trees.map(HashTree::tops);
+                let differs = |(branch, hash): &&(u8, u64)| {
+                    tops.iter().all(|ours| ours[usize::from(*branch)] != *hash)
+                };
+                let branches: BTreeSet<u8> =
+                    hashes.iter().filter(differs).map(|(branch, _)| *branch).collect();
+                self.continue_with(branches.into_iter().collect())
+            }
+            (RepairContent::Leaves { through, hashes }, RepairQuery::Leaves(branches))
+                if branches.contains(through) =>
+            {
+                let differs = |(bucket, hash): &&(Bucket, u64)| {
+                    trees.iter().all(|ours| ours.leaf(*bucket) != *hash)
+                };
+                let buckets = hashes.iter().filter(differs).map(|(bucket, _)| *bucket);
+                self.differing = buckets.map(|bucket| (bucket, tree.leaf(bucket))).collect();
+                self.has_found_difference |= !self.differing.is_empty();
+                let left = branches.iter().copied().filter(|branch| branch > through).collect();
+                self.continue_with(left)
+            }
+            (RepairContent::Entries { continues_after, .. }, RepairQuery::Entries { after }) => {
+                if continues_after.is_none() {
+                    return SearchProgress::Complete;
+                }
+                if continues_after <= after {
+                    return SearchProgress::Stuck;
+                }
+                self.query = RepairQuery::Entries { after: continues_after.clone() };
+                SearchProgress::Continues
+            }
+            (_, _) => SearchProgress::Stuck,
+        }
+    }
+
+    /// Queries the leaves of `branches`. If there are none, it queries the differing entries.
+    fn continue_with(&mut self, branches: Vec<u8>) -> SearchProgress {
+        if !branches.is_empty() {
+            self.query = RepairQuery::Leaves(branches);
+        } else if self.has_found_difference {
+            self.query = RepairQuery::Entries { after: None };
+        } else {
+            return SearchProgress::Complete;
+        }
+        SearchProgress::Continues
+    }
+}

@@ -1,0 +1,280 @@
+//! Decides whose repair request a donor answers next, and how large the chunk may be.
+//!
+//! A donor has one chunk in flight, however many peers repair from it. So repairs never fill the
+//! queue of its uplink, in which Raft's messages and the renewals of leases would wait, too.
+//! Requests are answered in the order of their arrival. A requester's *turn* begins when its chunk
+//! is sent. It ends with the requester's next request, with the end of its session or link, or when
+//! the requester stalls.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use crate::broadcast::repair::differing_buckets::DifferingBuckets;
+use crate::broadcast::repair::message::{RepairChunkId, RepairQuery, RepairRequest};
+use crate::broadcast::sync_donor::CHUNK_BYTES_MAX;
+use crate::identity::NodeId;
+use crate::time::Time;
+
+/// The size of a session's first chunks, in bytes. It takes 33 ms at 2 Mbit/s.
+pub(super) const CHUNK_BYTES_MIN: usize = 8 * 1024;
+
+/// A requester loses its turn if it sends no poll for so many election timeouts.
+const SILENT_TIMEOUTS_MAX: u32 = 2;
+
+/// A requester that polls also loses its turn, if its chunk travels more slowly than so many bytes
+/// per election timeout. The chunk then waits behind a backlog of that one link.
+const BYTES_PER_TIMEOUT_MIN: usize = 8 * 1024;
+
+/// The repairs that a donor serves.
+///
+/// Invariant: `queue` has at most one request of each peer, the latest of its entry in `sessions`.
+#[derive(Debug, Default)]
+pub(in crate::broadcast) struct RepairTurns {
+    sessions: BTreeMap<NodeId, DonorSession>,
+    queue: VecDeque<(NodeId, RepairQuery)>,
+    in_flight: Option<ChunkInFlight>,
+}
+
+#[derive(Debug)]
+struct DonorSession {
+    latest_request: RepairChunkId,
+    differing: DifferingBuckets,
+    chunk_size: ChunkSize,
+    /// When the answer to `latest_request` was sent, and its size in bytes.
+    sent: Option<(Time, usize)>,
+}
+
+#[derive(Debug)]
+struct ChunkInFlight {
+    requester: NodeId,
+    bytes: usize,
+    sent_at: Time,
+    /// The time of the requester's last poll, or `sent_at` if there was none since.
+    polled_at: Time,
+}
+
+/// A request that the donor answers now.
+#[derive(Debug)]
+pub(super) struct RepairTurn {
+    pub(super) requester: NodeId,
+    pub(super) id: RepairChunkId,
+    pub(super) query: RepairQuery,
+    pub(super) differing: DifferingBuckets,
+    pub(super) chunk_bytes: usize,
+}
+
+impl RepairTurns {
+    /// Queues a request, and ends the turn of its sender. Outdated requests are ignored.
+    pub(super) fn enqueue(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        request: RepairRequest,
+        heartbeat_interval: Duration,
+    ) {
+        let id = request.id;
+        let latest = self.sessions.get(&from).map(|session| session.latest_request);
+        if latest.is_some_and(|latest| id < latest) {
+            return;
+        }
+        if id.chunk == 0 {
+            self.sessions.insert(from, DonorSession::new(id));
+        }
+        // Without the start of a session, the donor would lack some of its differing buckets.
+        let session = self.sessions.get_mut(&from);
+        let Some(session) = session.filter(|known| known.latest_request.session == id.session)
+        else {
+            return;
+        };
+        if let Some((sent_at, bytes)) = session.sent.take() {
+            session.chunk_size.adapt(bytes, now.since(sent_at), heartbeat_interval);
+        }
+        session.latest_request = id;
+        for (bucket, requester_hash) in request.differing {
+            session.differing.insert(bucket, requester_hash);
+        }
+        self.withdraw(from);
+        self.queue.push_back((from, request.query));
+    }
+
+    pub(super) fn on_poll(&mut self, now: Time, from: NodeId) {
+        if let Some(chunk) = self.in_flight.as_mut().filter(|chunk| chunk.requester == from) {
+            chunk.polled_at = now;
+        }
+    }
+
+    pub(super) fn is_queued(&self, requester: NodeId, id: RepairChunkId) -> bool {
+        let session = self.sessions.get(&requester);
+        session.is_some_and(|session| session.latest_request == id && session.sent.is_none())
+    }
+
+    /// Forgets the session of `requester`, unless it is later than the session that has `ended`.
+    pub(super) fn end_session(&mut self, requester: NodeId, ended: u64) {
+        let session = self.sessions.get(&requester);
+        if session.is_some_and(|session| session.latest_request.session <= ended) {
+            self.forget(requester);
+        }
+    }
+
+    /// Forgets the session of `requester`, with its queued request and its turn.
+    pub(in crate::broadcast) fn forget(&mut self, requester: NodeId) {
+        self.sessions.remove(&requester);
+        self.withdraw(requester);
+    }
+
+    fn withdraw(&mut self, requester: NodeId) {
+        self.queue.retain(|(queued, _)| *queued != requester);
+        self.in_flight.take_if(|chunk| chunk.requester == requester);
+    }
+
+    /// When the current requester loses its turn; `None` if no chunk is in flight.
+    pub(super) fn deadline(&self, election_timeout: Duration) -> Option<Time> {
+        let chunk = self.in_flight.as_ref()?;
+        let silence = election_timeout * SILENT_TIMEOUTS_MAX;
+        let timeouts = u32::try_from(chunk.bytes / BYTES_PER_TIMEOUT_MIN).expect("it fits a frame");
+        let slowest_arrival = chunk.sent_at + election_timeout * timeouts;
+        Some(chunk.polled_at.min(slowest_arrival) + silence)
+    }
+
+    /// Ends the current turn, and takes the oldest request from the queue.
+    pub(super) fn take_next(&mut self) -> Option<RepairTurn> {
+        self.in_flight = None;
+        let (requester, query) = self.queue.pop_front()?;
+        let session = &self.sessions[&requester];
+        Some(RepairTurn {
+            requester,
+            id: session.latest_request,
+            query,
+            differing: session.differing.clone(),
+            chunk_bytes: session.chunk_size.bytes,
+        })
+    }
+
+    /// Begins the turn of `requester`, whose request [`Self::take_next`] has just returned.
+    pub(super) fn on_sent(&mut self, now: Time, requester: NodeId, bytes: usize) {
+        let session = self.sessions.get_mut(&requester).expect("its request was queued");
+        session.sent = Some((now, bytes));
+        self.in_flight = Some(ChunkInFlight { requester, bytes, sent_at: now, polled_at: now });
+    }
+}
+
+impl DonorSession {
+    fn new(first_request: RepairChunkId) -> Self {
+        Self {
+            latest_request: first_request,
+            differing: DifferingBuckets::default(),
+            chunk_size: ChunkSize::SMALLEST,
+            sent: None,
+        }
+    }
+}
+
+/// The size of a session's chunks. It adapts so that a chunk occupies the link for one or two
+/// heartbeat intervals: a thin link gets small chunks, and a fast but distant one gets large chunks.
+#[derive(Debug, Clone, Copy)]
+struct ChunkSize {
+    bytes: usize,
+    /// The shortest time from a chunk to the next request. It estimates the link's latency.
+    shortest_round_trip: Duration,
+}
+
+impl ChunkSize {
+    const SMALLEST: Self = Self { bytes: CHUNK_BYTES_MIN, shortest_round_trip: Duration::MAX };
+
+    fn adapt(&mut self, sent_bytes: usize, round_trip: Duration, heartbeat_interval: Duration) {
+        self.shortest_round_trip = self.shortest_round_trip.min(round_trip);
+        let transmission = round_trip - self.shortest_round_trip;
+        if transmission > heartbeat_interval * 2 {
+            self.bytes = CHUNK_BYTES_MIN.max(self.bytes / 2);
+        } else if transmission < heartbeat_interval && sent_bytes >= self.bytes {
+            self.bytes = CHUNK_BYTES_MAX.min(self.bytes * 2);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INTERVAL: Duration = Duration::from_millis(100);
+    const TIMEOUT: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn requesters_take_turns_in_the_order_of_their_requests() {
+        let mut turns = queued([3, 1, 2]);
+        let mut served = Vec::new();
+        for _ in 0..6 {
+            let turn = send_next(&mut turns, 100);
+            served.push(turn.requester.0);
+            enqueue(&mut turns, turn.requester.0, turn.id.chunk + 1);
+        }
+        assert_eq!(served, [3, 1, 2, 3, 1, 2]);
+    }
+
+    #[test]
+    fn a_silent_requester_loses_its_turn_and_keeps_its_session() {
+        let mut turns = queued([1, 2]);
+        send_next(&mut turns, 1_000_000);
+        assert_eq!(turns.deadline(TIMEOUT), Some(Time(TIMEOUT * 2)));
+        assert_eq!(send_next(&mut turns, 100).requester, NodeId(2));
+        enqueue(&mut turns, 1, 1);
+        assert!(turns.is_queued(NodeId(1), id(1)));
+        assert!(turns.deadline(TIMEOUT).is_some(), "the late request has ended another's turn");
+    }
+
+    #[test]
+    fn polls_extend_a_turn_only_as_far_as_the_size_of_its_chunk_needs() {
+        for (bytes, timeouts) in [(100, 2), (CHUNK_BYTES_MIN, 3), (1_000_000, 12)] {
+            let mut turns = queued([1]);
+            send_next(&mut turns, bytes);
+            turns.on_poll(Time(TIMEOUT * 10), NodeId(1));
+            assert_eq!(turns.deadline(TIMEOUT), Some(Time(TIMEOUT * timeouts)));
+        }
+    }
+
+    #[test]
+    fn a_request_of_an_unknown_session_is_not_answered() {
+        let mut turns = RepairTurns::default();
+        enqueue(&mut turns, 1, 1);
+        assert!(turns.take_next().is_none());
+    }
+
+    #[test]
+    fn the_size_of_chunks_follows_the_bandwidth_and_not_the_latency() {
+        let cases = [(1, 8, 8), (1, 250, 32), (300, 250, 32), (300, 10_000, 256)];
+        for (latency_ms, bytes_per_ms, expected_kib) in cases {
+            let latency = Duration::from_millis(latency_ms);
+            let mut size = ChunkSize::SMALLEST;
+            size.adapt(0, latency, INTERVAL);
+            for _ in 0..20 {
+                let transmission = Duration::from_millis(size.bytes as u64 / bytes_per_ms);
+                size.adapt(size.bytes, latency + transmission, INTERVAL);
+            }
+            assert_eq!(size.bytes / 1024, expected_kib, "{latency_ms} ms, {bytes_per_ms} kB/s");
+        }
+    }
+
+    fn id(chunk: u64) -> RepairChunkId {
+        RepairChunkId { session: 1, chunk }
+    }
+
+    fn queued<const N: usize>(requesters: [u64; N]) -> RepairTurns {
+        let mut turns = RepairTurns::default();
+        for requester in requesters {
+            enqueue(&mut turns, requester, 0);
+        }
+        turns
+    }
+
+    fn enqueue(turns: &mut RepairTurns, requester: u64, chunk: u64) {
+        let query = RepairQuery::Branches;
+        let request = RepairRequest { id: id(chunk), differing: Vec::new(), query };
+        turns.enqueue(Time::default(), NodeId(requester), request, INTERVAL);
+    }
+
+    fn send_next(turns: &mut RepairTurns, bytes: usize) -> RepairTurn {
+        let turn = turns.take_next().expect("a request is queued");
+        turns.on_sent(Time::default(), turn.requester, bytes);
+        turn
+    }
+}

@@ -1,0 +1,81 @@
+//! Keeps the writes of a node's earlier processes from replacing those of its current process.
+//!
+//! A restarted node has lost its keys and its Lamport clock, and learns the clocks of its peers
+//! from their heartbeats. If it hears all members before it becomes ready, its clock is above every
+//! earlier write that still exists. If a member is absent, that member may hold earlier writes with
+//! higher clocks, and two rules apply:
+//!
+//! 1. The node's first write raises the Lamport clock to a reading of the wall clock
+//!    ([`clock_reading`]). Writes advance a Lamport clock more slowly than time advances the
+//!    reading, so the reading is above all earlier clocks. While the wall clock shows an
+//!    implausible year, there is no reading, and the next write tries again.
+//! 2. Deleting a key that the node does not have leaves a tombstone, until the node's copy has been
+//!    equal to those of all members.
+//!
+//! A raised clock is like any other to the peers, whatever their release. It never goes back, so
+//! later writes stay above the clock up to which the members have agreed to drop tombstones.
+//!
+//! # Not done
+//!
+//! The deletion of a prefix covers only the keys that the node has.
+
+use crate::broadcast::{BroadcastReplica, Effects};
+use crate::kv::revision_jump::clock_reading;
+use crate::observe::BroadcastEvent;
+use crate::time::{Time, micros};
+
+/// What a restarted node has to do about the writes of its earlier processes.
+#[derive(Debug, Default)]
+pub(super) struct RestartGuard {
+    /// When the wall clock was last read, and its Unix time in milliseconds.
+    wall: Option<(Time, u64)>,
+    must_raise_clock: bool,
+    may_lack_own_writes: bool,
+}
+
+impl RestartGuard {
+    pub(super) fn set_wall(&mut self, now: Time, unix_ms: u64) {
+        self.wall = Some((now, unix_ms));
+    }
+
+    /// Whether a member may hold writes of this node's earlier processes that this node lacks.
+    pub(super) fn may_lack_own_writes(&self) -> bool {
+        self.may_lack_own_writes
+    }
+
+    fn unix_us(&self, now: Time) -> Option<u64> {
+        let (read_at, unix_ms) = self.wall?;
+        unix_ms.checked_mul(1_000)?.checked_add(micros(now.since(read_at)))
+    }
+}
+
+impl BroadcastReplica {
+    /// Decides, when the node becomes ready, whether the rules of this module apply.
+    pub(super) fn begin_restart_guard(&mut self) {
+        let has_restarted = self.incarnation.0 > 1;
+        let applies = has_restarted && !self.has_heard_all_members();
+        self.restart.must_raise_clock = applies;
+        self.restart.may_lack_own_writes = applies;
+    }
+
+    /// Applies rule 1 before a write. Spec: TRaiseClock.
+    pub(super) fn raise_clock_after_restart(&mut self, now: Time, effects: &mut Effects) {
+        if !self.restart.must_raise_clock {
+            return;
+        }
+        let Some(unix_us) = self.restart.unix_us(now) else { return };
+        let Some(reading) = clock_reading(self.clock, unix_us) else { return };
+        self.restart.must_raise_clock = false;
+        self.see_clock(reading);
+        if self.config.is_traced {
+            effects.observe(BroadcastEvent::RaiseClock { clock: self.clock });
+        }
+    }
+
+    /// Ends rule 2 if all members have reported the same hash as this node has.
+    pub(super) fn review_restart_guard(&mut self) {
+        if self.restart.may_lack_own_writes && self.is_copy_equal_on_all() {
+            self.restart.may_lack_own_writes = false;
+        }
+    }
+}
