@@ -90,7 +90,7 @@ impl ProgressTracker {
         let is_list_due = is_last
             || excusable_since.is_some()
             || self.listed_at.is_none_or(|at| now.since(at) >= LOCK_POLL);
-        let (view, reports) = self.read(source, is_list_due)?;
+        let ViewWithReports { view, reports } = self.read(source, is_list_due)?;
         let halt = read_halt(source, &view)?;
         let turn = Some((view.current.revision, view.records().trying.clone()));
         if self.turn != turn {
@@ -146,15 +146,16 @@ impl ProgressTracker {
         &mut self,
         source: &mut impl RolloutSource,
         is_list_due: bool,
-    ) -> Result<(RolloutView, Option<Vec<Written<ProcessReport>>>), CliError> {
+    ) -> Result<ViewWithReports, CliError> {
         if !is_list_due {
             let view = self.observer.look(source)?;
             if !are_turns_over(&view) {
-                return Ok((view, None));
+                return Ok(ViewWithReports { view, reports: None });
             }
         }
         let reports = source.read_processes()?;
-        Ok((self.observer.look(source)?, Some(reports)))
+        let view = self.observer.look(source)?;
+        Ok(ViewWithReports { view, reports: Some(reports) })
     }
 
     fn compare_with_current(
@@ -183,6 +184,12 @@ impl ProgressTracker {
         }
         Ok(processes)
     }
+}
+
+struct ViewWithReports {
+    view: RolloutView,
+    /// `None` if the processes were not listed.
+    reports: Option<Vec<Written<ProcessReport>>>,
 }
 
 /// `good` alone does not show this: after a revert, it names the current state from the start.

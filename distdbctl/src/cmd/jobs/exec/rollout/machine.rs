@@ -255,7 +255,7 @@ impl RolloutMachine {
             }
             TurnPhase::Deciding(_) if !needs_turn => self.phase = TurnPhase::Closing,
             TurnPhase::Deciding(since) if self.health.is_known_for_turn(since) => {
-                self.announce(now)
+                self.announce(now);
             }
             TurnPhase::Deciding(since) => self.phase = TurnPhase::Checking(since),
             TurnPhase::Idle
