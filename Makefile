@@ -363,7 +363,8 @@ bench-slow: $(if $(DISTDB_BIN),,build) ## measure slow disks, and as root thin a
 
 bench-shell: $(if $(DISTDB_BIN),,build) ## measure commands, templates, queues and agents, compared with etcd, Consul and Valkey if they are installed; 5 minutes; ONLY=commands,queues CHART=FILE
 	@.ci/tools jq socat dig
-	@DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/shell.sh $(ONLY)
+	$(if $(findstring puts,$(or $(ONLY),puts)),cargo build --release --locked $(PROGRAMS) --example put_load)
+	@PUT_LOAD=$(RELEASE)/examples/put_load DISTDB_BIN="$(or $(DISTDB_BIN),$(RELEASE))" tests/bench/shell.sh $(ONLY)
 
 bench-queue: $(if $(DISTDB_BIN),,build) ## measure a queue with 1, 5 and 50 workers; 1 minute
 	@.ci/tools jq

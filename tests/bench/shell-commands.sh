@@ -1,10 +1,12 @@
 # shellcheck shell=bash
 # The rows of bench/shell.sh for commands and single requests. That script sources this file.
 
-: "${scene:?}" "${subnet:?}" "${BENCH_SECONDS:?}"
+: "${scene:?}" "${BENCH_SECONDS:?}" "${DISTDB_BIN:?}"
 
 COMMAND_US=500000
 COMMAND_RUNS_MIN=5
+# The rates of puts are medians of this many runs, in which the stores alternate.
+PUT_RUNS=5
 
 # The mean milliseconds of a command.
 command_ms() {
@@ -91,19 +93,29 @@ gets_rows() {
     done
 }
 
-# Each SET waits for a replica. The rate counts both commands.
-valkey_puts() {
-    valkey-benchmark -h "$subnet.1" -c "$1" -r 1000 -d 256 --duration "$BENCH_SECONDS" --csv -- \
-        set key:__rand_int__ __data__ ';' wait 1 0 | awk -F '"' 'NR == 2 { printf "%.0f", $4 / 2 }'
+# put_load STORE SOCKET CLIENTS: prints the puts per second, and the generator's CPU time per put.
+put_load() {
+    "${PUT_LOAD:-$DISTDB_BIN/examples/put_load}" "$@" "$BENCH_SECONDS"
+}
+
+# median_of COLUMN FILE: prints nothing if there is no such file.
+median_of() {
+    [ ! -e "$2" ] || cut -d ' ' -f "$1" "$2" | sort -g | sed -n "$(((PUT_RUNS + 1) / 2))p"
 }
 
 puts_rows() {
-    local clients ours valkey=''
+    local clients run ours theirs
     start_distdb
     ! has_valkey || start_valkey
     for clients in 1 64 1000; do
-        ours=$(bench node1 per_second --op put --clients $clients --keys 1000)
-        ! has_valkey || valkey=$(valkey_puts $clients)
-        row 'puts a second, synced and replicated' "$clients at a time" "$(figure "$ours")" '' '' "$valkey"
+        ours=$scene/distdb-$clients theirs=$scene/valkey-$clients
+        for ((run = 0; run < PUT_RUNS; run++)); do
+            put_load distdb "$scene/node1/control.sock" $clients >>"$ours"
+            ! has_valkey || put_load valkey "$scene/valkey1/socket" $clients >>"$theirs"
+        done
+        row 'puts a second, synced and replicated' "$clients at a time" \
+            "$(median_of 1 "$ours")" '' '' "$(median_of 1 "$theirs")"
+        row "the same, the load generator's CPU per put, us" "$clients at a time" \
+            "$(median_of 2 "$ours")" '' '' "$(median_of 2 "$theirs")"
     done
 }

@@ -48,9 +48,8 @@ has_etcd() {
     has etcd etcdctl
 }
 
-# Earlier versions of valkey-benchmark have no --duration.
 has_valkey() {
-    has valkey-server valkey-cli valkey-benchmark && [[ $(valkey-benchmark --help) == *--duration* ]]
+    has valkey-server valkey-cli
 }
 
 versions() {
@@ -128,8 +127,9 @@ start_consul() {
     eventually consul kv put ready yes
 }
 
+# Clients use the primary's Unix socket, as distdb's do.
 valkey() {
-    valkey-cli -e -h "$subnet.1" "$@"
+    valkey-cli -e -s "$scene/valkey1/socket" "$@"
 }
 
 has_valkey_replicas() {
@@ -142,7 +142,7 @@ start_valkey() {
     for n in 1 2 3; do
         mkdir "$scene/valkey$n"
         launch valkey-server --bind "$subnet.$n" --dir "$scene/valkey$n" --save '' --appendonly yes \
-            --appendfsync always --repl-diskless-sync-delay 0 "${role[@]}"
+            --appendfsync always --repl-diskless-sync-delay 0 --unixsocket "$scene/valkey$n/socket" "${role[@]}"
         role=(--replicaof "$subnet.1" 6379)
     done
     eventually has_valkey_replicas

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Measures commands, templates, queues and agents on three members of this machine, each at two
-# sizes, and prints a table. etcd, Consul and Valkey 9.1 are measured too, if they are in PATH.
+# sizes, and prints a table. etcd, Consul and Valkey are measured too, if they are in PATH.
 #   tests/bench/shell.sh [GROUP,...]   only these groups of rows
 # DISTDB_BIN is where the binaries are. IDLE_SECONDS (10) and BENCH_SECONDS (2) are the lengths of
-# the measurements at rest and under load. CHART=FILE also draws the commands' times as an SVG.
+# the measurements at rest and under load. PUT_LOAD is the path of the example `put_load`.
+# CHART=FILE also draws the commands' times as an SVG.
 set -euo pipefail
 shopt -s inherit_errexit
 
