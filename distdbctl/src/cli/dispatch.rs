@@ -9,6 +9,7 @@ use crate::cmd::cluster::debug_bundle::{self, DebugCommand};
 use crate::cmd::cluster::member::flags::MemberCommand;
 use crate::cmd::cluster::member::{self, agents, credentials, placement};
 use crate::cmd::cluster::status::{self, StatusArgs};
+use crate::cmd::cluster::upgrade::{self, UpgradeCommand};
 use crate::cmd::cluster::{access, backup, bridge, explain, init, secret, wait};
 use crate::cmd::config::{apply, compact, diff, edit, history, revert};
 use crate::cmd::data::lease::{self, LeaseCommand};
@@ -81,6 +82,7 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
         Command::Render(render) => render::render(globals, &render, output),
         Command::Rollout(it) => rollout::show(globals, &it, output),
         Command::Explain(it) => explain::run(&mut client()?, &it, output),
+        Command::Upgrade(UpgradeCommand::Finalize) => upgrade::run(&mut client()?, output),
         Command::Compact(it) => compact::run(&mut client()?, &it, output),
         Command::Top(top) => top::top(globals, &top, output),
         Command::Status(StatusArgs { all: true }) => status::status_of_all(globals, output),

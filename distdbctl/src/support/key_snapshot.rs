@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use common::access::ROLE;
 use common::client::Patience;
 use common::key::Key;
 use common::modes::{Mode, ModeTable};
@@ -235,8 +236,9 @@ impl LazyKeyValueSnapshot {
         };
         match self.client.call::<IgnoredAny>(&Request::get(key, Some(Read::Stale))) {
             Err(error) if error.code == CliErrorCode::Node(ErrorCode::Denied) => {
+                let who = denied_party(&error);
                 let message = format!(
-                    "this user lacks the right read for the whole prefix {prefix:?}, so the result \
+                    "{who} lacks the right read for the whole prefix {prefix:?}, so the result \
                      would be incomplete"
                 );
                 Err(CliError { message, ..error })
@@ -369,6 +371,12 @@ impl LazyKeyValueSnapshot {
 
 fn pairs(items: Vec<Item>) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
     items.into_iter().map(|item| answer::of(&item).map(|value| (item.key, value))).collect()
+}
+
+/// Whose permission the daemon has found missing: on an agent that of its role, and else the user's.
+pub(super) fn denied_party(denial: &CliError) -> &str {
+    let subject = denial.message.split_once(" lacks the right ").map(|(subject, _)| subject);
+    subject.filter(|subject| subject.contains(ROLE)).unwrap_or("this user")
 }
 
 /// A key that we may read just if we may read all of a prefix. Rules are for prefixes, so that is

@@ -71,9 +71,11 @@ pub(crate) fn if_partly_hidden(
     let line =
         client.call_once(&Call::new(Request::get(key, Some(Read::Stale))), client.deadline());
     let error = line.and_then(|line| decode::result::<IgnoredAny>(&line)).err();
-    if error.is_some_and(|it| it.code == CliErrorCode::Node(ErrorCode::Denied)) {
+    if let Some(denial) = error.filter(|error| error.code == CliErrorCode::Node(ErrorCode::Denied))
+    {
+        let who = key_snapshot::denied_party(&denial);
         output.note(&format!(
-            "warning: this user may read only a part of the prefix {prefix:?}, so the result may be \
+            "warning: {who} may read only a part of the prefix {prefix:?}, so the result may be \
              incomplete"
         ));
     }

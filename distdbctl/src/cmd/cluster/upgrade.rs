@@ -3,9 +3,14 @@
 use clap::Subcommand;
 use common::ops::cluster::Settings;
 use common::ops::request::Request;
+use common::ops::status::Status;
 
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::answer::{CommandOutput, TextOutput};
+use crate::term::client::CliNodeClient;
+use crate::term::error::CliError;
+use crate::term::exit::CliExitCode;
+use crate::term::output::CliOutputStreams;
 
 /// `upgrade`.
 #[derive(Debug, Subcommand)]
@@ -14,12 +19,33 @@ pub(crate) enum UpgradeCommand {
     Finalize,
 }
 
+/// The cluster version that raises the default age of the history from an hour to 30 days.
+const LONG_HISTORY_VERSION: u32 = 3;
+
+/// Outside a batch, the command first asks for the version, to warn only of what changes.
+pub(crate) fn run(
+    client: &mut CliNodeClient,
+    output: &mut CliOutputStreams,
+) -> Result<CliExitCode, CliError> {
+    let status: Status = client.call(&Request::Status)?;
+    // A cluster in broadcast mode has no history.
+    let has_short_history =
+        status.raft.is_some_and(|raft| raft.cluster_version < LONG_HISTORY_VERSION);
+    request(has_short_history).run(client, output)
+}
+
+/// The request for a batch, which does not know the cluster's previous version.
 pub(crate) fn finalize() -> PreparedRequest {
-    PreparedRequest::new(Request::UpgradeFinalize, |reply: Settings| {
+    request(true)
+}
+
+fn request(may_have_short_history: bool) -> PreparedRequest {
+    PreparedRequest::new(Request::UpgradeFinalize, move |reply: Settings| {
         let when = if reply.changed { "now" } else { "already" };
-        let history = "history, with any deleted secrets, is kept for up to 30 days, unless \
-                       distdbd has --history-age; see distdbctl help security";
-        let warning = (reply.changed && reply.version >= 3).then(|| history.to_owned());
+        let history = "from cluster version 3 on, history, with any deleted secrets, is kept for \
+                       up to 30 days, unless distdbd has --history-age; see distdbctl help security";
+        let has_long_history = reply.changed && reply.version >= LONG_HISTORY_VERSION;
+        let warning = (may_have_short_history && has_long_history).then(|| history.to_owned());
         CommandOutput::new(
             TextOutput::plain(format!("the cluster is {when} at version {}", reply.version)),
             reply,
