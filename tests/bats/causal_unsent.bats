@@ -80,6 +80,20 @@ fails_for_unsent_writes() {
     eventually ctl --node node1 health
 }
 
+@test "a removed member that never wrote does not call another member's writes its own" {
+    start_cluster 3 --enable-faults
+    start_node node4 --join "$(invite node1)" --observer --enable-faults
+    wait_for node4 members=4
+    write_offline node4
+    eventually ctl --node node4 get site/200
+    ctl --node node1 member remove node4
+    ctl --node node3 fault isolate
+    heal node1
+    reap node4
+    grep 'up to 200 causal writes of other members' node4.log
+    refute grep 'unsent causal writes' node4.log
+}
+
 @test "an offline member explains what works, and counts its writes when it stops" {
     start_cluster 3 --enable-faults
     write_offline

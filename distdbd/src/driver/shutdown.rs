@@ -171,20 +171,28 @@ impl Driver {
     /// Stops because the node was removed from its cluster.
     pub(super) fn leave(&mut self) {
         let path = self.storage.disk().path().display();
-        let unsent = self.node.causal_writes_lost_by_removal();
+        let own = self.node.own_causal_writes_lost_by_removal();
+        let of_others = self.node.causal_writes_lost_by_removal().saturating_sub(own);
         // A recovery reaches this node only as another node's claim, never through its own log.
         let is_unrecorded = self.node.raft().is_some_and(Raft::is_member);
-        if unsent > 0 && is_unrecorded {
+        if own > 0 && is_unrecorded {
             tracing::warn!(
-                "this node holds up to {unsent} unsent causal writes, and {path} may be their only \
+                "this node holds up to {own} unsent causal writes, and {path} may be their only \
                  copy. To export them, run distdbd recover --apply --force on a copy of it, start \
                  that with --listen 127.0.0.2:0 and no --join, and run distdbctl export. distdbctl \
                  help recover has the steps"
             );
-        } else if unsent > 0 {
-            tracing::warn!("the removal discards up to {unsent} unsent causal writes of this node");
+        } else if own > 0 {
+            tracing::warn!("the removal discards up to {own} unsent causal writes of this node");
         }
-        let first = if unsent > 0 { "export its unsent writes, and then " } else { "" };
+        if of_others > 0 {
+            tracing::warn!(
+                "this node has received up to {of_others} causal writes of other members that it \
+                 has not seen on the remaining ones. They are lost only if their writers are gone, \
+                 too; distdbctl help recover then says how to export them from {path}"
+            );
+        }
+        let first = if own > 0 { "export its unsent writes, and then " } else { "" };
         if is_unrecorded && self.may_be_left_behind {
             tracing::warn!(
                 "this node's log does not record its removal. The cause may be distdbctl member \
