@@ -6,7 +6,7 @@ load common
 # Writes new values through node1 until the test ends.
 write_steadily() {
     background sh -c 'for i in $(seq 100000); do "$0" --node node1 put k "v$i"; done' "$bin/distdbctl"
-    eventually ctl --node node2 get k
+    eventually ctl --node node1 get k
 }
 
 @test "status --all finds no difference beside a steady writer in broadcast mode" {
@@ -28,9 +28,11 @@ write_steadily() {
     start_single
     start_node other --bootstrap
     expect 0 ctl status --all
-    ctl --node node1 put k v
+    ctl --node node1 put lacking v
     expect 7 ctl status --all
     [[ $stderr == *'different states'* ]]
+    write_steadily
+    expect 7 ctl status --all
 }
 
 @test "import --on-conflict skip leaves an existing set unchanged, and says what it lacks" {
@@ -54,7 +56,7 @@ write_steadily() {
 @test "a cluster in broadcast mode advises no mode command, which it would refuse" {
     start_single
     for command in 'incr k' 'put k v --ttl 1m' 'put k v --acks 2' 'add k a' 'conflicts list' \
-        'lock l -- true' 'history k'; do
+        'lock l -- true' 'history k' 'queue push jobs item'; do
         # shellcheck disable=SC2086  # These are words.
         expect 65 ctl $command
         [[ $stderr == *'created in broadcast mode'* && $stderr != *'distdbctl mode'* ]]

@@ -129,7 +129,10 @@ fn advise_raft_for_queues(error: CliError) -> CliError {
         return error;
     }
     let message = "a queue needs all its keys in raft mode".to_owned();
-    CliError { message, ..error }.with_hint(
-        "run distdbctl mode set queue/ raft; a cluster created in broadcast mode has no queues",
-    )
+    let error = CliError { message, ..error };
+    // A cluster that was created in broadcast mode says so, and refuses every `mode` command.
+    if error.hint.as_deref().is_some_and(|hint| hint.contains("created in broadcast mode")) {
+        return error;
+    }
+    error.with_hint("run distdbctl mode set queue/ raft, if the cluster has raft mode")
 }

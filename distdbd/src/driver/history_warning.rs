@@ -17,19 +17,25 @@ impl Driver {
 
     /// The warning for the log and for `explain`, if the leader's history is too large.
     pub(super) fn history_warning(&self) -> Option<String> {
-        warning(self.node.storage_limits().history_bytes, self.leader_limits()?.history_bytes)
+        warning(self.node.storage_limits().history_bytes, history_bytes_max(self.leader_limits()?))
     }
 
     /// Logs the warning once, and again only after a leader with another size.
     pub(super) fn log_history_warning(&mut self) {
         let Some(limits) = self.leader_limits() else { return };
-        let previous = self.housekeeping.compared_history_bytes.replace(limits.history_bytes);
-        if previous != Some(limits.history_bytes)
+        let leader_bytes = history_bytes_max(limits);
+        let previous = self.housekeeping.compared_history_bytes.replace(leader_bytes);
+        if previous != Some(leader_bytes)
             && let Some(warning) = self.history_warning()
         {
             tracing::warn!("{warning}");
         }
     }
+}
+
+/// The size that the history of a leader with these limits can reach. Its quota caps that, too.
+fn history_bytes_max(limits: StorageLimits) -> u64 {
+    limits.history_bytes.min(limits.quota_bytes.unwrap_or(u64::MAX))
 }
 
 /// Similar machines have slightly different default sizes, so only half of the size is reported.
@@ -64,6 +70,16 @@ mod tests {
         assert_eq!(warning(512 << 20, 1 << 30), None);
         assert_eq!(warning(u64::MAX, 1 << 30), None);
         assert!(warning((512 << 20) - 1, 1 << 30).is_some());
+    }
+
+    #[test]
+    fn a_small_quota_keeps_the_leaders_history_small() {
+        let limits = StorageLimits {
+            history_bytes: 1 << 30,
+            history_events: 1,
+            quota_bytes: Some(16 << 20),
+        };
+        assert_eq!(warning(100 << 20, history_bytes_max(limits)), None);
     }
 
     #[test]

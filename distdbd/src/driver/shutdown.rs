@@ -178,9 +178,9 @@ impl Driver {
         if own > 0 && is_unrecorded {
             tracing::warn!(
                 "this node holds up to {own} unsent causal writes, and {path} may be their only \
-                 copy. To export them, run distdbd recover --apply --force on a copy of it, start \
-                 that with --listen 127.0.0.2:0 and no --join, and run distdbctl export. distdbctl \
-                 help recover has the steps"
+                 copy. To export them, run distdbd recover --apply --force --moved on a copy of \
+                 it, start that with --listen 127.0.0.2:0 and no --join, and run distdbctl export. \
+                 distdbctl help recover has the steps"
             );
         } else if own > 0 {
             tracing::warn!("the removal discards up to {own} unsent causal writes of this node");

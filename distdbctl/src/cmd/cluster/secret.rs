@@ -80,7 +80,7 @@ pub(crate) fn manage(action: &SecretCommand) -> Result<PreparedRequest, CliError
     let prepared = PreparedRequest::new(Request::Secrets(request), move |reply: SecretList| {
         let shown = reply.secrets.iter().filter(|id| is_list || Some(**id) == added);
         let text = TextOutput::Cells(shown.map(|id| vec![id.to_string().into()]).collect());
-        let warning = removed.map(|id| removal_summary(id, &reply.secrets));
+        let warning = removed.map(|id| removal_summary(id, &reply));
         CommandOutput::new(text, reply).with_warning(warning)
     });
     Ok(if let SecretCommand::Remove { if_exists, .. } = action {
@@ -91,12 +91,13 @@ pub(crate) fn manage(action: &SecretCommand) -> Result<PreparedRequest, CliError
 }
 
 /// Names the secrets that are left, so that an operator notices having removed the wrong one.
-fn removal_summary(removed: InvitationId, remaining: &[InvitationId]) -> String {
-    if remaining.is_empty() {
+fn removal_summary(removed: InvitationId, reply: &SecretList) -> String {
+    if reply.secrets.is_empty() {
         return "no secret is left, so new machines need a token".to_owned();
     }
-    let remaining: Vec<_> = remaining.iter().map(InvitationId::to_string).collect();
-    format!("secret {removed} is removed; the cluster still accepts {}", remaining.join(", "))
+    let remaining: Vec<_> = reply.secrets.iter().map(InvitationId::to_string).collect();
+    let state = if reply.changed { "is removed" } else { "was already removed" };
+    format!("secret {removed} {state}; the cluster still accepts {}", remaining.join(", "))
 }
 
 fn read(path: &Path) -> Result<Verifier, CliError> {

@@ -210,7 +210,7 @@ impl ImportSummary {
         }
         Err(error.with_hint(format!(
             "{} earlier keys were stored, and up to {WINDOW} later ones may have been; import \
-             again with --on-conflict skip or overwrite",
+             again with --on-conflict overwrite, or with skip if the input has no sets",
             self.stored
         )))
     }

@@ -1,14 +1,16 @@
 //! Finds out whether the nodes of this machine hold different states, for `status --all`.
 //!
 //! Nodes are compared only if they have applied the same part of the raft log, and report the same
-//! clock in causal mode. In raft mode, another hash then proves a difference. In the other modes,
-//! it may be a write that is on its way to a peer or to the disk, so the nodes are sampled again:
+//! clock in causal mode. In raft mode, and between two clusters, another hash then proves a
+//! difference. Otherwise it may be a write that is on its way to a peer or to the disk, so the
+//! nodes are sampled again:
 //!
 //! - If their hashes are ever equal, there is no difference.
-//! - If the hashes always differ in the same bits, the difference is lasting.
+//! - If the hashes differ in the same bits in most samples, the difference is lasting.
 //! - Otherwise writes are always in flight, and the nodes' own `health` decides. In broadcast mode,
 //!   that compares consistent cuts of the copies.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
@@ -33,7 +35,7 @@ pub(super) fn difference(
     found: &[Status],
 ) -> Option<String> {
     let mut suspects = suspect_pairs(found);
-    if let Some(pair) = suspects.iter().find(|pair| has_only_raft_keys(&found[pair.first])) {
+    if let Some(pair) = suspects.iter().find(|pair| pair.is_proven(found)) {
         return Some(pair.describe(found));
     }
     let deadline = Deadline::after(SAMPLING_TIME);
@@ -55,7 +57,7 @@ pub(super) fn difference(
     let sockets: Vec<_> = nodes.iter().map(|node| sockets[*node].clone()).collect();
     let answers = client::call_each::<Health>(globals, &sockets, &Request::Health, globals.timeout);
     let unhealthy = answers.into_iter().flatten().find(|health| !health.ok)?;
-    Some(format!("the nodes may hold different states: {}", unhealthy.reason))
+    Some(format!("the nodes' states could not be compared, and health fails: {}", unhealthy.reason))
 }
 
 /// Two nodes whose hashes have never been equal so far.
@@ -64,27 +66,30 @@ pub(super) struct SuspectPair {
     /// The positions of the nodes among the statuses.
     first: usize,
     second: usize,
-    /// The bits in which the hashes differed at first. The hashes of the three modes are combined
-    /// by XOR, so writes in another mode than the one that differs leave these bits unchanged.
-    differing_bits: Option<u64>,
-    /// The number of later samples in which the nodes were comparable.
-    samples: u32,
-    /// Whether the hashes have differed in other bits since then.
-    has_changed: bool,
+    /// How many later samples had each set of bits in which the hashes differ. The hashes of the
+    /// three modes are combined by XOR, so writes in another mode than the one that differs leave
+    /// these bits unchanged.
+    samples_by_bits: BTreeMap<Option<u64>, u32>,
 }
 
 impl SuspectPair {
     /// Takes a later sample of the two nodes. Returns `false` if their states are equal.
     pub(super) fn still_differs(&mut self, first: &Status, second: &Status) -> bool {
         if are_comparable(first, second) {
-            self.samples += 1;
-            self.has_changed |= differing_bits(first, second) != self.differing_bits;
+            *self.samples_by_bits.entry(differing_bits(first, second)).or_default() += 1;
         }
         first.state_hash != second.state_hash
     }
 
     pub(super) fn is_lasting(&self) -> bool {
-        self.samples > 0 && !self.has_changed
+        let samples: u32 = self.samples_by_bits.values().sum();
+        self.samples_by_bits.values().any(|count| *count > 1 && count * 2 > samples)
+    }
+
+    /// Whether no write in flight can explain the difference in the first sample, `found`.
+    fn is_proven(&self, found: &[Status]) -> bool {
+        let first = &found[self.first];
+        has_only_raft_keys(first) || first.cluster != found[self.second].cluster
     }
 
     pub(super) fn describe(&self, found: &[Status]) -> String {
@@ -105,9 +110,7 @@ pub(super) fn suspect_pairs(found: &[Status]) -> Vec<SuspectPair> {
     for (first, one) in found.iter().enumerate() {
         for (second, other) in found.iter().enumerate().skip(first + 1) {
             if are_comparable(one, other) && one.state_hash != other.state_hash {
-                let differing_bits = differing_bits(one, other);
-                let has_changed = false;
-                pairs.push(SuspectPair { first, second, differing_bits, samples: 0, has_changed });
+                pairs.push(SuspectPair { first, second, samples_by_bits: BTreeMap::new() });
             }
         }
     }

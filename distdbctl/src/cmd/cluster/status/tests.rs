@@ -40,10 +40,13 @@ fn a_difference_is_lasting_only_if_later_samples_repeat_it() {
     assert!(!lasting.is_lasting());
     assert!(lasting.still_differs(&status("a", 8, "5"), &status("b", 7, "2")));
     assert!(lasting.still_differs(&status("a", 8, "5"), &status("b", 8, "6")));
+    assert!(lasting.still_differs(&status("a", 8, "f"), &status("b", 8, "6")));
+    assert!(lasting.still_differs(&status("a", 9, "1"), &status("b", 9, "2")));
     assert!(lasting.is_lasting());
 
     let mut in_flight = suspect();
     assert!(in_flight.still_differs(&status("a", 7, "9"), &status("b", 7, "1")));
+    assert!(in_flight.still_differs(&status("a", 7, "a"), &status("b", 7, "9")));
     assert!(!in_flight.is_lasting());
 }
 

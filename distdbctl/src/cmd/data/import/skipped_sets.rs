@@ -47,7 +47,7 @@ impl SkippedSets {
             let noun = if *count == 1 { "element" } else { "elements" };
             format!(
                 "warning: skipped the existing set {}, which lacks {count} {noun} of the input; \
-                 distdbctl add adds those that you want",
+                 to add them, use distdbctl add, or import that set without --on-conflict skip",
                 shown(key.as_str())
             )
         })
