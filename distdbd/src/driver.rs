@@ -337,7 +337,9 @@ impl Driver {
             PeerInput::Queried(answer) => drop(answer.send(self.node.knowledge().into_report())),
             PeerInput::Surveyed(surveyed) => self.on_surveyed(*surveyed, effects),
             PeerInput::Forming(step) => self.node.step(now, Input::Forming(step), effects),
-            PeerInput::Removed(address) => self.on_shut_out(&address, effects),
+            PeerInput::Removed { address, may_be_recovery } => {
+                self.on_shut_out(&address, may_be_recovery, effects);
+            }
             PeerInput::Enrol(request) => self.node.step(now, Input::Enrol(request), effects),
             PeerInput::AgentLink { index, is_up } => {
                 self.node.step(now, Input::AgentLink { index, is_up }, effects);

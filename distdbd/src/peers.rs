@@ -100,8 +100,8 @@ pub(crate) enum PeerInput {
     Receptions(Vec<Reception>),
     /// A step of a node with a cluster secret.
     Forming(Step),
-    /// The member that was dialled at this address says that this node was removed.
-    Removed(String),
+    /// The member that was dialled at `address` says that this node was removed.
+    Removed { address: String, may_be_recovery: bool },
     /// A member asks for this node's report.
     Inspected(Purpose, oneshot::Sender<Report>),
     /// A member asks only for this node's knowledge.
@@ -153,7 +153,7 @@ impl PeerInput {
             | Self::Newcomer { .. }
             | Self::Receptions(_)
             | Self::Forming(_)
-            | Self::Removed(_)
+            | Self::Removed { .. }
             | Self::Queried(_)
             | Self::Surveyed(_)
             | Self::Inspected(..)

@@ -117,3 +117,13 @@ start_unequal_pair() {
     expect 0 notice
     [[ $stderr == *'previous distdbctl'*': job@a.service web.service' ]]
 }
+
+@test "a member that starts after its removal logs nothing about a recovery" {
+    start_cluster 3
+    kill_node node3
+    ctl member remove node3
+    spawn_node node3
+    reap node3
+    grep 'data is kept.*to join again' node3.log
+    refute grep -i 'recover' node3.log
+}

@@ -235,6 +235,10 @@ async fn receive_node(
         shared.strangers.note(member_of(&theirs));
     }
     if let Err(error) = ours.check(&greeting) {
+        let is_removed = error == HelloError::Removed && theirs.purpose == Purpose::Messages;
+        if is_removed && !greeting.is_left_behind_by(ours.generation) {
+            return channel.refuse_removed().await;
+        }
         // A new member is dialled by others before it has heard of them.
         let is_early = error == HelloError::Stranger && ours.is_new;
         return channel.refuse(error).await.or_else(|error| is_early.then_some(()).ok_or(error));

@@ -331,8 +331,11 @@ impl PeerDialler {
             };
             if let Err(HandshakeError::Twin { reason, twin }) = &outcome {
                 twin_detection::stay_out(&address, twin, reason, &shared).await;
-            } else if let Err(HandshakeError::Removed) = outcome {
-                let _ = shared.inputs.send(PeerInput::Removed(address)).await;
+            } else if let Err(HandshakeError::Removed | HandshakeError::RemovedWithoutRecovery) =
+                outcome
+            {
+                let may_be_recovery = matches!(outcome, Err(HandshakeError::Removed));
+                let _ = shared.inputs.send(PeerInput::Removed { address, may_be_recovery }).await;
             }
             let _ = shared.dial.send(DialEvent::Tried(target, outcome));
         });

@@ -156,14 +156,19 @@ impl Driver {
 
     /// The member at `address` refuses this node as removed. That is also how the survivor of a
     /// recovery answers, and this node's data may be the better copy. So nothing is saved.
-    pub(super) fn on_shut_out(&mut self, address: &str, effects: &mut Effects<Node>) {
+    pub(super) fn on_shut_out(
+        &mut self,
+        address: &str,
+        may_be_recovery: bool,
+        effects: &mut Effects<Node>,
+    ) {
         let is_first_notice =
             self.node.raft().is_some_and(|raft| raft.standing() != Standing::Removed);
         if is_first_notice {
             let member = self.node.other_members().find(|member| member.address == address);
             let by = member.map_or(address, |member| member.name.as_str());
             tracing::warn!("{by} says that this node was removed");
-            self.may_be_left_behind = true;
+            self.may_be_left_behind = may_be_recovery;
         }
         self.node.step(self.now(), Input::Removed, effects);
     }

@@ -62,6 +62,8 @@ pub(crate) enum HandshakeError {
     OneWay(String),
     #[error("this node was removed from its cluster")]
     Removed,
+    #[error("this node was removed from its cluster")]
+    RemovedWithoutRecovery,
     #[error("{0}")]
     Denied(String),
     #[error("it can't prove that it is a member; try a new token from distdbctl member invite")]
@@ -88,12 +90,17 @@ struct HandshakeRefusal {
     /// The address of a process that is proven to run as the same member as the dialler.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     twin: Option<String>,
+    /// For a removed dialler: whether no recovery lies between its log and the sender's. Versions
+    /// before 0.7.0 never say so.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    rules_out_recovery: bool,
 }
 
 impl From<HandshakeRefusal> for HandshakeError {
-    fn from(HandshakeRefusal { refused, twin }: HandshakeRefusal) -> Self {
+    fn from(HandshakeRefusal { refused, twin, rules_out_recovery }: HandshakeRefusal) -> Self {
         match twin {
             Some(twin) => Self::Twin { reason: refused.reason, twin },
+            None if refused.is_removed && rules_out_recovery => Self::RemovedWithoutRecovery,
             None => Self::RefusedBy(refused),
         }
     }
@@ -208,7 +215,19 @@ impl TlsChannel {
     /// Refuses the other side, because its twin runs at this address.
     pub(crate) async fn refuse_twin(mut self, twin: String) -> Result<(), HandshakeError> {
         let refused = Refused { reason: HelloError::Copy.to_string(), is_removed: false };
-        self.say(Kind::Refused, &HandshakeRefusal { refused, twin: Some(twin) }).await
+        self.say(
+            Kind::Refused,
+            &HandshakeRefusal { refused, twin: Some(twin), rules_out_recovery: false },
+        )
+        .await
+    }
+
+    /// Refuses a member that was removed in the ordinary way, and not by a recovery.
+    pub(crate) async fn refuse_removed(mut self) -> Result<(), HandshakeError> {
+        let refused = Refused { reason: HelloError::Removed.to_string(), is_removed: true };
+        let refusal = HandshakeRefusal { refused, twin: None, rules_out_recovery: true };
+        self.say(Kind::Refused, &refusal).await?;
+        Err(HelloError::Removed.into())
     }
 
     /// Waits for one frame.
