@@ -300,7 +300,7 @@ impl Driver {
                 self.commit(std::mem::take(effects))?;
                 let peer = hello.node;
                 let repairs_incrementally = link.repairs_incrementally;
-                self.peers.connect(&hello, link);
+                self.peers.connect(&hello, *link);
                 self.node.step(now, Input::PeerUp(hello), effects);
                 if repairs_incrementally {
                     self.node.allow_incremental_repair(peer);

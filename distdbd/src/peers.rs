@@ -79,7 +79,7 @@ pub(crate) type JoinReplySender = oneshot::Sender<(Reception, Vec<Member>)>;
 #[derive(Debug)]
 pub(crate) enum PeerInput {
     /// A peer has passed the handshake.
-    Up { hello: Box<Hello>, link: PeerLink },
+    Up { hello: Box<Hello>, link: Box<PeerLink> },
     /// A peer has sent messages, with this total size.
     Messages { from: NodeId, serial: u64, messages: LamportStampedMessages, bytes: usize },
     /// A long message, or a snapshot, is still arriving.

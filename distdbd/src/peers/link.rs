@@ -198,7 +198,7 @@ pub(crate) async fn start(
         receiving: Arc::clone(&busy),
         guard: Some(cancelled.clone().drop_guard()),
     };
-    let up = PeerInput::Up { hello: Box::new(hello), link };
+    let up = PeerInput::Up { hello: Box::new(hello), link: Box::new(link) };
     if shared.inputs.send(up).await.is_err() {
         return; // The process ends.
     }
