@@ -33,7 +33,7 @@
 //!    meets a ready member, it merges that one's state ([`doubt`]).
 //! 6. **Repair.** A node merges the state of a peer whose writes it has missed, or whose copy
 //!    differs from its own (`comparison`). On request, it merges those of all ready peers. It
-//!    finds the differing keys with a hash tree, and fetches only these (`repair`).
+//!    finds the differing buckets of keys with a hash tree, and fetches only these (`repair`).
 //! 7. **Restart.** If a member was absent when a restarted node became ready, that member may hold
 //!    the node's earlier writes. So the node's first write raises its clock to a reading of the
 //!    wall clock (`restart`).
@@ -56,7 +56,7 @@
 //! - A node that is not ready answers no requests for keys.
 //! - A synced node has at least what its donor had when the session began.
 //! - Members that all reach each other have equal copies once faults and writes have ended.
-//! - While the wall clocks are roughly right, a node's write has a higher version than the writes
+//! - If the wall clocks have been roughly right, a node's write has a higher version than the writes
 //!   that it made before a restart, if any member still has those.
 //! - A tombstone is dropped only if no older value of its key is on a member, or in flight.
 //!

@@ -9,20 +9,28 @@
 //!    ([`clock_reading`]). Writes advance a Lamport clock more slowly than time advances the
 //!    reading, so the reading is above all earlier clocks. While the wall clock shows an
 //!    implausible year, there is no reading, and the next write tries again.
-//! 2. Deleting a key that the node does not have leaves a tombstone, until the node's copy has been
-//!    equal to those of all members.
+//! 2. If the node is in [doubt](super::doubt), so that it lacks its earlier keys, deleting a key
+//!    that it does not have leaves a tombstone. That lasts until the node's copy has been equal to
+//!    those of all members, or until [`BLIND_DELETIONS_MAX`] such deletions.
 //!
 //! A raised clock is like any other to the peers, whatever their release. It never goes back, so
 //! later writes stay above the clock up to which the members have agreed to drop tombstones.
 //!
 //! # Not done
 //!
-//! The deletion of a prefix covers only the keys that the node has.
+//! - The deletion of a prefix covers only the keys that the node has.
+//! - Nothing is logged if the wall clock gives no reading.
+//! - A wall clock that was ahead at an earlier restart, on any member, has raised the Lamport
+//!   clocks above the present readings. Rule 1 then has no effect until the readings catch up.
 
 use crate::broadcast::{BroadcastReplica, Effects};
 use crate::kv::revision_jump::clock_reading;
 use crate::observe::BroadcastEvent;
 use crate::time::{Time, micros};
+
+/// The most tombstones that rule 2 leaves. No tombstone is dropped while a member is absent, and a
+/// cache's clients may delete missing keys all the time.
+const BLIND_DELETIONS_MAX: u32 = 10_000;
 
 /// What a restarted node has to do about the writes of its earlier processes.
 #[derive(Debug, Default)]
@@ -30,7 +38,8 @@ pub(super) struct RestartGuard {
     /// When the wall clock was last read, and its Unix time in milliseconds.
     wall: Option<(Time, u64)>,
     must_raise_clock: bool,
-    may_lack_own_writes: bool,
+    /// How many more missing keys get a tombstone by rule 2.
+    blind_deletions_left: u32,
 }
 
 impl RestartGuard {
@@ -38,9 +47,11 @@ impl RestartGuard {
         self.wall = Some((now, unix_ms));
     }
 
-    /// Whether a member may hold writes of this node's earlier processes that this node lacks.
-    pub(super) fn may_lack_own_writes(&self) -> bool {
-        self.may_lack_own_writes
+    /// Returns whether deleting a key that this node lacks is to leave a tombstone, and counts it.
+    pub(super) fn take_blind_deletion(&mut self) -> bool {
+        let is_allowed = self.blind_deletions_left > 0;
+        self.blind_deletions_left -= u32::from(is_allowed);
+        is_allowed
     }
 
     fn unix_us(&self, now: Time) -> Option<u64> {
@@ -55,7 +66,8 @@ impl BroadcastReplica {
         let has_restarted = self.incarnation.0 > 1;
         let applies = has_restarted && !self.has_heard_all_members();
         self.restart.must_raise_clock = applies;
-        self.restart.may_lack_own_writes = applies;
+        let may_lack_own_keys = applies && self.sync.doubt.is_some();
+        self.restart.blind_deletions_left = if may_lack_own_keys { BLIND_DELETIONS_MAX } else { 0 };
     }
 
     /// Applies rule 1 before a write. Spec: TRaiseClock.
@@ -74,8 +86,8 @@ impl BroadcastReplica {
 
     /// Ends rule 2 if all members have reported the same hash as this node has.
     pub(super) fn review_restart_guard(&mut self) {
-        if self.restart.may_lack_own_writes && self.is_copy_equal_on_all() {
-            self.restart.may_lack_own_writes = false;
+        if self.restart.blind_deletions_left > 0 && self.is_copy_equal_on_all() {
+            self.restart.blind_deletions_left = 0;
         }
     }
 }

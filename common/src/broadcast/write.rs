@@ -43,7 +43,7 @@ impl BroadcastReplica {
         match selection {
             Selection::Key(key) => {
                 let is_there = self.store.live(&key).is_some();
-                if is_there || self.restart.may_lack_own_writes() {
+                if is_there || self.restart.take_blind_deletion() {
                     self.write(now, key, None, effects);
                 }
                 Some(Ok(self.deleted(u64::from(is_there))))

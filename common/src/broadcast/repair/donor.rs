@@ -49,7 +49,7 @@ impl BroadcastReplica {
         effects.send(from, Message::Repair(RepairMessage::Status { id, is_queued }));
     }
 
-    /// Answers the oldest request, unless a chunk is in flight. Called whenever a turn may have
+    /// Answers the next request, unless a chunk is in flight. Called whenever a turn may have
     /// ended. Spec: TServeRepair.
     pub(in crate::broadcast) fn serve_next_repair(&mut self, now: Time, effects: &mut Effects) {
         let timeout = self.config.election_timeout;

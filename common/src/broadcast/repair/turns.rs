@@ -2,9 +2,11 @@
 //!
 //! A donor has one chunk in flight, however many peers repair from it. So repairs never fill the
 //! queue of its uplink, in which Raft's messages and the renewals of leases would wait, too.
-//! Requests are answered in the order of their arrival. A requester's *turn* begins when its chunk
-//! is sent. It ends with the requester's next request, with the end of its session or link, or when
-//! the requester stalls.
+//!
+//! A requester's *turn* begins when its chunk is sent. It ends with the requester's next request,
+//! with the end of its session or link, or when the requester stalls. The next turn goes to the
+//! requester whose turns have taken the least time, and among equals to the oldest request. So one
+//! requester behind a slow link takes only its share of the time from those with fast links.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -33,6 +35,9 @@ pub(in crate::broadcast) struct RepairTurns {
     sessions: BTreeMap<NodeId, DonorSession>,
     queue: VecDeque<(NodeId, RepairQuery)>,
     in_flight: Option<ChunkInFlight>,
+    /// The `time_used` of the session that was served last. A new session starts with it, so that it
+    /// has no claim to the time before it began (start-time fair queueing).
+    served_time_used: Duration,
 }
 
 #[derive(Debug)]
@@ -42,6 +47,8 @@ struct DonorSession {
     chunk_size: ChunkSize,
     /// When the answer to `latest_request` was sent, and its size in bytes.
     sent: Option<(Time, usize)>,
+    /// The duration of the session's turns, added to [`RepairTurns::served_time_used`] at its start.
+    time_used: Duration,
 }
 
 #[derive(Debug)]
@@ -78,7 +85,7 @@ impl RepairTurns {
             return;
         }
         if id.chunk == 0 {
-            self.sessions.insert(from, DonorSession::new(id));
+            self.sessions.insert(from, DonorSession::new(id, self.served_time_used));
         }
         // Without the start of a session, the donor would lack some of its differing buckets.
         let session = self.sessions.get_mut(&from);
@@ -87,6 +94,7 @@ impl RepairTurns {
             return;
         };
         if let Some((sent_at, bytes)) = session.sent.take() {
+            session.time_used += now.since(sent_at);
             session.chunk_size.adapt(bytes, now.since(sent_at), heartbeat_interval);
         }
         session.latest_request = id;
@@ -136,11 +144,14 @@ impl RepairTurns {
         Some(chunk.polled_at.min(slowest_arrival) + silence)
     }
 
-    /// Ends the current turn, and takes the oldest request from the queue.
+    /// Ends the current turn, and takes the request whose turn is next from the queue.
     pub(super) fn take_next(&mut self) -> Option<RepairTurn> {
         self.in_flight = None;
-        let (requester, query) = self.queue.pop_front()?;
+        let time_used = |position: &usize| self.sessions[&self.queue[*position].0].time_used;
+        let next = (0..self.queue.len()).min_by_key(time_used)?;
+        let (requester, query) = self.queue.remove(next)?;
         let session = &self.sessions[&requester];
+        self.served_time_used = session.time_used;
         Some(RepairTurn {
             requester,
             id: session.latest_request,
@@ -159,12 +170,13 @@ impl RepairTurns {
 }
 
 impl DonorSession {
-    fn new(first_request: RepairChunkId) -> Self {
+    fn new(first_request: RepairChunkId, time_used: Duration) -> Self {
         Self {
             latest_request: first_request,
             differing: DifferingBuckets::default(),
             chunk_size: ChunkSize::SMALLEST,
             sent: None,
+            time_used,
         }
     }
 }
@@ -209,6 +221,24 @@ mod tests {
             enqueue(&mut turns, turn.requester.0, turn.id.chunk + 1);
         }
         assert_eq!(served, [3, 1, 2, 3, 1, 2]);
+    }
+
+    #[test]
+    fn a_slow_requester_gets_its_share_of_the_time_and_not_of_the_chunks() {
+        let mut turns = queued([1, 2]);
+        let mut now = Time::default();
+        let mut chunks = [0_u32; 2];
+        while now < Time(TIMEOUT * 10) {
+            let turn = turns.take_next().expect("both have a request queued");
+            turns.on_sent(now, turn.requester, 100);
+            let is_slow = turn.requester == NodeId(1);
+            now = now + if is_slow { TIMEOUT } else { TIMEOUT / 100 };
+            chunks[usize::from(!is_slow)] += 1;
+            let query = RepairQuery::Branches;
+            let request = RepairRequest { id: id(turn.id.chunk + 1), differing: Vec::new(), query };
+            turns.enqueue(now, turn.requester, request, INTERVAL);
+        }
+        assert_eq!(chunks, [5, 500]);
     }
 
     #[test]
