@@ -15,7 +15,7 @@ fn main() -> Result<(), Error> {
     let client = Client::connect(Config::from_env()?)?;
     loop {
         match follow(&client, &prefix) {
-            // The watch was away for longer than the history reaches: read everything again.
+            // The changes that the watch missed have been compacted, so read all keys again.
             Err(error) if error.code() == Some(ErrorCode::Compacted) => {}
             outcome => return outcome,
         }
@@ -30,7 +30,7 @@ fn follow(client: &Client, prefix: &str) -> Result<(), Error> {
     let mut config: BTreeMap<_, _> = pairs.collect::<Result<_, _>>()?;
     println!("{config:?}");
     for changes in client.watch(watch)? {
-        // The changes of a transaction come together, so no state is printed that never was.
+        // A transaction's changes arrive in one batch, so a half-applied state is never printed.
         for event in changes?.events {
             match event.value {
                 Some(value) => config.insert(event.key, text(&value)),

@@ -1,4 +1,5 @@
-//! Counts from 64 tasks over one connection. Each increment counts once, even if the leader fails.
+//! Increments a counter from 64 tasks over one connection. Each increment is applied exactly once,
+//! even if the leader fails.
 //!
 //! ```sh
 //! cargo run -p distdb-client --features tokio --example counter visits 1000

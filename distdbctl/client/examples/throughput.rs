@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use distdb_client::{Client, Config, Error};
 
-/// The requests in flight, in both cases.
+/// The number of requests in flight, for both the tokio and the blocking client.
 const WRITERS: usize = 64;
 
 const VALUE: [u8; 256] = [b'v'; 256];
@@ -38,7 +38,8 @@ fn blocking(config: &Config, end: Instant) -> Vec<Result<u64, Error>> {
         Ok(count)
     };
     std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..WRITERS).map(|it| scope.spawn(move || write(it))).collect();
+        let threads: Vec<_> =
+            (0..WRITERS).map(|writer| scope.spawn(move || write(writer))).collect();
         threads.into_iter().map(|thread| thread.join().expect("it does not panic")).collect()
     })
 }

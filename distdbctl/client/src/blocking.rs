@@ -29,10 +29,10 @@ use crate::watch::{Changes, Watch, WatchSubscription};
 
 type UnixSocketNodeLink = raw::Link<UnixSocketTransport>;
 
-/// A client whose methods block.
+/// A blocking client for a distdb cluster.
 ///
-/// A client has one connection, and one request in flight. Threads may share it; a clone has a
-/// connection of its own, and so has each watch, lease and lock.
+/// A client has one connection, with at most one request in flight. Threads may share a client, and
+/// then wait for each other's requests. Each clone, watch, lease and lock opens its own connection.
 #[derive(Debug)]
 pub struct Client {
     link: Mutex<UnixSocketNodeLink>,
@@ -41,36 +41,43 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects. It waits for a daemon that is starting, up to the timeout.
+    /// Creates a client and connects it to a node.
+    ///
+    /// If the daemon is still starting, this waits for it, up to the [timeout](Config::timeout).
     pub fn connect(config: impl Into<Config>) -> Result<Self, Error> {
         let client = Self::new(config);
         lock(&client.link).connect(Awaits::Known, Deadline::after(client.config.timeout))?;
         Ok(client)
     }
 
-    /// A client that connects when it is first used.
+    /// Creates a client without connecting. The first request opens the connection.
     pub fn new(config: impl Into<Config>) -> Self {
         let config = config.into();
         Self { link: Mutex::new(config.link()), session: SharedSession::new(&config), config }
     }
 
-    /// A clone whose requests have this timeout.
+    /// Returns a clone of this client whose requests time out after `timeout`.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
-        // With request ids of its own: a node remembers only the latest writes of each client.
+        // The clone gets its own request ids: a node remembers only the latest writes of each
+        // client, to detect retries.
         Self { session: self.session.clone(), ..Self::new(self.config.clone().timeout(timeout)) }
     }
 
     methods!(;);
 
-    /// Lists keys in the order of their bytes. Pages are fetched as they are needed; in raft mode
-    /// all are of the same revision, unless a part of the range is in another mode.
+    /// Returns an iterator over the keys in `range` and their values, in byte order of the keys.
+    ///
+    /// Pages of keys are fetched as they are needed. If the entire range is in raft mode, all pages
+    /// are read at the same revision.
     pub fn list(&self, range: impl Into<Range>) -> Result<List<'_>, Error> {
         let mut list = List { client: self, pages: ListPager::new(range.into()) };
         list.fetch().map(|()| list)
     }
 
-    /// Begins a watch. It sees every change that is made after this returns.
+    /// Starts watching keys for changes.
+    ///
+    /// The returned [`Watcher`] sees every change that is made after this method returns.
     pub fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
         let (selection, request) = watch.into_request()?;
         let mut link = self.another();
@@ -81,18 +88,25 @@ impl Client {
         Ok(Watcher { link, subscription: WatchSubscription::new(watches, selection) })
     }
 
-    /// Grants a lease, which a thread renews until it is dropped.
+    /// Creates a lease with the time to live `ttl`.
+    ///
+    /// A background thread renews the lease until the returned [`Lease`] is dropped.
     pub fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         lease::grant(self.another(), ttl)
     }
 
-    /// Waits for a lock, and holds it until the guard is dropped.
+    /// Acquires a cluster-wide lock, blocking until it is available.
+    ///
+    /// The lock is held until the returned [`LockGuard`] is dropped. Use [`Lock::wait`] to limit
+    /// the wait.
     pub fn lock(&self, lock: impl Into<Lock>) -> Result<LockGuard, Error> {
         lease::acquire(&self.another(), &lock.into())
     }
 
-    /// Follows an election or a lock: first the current leader, then each change, with `None` while
-    /// nobody leads. A leader that is replaced before the observer has asked again is skipped.
+    /// Returns an iterator over the successive leaders of the election or lock `name`.
+    ///
+    /// The [`Observer`] yields the current leader first, and then each change, with `None` while
+    /// nobody leads. It polls, so it skips a leader that is replaced between two of its requests.
     pub fn observe(&self, name: &str) -> Result<Observer, Error> {
         let request = locks::Leader::new(to_key(name)?);
         let current = self.request_result(Request::Leader(request.clone()))?;
@@ -118,7 +132,7 @@ impl Client {
         let attempts = link.attempts(call, deadline);
         let outcome = link.run(attempts);
         if is_of_session {
-            self.session.note(&outcome);
+            self.session.record(&outcome);
         }
         outcome
     }
@@ -130,7 +144,9 @@ impl Clone for Client {
     }
 }
 
-/// The keys of [`Client::list`]. It ends after an error.
+/// An iterator over a range of keys and their values, created by [`Client::list`].
+///
+/// The iterator ends after it has yielded an error.
 #[derive(Debug)]
 pub struct List<'a> {
     client: &'a Client,
@@ -138,13 +154,13 @@ pub struct List<'a> {
 }
 
 impl List<'_> {
-    /// The revision of the state that is listed; 0 if the cluster has no raft mode.
+    /// Returns the revision at which the keys are read, or 0 if the cluster has no raft mode.
     pub fn revision(&self) -> u64 {
         self.pages.revision
     }
 
     fn fetch(&mut self) -> Result<(), Error> {
-        while let Some(request) = self.pages.due() {
+        while let Some(request) = self.pages.take_next_request() {
             let page = self.client.request(Call::new(request.clone()))?;
             self.pages.on_page(request, page)?;
         }
@@ -160,7 +176,9 @@ impl Iterator for List<'_> {
     }
 }
 
-/// A running watch. As an iterator it waits for each change, and ends only after an error.
+/// An iterator over the changes to watched keys, created by [`Client::watch`].
+///
+/// The iterator blocks until the next changes arrive. It ends only after it has yielded an error.
 #[derive(Debug)]
 pub struct Watcher {
     link: UnixSocketNodeLink,
@@ -168,12 +186,15 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// The next changes; `None` if there are none within `timeout`, or an error came before.
+    /// Waits up to `timeout` for the next changes.
+    ///
+    /// Returns `None` if no change arrives in time, or if the watch has already returned an error.
     pub fn next_within(&mut self, timeout: Duration) -> Option<Result<Changes, Error>> {
         self.next_by(Some(Deadline::after(timeout).node))
     }
 
-    /// False if the last wait found the node down or cut off, so that changes may be delayed.
+    /// Returns `false` if changes may be delayed, because the last wait for changes found the node
+    /// down or cut off from the cluster.
     pub fn is_current(&self) -> bool {
         self.subscription.is_current
     }
@@ -183,7 +204,7 @@ impl Watcher {
             return None;
         }
         let outcome = self.wait(deadline);
-        self.subscription.conclude(outcome).transpose()
+        self.subscription.record_failure(outcome).transpose()
     }
 
     fn wait(&mut self, deadline: Option<Instant>) -> Result<Option<Changes>, Error> {
@@ -213,16 +234,21 @@ impl Iterator for Watcher {
     }
 }
 
-/// The leaders of [`Client::observe`]. As an iterator it waits for each, and ends only after an error.
+/// An iterator over the successive leaders of an election, created by [`Client::observe`].
+///
+/// The iterator blocks until the leader changes. It ends only after it has yielded an error.
 #[derive(Debug)]
 pub struct Observer {
     link: UnixSocketNodeLink,
-    /// `None` after an error.
+    /// `None` once the observer has returned an error, which ends the iteration.
     poller: Option<LeaderPoller>,
 }
 
 impl Observer {
-    /// The next change; `None` if there is none within `timeout`, or an error came before.
+    /// Waits up to `timeout` for the next change of leader.
+    ///
+    /// Returns `Some(Ok(None))` if nobody leads. Returns `None` if the leader does not change in
+    /// time, or if the observer has already returned an error.
     pub fn next_within(&mut self, timeout: Duration) -> Option<Result<Option<Leader>, Error>> {
         self.next_by(Some(Deadline::after(timeout).node))
     }
@@ -241,7 +267,8 @@ impl Iterator for Observer {
     }
 }
 
-/// Runs a machine until its next event, at most until `deadline`.
+/// Drives a client state machine, such as a watch, until it yields an event. Returns `None` if
+/// `deadline` passes first.
 fn next_event<M: Machine>(
     link: &mut UnixSocketNodeLink,
     machine: &mut M,
@@ -257,7 +284,7 @@ fn next_event<M: Machine>(
     }
 }
 
-/// Waits until a descriptor is readable, at most `until` then. It may return early.
+/// Blocks until one of `fds` is readable, or the time `until` is reached. May return early.
 fn wait_for<const N: usize>(fds: [Option<BorrowedFd<'_>>; N], until: Option<Instant>) {
     let readable = |fd| PollFd::new(fd, PollFlags::POLLIN);
     let mut watched: Vec<_> = fds.into_iter().flatten().map(readable).collect();

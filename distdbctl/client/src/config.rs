@@ -1,4 +1,4 @@
-//! Which nodes a client uses, and how.
+//! The configuration of a client: the sockets of its nodes, its timeout and other settings.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,11 @@ use distdb_protocol::ops::request::Call;
 use crate::raw::discovery::{self, SOCKET, SYSTEM};
 use crate::raw::{self, Connection, Transport};
 
-/// The sockets of a client, and its settings. A path converts into one.
+/// The configuration of a client: which sockets it connects to, and how it sends requests.
+///
+/// The path of a socket converts into a `Config` with default settings.
+///
+/// # Examples
 ///
 /// ```
 /// use std::time::Duration;
@@ -32,8 +36,9 @@ pub struct Config {
 }
 
 impl Config {
-    /// The sockets of nodes of one cluster. The client uses the first that answers, and moves to the
-    /// next when that one fails.
+    /// Creates a configuration from the socket paths of one or more nodes of the same cluster.
+    ///
+    /// The client uses the first node that answers, and switches to the next when that node fails.
     pub fn new(sockets: impl IntoIterator<Item = impl Into<PathBuf>>) -> Self {
         let sockets = sockets.into_iter().map(Into::into).collect();
         Self {
@@ -45,10 +50,21 @@ impl Config {
         }
     }
 
-    /// Finds the nodes as `distdbctl` does: by `DISTDB_SOCKET`, else by `DISTDB_NODE` (names with
-    /// commas between them), else the only socket in the runtime directory. That is
-    /// `DISTDB_RUNTIME_DIR`, else the user's own if it exists, else `/run/distdb`. It also reads
-    /// `DISTDB_DAEMON_USER`.
+    /// Creates a configuration from environment variables, finding the nodes as `distdbctl` does.
+    ///
+    /// The sockets are the first of these that applies:
+    ///
+    /// 1. the path in `DISTDB_SOCKET`;
+    /// 2. the sockets of the nodes in `DISTDB_NODE`, a comma-separated list of names;
+    /// 3. the only socket in the runtime directory.
+    ///
+    /// The runtime directory is `DISTDB_RUNTIME_DIR` if that is set, else the user's own if it
+    /// exists, else `/run/distdb`. `DISTDB_DAEMON_USER` sets [`Config::daemon_user`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if `DISTDB_NODE` has an invalid name, or if neither `DISTDB_SOCKET` nor `DISTDB_NODE`
+    /// is set and the runtime directory does not have exactly one socket.
     pub fn from_env() -> Result<Self, Error> {
         let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
         let text = |name| variable(name).map(|value| value.to_string_lossy().trim().to_owned());
@@ -59,52 +75,60 @@ impl Config {
         let dir = dir.filter(|dir| is_given || dir.exists()).unwrap_or_else(|| SYSTEM.into());
         let sockets = match (variable("DISTDB_SOCKET"), text("DISTDB_NODE")) {
             (Some(socket), _) => vec![socket.into()],
-            (None, Some(names)) => named(&dir, &names)?,
-            (None, None) => vec![only(&dir)?],
+            (None, Some(names)) => sockets_of_nodes(&dir, &names)?,
+            (None, None) => vec![only_socket(&dir)?],
         };
         Ok(Self { daemon_user: text("DISTDB_DAEMON_USER").map(Into::into), ..Self::new(sockets) })
     }
 
-    /// How long a request may take, with connecting and retries; 5 seconds by default.
+    /// Sets how long a request may take, including connecting and retries. The default is 5
+    /// seconds.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: timeout.max(Duration::from_millis(1)), ..self }
     }
 
-    /// Trusts a socket that this user serves. By default a client trusts root, its own user, the
-    /// user `distdb`, and the owner of a runtime directory that only root could have created.
+    /// Sets the Unix user that the daemon runs as, so that the client trusts its socket.
+    ///
+    /// A client always trusts a socket that is served by root or by its own user. Without this
+    /// setting, it also trusts the user `distdb`, and the owner of a runtime directory that only
+    /// root could have created.
     #[must_use]
     pub fn daemon_user(self, name: &str) -> Self {
         Self { daemon_user: Some(name.into()), ..self }
     }
 
-    /// Makes reads at least as new as all that this client has read or written, on any node. In
-    /// causal mode that gives the session guarantees. In raft mode it replaces linearizable reads,
-    /// and saves their round trip to the leader.
+    /// Enables a session: each read is at least as new as everything that the client has read or
+    /// written before, on any node.
+    ///
+    /// In causal mode, this gives the session guarantees, such as read-your-writes. In raft mode,
+    /// session reads replace linearizable reads, which saves a round trip to the leader.
     #[must_use]
     pub fn session(self) -> Self {
         Self { has_session: true, ..self }
     }
 
-    /// The sockets, in the order in which they are tried.
+    /// Returns the socket paths, in the order in which they are tried.
     pub fn sockets(&self) -> &[PathBuf] {
         &self.sockets
     }
 
-    /// Lets the tokio client send its requests as frames. `hello` must have listed that feature.
+    /// Makes the tokio client send requests as binary frames instead of JSON lines. The daemon must
+    /// have listed that feature in its answer to `hello`.
     #[doc(hidden)]
     #[must_use]
     pub fn frames(self) -> Self {
         Self { has_frames: true, ..self }
     }
 
-    /// The line or the frame for a call. After a frame, the answers may be frames, too.
+    /// Encodes a call as a JSON line, or as a frame if [`Config::frames`] is set. A node that has
+    /// received a frame may answer with frames, too.
     #[doc(hidden)]
     pub fn encode(&self, call: &Call) -> Vec<u8> {
         if self.has_frames { frame::of_line(|| call.to_line()) } else { call.to_line() }
     }
 
-    /// A link to these nodes, for distdb's own programs.
+    /// Creates a low-level link to the configured nodes, for distdb's own programs.
     #[doc(hidden)]
     pub fn link(&self) -> raw::Link<UnixSocketTransport> {
         raw::Link::new(UnixSocketTransport(self.clone()), self.sockets.to_vec(), self.policy())
@@ -123,7 +147,7 @@ impl<P: AsRef<Path>> From<P> for Config {
     }
 }
 
-/// The transport of the library's own clients.
+/// The transport that this library's clients use: it opens the Unix sockets of a [`Config`].
 #[derive(Debug, Clone)]
 pub struct UnixSocketTransport(pub(crate) Config);
 
@@ -140,13 +164,13 @@ impl Transport for UnixSocketTransport {
     }
 }
 
-fn named(dir: &Path, names: &str) -> Result<Vec<PathBuf>, Error> {
+fn sockets_of_nodes(dir: &Path, names: &str) -> Result<Vec<PathBuf>, Error> {
     let wrong = |error| Error::new(ErrorKind::Configuration, format!("DISTDB_NODE: {error}"));
     let socket = |name: NodeName| dir.join(name.as_str()).join(SOCKET);
     names.split(',').map(|name| name.trim().parse().map(socket).map_err(wrong)).collect()
 }
 
-fn only(dir: &Path) -> Result<PathBuf, Error> {
+fn only_socket(dir: &Path) -> Result<PathBuf, Error> {
     let (kind, what) = match discovery::sockets_in(dir).as_slice() {
         [(_, socket)] => return Ok(socket.clone()),
         [] => (ErrorKind::NoDaemon, "no socket that this user can reach"),

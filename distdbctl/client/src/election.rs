@@ -1,4 +1,4 @@
-//! Follows the leaders of an election, for both drivers.
+//! Follows the leaders of an election, for both the blocking and the tokio client.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,58 +10,59 @@ use distdb_protocol::ops::reply::Holder;
 use distdb_protocol::ops::request::{Call, Request};
 use distdb_protocol::time::Time;
 
-use crate::key_value::{invalid, joined};
+use crate::key_value::{invalid, value_bytes};
 use crate::raw::Clock;
 
-/// A node may be cut off without noticing while we wait. So we ask again after this long, at
-/// another node if there is one.
+/// How long one request waits for a change of leader. A node may be cut off without noticing, so
+/// the request is then repeated, at another node if there is one.
 const POLL: Duration = Duration::from_secs(5);
 
-/// How late the end of that wait may be reported.
+/// How much longer than [`POLL`] the client waits for an answer before it gives up on the node.
 const GRACE: Duration = Duration::from_secs(2);
 
 /// The leader of an election, or the first holder of a lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Leader {
-    /// What it has published with `Lock::election`.
+    /// The value that the leader has published with [`Lock::election`](crate::Lock::election).
     pub value: Vec<u8>,
     /// The leader's fencing token; each later leader has a higher one.
     pub token: u64,
 }
 
 impl Leader {
-    /// The value, if it is UTF-8.
+    /// Returns the value as a string, or `None` if it is not valid UTF-8.
     pub fn text(&self) -> Option<&str> {
         std::str::from_utf8(&self.value).ok()
     }
 }
 
-/// Polls for the holder after the last known one. Each other one is an event.
+/// Long-polls a node for the leader of an election, and emits an event for each change of leader.
 #[derive(Debug)]
 pub(crate) struct LeaderPoller {
-    /// `after` is the token that was reported last; 0 for nobody.
+    /// The next request. Its `after` is the token of the last reported leader, or 0 for no leader.
     request: locks::Leader,
     policy: Policy,
-    /// When to send the request; while a node has the request, when to give that node up.
+    /// When to send the next request; while one is in flight, when to give up on its node.
     due: Time,
     is_in_flight: bool,
     outputs: VecDeque<Output<Option<Leader>>>,
 }
 
 impl LeaderPoller {
-    /// The first event is `current`, the answer to `request`.
+    /// Creates a poller whose first event is `current`, the node's answer to `request`.
     pub(crate) fn new(request: locks::Leader, current: Holder, policy: Policy) -> Self {
         let due = Clock::Monotonic.now();
-        let mut it = Self { request, policy, due, is_in_flight: false, outputs: VecDeque::new() };
-        it.on_holder(current);
-        it
+        let mut poller =
+            Self { request, policy, due, is_in_flight: false, outputs: VecDeque::new() };
+        poller.on_holder(current);
+        poller
     }
 
     fn on_holder(&mut self, Holder { token, value, value_b64, .. }: Holder) {
         let after = token.unwrap_or(0);
         if self.request.after.replace(after) != Some(after) {
-            let value = joined(value, value_b64).unwrap_or_default();
+            let value = value_bytes(value, value_b64).unwrap_or_default();
             self.outputs.push_back(Output::Event(token.map(|token| Leader { value, token })));
         }
     }
@@ -73,7 +74,9 @@ impl Machine for LeaderPoller {
     fn on_line(&mut self, now: Time, line: &[u8]) -> Result<(), Error> {
         self.due = now;
         self.is_in_flight = false;
-        decode::result(line).map(|it| self.on_holder(it)).or_else(|it| self.on_error(now, it))
+        decode::result(line)
+            .map(|holder| self.on_holder(holder))
+            .or_else(|error| self.on_error(now, error))
     }
 
     fn on_error(&mut self, now: Time, error: Error) -> Result<(), Error> {

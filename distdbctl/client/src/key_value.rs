@@ -13,30 +13,33 @@ use distdb_protocol::ops::request::{Call, OnceId, Request};
 use distdb_protocol::time::millis;
 use distdb_protocol::value::Value;
 
-/// A key and its value.
+/// A key with its value and metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
+    /// The key.
     pub key: String,
-    /// Empty if only keys were asked for.
+    /// The value. It is empty in a list with [`Range::keys_only`].
     pub value: Vec<u8>,
-    /// The revision that created the key.
+    /// The revision at which the key was created.
     pub create_revision: u64,
-    /// The revision of its last write.
+    /// The revision at which the key was last written.
     pub mod_revision: u64,
-    /// The number of writes since it was created.
+    /// The number of writes to the key since it was created.
     pub version: u64,
-    /// The lease at whose end it is removed.
+    /// The lease that the key is attached to. The key is removed when that lease ends.
     pub lease: Option<LeaseId>,
-    /// In causal mode: whether the key has concurrent values that a client has to resolve. `value`
-    /// is then only one of the `siblings`. Only `get` reports this; lists don't.
+    /// Whether the key is in causal mode and has concurrent values that a client has to resolve.
+    ///
+    /// If so, `value` is only one of the `siblings`. Only `get` reports conflicts; lists don't.
     pub conflict: bool,
-    /// In causal mode, from `get`: all values of a conflict, or the elements of a set.
+    /// All values of a conflict, or the elements of a set. Only `get` of a key in causal mode fills
+    /// this in.
     pub siblings: Vec<Vec<u8>>,
 }
 
 impl Entry {
-    /// The value, if it is UTF-8.
+    /// Returns the value as a string, or `None` if it is not valid UTF-8.
     pub fn text(&self) -> Option<&str> {
         std::str::from_utf8(&self.value).ok()
     }
@@ -44,7 +47,7 @@ impl Entry {
     pub(crate) fn of(item: reply::Item) -> Self {
         let reply::Item { key, value, value_b64, create_revision, mod_revision, version, lease } =
             item;
-        let value = joined(value, value_b64).unwrap_or_default();
+        let value = value_bytes(value, value_b64).unwrap_or_default();
         let key = key.to_string();
         Self {
             key,
@@ -59,55 +62,66 @@ impl Entry {
     }
 
     pub(crate) fn of_get(got: reply::Get) -> Option<Self> {
-        let siblings = got.siblings.into_iter().filter_map(|it| joined(it.value, it.value_b64));
+        let siblings = got
+            .siblings
+            .into_iter()
+            .filter_map(|sibling| value_bytes(sibling.value, sibling.value_b64));
         Some(Self { conflict: got.conflict, siblings: siblings.collect(), ..Self::of(got.item?) })
     }
 }
 
-/// A write with options, for `Client::write`. A condition that does not hold fails it with
-/// [`ErrorCode::ConditionFailed`].
+/// A write with conditions or other options, for [`Client::write`](crate::Client::write).
+///
+/// If a condition does not hold, the write fails with [`ErrorCode::ConditionFailed`].
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Put(pub(crate) Result<(keys::Put, Option<OnceId>), Error>);
 
 impl Put {
-    /// Stores `value` under `key`.
+    /// Creates a write that stores `value` under `key`.
     pub fn new(key: &str, value: impl AsRef<[u8]>) -> Self {
         let put = |key| Ok((keys::Put::new(key, to_value(value.as_ref())?), None));
         Self(to_key(key).and_then(put))
     }
 
-    /// Only if the key does not exist.
+    /// Applies the write only if the key does not exist.
     pub fn if_absent(self) -> Self {
         self.with(|put| put.conditions.if_absent = true)
     }
 
-    /// Only if the key was last written at this revision; 0 if it must not exist.
+    /// Applies the write only if the key was last written at `mod_revision`.
+    ///
+    /// A `mod_revision` of 0 requires that the key does not exist.
     pub fn if_revision(self, mod_revision: u64) -> Self {
         self.with(|put| put.conditions.if_revision = Some(mod_revision))
     }
 
-    /// Only if nobody has got the lock after the holder of this token.
+    /// Applies the write only if the lock has not passed from the holder of `token` to a later
+    /// holder.
+    ///
+    /// The token comes from [`LockGuard::token`](crate::LockGuard::token).
     pub fn fence(self, token: u64) -> Self {
         self.with(|put| put.conditions.fence = Some(token))
     }
 
-    /// Removes the key at the end of this lease.
+    /// Attaches the key to `lease`, so that the key is removed when the lease ends.
     pub fn lease(self, lease: LeaseId) -> Self {
         self.with(|put| put.lease = Some(lease))
     }
 
-    /// Removes the key after this time.
+    /// Makes the key expire `ttl` after the write.
     pub fn ttl(self, ttl: Duration) -> Self {
         self.with(|put| put.ttl_ms = Some(millis(ttl)))
     }
 
-    /// Returns the value that is replaced.
+    /// Requests the value that the write replaces, in [`Written::previous`].
     pub fn previous(self) -> Self {
         self.with(|put| put.previous = true)
     }
 
-    /// An idempotency key of 1 to 256 bytes: a repeat by any client within 24 hours is not applied.
+    /// Sets an idempotency key, which must have 1 to 256 bytes.
+    ///
+    /// If any client repeats the write with the same `id` within 24 hours, it is not applied again.
     pub fn once(self, id: &str) -> Self {
         let wrong = || invalid(ErrorCode::BadRequest, "an idempotency key has 1 to 256 bytes");
         Self(self.0.and_then(|(put, _)| Ok((put, Some(OnceId::new(id.into()).ok_or_else(wrong)?)))))
@@ -129,52 +143,55 @@ impl Put {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Written {
+    /// The revision of the write.
     pub revision: u64,
-    /// The value that was replaced, if it was asked for and there was one.
+    /// The value that was replaced, if the key existed and [`Put::previous`] was set.
     pub previous: Option<Vec<u8>>,
 }
 
 impl Written {
     pub(crate) fn of(written: reply::Written) -> Self {
-        let previous = joined(written.previous, written.previous_b64);
+        let previous = value_bytes(written.previous, written.previous_b64);
         Self { revision: written.revision, previous }
     }
 }
 
-/// The keys to list. A string converts into the range of its prefix.
+/// A range of keys to list, with options for reading it.
+///
+/// A string converts into the range of all keys that have it as their prefix.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Range(keys::Range);
 
 impl Range {
-    /// All keys that begin with `prefix`.
+    /// Creates the range of all keys that begin with `prefix`.
     pub fn prefix(prefix: &str) -> Self {
         Self(keys::Range { prefix: prefix.to_owned(), ..keys::Range::new() })
     }
 
-    /// All keys from `start` up to, but not including, `end`.
+    /// Creates the range of all keys from `start` up to, but not including, `end`.
     pub fn between(start: &str, end: &str) -> Self {
         let start = Some(start.to_owned());
         let end = Some(end.to_owned());
         Self(keys::Range { start, end, ..keys::Range::new() })
     }
 
-    /// At most so many; 0 means all.
+    /// Lists at most `limit` keys. A `limit` of 0 means no limit.
     pub fn limit(self, limit: u64) -> Self {
-        Self(keys::Range { limit: Some(limit).filter(|it| *it > 0), ..self.0 })
+        Self(keys::Range { limit: Some(limit).filter(|limit| *limit > 0), ..self.0 })
     }
 
-    /// Leaves out the values.
+    /// Lists only the keys and their metadata, without the values.
     pub fn keys_only(self) -> Self {
         Self(keys::Range { keys_only: true, ..self.0 })
     }
 
-    /// Reads the state after this revision.
+    /// Lists the keys as they were at `revision`, including the changes of that revision.
     pub fn at(self, revision: u64) -> Self {
         Self(keys::Range { at: Some(Moment::Revision(revision)), ..self.0 })
     }
 
-    /// Reads the node's own state, which works without a quorum but may be old.
+    /// Reads the connected node's local copy, which works without a quorum but may be out of date.
     pub fn stale(self) -> Self {
         Self(keys::Range { read: Some(Read::Stale), ..self.0 })
     }
@@ -186,12 +203,12 @@ impl<S: AsRef<str>> From<S> for Range {
     }
 }
 
-/// A list that is read page by page.
+/// The paging state of a list, shared by the blocking and the tokio client.
 #[derive(Debug)]
 pub(crate) struct ListPager {
-    /// The request for the next page, if there is one.
+    /// The request for the next page; `None` after the last page or an error.
     next: Option<Request>,
-    /// What is left of the last one.
+    /// The items of the current page that have not been returned yet.
     items: std::vec::IntoIter<reply::Item>,
     pub(crate) revision: u64,
 }
@@ -202,9 +219,9 @@ impl ListPager {
         Self { next: Some(Request::List(range.0)), items: Vec::new().into_iter(), revision }
     }
 
-    /// The request for the next page, if the last one is used up. It is the last unless
-    /// [`ListPager::on_page`] follows.
-    pub(crate) fn due(&mut self) -> Option<Request> {
+    /// Takes the request for the next page, once the current page is used up. The list ends unless
+    /// the caller passes the answer to [`ListPager::on_page`].
+    pub(crate) fn take_next_request(&mut self) -> Option<Request> {
         self.next.take_if(|_| self.items.len() == 0)
     }
 
@@ -226,7 +243,8 @@ impl ListPager {
     }
 }
 
-pub(crate) fn joined(text: Option<TextBytes>, base64: Option<Base64Bytes>) -> Option<Vec<u8>> {
+/// Returns the bytes of a value, which an answer carries either as text or as base64.
+pub(crate) fn value_bytes(text: Option<TextBytes>, base64: Option<Base64Bytes>) -> Option<Vec<u8>> {
     let text = text.map(|text| text.as_str().as_bytes().to_vec());
     text.or_else(|| base64.map(|bytes| bytes.as_bytes().to_vec()))
 }

@@ -1,4 +1,4 @@
-//! The parts of leases and locks that both drivers share.
+//! The parts of leases and locks that the blocking and the tokio client share.
 
 use std::time::Duration;
 
@@ -14,11 +14,14 @@ use distdb_protocol::time::{Time, millis};
 use crate::key_value::{to_key, to_value};
 use crate::raw::Clock;
 
-/// Timers stand still while the machine is suspended, and leases don't. So no wait is longer.
+/// The longest sleep between two checks of a lease. Timers stop while the machine is suspended, but
+/// the lease runs out, so a long sleep could hide its loss.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The lock to claim. A string converts into an exclusive lock of that name. It is the same lock as
-/// that of `distdbctl lock` and `distdbctl elect`.
+/// The name and options of a lock to acquire with [`Client::lock`](crate::Client::lock).
+///
+/// A string converts into an exclusive lock of that name. Locks are shared with the commands
+/// `distdbctl lock` and `distdbctl elect`: the same name means the same lock.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Lock {
@@ -30,38 +33,44 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// An exclusive lock that is waited for as long as it takes.
+    /// Describes the exclusive lock `name`, with no limit on the wait for it.
     pub fn new(name: &str) -> Self {
         let ttl = Duration::from_secs(10);
         Self { name: name.to_owned(), ttl, wait: None, sharing: Sharing::Exclusive, value: None }
     }
 
-    /// An election: `value` is what `Client::leader` shows while this client leads.
+    /// Describes a candidacy in the election `name`. The client that holds this lock is the leader.
+    ///
+    /// While this client leads, [`Client::leader`](crate::Client::leader) returns `value`.
     pub fn election(name: &str, value: impl AsRef<[u8]>) -> Self {
         Self { value: Some(value.as_ref().to_vec()), ..Self::new(name) }
     }
 
-    /// How long the lock outlasts a holder that has died; 10 seconds by default.
+    /// Sets how long the lock stays held after its holder has died. The default is 10 seconds.
     pub fn ttl(self, ttl: Duration) -> Self {
         Self { ttl, ..self }
     }
 
-    /// Fails with [`crate::ErrorCode::Busy`] if the lock is not free within this time, which may be zero.
+    /// Limits the wait for the lock to `wait`, which may be zero.
+    ///
+    /// If the lock is not free in time, acquiring it fails with
+    /// [`ErrorCode::Busy`](crate::ErrorCode::Busy).
     pub fn wait(self, wait: Duration) -> Self {
         Self { wait: Some(wait), ..self }
     }
 
-    /// Shares the lock with others that ask for this, too.
+    /// Makes the lock shared: all clients that request it as shared can hold it at the same time.
     pub fn shared(self) -> Self {
         Self { sharing: Sharing::Shared, ..self }
     }
 
-    /// A semaphore: up to `holders` clients hold the lock at the same time.
+    /// Makes the lock a semaphore: up to `holders` clients can hold it at the same time.
     pub fn slots(self, holders: u32) -> Self {
         Self { sharing: Sharing::Slots(holders), ..self }
     }
 
-    /// When to stop waiting, from now on.
+    /// Returns when a wait for the lock that starts now must end; `None` if it has no limit. A wait
+    /// of zero still gets the request timeout, to reach a node.
     pub(crate) fn give_up_at(&self, policy: Policy) -> Option<Time> {
         let wait = self.wait.map(|wait| if wait.is_zero() { policy.timeout } else { wait });
         wait.map(|wait| Clock::Boot.now() + wait)
@@ -89,7 +98,7 @@ impl<S: AsRef<str>> From<S> for Lock {
     }
 }
 
-/// The validity of a lease, by the clock that counts suspended time.
+/// How long a lease is valid, measured by [`Clock::Boot`], which keeps running during a suspend.
 #[derive(Debug, Clone)]
 pub(crate) struct LeaseValidity(Validity);
 
@@ -98,23 +107,25 @@ impl LeaseValidity {
         Self(Validity::of(keep_alive))
     }
 
-    /// How long the lease is certainly ours.
+    /// Returns how long the lease is certain to last, or why it is lost.
     pub(crate) fn remaining(&self) -> Result<Duration, Error> {
         self.0.remaining(Clock::Boot.now())
     }
 
-    /// How long to wait before looking again.
-    pub(crate) fn next_look(&self) -> Result<Duration, Error> {
+    /// Returns how long to sleep before checking the lease again, or why it is lost.
+    pub(crate) fn next_check_in(&self) -> Result<Duration, Error> {
         self.remaining().map(|remaining| remaining.min(WAIT_MAX))
     }
 
-    /// Takes the new deadline, or the reason why there is none. Returns whether the lease lasts.
+    /// Records the result of a renewal: the new deadline, or the error that ended the lease.
+    /// Returns whether the lease is still valid.
     pub(crate) fn update(&mut self, deadline: Result<Time, Error>) -> bool {
         self.0.update(Clock::Boot.now(), deadline)
     }
 }
 
-/// How long to pause before asking again for the lease of a lock, if that is worth it.
+/// Returns how long to pause before requesting a lock's lease again after `error`. Returns the
+/// error instead if it is permanent, or if the pause would last until `give_up_at`.
 pub(crate) fn pause_after(
     error: Error,
     give_up_at: Option<Time>,

@@ -24,26 +24,27 @@
 //! # }
 //! ```
 //!
-//! [`Client`] blocks, and needs no runtime. The feature `tokio` adds `tokio::Client`, which has the
-//! same operations and keeps many requests in flight on one connection.
+//! [`Client`] is blocking, and needs no async runtime. The Cargo feature `tokio` adds
+//! `tokio::Client`, which has the same operations and keeps many requests in flight on one
+//! connection.
 //!
 //! # When nodes fail
 //!
 //! - A request is retried until its timeout, through an election or a restart of the daemon, and at
-//!   the next socket if [`Config`] has several. A write is repeated only where it is then applied
-//!   once: in raft mode, and in causal mode if there is one socket.
+//!   the next socket if [`Config`] has several. A write is retried only if the node can detect the
+//!   duplicate: in raft mode, and in causal mode if there is one socket.
 //! - If a write fails, [`Error::applied`] says whether it took effect: `No`, `Yes` or `Unknown`.
-//! - A watch resumes by itself. In raft mode it has no gap and no duplicate, and fails if the
-//!   changes that it has missed were compacted. [`Watch`] describes the other modes.
+//! - A watch resumes by itself. In raft mode, it neither skips nor repeats a change, and it fails
+//!   if the changes that it missed have been compacted. [`Watch`] describes the other modes.
 //! - An [`Observer`] of an election waits out any outage, and then reports the current leader.
-//! - A [`Lease`] and a [`LockGuard`] renew themselves. They report their loss before the cluster
-//!   can give the lock to another client.
+//! - A [`Lease`] and a [`LockGuard`] renew themselves. If renewal fails, they report the loss
+//!   before the cluster can give the lock to another client.
 //!
 //! Transactions, conditions, leases and locks need keys in raft mode, which is the default.
 //!
 //! # Other operations
 //!
-//! [`Client::call`] sends any operation of the [`protocol`], and returns its answer's type.
+//! [`Client::call`] sends any operation of the [`protocol`], and returns its typed answer.
 
 mod blocking;
 mod config;

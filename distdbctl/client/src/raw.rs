@@ -1,10 +1,10 @@
-//! The layers below the clients, for distdb's own programs: sockets, lines and clocks. They are not
-//! part of the stable interface.
+//! The low-level layers under the clients: sockets, JSON lines and clocks. They are for distdb's
+//! own programs, and are not part of the stable interface.
 //!
-//! - [`Link`] sends a request with retries or once, pipelines requests, and runs a watch or a lease.
+//! - [`Link`] sends requests, with or without retries or pipelined, and runs a watch or a lease.
 //! - [`PipelinedRequestWriter`] feeds a link's pipeline from another thread.
-//! - [`ReplyCountingConnection`] generates load.
-//! - [`Connection`] carries lines as they are.
+//! - [`ReplyCountingConnection`] only counts replies, for load generators.
+//! - [`Connection`] sends and receives lines without parsing them.
 
 mod clock;
 mod connection;
@@ -18,7 +18,7 @@ pub use clock::{Clock, Deadline, poll_timeout};
 pub use connection::{Channel, Connection, ReceiveError};
 pub use link::{Link, Transport};
 #[cfg(feature = "tokio")]
-pub(crate) use link::{open_any, pauses};
+pub(crate) use link::{connect_pauses, open_any};
 pub use pipeline_writer::PipelinedRequestWriter;
 pub use reply_counting::{CountedReplies, CountedWatchLines, ReplyCountingConnection};
 #[cfg(feature = "tokio")]
@@ -27,12 +27,12 @@ pub use socket::{SocketOpenError, open};
 
 use distdb_protocol::client::retry::RequestIds;
 
-/// The request ids of a new client.
+/// Creates the generator of request ids for a new client, with a random client id.
 pub fn request_ids() -> RequestIds {
     RequestIds::new(u128::from(random()) << 64 | u128::from(random()))
 }
 
-/// A random number.
+/// Returns a random number from the operating system.
 pub fn random() -> u64 {
     getrandom::u64().expect("Linux has a source of randomness")
 }

@@ -8,41 +8,50 @@ use distdb_protocol::ops::request::{Call, Request};
 
 use crate::key_value::invalid;
 
-/// Defines them in an `impl` that has `request`. The arguments are `async` and `.await`, or nothing.
+/// Defines the single-request methods inside the `impl` of a client, which must have a method
+/// `request`. The tokio client passes `async; .await`, and the blocking client only `;`.
 macro_rules! methods {
     ($($async:ident)?; $($await:tt)*) => {
-        /// Reads a key. In raft mode it sees every write that was confirmed before it began,
-        /// unless the client has a session. In causal mode, check [`crate::Entry::conflict`].
+        /// Returns the entry for `key`, or `None` if the key does not exist.
+        ///
+        /// In raft mode, the read sees every write that was confirmed before it began, unless the
+        /// client has a [session](crate::Config::session). In causal mode, check
+        /// [`Entry::conflict`](crate::Entry::conflict) for concurrent values.
         pub $($async)? fn get(&self, key: &str) -> Result<Option<crate::Entry>, Error> {
             let request = Request::get(crate::key_value::to_key(key)?, None);
             Ok(crate::Entry::of_get(self.request_result(request)$($await)*?))
         }
 
-        /// Stores a value. Returns the revision of the write.
+        /// Stores `value` under `key`, and returns the revision of the write.
         pub $($async)? fn put(&self, key: &str, value: impl AsRef<[u8]>) -> Result<u64, Error> {
             Ok(self.write(crate::Put::new(key, value))$($await)*?.revision)
         }
 
-        /// Stores a value, with conditions or a lease.
+        /// Stores a value with the conditions and options of a [`Put`](crate::Put).
         pub $($async)? fn write(&self, put: crate::Put) -> Result<crate::Written, Error> {
             let (reply, _) = self.request(put.into_call()?)$($await)*?;
             Ok(crate::Written::of(crate::shared_methods::result(reply)))
         }
 
-        /// Removes a key. Returns whether it existed.
+        /// Removes `key`, and returns whether it existed.
         pub $($async)? fn delete(&self, key: &str) -> Result<bool, Error> {
             let request = Request::delete(Selection::Key(crate::key_value::to_key(key)?));
             Ok(self.request_result::<reply::Delete>(request)$($await)*?.deleted > 0)
         }
 
-        /// Removes a key, unless somebody has got the lock after the holder of `token`.
+        /// Removes `key` under the protection of a fencing token, and returns whether it existed.
+        ///
+        /// # Errors
+        ///
+        /// Fails without removing the key if the lock has passed from the holder of `token` to a
+        /// later holder.
         pub $($async)? fn delete_fenced(&self, key: &str, token: u64) -> Result<bool, Error> {
             let mut delete = Delete::new(Selection::Key(crate::key_value::to_key(key)?));
             delete.conditions.fence = Some(token);
             Ok(self.call::<crate::op::Delete>(delete)$($await)*?.deleted > 0)
         }
 
-        /// Removes all keys with a prefix. Returns their number.
+        /// Removes all keys that begin with `prefix`, and returns how many were removed.
         ///
         /// **An empty prefix removes all keys,** so check a prefix that comes from a variable.
         pub $($async)? fn delete_prefix(&self, prefix: &str) -> Result<u64, Error> {
@@ -50,44 +59,55 @@ macro_rules! methods {
             Ok(self.request_result::<reply::Delete>(request)$($await)*?.deleted)
         }
 
-        /// Removes the keys in raft mode from `start` up to, but not including, `end`. Returns their
-        /// number.
+        /// Removes the keys in raft mode from `start` up to, but not including, `end`, and returns
+        /// how many were removed.
         pub $($async)? fn delete_range(&self, start: &str, end: &str) -> Result<u64, Error> {
             let span = crate::txn::between(start, end);
             let arguments = distdb_protocol::ops::scan::DeleteRange::new(span);
             Ok(self.call::<crate::op::DeleteRange>(arguments)$($await)*?.deleted)
         }
 
-        /// Adds to a number, which starts at 0. Returns the sum.
+        /// Adds `delta` to the integer stored under `key`, and returns the new value.
+        ///
+        /// A key that does not exist counts as 0.
         pub $($async)? fn incr(&self, key: &str, delta: i64) -> Result<i64, Error> {
             let key = crate::key_value::to_key(key)?;
             let request = Request::Incr(Incr { delta, ..Incr::new(key) });
             Ok(self.request_result::<reply::Count>(request)$($await)*?.value)
         }
 
-        /// Applies a transaction.
+        /// Executes a transaction atomically.
+        ///
+        /// A condition that does not hold is not an error: check
+        /// [`TxnResult::succeeded`](crate::TxnResult::succeeded).
         pub $($async)? fn txn(&self, txn: crate::Txn) -> Result<crate::TxnResult, Error> {
             let (sent, request) = txn.into_request()?;
             let (_, line) = self.request::<IgnoredAny>(Call::new(request.clone()))$($await)*?;
             crate::TxnResult::of(&sent, &request, &line)
         }
 
-        /// The value of the leader of an election, if there is one. For a lock it may be empty.
+        /// Returns the value that the leader of the election `name` has published, or `None` if
+        /// nobody leads.
+        ///
+        /// If `name` is a plain lock, its holder counts as the leader, and the value may be empty.
         pub $($async)? fn leader(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
             let name = crate::key_value::to_key(name)?;
             let arguments = distdb_protocol::ops::locks::Leader::new(name);
             let holder = self.call::<crate::op::Leader>(arguments)$($await)*?;
-            let value = crate::key_value::joined(holder.value, holder.value_b64);
+            let value = crate::key_value::value_bytes(holder.value, holder.value_b64);
             Ok(holder.found.then(|| value.unwrap_or_default()))
         }
 
-        /// Sends any operation of the protocol except `watch`, with the same retries as the other
-        /// methods: `client.call::<op::Status>(())`.
+        /// Sends any operation of the [`protocol`](crate::protocol) except a watch, and returns its
+        /// answer.
+        ///
+        /// The request is retried like those of the other methods. For example,
+        /// `client.call::<op::Status>(())` returns the node's status.
         pub $($async)? fn call<O: distdb_protocol::ops::request::Operation>(
             &self,
             arguments: O::Arguments,
         ) -> Result<O::Answer, Error> {
-            self.request_result(crate::shared_methods::single(O::request(arguments))?)$($await)*
+            self.request_result(crate::shared_methods::reject_watch(O::request(arguments))?)$($await)*
         }
 
         $($async)? fn request_result<R: DeserializeOwned>(
@@ -104,15 +124,15 @@ pub(crate) fn result<R>(reply: ReplyLine<R>) -> R {
     reply.result.expect("a success has a result")
 }
 
-/// Refuses a request that is answered by a stream of lines.
-pub(crate) fn single(request: Request) -> Result<Request, Error> {
+/// Passes a request through unless it is a watch, whose answer is a stream and not one line.
+pub(crate) fn reject_watch(request: Request) -> Result<Request, Error> {
     if request.is_watch() {
         return Err(invalid(ErrorCode::BadRequest, "use Client::watch to begin a watch"));
     }
     Ok(request)
 }
 
-/// The session of a client and its clones, if it has one.
+/// The newest state that a client and its clones have seen; `None` without `Config::session`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SharedSession(Option<std::sync::Arc<std::sync::Mutex<Seen>>>);
 
@@ -121,13 +141,14 @@ impl SharedSession {
         Self(config.has_session.then(Default::default))
     }
 
-    /// Adds what the session has seen to a call. Returns whether its answer matters to the session.
+    /// Adds the session's state to `call`, so that the node answers from a state at least as new.
+    /// Returns whether the outcome must be passed to `record`.
     pub(crate) fn prepare(&self, call: &mut Call) -> bool {
         let seen = self.0.as_ref().filter(|_| session::concerns(&mut call.request));
         seen.inspect(|seen| lock(seen).tell(&mut call.request)).is_some()
     }
 
-    pub(crate) fn note<R>(&self, outcome: &Result<(ReplyLine<R>, Vec<u8>), Error>) {
+    pub(crate) fn record<R>(&self, outcome: &Result<(ReplyLine<R>, Vec<u8>), Error>) {
         let seen = outcome.as_ref().map_or_else(Seen::by, |(_, line)| Seen::of(line));
         if let (Some(all), Ok(seen)) = (&self.0, seen) {
             lock(all).merge(&seen);
@@ -135,7 +156,8 @@ impl SharedSession {
     }
 }
 
-/// No update of these values can be left half done, so a panic of another thread does no harm.
+/// Locks `mutex`, ignoring poisoning. No update under this crate's mutexes can be left half done,
+/// so a panic of another thread does no harm.
 pub(crate) fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

@@ -44,8 +44,10 @@ use crate::shared_methods::{SharedSession, methods};
 use crate::tokio::pool::ConnectionPool;
 use crate::watch::{Watch, WatchSubscription};
 
-/// A client whose clones share one connection, with up to 1,000 requests in flight. Each watch,
-/// lease and lock has a connection of its own.
+/// An asynchronous client for a distdb cluster.
+///
+/// A client and its clones share one connection, with up to 1,000 requests in flight. Each watch,
+/// lease and lock opens its own connection.
 ///
 /// Requests that are in flight together take effect in any order. A write whose future is dropped
 /// may still take effect.
@@ -57,14 +59,16 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects. It waits for a daemon that is starting, up to the timeout.
+    /// Creates a client and connects it to a node.
+    ///
+    /// If the daemon is still starting, this waits for it, up to the [timeout](Config::timeout).
     pub async fn connect(config: impl Into<Config>) -> Result<Self, Error> {
         let client = Self::new(config);
         client.pool.connect(Awaits::Known, Deadline::after(client.policy.timeout)).await?;
         Ok(client)
     }
 
-    /// A client that connects when it is first used.
+    /// Creates a client without connecting. The first request opens the connection.
     pub fn new(config: impl Into<Config>) -> Self {
         let config = config.into();
         let policy = config.policy();
@@ -72,7 +76,7 @@ impl Client {
         Self { pool: Arc::new(ConnectionPool::new(config)), policy, session }
     }
 
-    /// A clone whose requests have this timeout.
+    /// Returns a clone of this client whose requests time out after `timeout`.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         let mut client = self.clone();
@@ -82,15 +86,19 @@ impl Client {
 
     methods!(async; .await);
 
-    /// Lists keys in the order of their bytes. Pages are fetched as they are needed; in raft mode
-    /// all are of the same revision, unless a part of the range is in another mode.
+    /// Lists the keys in `range` and their values, in byte order of the keys.
+    ///
+    /// Pages of keys are fetched as they are needed. If the entire range is in raft mode, all pages
+    /// are read at the same revision.
     pub async fn list(&self, range: impl Into<Range>) -> Result<List, Error> {
         let mut list =
             List { client: self.clone(), pages: ListPager::new(range.into()), in_flight: None };
         list.fetch().await.map(|()| list)
     }
 
-    /// Begins a watch. It sees every change that is made after this returns.
+    /// Starts watching keys for changes.
+    ///
+    /// The returned [`Watcher`] sees every change that is made after this method returns.
     pub async fn watch(&self, watch: Watch) -> Result<Watcher, Error> {
         let (selection, request) = watch.into_request()?;
         let mut watches = Watches::new(Clock::Monotonic.now(), vec![request], self.policy);
@@ -112,32 +120,38 @@ impl Client {
         Ok(Watcher::new(self, link, WatchSubscription::new(watches, selection)))
     }
 
-    /// Grants a lease, which a task renews until it is dropped.
+    /// Creates a lease with the time to live `ttl`.
+    ///
+    /// A background task renews the lease until the returned [`Lease`] is dropped.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         lease::grant(self, ttl).await
     }
 
-    /// Waits for a lock, and holds it until the guard is dropped. Dropping the future withdraws the
-    /// claim.
+    /// Acquires a cluster-wide lock, waiting until it is available.
+    ///
+    /// The lock is held until the returned [`LockGuard`] is dropped. Dropping the future before it
+    /// completes removes this client from the lock's queue.
     pub async fn lock(&self, lock: impl Into<Lock>) -> Result<LockGuard, Error> {
         lease::acquire(self, &lock.into()).await
     }
 
-    /// Follows an election or a lock: first the current leader, then each change, with `None` while
-    /// nobody leads. A leader that is replaced before the observer has asked again is skipped.
+    /// Returns a stream of the successive leaders of the election or lock `name`.
+    ///
+    /// The [`Observer`] yields the current leader first, and then each change, with `None` while
+    /// nobody leads. It polls, so it skips a leader that is replaced between two of its requests.
     pub async fn observe(&self, name: &str) -> Result<Observer, Error> {
         let request = locks::Leader::new(to_key(name)?);
         let current = self.request_result(Request::Leader(request.clone())).await?;
         Ok(Observer::new(self.link(), LeaderPoller::new(request, current, self.policy)))
     }
 
-    /// A connection of its own, to the current node at first.
+    /// Creates a link with its own connection, which tries the client's current node first.
     #[doc(hidden)]
     pub fn link(&self) -> Link {
         self.pool.link()
     }
 
-    /// Sends a call, with retries. Returns the answer with its header, and its line.
+    /// Sends a call, with retries. Returns the parsed answer with its header, and the raw line.
     #[doc(hidden)]
     pub async fn request<R: DeserializeOwned>(
         &self,
@@ -146,33 +160,35 @@ impl Client {
         let is_of_session = self.session.prepare(&mut call);
         let outcome = self.pool.run(call, self.policy).await;
         if is_of_session {
-            self.session.note(&outcome);
+            self.session.record(&outcome);
         }
         outcome
     }
 }
 
-/// The keys of [`Client::list`].
+/// A range of keys and their values that is fetched page by page, created by [`Client::list`].
 #[derive(Debug)]
 pub struct List {
     client: Client,
     pages: ListPager,
-    /// The request of a fetch that was cancelled.
+    /// The request for the page being fetched, kept so that a cancelled `next` can repeat it.
     in_flight: Option<Request>,
 }
 
 impl List {
-    /// The revision of the state that is listed; 0 if the cluster has no raft mode.
+    /// Returns the revision at which the keys are read, or 0 if the cluster has no raft mode.
     pub fn revision(&self) -> u64 {
         self.pages.revision
     }
 
-    /// The next key; `None` after the last one, and after an error. It is cancel safe.
+    /// Returns the next entry, or `None` after the last entry or after an error.
+    ///
+    /// This method is cancel safe.
     pub async fn next(&mut self) -> Option<Result<Entry, Error>> {
         self.fetch().await.map(|()| self.pages.pop()).transpose()
     }
 
-    /// All remaining keys.
+    /// Fetches all remaining entries into a vector.
     pub async fn collect(mut self) -> Result<Vec<Entry>, Error> {
         let mut entries = Vec::new();
         while let Some(entry) = self.next().await {
@@ -182,7 +198,7 @@ impl List {
     }
 
     async fn fetch(&mut self) -> Result<(), Error> {
-        while let Some(request) = self.in_flight.take().or_else(|| self.pages.due()) {
+        while let Some(request) = self.in_flight.take().or_else(|| self.pages.take_next_request()) {
             self.in_flight = Some(request.clone());
             let page = self.client.request(Call::new(request.clone())).await;
             self.in_flight = None;

@@ -1,4 +1,4 @@
-//! Transactions.
+//! The builders and results of transactions.
 
 use distdb_protocol::client::{Error, txn};
 use distdb_protocol::identity::LeaseId;
@@ -12,10 +12,16 @@ use distdb_protocol::ops::transaction::{Assign, Comparison, Step, StepDone, Tran
 
 use crate::key_value::{Entry, Put, Written, invalid, to_key, to_prefix, to_value};
 
-/// Operations that are applied together, at one revision, if all conditions hold. If one does not,
-/// the other branch is applied. A `Txn` converts into an [`Op`], so transactions can be nested; all
-/// conditions see the state before the outermost. Nesting, ranges and puts that keep a value or a
-/// lease need cluster version 2.
+/// A transaction: conditions, and two branches of operations of which one is applied atomically.
+///
+/// If all conditions hold, the operations of [`Txn::then`] are applied; if not, those of
+/// [`Txn::otherwise`]. All writes of a transaction get the same revision.
+///
+/// A `Txn` converts into an [`Op`], so transactions can be nested. All conditions see the state
+/// before the outermost transaction. Nesting, ranges, and puts that keep a value or a lease need
+/// cluster version 2.
+///
+/// # Examples
 ///
 /// ```no_run
 /// use distdb_client::{Client, Compare, Op, Relation, Txn};
@@ -43,40 +49,43 @@ pub struct Txn {
 }
 
 impl Txn {
-    /// An empty transaction.
+    /// Creates an empty transaction.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a condition.
+    /// Adds a condition, which must hold for the operations of [`Txn::then`] to be applied.
     pub fn when(mut self, compare: Compare) -> Self {
         self.compares.push(compare);
         self
     }
 
-    /// Adds an operation for the case that all conditions hold.
+    /// Adds an operation that is applied if all conditions hold.
     pub fn then(mut self, op: impl Into<Op>) -> Self {
         self.then.push(op.into());
         self
     }
 
-    /// Adds an operation for the case that a condition does not hold.
+    /// Adds an operation that is applied if any condition does not hold.
     pub fn otherwise(mut self, op: impl Into<Op>) -> Self {
         self.otherwise.push(op.into());
         self
     }
 
-    /// Applies neither branch, and fails as a fenced [`Put`] does, if somebody has got the lock after
-    /// the holder of this token. It needs cluster version 3.
+    /// Protects the transaction with a fencing token.
     ///
-    /// The fence of a `Put` or a nested `Txn`, in either branch, does the same to the whole
-    /// transaction. Different tokens in one transaction are refused.
+    /// If the lock has passed from the holder of `token` to a later holder, neither branch is
+    /// applied, and the transaction fails as a write with [`Put::fence`] does. This needs cluster
+    /// version 3.
+    ///
+    /// A fence on a `Put` or a nested `Txn`, in either branch, also protects the whole transaction.
+    /// A transaction with different tokens is refused.
     pub fn fence(mut self, token: u64) -> Self {
         self.requirements.fences.push(token);
         self
     }
 
-    /// The transaction's general form, and the request for that.
+    /// Returns the request to send, and the [`Transaction`] that is needed to interpret its answer.
     pub(crate) fn into_request(self) -> Result<(Transaction, Request), Error> {
         let (transaction, TxnRequirements { has_bounds, mut fences }) = self.build()?;
         fences.dedup();
@@ -89,10 +98,13 @@ impl Txn {
     }
 
     fn build(self) -> Result<(Transaction, TxnRequirements), Error> {
-        let mut it = Transaction::new();
+        let mut transaction = Transaction::new();
         let mut all = self.requirements;
-        it.compares = self.compares.into_iter().map(|it| it.0).collect::<Result<_, _>>()?;
-        for (ops, steps) in [(self.then, &mut it.then), (self.otherwise, &mut it.otherwise)] {
+        transaction.compares =
+            self.compares.into_iter().map(|compare| compare.0).collect::<Result<_, _>>()?;
+        for (ops, steps) in
+            [(self.then, &mut transaction.then), (self.otherwise, &mut transaction.otherwise)]
+        {
             for op in ops {
                 let (step, TxnRequirements { has_bounds, fences }) = op.0?;
                 all.has_bounds |= has_bounds;
@@ -100,72 +112,75 @@ impl Txn {
                 steps.push(step);
             }
         }
-        Ok((it, all))
+        Ok((transaction, all))
     }
 }
 
 /// What a part of a transaction requires of the whole request.
 #[derive(Debug, Clone, Default)]
 struct TxnRequirements {
-    /// Whether it names a range by its bounds.
+    /// Whether an operation selects keys by a start and an end, rather than by key or prefix.
     has_bounds: bool,
     fences: Vec<u64>,
 }
 
-/// A condition of a [`Txn`]. For a key that does not exist the numbers are 0, and no comparison of
-/// values holds.
+/// A condition of a [`Txn`].
+///
+/// For a key that does not exist, the version and both revisions count as 0, and every comparison
+/// of its value is false.
 #[derive(Debug, Clone)]
 pub struct Compare(Result<Comparison, Error>);
 
 impl Compare {
-    /// Compares the key's value, byte by byte.
+    /// Creates a condition that compares the key's value with `value`, byte by byte.
     pub fn value(key: &str, relation: Relation, value: impl AsRef<[u8]>) -> Self {
         Self::new(key, relation, to_value(value.as_ref()).map(Target::Value))
     }
 
-    /// Compares the number of writes since the key was created.
+    /// Creates a condition on the key's version: the number of writes since it was created.
     pub fn version(key: &str, relation: Relation, version: u64) -> Self {
         Self::new(key, relation, Ok(Target::Version(version)))
     }
 
-    /// Compares the revision that created the key.
+    /// Creates a condition on the revision at which the key was created.
     pub fn create_revision(key: &str, relation: Relation, revision: u64) -> Self {
         Self::new(key, relation, Ok(Target::Create(revision)))
     }
 
-    /// Compares the revision of the key's last write.
+    /// Creates a condition on the revision at which the key was last written.
     pub fn mod_revision(key: &str, relation: Relation, revision: u64) -> Self {
         Self::new(key, relation, Ok(Target::Mod(revision)))
     }
 
-    /// The key exists.
+    /// Creates a condition that holds if the key exists.
     pub fn exists(key: &str) -> Self {
         Self::version(key, Relation::Greater, 0)
     }
 
-    /// The key does not exist.
+    /// Creates a condition that holds if the key does not exist.
     pub fn absent(key: &str) -> Self {
         Self::version(key, Relation::Equal, 0)
     }
 
-    /// Makes it a condition for each key from its key up to, but not including, `end`. An empty
-    /// range counts as one missing key.
+    /// Extends the condition to every key from its own key up to, but not including, `end`.
+    ///
+    /// If that range has no keys, the condition is evaluated as for one key that does not exist.
     #[must_use]
     pub fn up_to(self, end: &str) -> Self {
         self.widened(|start| between(start, end))
     }
 
-    /// Makes it a condition for each key that begins with its key.
+    /// Extends the condition to every key that begins with the condition's own key.
     #[must_use]
     pub fn as_prefix(self) -> Self {
         self.widened(Span::prefix)
     }
 
     fn widened(mut self, span: impl FnOnce(&str) -> Span) -> Self {
-        if let Ok(it) = &mut self.0
-            && let Some(key) = it.span.key()
+        if let Ok(comparison) = &mut self.0
+            && let Some(key) = comparison.span.key()
         {
-            it.span = span(key.as_str());
+            comparison.span = span(key.as_str());
         }
         self
     }
@@ -175,8 +190,10 @@ impl Compare {
     }
 }
 
-/// An operation of a [`Txn`]. A [`Put`] with `lease`, `previous` or `fence` converts into one; with
-/// any other option, the transaction is refused. Use [`Txn::when`] for conditions.
+/// An operation in a branch of a [`Txn`].
+///
+/// A [`Put`] converts into an `Op`, but may use only the options `lease`, `previous` and `fence`;
+/// with any other, the transaction is refused. Use [`Txn::when`] for conditions.
 #[derive(Debug, Clone)]
 pub struct Op(Result<(Step, TxnRequirements), Error>);
 
@@ -185,48 +202,52 @@ pub(crate) fn between(start: &str, end: &str) -> Span {
 }
 
 impl Op {
-    /// Stores a value.
+    /// Creates an operation that stores `value` under `key`.
     pub fn put(key: &str, value: impl AsRef<[u8]>) -> Self {
         Put::new(key, value).into()
     }
 
-    /// Reads a key.
+    /// Creates an operation that reads `key`.
     pub fn get(key: &str) -> Self {
         Self::new(to_key(key).map(|key| Step::Scan(Scan::new(key.into()))))
     }
 
-    /// Reads the keys with a prefix. [`OpResult::List`] says whether the list was cut.
+    /// Creates an operation that reads the keys that begin with `prefix`.
+    ///
+    /// [`OpResult::List`] says whether the list was truncated.
     pub fn list(prefix: &str) -> Self {
-        Self::new(to_prefix(prefix).map(|it| Step::Scan(Scan::new(Span::prefix(&it)))))
+        Self::new(to_prefix(prefix).map(|prefix| Step::Scan(Scan::new(Span::prefix(&prefix)))))
     }
 
-    /// Removes a key.
+    /// Creates an operation that removes `key`.
     pub fn delete(key: &str) -> Self {
         Self::new(to_key(key).map(|key| Step::DeleteRange(DeleteRange::new(key.into()))))
     }
 
-    /// Removes all keys with a prefix. **An empty prefix removes all keys** in raft mode.
+    /// Creates an operation that removes all keys that begin with `prefix`.
+    ///
+    /// **An empty prefix removes all keys** in raft mode.
     pub fn delete_prefix(prefix: &str) -> Self {
         let span = to_prefix(prefix).map(|prefix| Span::prefix(&prefix));
         Self::new(span.map(DeleteRange::new).map(Step::DeleteRange))
     }
 
-    /// Adds to a number.
+    /// Creates an operation that adds `delta` to the integer stored under `key`.
     pub fn incr(key: &str, delta: i64) -> Self {
         Self::new(to_key(key).map(|key| Step::Incr(Incr { delta, ..Incr::new(key) })))
     }
 
-    /// Reads the keys from `start` up to, but not including, `end`.
+    /// Creates an operation that reads the keys from `start` up to, but not including, `end`.
     pub fn list_range(start: &str, end: &str) -> Self {
         Self::bounded(Step::Scan(Scan::new(between(start, end))))
     }
 
-    /// Removes the keys from `start` up to, but not including, `end`.
+    /// Creates an operation that removes the keys from `start` up to, but not including, `end`.
     pub fn delete_range(start: &str, end: &str) -> Self {
         Self::bounded(Step::DeleteRange(DeleteRange::new(between(start, end))))
     }
 
-    /// Stores a value under a key that exists, and keeps its lease.
+    /// Creates an operation that replaces the value of an existing key, and keeps its lease.
     pub fn put_keeping_lease(key: &str, value: impl AsRef<[u8]>) -> Self {
         Self::new(to_key(key).map(Assign::new).and_then(|mut put| {
             put.value = Some(to_value(value.as_ref())?);
@@ -235,7 +256,9 @@ impl Op {
         }))
     }
 
-    /// Gives a key that exists another lease, or none, and keeps its value.
+    /// Creates an operation that attaches an existing key to `lease`, and keeps its value.
+    ///
+    /// `None` detaches the key from its lease.
     pub fn set_lease(key: &str, lease: Option<LeaseId>) -> Self {
         Self::new(to_key(key).map(Assign::new).map(|mut put| {
             put.keep_value = true;
@@ -281,11 +304,11 @@ impl From<Put> for Op {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TxnResult {
-    /// Whether all conditions held.
+    /// Whether all conditions held, so that the operations of [`Txn::then`] were applied.
     pub succeeded: bool,
-    /// The revision of its writes; if it wrote nothing, the latest.
+    /// The revision of the transaction's writes, or the latest revision if it wrote nothing.
     pub revision: u64,
-    /// One for each operation of the branch that was applied.
+    /// The result of each operation of the branch that was applied, in order.
     pub results: Vec<OpResult>,
 }
 
@@ -293,28 +316,26 @@ pub struct TxnResult {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OpResult {
+    /// The result of a put.
     Put(Written),
+    /// The entry that [`Op::get`] has read, or `None` if the key does not exist.
     Get(Option<Entry>),
-    /// The keys, and whether there are more than a transaction returns.
-    List {
-        entries: Vec<Entry>,
-        more: bool,
-    },
+    /// The entries that a list has read. `more` is true if the range has more keys than a
+    /// transaction returns.
+    List { entries: Vec<Entry>, more: bool },
     /// The number of keys that were removed.
     Delete(u64),
-    /// The new number.
+    /// The value of the key after [`Op::incr`].
     Incr(i64),
-    /// A nested transaction.
+    /// The result of a nested transaction.
     Txn(TxnResult),
-    /// The operation was applied, but the answer could not hold the value that it has read. That
-    /// is the value at this revision.
-    TooLong {
-        revision: u64,
-    },
+    /// The operation was applied, but the value that it read did not fit into the answer. To get
+    /// the value, read the key at `revision`.
+    TooLong { revision: u64 },
 }
 
 impl TxnResult {
-    /// Reads the answer to a request of [`Txn::into_request`].
+    /// Parses `line`, the answer to the `sent` and `request` that [`Txn::into_request`] returned.
     pub(crate) fn of(sent: &Transaction, request: &Request, line: &[u8]) -> Result<Self, Error> {
         let done = txn::result(request, line).map_err(|error| {
             error.with_applied(if request.may_change() { Applied::Unknown } else { Applied::No })

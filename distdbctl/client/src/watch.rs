@@ -10,48 +10,51 @@ use distdb_protocol::ops::request::Request;
 use distdb_protocol::ops::span::Span;
 use distdb_protocol::ops::watching::{EventKind, WatchEvent};
 
-use crate::key_value::{joined, to_key, to_prefix};
+use crate::key_value::{to_key, to_prefix, value_bytes};
 
-/// The keys to watch.
+/// The keys and options of a watch, for [`Client::watch`](crate::Client::watch).
 ///
-/// To miss nothing between a list and a watch, begin the watch at the list's revision plus one.
+/// To miss no change between a list and a watch, start the watch at the list's revision plus one,
+/// with [`Watch::from`].
 ///
-/// Causal and broadcast mode keep no history. After a reconnection their watches deliver each key
-/// that differs from what they have delivered before. For a complete copy of such keys, use no
-/// list, and begin the watch at revision 1.
+/// Causal and broadcast mode keep no history. After a reconnection, a watch of keys in these modes
+/// delivers each key that differs from what it has delivered before. To keep a complete copy of
+/// such keys, skip the list, and start the watch at revision 1.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Watch(Result<admin::Watch, Error>, Option<Span>);
 
 impl Watch {
-    /// One key.
+    /// Describes a watch of one key.
     pub fn key(key: &str) -> Self {
         Self(to_key(key).map(Selection::Key).map(admin::Watch::new), None)
     }
 
-    /// All keys that begin with `prefix`.
+    /// Describes a watch of all keys that begin with `prefix`.
     pub fn prefix(prefix: &str) -> Self {
         Self(to_prefix(prefix).map(Selection::Prefix).map(admin::Watch::new), None)
     }
 
-    /// The keys in raft mode from `start` up to, but not including, `end`.
+    /// Describes a watch of the keys in raft mode from `start` up to, but not including, `end`.
     pub fn between(start: &str, end: &str) -> Self {
         Self::span(crate::txn::between(start, end))
     }
 
-    /// The keys of a span in raft mode. Events name binary keys with escapes.
+    /// Describes a watch of the keys in raft mode in `span`. Binary keys are escaped in its events.
     #[doc(hidden)]
     pub fn span(span: Span) -> Self {
         Self(Ok(admin::Watch::new(span.cover())), Some(span))
     }
 
-    /// Begins at this revision, instead of with the next change. Keys in a mode without history
-    /// then begin with their current values.
+    /// Starts the watch at `revision`, instead of at the next change.
+    ///
+    /// For keys in causal or broadcast mode, which keep no history, the watch then starts with
+    /// their current values.
     pub fn from(self, revision: u64) -> Self {
         Self(self.0.map(|watch| admin::Watch { from: Some(revision), ..watch }), self.1)
     }
 
-    /// Gives each event the value that it replaced.
+    /// Requests the value that each change replaced, in [`Event::previous`].
     pub fn previous(self) -> Self {
         Self(self.0.map(|watch| admin::Watch { previous: true, ..watch }), self.1)
     }
@@ -68,13 +71,16 @@ impl Watch {
     }
 }
 
-/// The changes of one revision. A revision of more than 64 MiB comes in several parts.
+/// The changes that one revision made to the watched keys.
+///
+/// A revision of more than 64 MiB is delivered as several `Changes`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Changes {
-    /// In the order in which they were made; never empty.
+    /// The changes, in the order in which they were made. The list is never empty.
     pub events: Vec<Event>,
-    /// A later watch from this revision plus one misses no change of raft mode.
+    /// The revision to resume after: a new watch from this revision plus one misses no change in
+    /// raft mode.
     pub revision: u64,
 }
 
@@ -82,17 +88,21 @@ pub struct Changes {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Event {
+    /// The kind of change.
     pub kind: EventKind,
+    /// The key that was changed.
     pub key: String,
     /// The new value; `None` if the key was removed.
     pub value: Option<Vec<u8>>,
-    /// The value before, if it was asked for and there was one.
+    /// The value before the change, if the key existed and [`Watch::previous`] was set.
     pub previous: Option<Vec<u8>>,
+    /// The revision of the change.
     pub revision: u64,
 }
 
 impl Event {
-    /// The new value, if there is one and it is UTF-8.
+    /// Returns the new value as a string, or `None` if the key was removed or the value is not
+    /// valid UTF-8.
     pub fn text(&self) -> Option<&str> {
         std::str::from_utf8(self.value.as_ref()?).ok()
     }
@@ -100,18 +110,19 @@ impl Event {
     fn of(event: WatchEvent) -> Self {
         let WatchEvent { kind, key, value, value_b64, previous, previous_b64, revision, .. } =
             event;
-        let value = joined(value, value_b64);
-        let previous = joined(previous, previous_b64);
+        let value = value_bytes(value, value_b64);
+        let previous = value_bytes(previous, previous_b64);
         Self { kind, key: key.to_string(), value, previous, revision }
     }
 }
 
-/// The part of a running watch that both drivers share.
+/// The state of a running watch, shared by the blocking and the tokio client.
 #[derive(Debug)]
 pub(crate) struct WatchSubscription {
     pub(crate) watches: Watches,
     selection: Selection,
-    /// A read that must not be refused before the watch goes on.
+    /// A read to send before the watch continues, because the node is behind what the watch has
+    /// seen. If the node rejects it as a bad request, the watch fails.
     pub(crate) check: Option<Request>,
     pub(crate) is_current: bool,
     pub(crate) has_failed: bool,
@@ -122,7 +133,8 @@ impl WatchSubscription {
         Self { watches, selection, check: None, is_current: true, has_failed: false }
     }
 
-    /// Returns what the user is to get of an event.
+    /// Handles an event of the watch's state machine. Returns the changes for the user, if it has
+    /// any.
     pub(crate) fn on_event(&mut self, event: watch::Event) -> Option<Changes> {
         use watch::Event::{Begun, Behind, Interrupted, Progress, Responding, Silent};
         match event {
@@ -138,14 +150,18 @@ impl WatchSubscription {
         None
     }
 
-    /// The outcome of `check`. A node that is merely behind or cut off is waited for.
+    /// Handles the outcome of the read in `check`. Only `BadRequest` fails the watch; after any
+    /// other error, the node may just be behind or cut off, and the watch waits for it.
     pub(crate) fn on_checked<T>(&mut self, outcome: Result<T, Error>) -> Result<(), Error> {
         self.check = None;
-        outcome.err().filter(|it| it.code() == Some(ErrorCode::BadRequest)).map_or(Ok(()), Err)
+        outcome
+            .err()
+            .filter(|error| error.code() == Some(ErrorCode::BadRequest))
+            .map_or(Ok(()), Err)
     }
 
-    /// Nothing follows an error.
-    pub(crate) fn conclude<T>(&mut self, outcome: Result<T, Error>) -> Result<T, Error> {
+    /// Passes `outcome` through, and marks the watch as failed if it is an error.
+    pub(crate) fn record_failure<T>(&mut self, outcome: Result<T, Error>) -> Result<T, Error> {
         self.has_failed |= outcome.is_err();
         outcome
     }

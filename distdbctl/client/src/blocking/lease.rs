@@ -1,4 +1,4 @@
-//! Leases that a thread renews, and the locks that are held under them.
+//! Leases and locks for the blocking client. A background thread renews each lease.
 
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
@@ -17,36 +17,43 @@ use crate::lease::{self, LeaseValidity, Lock, not_renewed};
 use crate::raw::{Clock, Deadline};
 use crate::shared_methods::{lock, result};
 
-/// A lease that renews itself. Dropping it revokes it, which removes its keys.
+/// A lease that is renewed in the background, created by [`Client::lease`](crate::Client::lease).
+///
+/// Dropping a `Lease` revokes it, which removes the keys that are attached to it.
 #[derive(Debug)]
 #[must_use = "the lease is revoked when this is dropped"]
 pub struct Lease {
     owner: RevokeLeaseOnDrop,
     shared: Arc<(Mutex<LeaseValidity>, Condvar)>,
-    /// The thread ends when this is closed.
+    /// Dropping this end of a socket pair stops the thread that renews the lease.
     _stop: UnixStream,
 }
 
 impl Lease {
-    /// The id, for `Put::lease`.
+    /// Returns the id of the lease, for attaching keys with [`Put::lease`](crate::Put::lease).
     pub fn id(&self) -> LeaseId {
         self.owner.id
     }
 
-    /// How long the lease certainly lasts, even if no further renewal succeeds. Once this has
-    /// failed, the lease is lost for good.
+    /// Returns how long the lease is certain to last, even if no further renewal succeeds.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the lease is lost. A lost lease never becomes valid again.
     pub fn remaining(&self) -> Result<Duration, Error> {
         lock(&self.shared.0).remaining()
     }
 
-    /// Waits until the lease is lost, and returns why; `None` if it outlasts `timeout`.
+    /// Blocks until the lease is lost, and returns the reason.
+    ///
+    /// Returns `None` if the lease is still valid after `timeout`.
     pub fn wait_lost(&self, timeout: Duration) -> Option<Error> {
         let deadline = Deadline::after(timeout);
         let mut validity = lock(&self.shared.0);
         loop {
-            let wait = match validity.next_look() {
+            let wait = match validity.next_check_in() {
                 Ok(_) if deadline.remaining().is_zero() => return None,
-                Ok(look) => look.min(deadline.remaining()),
+                Ok(check_in) => check_in.min(deadline.remaining()),
                 Err(error) => return Some(error),
             };
             let woken = self.shared.1.wait_timeout(validity, wait);
@@ -54,19 +61,25 @@ impl Lease {
         }
     }
 
-    /// Ends the lease now. If that fails, it expires by itself.
+    /// Revokes the lease, which removes the keys that are attached to it.
+    ///
+    /// If the request fails, the lease is no longer renewed, and expires by itself.
     pub fn revoke(mut self) -> Result<(), Error> {
         self.owner.revoke()
     }
 }
 
-/// A lock that is held. Dropping it releases the lock.
+/// A guard that holds a cluster-wide lock, created by [`Client::lock`](crate::Client::lock).
 ///
-/// A process can be paused at any time, also right after [`LockGuard::check`]. So pass the
-/// [`LockGuard::token`] to whatever the lock protects, and let that refuse an older one.
+/// Dropping the guard releases the lock.
 ///
-/// If another client revokes the lease, the guard learns of it with the next renewal. If another
-/// client releases the claim with `unlock`, only the token shows it.
+/// A process can be paused at any time, even right after [`LockGuard::check`], and lose the lock
+/// meanwhile. So pass [`LockGuard::token`] to the resource that the lock protects, and let the
+/// resource refuse tokens that are older than the newest it has seen.
+///
+/// If another client revokes the lock's lease, the guard notices at the next renewal. If another
+/// client releases the lock with the operation `unlock`, the guard does not notice, and only the
+/// fencing token protects the resource.
 #[derive(Debug)]
 #[must_use = "the lock is released when this is dropped"]
 pub struct LockGuard {
@@ -75,38 +88,49 @@ pub struct LockGuard {
 }
 
 impl LockGuard {
-    /// The fencing token: each later holder of the lock gets a higher one.
+    /// Returns the fencing token. Each later holder of the lock gets a higher token.
     pub fn token(&self) -> u64 {
         self.token
     }
 
-    /// The lease under which the lock is held.
+    /// Returns the lease under which the lock is held.
     pub fn lease(&self) -> &Lease {
         &self.lease
     }
 
-    /// Fails if the lock may be lost. It asks no node, and so is cheap.
+    /// Checks that the lock's lease is still valid. The check is local, and sends no request.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the lock may have been lost.
     pub fn check(&self) -> Result<(), Error> {
         self.lease.remaining().map(drop)
     }
 
-    /// Waits until the lock is lost, and returns why; `None` if it is still held after `timeout`.
+    /// Blocks until the lock is lost, and returns the reason.
+    ///
+    /// Returns `None` if the lock is still held after `timeout`.
     pub fn wait_lost(&self, timeout: Duration) -> Option<Error> {
         self.lease.wait_lost(timeout)
     }
 
-    /// Releases the lock. It fails if the lock may have been lost before.
+    /// Releases the lock.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the lock may have been lost before this call, or if the request to release it
+    /// fails.
     pub fn unlock(self) -> Result<(), Error> {
         self.check().and(self.lease.revoke())
     }
 }
 
-/// Revokes a lease, at the latest when it is dropped.
+/// Revokes a lease when it is dropped, unless `revoke` was called before.
 #[derive(Debug)]
 struct RevokeLeaseOnDrop {
     id: LeaseId,
     ttl: Duration,
-    /// Taken by the revocation.
+    /// The link for the revocation request; `None` once the revocation has been attempted.
     link: Option<UnixSocketNodeLink>,
 }
 
@@ -120,11 +144,12 @@ impl RevokeLeaseOnDrop {
 
 impl Drop for RevokeLeaseOnDrop {
     fn drop(&mut self) {
-        let _ = self.revoke(); // Else it expires.
+        let _ = self.revoke(); // If the revocation fails, the lease expires by itself.
     }
 }
 
-/// A lease and its connection.
+/// Renews a lease over a dedicated connection: first on the caller's thread, and after `spawn` on a
+/// background thread.
 struct KeepAliveThread {
     link: UnixSocketNodeLink,
     keep_alive: KeepAlive,
@@ -147,7 +172,7 @@ pub(super) fn acquire(link: &UnixSocketNodeLink, lock: &Lock) -> Result<LockGuar
         };
         match renewer.wait_for_grant(lock.claim(owner.id, give_up_at, link.policy())?) {
             Ok(token) => return Ok(LockGuard { lease: renewer.spawn(owner)?, token }),
-            // An outage has ended the lease: join the queue again.
+            // The lease expired during an outage. Queue for the lock again with a new lease.
             Err(error) if error.is_lease_over() => {}
             Err(error) => return Err(error),
         }
@@ -189,7 +214,8 @@ impl KeepAliveThread {
         }
     }
 
-    /// Renews the lease until enough of it is left, and then leaves it to a thread.
+    /// Renews the lease until enough of its TTL remains, then starts the thread that keeps renewing
+    /// it.
     fn spawn(mut self, mut owner: RevokeLeaseOnDrop) -> Result<Lease, Error> {
         let deadline = self.link.deadline();
         while self.turn().map(|()| !self.keep_alive.is_fresh(Clock::Boot.now()))? {

@@ -6,20 +6,21 @@ use distdb_protocol::time::Time;
 use nix::poll::PollTimeout;
 use nix::time::{ClockId, clock_gettime};
 
-/// We wait this much longer than the node, because its timeout error gives the reason.
+/// The client waits this much longer than the node's timeout, so that it receives the node's own
+/// timeout error, which gives the reason.
 const GRACE: Duration = Duration::from_millis(100);
 
 /// A clock that never goes back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Clock {
-    /// Stands still while the machine is suspended: for timeouts.
+    /// Stops while the machine is suspended. Used for timeouts.
     Monotonic,
-    /// Keeps running while the machine is suspended: for leases.
+    /// Keeps running while the machine is suspended. Used for leases.
     Boot,
 }
 
 impl Clock {
-    /// The current time of this clock.
+    /// Returns the current time of this clock.
     pub fn now(self) -> Time {
         let id = match self {
             Self::Monotonic => ClockId::CLOCK_MONOTONIC,
@@ -28,13 +29,13 @@ impl Clock {
         Time(clock_gettime(id).expect("Linux has had both since 2.6.39").into())
     }
 
-    /// When it will show `at`, unless the machine is suspended before.
+    /// Converts the time `at` of this clock to an `Instant`, assuming no suspend until then.
     pub fn instant(self, at: Time) -> Instant {
         Deadline::after(at.since(self.now())).node
     }
 }
 
-/// When to stop waiting.
+/// The deadline of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Deadline {
     /// When the node should have answered.
@@ -42,32 +43,33 @@ pub struct Deadline {
 }
 
 impl Deadline {
-    /// A longer wait is as good as endless, and might overflow.
+    /// Timeouts are capped at about a year, because a longer one might overflow an `Instant`.
     const LONGEST: Duration = Duration::from_hours(366 * 24);
 
-    /// From now on.
+    /// Returns the deadline that is `timeout` from now.
     pub fn after(timeout: Duration) -> Self {
         Self { node: Instant::now() + timeout.min(Self::LONGEST) }
     }
 
-    /// When we give up.
+    /// Returns when the client gives up: slightly after the node's deadline, so that the node's
+    /// timeout error can still arrive.
     pub fn ours(self) -> Instant {
         self.node + GRACE
     }
 
-    /// How long the node has left.
+    /// Returns the time until the node's deadline, or zero if that has passed.
     pub fn remaining(self) -> Duration {
         self.node.saturating_duration_since(Instant::now())
     }
 }
 
-/// How long `poll` is to wait for something that is due at `deadline`.
+/// Converts a deadline to a timeout for `poll`. `None` means no timeout.
 pub fn poll_timeout(deadline: Option<Instant>) -> PollTimeout {
     let Some(deadline) = deadline else { return PollTimeout::NONE };
     let remaining = deadline.saturating_duration_since(Instant::now());
     if remaining == Duration::ZERO {
         return PollTimeout::ZERO;
     }
-    // Rounded up, so that the deadline has passed when poll says so.
+    // Round up, so that `poll` does not time out before the deadline.
     PollTimeout::try_from(remaining.as_millis() + 1).unwrap_or(PollTimeout::MAX)
 }

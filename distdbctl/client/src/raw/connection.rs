@@ -17,21 +17,22 @@ use nix::poll::{PollFd, PollFlags, poll};
 
 use crate::raw::clock::poll_timeout;
 
-/// Why no line came.
+/// Why a line could not be received or sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReceiveError {
-    /// Not in time.
+    /// The deadline passed.
     TimedOut,
     /// The node closed the connection, or died.
     Closed,
-    /// The line has more than so many bytes.
+    /// The line exceeds the limit, which this variant carries in bytes.
     Endless(usize),
-    /// The descriptor of [`Connection::interrupt_by`] became readable first.
+    /// The descriptor given to [`Connection::interrupt_by`] became readable during the wait.
     Interrupted,
 }
 
 impl ReceiveError {
-    /// The error for a request to `path` that got no answer. `timeout` is for the message.
+    /// Converts this into the error of a request to the socket `path`. `timeout` is used only in
+    /// the message.
     pub fn error(self, path: &Path, timeout: Duration) -> Error {
         let path = path.display();
         let (kind, message) = match self {
@@ -54,23 +55,25 @@ impl ReceiveError {
     }
 }
 
-/// A way to exchange lines with a node: a [`Connection`], or something built around one.
+/// Exchanges lines with a node. Implemented by [`Connection`] and by wrappers around it.
 pub trait Channel {
-    /// The connection that carries the lines.
+    /// Returns the underlying connection.
     fn connection(&self) -> &Connection;
 
-    /// Sends a line with its newline. On failure, also returns whether the node may have got it.
+    /// Sends `line`, which must end in a newline. An error also says whether the node may have
+    /// received the request.
     fn send(&mut self, line: &[u8], deadline: Instant) -> Result<(), (ReceiveError, Applied)>;
 
-    /// The next line without its newline, if all of it is there.
+    /// Returns the next line without its newline, or `None` if it has not fully arrived. Never
+    /// blocks.
     fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, ReceiveError>;
 
-    /// Sends a call.
+    /// Encodes a call as a JSON line, and sends it.
     fn send_call(&mut self, call: &Call, deadline: Instant) -> Result<(), (ReceiveError, Applied)> {
         self.send(&call.to_line(), deadline)
     }
 
-    /// The next line. `None` waits as long as it takes.
+    /// Waits for the next line until `deadline`, or indefinitely if that is `None`.
     fn receive(&mut self, deadline: Option<Instant>) -> Result<Vec<u8>, ReceiveError> {
         loop {
             if let Some(line) = self.receive_ready()? {
@@ -80,13 +83,13 @@ pub trait Channel {
         }
     }
 
-    /// The error for a request that got no answer.
+    /// Builds the error for a request on this channel that got no answer.
     fn error(&self, lost: ReceiveError, timeout: Duration) -> Error {
         lost.error(self.connection().path(), timeout)
     }
 }
 
-/// A connection, and the line of which a part may have come.
+/// A connection to a node's control socket, which buffers a partly received line.
 #[derive(Debug)]
 pub struct Connection {
     path: PathBuf,
@@ -97,40 +100,41 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// The longest line of a node, with a margin for the envelope of an answer.
+    /// The longest line that a connection accepts: a node's largest answer, with a margin for its
+    /// envelope.
     pub const LINE_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 
     /// The size of the read buffer.
     pub const READ_BYTES: usize = 64 * 1024;
 
-    /// `stream` must not block. `path` names it in errors.
+    /// Wraps `stream`, which must be non-blocking. `path` identifies the socket in error messages.
     pub fn new(stream: UnixStream, path: &Path) -> Self {
         let stream = BufReader::with_capacity(Self::READ_BYTES, stream);
         let line_bytes_max = Self::LINE_BYTES_MAX;
         Self { path: path.to_owned(), stream, line: Vec::new(), line_bytes_max, interrupt: None }
     }
 
-    /// The path that names the connection in errors.
+    /// Returns the socket's path, as used in error messages.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The socket.
+    /// Returns the underlying socket.
     pub fn stream(&self) -> &UnixStream {
         self.stream.get_ref()
     }
 
-    /// The socket, without what was read ahead.
+    /// Returns the underlying socket, discarding any buffered input.
     pub fn into_stream(self) -> UnixStream {
         self.stream.into_inner()
     }
 
-    /// Whether a part of what comes next has been read already.
+    /// Returns whether the read buffer holds input that has not been consumed yet.
     pub fn has_buffered(&self) -> bool {
         !self.stream.buffer().is_empty()
     }
 
-    /// How much has come of a line that is not complete.
+    /// Returns how many bytes of an incomplete line have been received.
     pub fn partial_bytes(&self) -> usize {
         self.line.len()
     }
@@ -140,12 +144,14 @@ impl Connection {
         self.line_bytes_max = u32::MAX as usize;
     }
 
-    /// Ends every wait as soon as `fd` is readable.
+    /// Makes every wait on this connection fail with [`ReceiveError::Interrupted`] as soon as `fd`
+    /// is readable.
     pub fn interrupt_by(&mut self, fd: OwnedFd) {
         self.interrupt = Some(fd);
     }
 
-    /// Reads up to the newline after a line or a frame. Returns whether that has come.
+    /// Reads into `self.line` up to the newline that ends a line or a frame. Returns whether the
+    /// message is complete. A frame may also contain newlines.
     fn read_message(&mut self) -> io::Result<bool> {
         loop {
             let limit = (self.line_bytes_max - self.line.len()) as u64;
@@ -153,14 +159,16 @@ impl Connection {
             if read == 0 || self.line.last() != Some(&b'\n') {
                 return Ok(false);
             }
-            let is_past_frame = frame::length(&self.line).is_some_and(|it| it < self.line.len());
+            let is_past_frame =
+                frame::length(&self.line).is_some_and(|length| length < self.line.len());
             if is_past_frame || !frame::is_frame(&self.line) {
                 return Ok(true);
             }
         }
     }
 
-    /// Waits until the socket can be read or written.
+    /// Waits until the socket is ready for the `wanted` events, the deadline passes, or the
+    /// interrupt descriptor is readable.
     pub(super) fn wait(
         &self,
         wanted: PollFlags,
@@ -173,7 +181,7 @@ impl Connection {
                 Ok(0) => Err(ReceiveError::TimedOut),
                 Err(Errno::EINTR) => continue,
                 Err(_) => Err(ReceiveError::Closed),
-                Ok(_) if watched[1..].iter().any(|it| it.any() == Some(true)) => {
+                Ok(_) if watched[1..].iter().any(|fd| fd.any() == Some(true)) => {
                     Err(ReceiveError::Interrupted)
                 }
                 Ok(_) => Ok(()),
@@ -201,7 +209,8 @@ impl Channel for Connection {
                 if written > 0 { Ok(()) } else { self.wait(PollFlags::POLLOUT, Some(deadline)) }
             });
             if let Err(lost) = outcome {
-                // The node takes a last line without its newline, but no line without its end.
+                // If only the newline is unsent, the node may still execute the request. It never
+                // executes a line that lacks more than that.
                 let is_complete = sent + 1 >= line.len();
                 return Err((lost, if is_complete { Applied::Unknown } else { Applied::No }));
             }
@@ -224,13 +233,13 @@ impl Channel for Connection {
     }
 }
 
-/// Writes what the socket takes at once, and returns how much that is.
+/// Writes as much of `bytes` as the socket accepts without blocking, and returns that count.
 pub(super) fn write_ready(mut stream: &UnixStream, bytes: &[u8]) -> Result<usize, ReceiveError> {
-    stream.write(bytes).or_else(|error| nothing_yet(&error))
+    stream.write(bytes).or_else(|error| zero_if_retryable(&error))
 }
 
-/// No bytes, if the error only says to try again.
-pub(super) fn nothing_yet(error: &io::Error) -> Result<usize, ReceiveError> {
+/// Maps an error that only means "try again" to a count of 0 bytes, and any other to `Closed`.
+pub(super) fn zero_if_retryable(error: &io::Error) -> Result<usize, ReceiveError> {
     let may_pass = matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted);
     if may_pass { Ok(0) } else { Err(ReceiveError::Closed) }
 }

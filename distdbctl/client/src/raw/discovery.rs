@@ -12,7 +12,8 @@ pub const SOCKET: &str = "control.sock";
 /// The runtime directory of root, and of the systemd unit.
 pub const SYSTEM: &str = "/run/distdb";
 
-/// The runtime directory: the one that is `given`, else root's, else the login session's.
+/// Returns the runtime directory: `given` if it is set, else [`SYSTEM`] for root, else `distdb` in
+/// `of_session`, which is the value of `XDG_RUNTIME_DIR`.
 pub fn runtime_dir(
     given: Option<OsString>,
     is_root: bool,
@@ -24,9 +25,9 @@ pub fn runtime_dir(
     given.or_else(|| is_root.then(|| SYSTEM.into())).or_else(of_session)
 }
 
-/// The sockets in a runtime directory, in the order of their nodes' names.
+/// Lists the nodes that have a socket in `runtime_dir`, with the sockets' paths, sorted by name.
 pub fn sockets_in(runtime_dir: &Path) -> Vec<(NodeName, PathBuf)> {
-    // A directory that is missing or can't be read holds no socket that could be connected.
+    // Ignore errors: a missing or unreadable directory counts as having no sockets.
     let entries = fs::read_dir(runtime_dir).into_iter().flatten().flatten();
     let mut found: Vec<_> = entries
         .filter_map(|entry| {
@@ -39,7 +40,8 @@ pub fn sockets_in(runtime_dir: &Path) -> Vec<(NodeName, PathBuf)> {
     found
 }
 
-/// The socket of this node, or else the only one, for a server that runs beside the daemon.
+/// Finds the socket of `node`, or the only socket in the runtime directory if `node` is `None`.
+/// Used by servers that run beside the daemon, such as the etcd gateway.
 pub fn socket_of(node: Option<&NodeName>, given_dir: Option<PathBuf>) -> io::Result<PathBuf> {
     let is_root = nix::unistd::geteuid().is_root();
     let own = || runtime_dir(None, is_root, env::var_os("XDG_RUNTIME_DIR"));

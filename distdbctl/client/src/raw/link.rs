@@ -1,5 +1,5 @@
-//! The blocking driver of `distdb_protocol::client`: it talks to one node at a time, and moves to the next
-//! when that one fails.
+//! Blocking IO for the state machines of `distdb_protocol::client`. A link talks to one node at a
+//! time, and switches to the next when that node fails.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::{Path, PathBuf};
@@ -22,49 +22,53 @@ use crate::raw::connection::{Channel, ReceiveError};
 use crate::raw::request_ids;
 use crate::raw::socket::pause_before_sending;
 
-/// After waiting this long for a daemon, the transport is notified: the name may be wrong.
+/// After waiting this long for a daemon, a link calls [`Transport::on_absent`], since the user may
+/// have mistyped the node's name.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// How a [`Link`] reaches nodes.
+/// Finds and opens the connections of a [`Link`].
 pub trait Transport: Clone {
     type Channel: Channel + std::fmt::Debug;
 
-    /// The sockets of the nodes; one at least.
+    /// Returns the socket paths of the nodes. The list must not be empty.
     fn sockets(&self) -> Result<Vec<PathBuf>, Error>;
 
-    /// Connects to one of them.
+    /// Connects to `socket`, giving up at `deadline`.
     fn open(&self, socket: &Path, deadline: Instant) -> Result<Self::Channel, Error>;
 
-    /// Waits between two attempts. An error ends the request.
+    /// Sleeps between two attempts of a request. Returning an error aborts the request.
     fn pause(&self, duration: Duration) -> Result<(), Error> {
         std::thread::sleep(duration);
         Ok(())
     }
 
-    /// No daemon has answered for a while.
+    /// Called once during a wait for a connection, if no daemon has answered for a second.
     fn on_absent(&self, _error: &Error) {}
 }
 
-/// Sends requests to one node at a time.
+/// A blocking connection to a cluster, which sends requests to one node at a time and fails over to
+/// the next.
 #[derive(Debug)]
 pub struct Link<T: Transport> {
     transport: T,
     policy: Policy,
-    /// Empty until the transport has found some.
+    /// The sockets of the nodes. If empty, they are requested from the transport when connecting.
     sockets: Vec<PathBuf>,
-    /// The index of the socket in use, or of the next to try.
+    /// The index in `sockets` of the connected node, or of the next one to try.
     at: usize,
     channel: Option<T::Channel>,
-    /// The answers to pipelined requests on `channel`.
+    /// Answers to pipelined requests that have arrived, but have not been taken yet.
     answers: Answers,
-    /// Whether the last request was applied, should no answer come.
+    /// The `applied` status to report if the last request that was sent gets no answer.
     applied: Applied,
-    /// Shared with [`Link::another`]: nodes remember each client for minutes.
+    /// The request ids, shared with the links from [`Link::another`]. A new client id for each link
+    /// would be costly, because nodes remember each one for minutes.
     ids: Arc<Mutex<RequestIds>>,
 }
 
 impl<T: Transport> Link<T> {
-    /// Connects when it is first used. Without `sockets`, it asks the transport for them then.
+    /// Creates a link that connects on first use. If `sockets` is empty, the link then gets the
+    /// sockets from `transport`.
     pub fn new(transport: T, sockets: Vec<PathBuf>, mut policy: Policy) -> Self {
         policy.has_others = sockets.len() > 1;
         let ids = Arc::new(Mutex::new(request_ids()));
@@ -81,7 +85,8 @@ impl<T: Transport> Link<T> {
         }
     }
 
-    /// A second link of the same client, which starts with this one's current node.
+    /// Creates another link with the same client id. It opens its own connection, trying this
+    /// link's current node first.
     #[must_use]
     pub fn another(&self) -> Self {
         let transport = self.transport.clone();
@@ -93,35 +98,35 @@ impl<T: Transport> Link<T> {
         Self { transport, policy, sockets, at, channel: None, answers, applied: Applied::No, ids }
     }
 
-    /// The link's retry policy.
+    /// Returns the link's retry policy.
     pub fn policy(&self) -> Policy {
         self.policy
     }
 
-    /// The index of the socket in use.
+    /// Returns the index of the socket in use.
     pub fn node(&self) -> usize {
         self.at
     }
 
-    /// The deadline for a request that is sent now.
+    /// Returns the deadline for a request that is sent now.
     pub fn deadline(&self) -> Deadline {
         Deadline::after(self.policy.timeout)
     }
 
-    /// Begins a request.
+    /// Creates the retry state for `call`, to be passed to [`Link::run`].
     pub fn attempts(&self, call: Call, deadline: Deadline) -> Attempts {
         let now = Clock::Monotonic.now();
         let policy = self.policy;
         Attempts::new(now, call, now + deadline.remaining(), policy, &mut self.ids())
     }
 
-    /// Begins a request that waits out all transient errors.
+    /// Like [`Link::attempts`], but the request is retried after every transient error.
     pub fn lasting_attempts(&self, call: Call, deadline: Deadline) -> Attempts {
         self.attempts(call, deadline).with_patience(Patience::Lasting)
     }
 
     /// Sends a request, and retries until the deadline if that is safe and may help. Returns the
-    /// answer, and its line.
+    /// parsed answer and the raw line.
     pub fn run<R: DeserializeOwned>(
         &mut self,
         mut attempts: Attempts,
@@ -154,7 +159,9 @@ impl<T: Transport> Link<T> {
 
     fn pause(&self, duration: Duration) -> Result<(), Error> {
         if self.policy.is_lasting {
-            std::thread::sleep(duration); // A lock is released, whatever is pressed.
+            // The transport's pause can be interrupted, but a request such as the release of a lock
+            // must continue even after Ctrl-C.
+            std::thread::sleep(duration);
             return Ok(());
         }
         self.transport.pause(duration)
@@ -164,7 +171,8 @@ impl<T: Transport> Link<T> {
         let clock = Clock::Monotonic;
         let deadline = Deadline { node: clock.instant(attempts.deadline()) };
         loop {
-            // The daemon may have restarted since the last request, or during the pause.
+            // Drop a closed connection: the daemon may have restarted since the last request, or
+            // during the pause.
             self.channel.take_if(|channel| channel.receive_ready().is_err());
             let path = self.connect(attempts.awaits(), deadline)?.connection().path().to_owned();
             match pause_before_sending(&attempts.call().request, &path, &self.sockets, deadline)? {
@@ -176,15 +184,18 @@ impl<T: Transport> Link<T> {
         self.ask_once(call, Deadline { node: clock.instant(due) })
     }
 
-    /// Sends a call as it is, and does not retry. Returns the node's line, success or failure.
+    /// Sends a call unchanged, without retries. Returns the node's answer as a raw line, even if it
+    /// reports an error.
     pub fn ask_once(&mut self, call: &Call, deadline: Deadline) -> Result<Vec<u8>, Error> {
         self.send(call, deadline)?;
         self.receive(deadline)
     }
 
-    /// Sends calls together, and does not retry. The lines are in the order of the calls, and
-    /// the timeout counts for each anew. Nothing is read until all calls are sent, so there must be
-    /// no more than the node reads ahead.
+    /// Sends several calls in one write, without retries, and returns the answer lines in the order
+    /// of the calls.
+    ///
+    /// The timeout restarts for each answer. Nothing is read until all calls are sent, so there
+    /// must be no more calls than the node reads ahead.
     pub fn ask_all(&mut self, calls: Vec<Call>) -> Result<Vec<Vec<u8>>, Error> {
         let ids = 0..calls.len() as u64;
         let mut lines = Vec::new();
@@ -192,7 +203,7 @@ impl<T: Transport> Link<T> {
         for (id, call) in ids.clone().zip(calls) {
             lines.extend(Call { id: Some(Id::Unsigned(id)), ..call }.to_line());
         }
-        // The node may have got the first lines, even if it did not get the last.
+        // If sending fails midway, the node may still have received the first calls.
         let applied = if may_change { Applied::Unknown } else { Applied::No };
         self.connect(Awaits::Nobody, self.deadline())?;
         let sent = self.send_line(&lines, may_change, self.deadline());
@@ -200,7 +211,8 @@ impl<T: Transport> Link<T> {
         answers.map_err(|error| error.with_applied(applied))
     }
 
-    /// Waits up to the timeout for the answer to a pipelined request. Others are kept for later.
+    /// Waits up to the timeout for the answer to the pipelined request `id`. Answers to other
+    /// requests that arrive meanwhile are kept for later.
     pub fn answer(&mut self, id: u64) -> Result<Vec<u8>, Error> {
         let deadline = self.deadline();
         loop {
@@ -212,11 +224,12 @@ impl<T: Transport> Link<T> {
         }
     }
 
-    /// The answer to a pipelined request, if it has been read ahead.
+    /// Returns the answer to the pipelined request `id` if it is already buffered. Never blocks.
     pub fn answer_buffered(&mut self, id: u64) -> Result<Option<Vec<u8>>, Error> {
         loop {
             let answer = self.answers.take(id);
-            if answer.is_some() || !self.channel().is_some_and(|it| it.connection().has_buffered())
+            if answer.is_some()
+                || !self.channel().is_some_and(|channel| channel.connection().has_buffered())
             {
                 return Ok(answer);
             }
@@ -229,7 +242,8 @@ impl<T: Transport> Link<T> {
         self.answers.on_line(line).inspect_err(|_| self.channel = None)
     }
 
-    /// Runs a machine until its next event; `None` if there is none `until` then.
+    /// Drives a client state machine, such as a watch, until it yields an event. Returns `None` if
+    /// the time `until` is reached first.
     pub fn next_event<M: Machine>(
         &mut self,
         machine: &mut M,
@@ -245,18 +259,19 @@ impl<T: Transport> Link<T> {
         }
     }
 
-    /// Waits until something arrives, at most `until` then.
+    /// Blocks until the connection is readable, or the time `until` is reached.
     fn wait(&mut self, until: Instant) -> Result<(), Error> {
         let Some(channel) = &self.channel else {
             return self.transport.pause(until.saturating_duration_since(Instant::now()));
         };
         match channel.connection().wait(PollFlags::POLLIN, Some(until)) {
             Ok(()) | Err(ReceiveError::TimedOut) => Ok(()),
-            Err(lost) => Err(self.lose(lost)),
+            Err(lost) => Err(self.close_after_error(lost)),
         }
     }
 
-    /// Lets a machine do all that it can without waiting. Returns its next event.
+    /// Sends a state machine's requests and feeds it the lines that have arrived, without waiting
+    /// for more. Returns its next event, if there is one.
     pub fn turn<M: Machine>(
         &mut self,
         machine: &mut M,
@@ -289,13 +304,14 @@ impl<T: Transport> Link<T> {
         }
     }
 
-    /// Connects, unless it is connected.
+    /// Returns the current channel, connecting first if there is none. `awaits` decides which
+    /// connection errors are retried until the deadline.
     pub fn connect(
         &mut self,
         awaits: Awaits,
         deadline: Deadline,
     ) -> Result<&mut T::Channel, Error> {
-        let mut pauses = pauses();
+        let mut pauses = connect_pauses();
         let mut notify_at = Some(Instant::now() + SILENCE_MAX);
         while self.channel.is_none() {
             match self.open(deadline) {
@@ -322,19 +338,20 @@ impl<T: Transport> Link<T> {
         if self.sockets.is_empty() {
             self.sockets = self.transport.sockets()?;
         }
-        // A node that accepts no connection must leave time for another.
+        // With several nodes, limit the attempt, so that a hung node leaves time to try another.
         let limit = if self.sockets.len() > 1 { Deadline::after(CONNECT_MAX) } else { deadline };
         let deadline = deadline.min(limit).ours();
         open_any(&self.sockets, &mut self.at, |socket| self.transport.open(socket, deadline))
     }
 
-    /// Sends a call whose answer is fetched later.
+    /// Sends a call without waiting for its answer.
     pub fn send(&mut self, call: &Call, deadline: Deadline) -> Result<(), Error> {
         let outcome = self.connect(Awaits::Nobody, deadline)?.send_call(call, deadline.ours());
         self.on_sent(outcome, call.request.may_change() && !self.policy.is_lasting)
     }
 
-    /// Sends a line as it is.
+    /// Sends an encoded line without waiting for its answer. `may_change` says whether the request
+    /// can change data, which decides the `applied` status of an error.
     pub fn send_line(
         &mut self,
         line: &[u8],
@@ -353,41 +370,43 @@ impl<T: Transport> Link<T> {
         let applied = sent.map_or_else(|(_, applied)| applied, |()| Applied::Unknown);
         self.applied = if may_change { applied } else { Applied::No };
         match sent {
-            // A node that turns clients away says why before it closes the connection.
+            // A closed connection is not an error yet: a node that rejects a client sends the
+            // reason before it closes, and the next read returns that reason.
             Ok(()) | Err((ReceiveError::Closed, _)) => Ok(()),
-            Err((lost, _)) => Err(self.lose(lost)),
+            Err((lost, _)) => Err(self.close_after_error(lost)),
         }
     }
 
-    /// The next line.
+    /// Waits for the next line from the node.
     pub fn receive(&mut self, deadline: Deadline) -> Result<Vec<u8>, Error> {
         let line = self.connect(Awaits::Nobody, deadline)?.receive(Some(deadline.ours()));
-        line.map_err(|lost| self.lose(lost))
+        line.map_err(|lost| self.close_after_error(lost))
     }
 
-    /// The next line, if it is there.
+    /// Returns the next line if it has fully arrived. Never blocks.
     pub fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, Error> {
         let Some(channel) = &mut self.channel else { return Ok(None) };
-        channel.receive_ready().map_err(|lost| self.lose(lost))
+        channel.receive_ready().map_err(|lost| self.close_after_error(lost))
     }
 
-    /// Gives up a connection that has failed: a late answer must not be taken for the next one's.
-    fn lose(&mut self, lost: ReceiveError) -> Error {
+    /// Closes the failed connection, so that a late answer can't be mistaken for that of the next
+    /// request. Returns the error for the current request.
+    fn close_after_error(&mut self, lost: ReceiveError) -> Error {
         let channel = self.channel.take().expect("it was connected");
         channel.error(lost, self.policy.timeout).with_applied(self.applied)
     }
 
-    /// The current connection, if there is one.
+    /// Returns the current channel, if the link is connected.
     pub fn channel(&mut self) -> Option<&mut T::Channel> {
         self.channel.as_mut()
     }
 
-    /// Readable once something has come; `None` without a connection.
+    /// Returns the connection's descriptor, to poll for input; `None` if the link is not connected.
     pub fn as_fd(&self) -> Option<BorrowedFd<'_>> {
         self.channel.as_ref().map(|channel| channel.connection().as_fd())
     }
 
-    /// Gives the connection up. The next one is to another node, if there is one.
+    /// Closes the connection. The next connection goes to the next node, if there are several.
     pub fn leave(&mut self) {
         self.channel = None;
         self.at = (self.at + 1) % self.sockets.len().max(1);
@@ -398,7 +417,8 @@ impl<T: Transport> Link<T> {
     }
 }
 
-/// Whether every node would have given this answer, and the connection is as good as before.
+/// Whether `error` is caused by the stored data and not by the node, so that switching to another
+/// node would not help.
 fn is_about_data(error: &Error) -> bool {
     use ErrorCode::{Busy, Compacted, ConditionFailed, Conflict, LeaseLost, NotFound};
     matches!(
@@ -407,12 +427,13 @@ fn is_about_data(error: &Error) -> bool {
     )
 }
 
-/// The pauses between attempts to connect.
-pub(crate) fn pauses() -> impl Iterator<Item = Duration> {
+/// Returns the pauses between attempts to connect: 10 ms, doubling up to 100 ms.
+pub(crate) fn connect_pauses() -> impl Iterator<Item = Duration> {
     std::iter::successors(Some(10), |ms| Some(100.min(ms * 2))).map(Duration::from_millis)
 }
 
-/// Connects to the first socket that has a daemon, starting `at` that index.
+/// Connects to the first socket that has a daemon, starting at the index `at`. Leaves `at` at the
+/// socket that was opened.
 pub(crate) fn open_any<C>(
     sockets: &[PathBuf],
     at: &mut usize,
@@ -423,7 +444,8 @@ pub(crate) fn open_any<C>(
         match open(&sockets[*at]) {
             Err(error) if Awaits::Anyone.is_worth_it(&error) => {
                 *at = (*at + 1) % sockets.len();
-                // One that may come back says more than a name that nobody knows.
+                // Prefer to report the error of a daemon that may come back over that of an unknown
+                // node name.
                 let is_known = Awaits::Known.is_worth_it(&error);
                 absent = Some(absent.filter(|_| !is_known).unwrap_or(error));
             }

@@ -1,4 +1,4 @@
-//! The sending half of a pipeline, for a thread of its own.
+//! The sending half of a pipelined connection, for use on a separate thread.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -11,7 +11,8 @@ use crate::raw::connection::{Connection, ReceiveError, write_ready};
 /// The size of the write buffer.
 const WRITE_BYTES: usize = 64 * 1024;
 
-/// Sends lines in large writes. It has no deadline: the thread that waits for the answers has.
+/// A buffered writer of request lines. Writes have no deadline: the thread that reads the answers
+/// enforces the timeout.
 #[derive(Debug)]
 pub struct PipelinedRequestWriter {
     stream: UnixStream,
@@ -19,25 +20,26 @@ pub struct PipelinedRequestWriter {
 }
 
 impl PipelinedRequestWriter {
-    /// Writes to the socket of `connection`.
+    /// Creates a writer on a duplicate of the socket of `connection`.
     pub fn of(connection: &Connection) -> io::Result<Self> {
         Ok(Self { stream: connection.stream().try_clone()?, unsent: Vec::new() })
     }
 
-    /// Adds a line with its newline. It is sent once the buffer is full, or flushed.
+    /// Buffers `line`, which must end in a newline. It is sent when the buffer is full or flushed.
     pub fn send(&mut self, line: &[u8]) -> Result<(), ReceiveError> {
         self.unsent.extend_from_slice(line);
         if self.unsent.len() < WRITE_BYTES { Ok(()) } else { self.flush() }
     }
 
-    /// Waits until the socket has taken all lines.
+    /// Blocks until all buffered lines are written to the socket.
     pub fn flush(&mut self) -> Result<(), ReceiveError> {
         let mut rest = self.unsent.as_slice();
         while !rest.is_empty() {
             rest = &rest[write_ready(&self.stream, rest)?..];
             if !rest.is_empty() {
                 let mut writable = [PollFd::new(self.stream.as_fd(), PollFlags::POLLOUT)];
-                let _ = poll(&mut writable, PollTimeout::NONE); // The next write finds the error.
+                // If `poll` fails, the next write reports the socket's error.
+                let _ = poll(&mut writable, PollTimeout::NONE);
             }
         }
         self.unsent.clear();

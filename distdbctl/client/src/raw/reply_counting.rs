@@ -1,4 +1,5 @@
-//! A connection for load generators, which share the processors with the nodes that they measure.
+//! A connection for load generators. It uses little CPU, because a generator shares the processors
+//! with the nodes that it measures.
 
 use std::io::Read;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -8,28 +9,30 @@ use distdb_protocol::client::{Error, decode};
 use memchr::{memchr, memchr_iter, memmem};
 use serde::de::IgnoredAny;
 
-use crate::raw::connection::{ReceiveError, nothing_yet, write_ready};
+use crate::raw::connection::{ReceiveError, write_ready, zero_if_retryable};
 
-/// What is kept of a reply that comes in parts: enough to see whether it is an error, and which.
+/// How much is kept of a reply that arrives in several reads: enough to see whether it is an error,
+/// and which.
 const HEAD_BYTES_MAX: usize = 4 * 1024;
 
-/// How nodes begin a success, to a request without an id or with the id 0. Other lines are parsed.
-const SUCCESSES: [&[u8]; 2] = [br#"{"ok":true"#, br#"{"id":0,"ok":true"#];
+/// The prefixes of a successful reply to a request without an id, or with the id 0. Only replies
+/// that match neither are parsed.
+const SUCCESS_PREFIXES: [&[u8]; 2] = [br#"{"ok":true"#, br#"{"id":0,"ok":true"#];
 
-/// In the line that ends a watch, and in no other: quotes within a string are escaped.
-const END: &[u8] = br#""end":true"#;
+/// Marks the line that ends a watch. A key or value can't match, because JSON escapes its quotes.
+const WATCH_END: &[u8] = br#""end":true"#;
 
 /// A connection that counts answers, and parses only failures. It never waits and never retries.
 ///
-/// Each call makes one system call, so the caller polls the descriptor. The caller also owns the
-/// buffers: requests are not copied, and many connections can read into the same memory.
+/// Each method makes at most one system call, so the caller polls the descriptor. The caller also
+/// owns the buffers: requests are not copied, and many connections can read into the same memory.
 #[derive(Debug)]
 pub struct ReplyCountingConnection {
     stream: UnixStream,
-    /// How much was sent of lines that the socket did not take at once.
+    /// How many bytes of the current batch of requests have been sent; `None` once all are sent.
     sent: Option<usize>,
     unanswered: u64,
-    /// The beginning of a reply whose end has not come.
+    /// The start of a reply whose end has not arrived yet.
     head: Vec<u8>,
 }
 
@@ -40,7 +43,7 @@ pub struct CountedReplies {
     pub failures: Vec<Error>,
 }
 
-/// The lines of watches that one read has completed.
+/// The numbers of watch events and of ended watches in one read.
 #[derive(Debug, PartialEq, Eq)]
 pub struct CountedWatchLines {
     pub changes: u64,
@@ -48,17 +51,17 @@ pub struct CountedWatchLines {
 }
 
 impl ReplyCountingConnection {
-    /// `stream` must not block.
+    /// Wraps `stream`, which must be non-blocking.
     pub fn new(stream: UnixStream) -> Self {
         Self { stream, sent: None, unanswered: 0, head: Vec::new() }
     }
 
-    /// The number of requests without a reply.
+    /// Returns the number of requests that have no reply yet.
     pub fn unanswered(&self) -> u64 {
         self.unanswered
     }
 
-    /// Whether the socket has taken all requests. If not, [`Self::send_rest`] has to follow.
+    /// Returns whether all requests are written to the socket. If not, call [`Self::send_rest`].
     pub fn is_sent(&self) -> bool {
         self.sent.is_none()
     }
@@ -70,7 +73,7 @@ impl ReplyCountingConnection {
         self.send_rest(lines)
     }
 
-    /// Sends more of the same `lines`, if any is left.
+    /// Continues an incomplete [`Self::send`]. `lines` must be the same as in that call.
     pub fn send_rest(&mut self, lines: &[u8]) -> Result<(), ReceiveError> {
         if let Some(before) = self.sent {
             let sent = before + write_ready(&self.stream, &lines[before..])?;
@@ -79,17 +82,17 @@ impl ReplyCountingConnection {
         Ok(())
     }
 
-    /// Reads replies.
+    /// Reads from the socket once, into `buffer`, and counts the replies that this completes.
     pub fn replies(&mut self, buffer: &mut [u8]) -> Result<CountedReplies, ReceiveError> {
         let mut bytes = self.read(buffer)?;
         let mut replies = CountedReplies::default();
         while let Some(end) = self.line_end(bytes) {
             let mut line = &bytes[..end];
             if !self.head.is_empty() {
-                self.keep(line);
+                self.append_to_head(line);
                 line = &self.head;
             }
-            match check(line) {
+            match check_success(line) {
                 Ok(()) => replies.successes += 1,
                 Err(error) => replies.failures.push(error),
             }
@@ -97,15 +100,16 @@ impl ReplyCountingConnection {
             self.unanswered = self.unanswered.saturating_sub(1);
             bytes = &bytes[end + 1..];
         }
-        self.keep(bytes);
+        self.append_to_head(bytes);
         Ok(replies)
     }
 
-    /// Reads the lines of watches that have begun, and report no progress. An end that is split
-    /// between two reads may count as a change.
+    /// Reads from the socket once, and counts the lines of watches. The watches must have started,
+    /// and must not send progress reports. An end marker that is split between two reads may count
+    /// as a change.
     pub fn watch_lines(&mut self, buffer: &mut [u8]) -> Result<CountedWatchLines, ReceiveError> {
         let bytes = self.read(buffer)?;
-        let ends = memmem::find_iter(bytes, END).count() as u64;
+        let ends = memmem::find_iter(bytes, WATCH_END).count() as u64;
         let changes = (memchr_iter(b'\n', bytes).count() as u64).saturating_sub(ends);
         Ok(CountedWatchLines { changes, ends })
     }
@@ -113,11 +117,12 @@ impl ReplyCountingConnection {
     fn read<'a>(&mut self, buffer: &'a mut [u8]) -> Result<&'a [u8], ReceiveError> {
         match self.stream.read(buffer) {
             Ok(0) => Err(ReceiveError::Closed),
-            read => Ok(&buffer[..read.or_else(|error| nothing_yet(&error))?]),
+            read => Ok(&buffer[..read.or_else(|error| zero_if_retryable(&error))?]),
         }
     }
 
-    /// Nothing follows the last reply, so a long one need not be searched.
+    /// Finds the newline that ends the next reply. With only one request unanswered, nothing
+    /// follows its reply, so only the last byte needs checking.
     fn line_end(&self, bytes: &[u8]) -> Option<usize> {
         match bytes {
             _ if self.unanswered > 1 => memchr(b'\n', bytes),
@@ -126,7 +131,7 @@ impl ReplyCountingConnection {
         }
     }
 
-    fn keep(&mut self, bytes: &[u8]) {
+    fn append_to_head(&mut self, bytes: &[u8]) {
         self.head.extend_from_slice(&bytes[..bytes.len().min(HEAD_BYTES_MAX - self.head.len())]);
     }
 }
@@ -137,8 +142,8 @@ impl AsFd for ReplyCountingConnection {
     }
 }
 
-fn check(reply: &[u8]) -> Result<(), Error> {
-    if SUCCESSES.iter().any(|success| reply.starts_with(success)) {
+fn check_success(reply: &[u8]) -> Result<(), Error> {
+    if SUCCESS_PREFIXES.iter().any(|success| reply.starts_with(success)) {
         return Ok(());
     }
     decode::result::<IgnoredAny>(reply).map(drop)

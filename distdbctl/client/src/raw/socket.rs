@@ -19,21 +19,21 @@ use nix::unistd::{Uid, User, geteuid};
 use crate::raw::clock::Deadline;
 use crate::raw::discovery::SOCKET;
 
-/// How often a client looks whether a replay has ended.
+/// How often a client checks whether a starting daemon has finished replaying its log.
 const REPLAY_POLL: Duration = Duration::from_millis(20);
 
-/// Why there is no connection.
+/// Why a control socket could not be opened.
 #[derive(Debug)]
 pub enum SocketOpenError {
     /// Nothing listens at the path.
     Absent(Errno),
-    /// This user serves the socket, and is not trusted.
+    /// The socket is served by an untrusted user, whose name this variant carries.
     Stranger(String),
     Other(Error),
 }
 
 impl SocketOpenError {
-    /// The error of a request to `path`.
+    /// Converts this into the error of a request to the socket `path`.
     pub fn into_error(self, path: &Path) -> Error {
         let path = path.display();
         match self {
@@ -52,32 +52,34 @@ impl SocketOpenError {
     }
 }
 
-/// Returns a stream that does not block. It accepts a daemon of root, of the same user, and of
-/// `daemon_user`; without that, of `distdb` or of the user that root has given the directory to.
+/// Connects to the socket at `path`, checks who serves it, and returns a non-blocking stream.
+///
+/// The daemon may run as root, as the client's own user, or as `daemon_user`. If that is `None`, it
+/// may also run as `distdb`, or as the user to whom root has given the socket's directory.
 pub fn open(
     path: &Path,
     daemon_user: Option<&str>,
     deadline: Instant,
 ) -> Result<UnixStream, SocketOpenError> {
-    let address = UnixAddr::new(path).map_err(|_| SocketOpenError::Other(too_long(path)))?;
-    let stream = connect_until(&address, deadline).map_err(|errno| no_answer(path, errno))?;
+    let address = UnixAddr::new(path).map_err(|_| SocketOpenError::Other(path_too_long(path)))?;
+    let stream = connect_until(&address, deadline).map_err(|errno| connect_error(path, errno))?;
     let uid = getsockopt(&stream, sockopt::PeerCredentials).map_or(u32::MAX, |peer| peer.uid());
-    if is_trusted(uid) || daemon_user.is_none() && was_given(path, uid) {
+    if is_trusted(uid) || daemon_user.is_none() && is_directory_given_to(path, uid) {
         return Ok(stream);
     }
     let user = User::from_uid(Uid::from_raw(uid)).ok().flatten();
     let name = user.map_or(uid.to_string(), |user| user.name);
     let is_named =
-        [&name, &uid.to_string()].iter().any(|it| *it == daemon_user.unwrap_or("distdb"));
+        [&name, &uid.to_string()].iter().any(|user| *user == daemon_user.unwrap_or("distdb"));
     if is_named { Ok(stream) } else { Err(SocketOpenError::Stranger(name)) }
 }
 
-/// Holds a write back while the daemon at `path` replays its log. The write would use up its time
-/// in the socket, and end with an unknown outcome. Other requests lose nothing by waiting there.
+/// Delays a write while the daemon at `path` replays its log. If sent, the write could time out in
+/// the socket's buffer, with an unknown outcome. Other requests can safely wait there.
 ///
-/// Returns the pause after which to ask again, or `None` if the request may be sent. The caller
-/// keeps its connection meanwhile: closed ones would fill the daemon's listen queue. Fails if the
-/// time is up, or if another of the `sockets` may take the write.
+/// Returns the pause after which to call this again, or `None` if the request may be sent. The
+/// caller must keep its connection meanwhile, because closed ones would fill the daemon's listen
+/// queue. Fails if the deadline is near, or if another of the `sockets` may accept the write.
 pub(crate) fn pause_before_sending(
     request: &Request,
     path: &Path,
@@ -87,7 +89,8 @@ pub(crate) fn pause_before_sending(
     if !request.is_write() || !is_starting(path) {
         return Ok(None);
     }
-    let has_other = sockets.iter().any(|it| it != path && it.exists() && !is_starting(it));
+    let has_other =
+        sockets.iter().any(|other| other != path && other.exists() && !is_starting(other));
     if !has_other && REPLAY_POLL < deadline.remaining() {
         return Ok(Some(REPLAY_POLL));
     }
@@ -96,19 +99,21 @@ pub(crate) fn pause_before_sending(
     Err(error.with_hint("try again, or allow a longer timeout"))
 }
 
-/// For that time, the daemon gives its socket a second name.
+/// Whether the daemon at `path` is replaying its log. During the replay, it keeps a hard link to
+/// its socket with the extension `.starting`.
 fn is_starting(path: &Path) -> bool {
-    let file_id = |path: &Path| path.metadata().ok().map(|it| (it.dev(), it.ino()));
+    let file_id =
+        |path: &Path| path.metadata().ok().map(|metadata| (metadata.dev(), metadata.ino()));
     let mark = file_id(&path.with_extension("starting"));
     mark.is_some() && mark == file_id(path)
 }
 
-/// A listener whose queue is full lets a client wait without end, were it not for the send
-/// timeout, which `connect` keeps too (unix(7) is silent on it, net/unix/af_unix.c is not).
+/// Connects to `address`, giving up at `deadline`. `connect` blocks while the listener's queue is
+/// full, but it obeys the send timeout (undocumented in unix(7); see net/unix/af_unix.c).
 fn connect_until(address: &UnixAddr, deadline: Instant) -> Result<UnixStream, Errno> {
     let fd = socket(AddressFamily::Unix, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
     let remaining = deadline.saturating_duration_since(Instant::now());
-    // Zero would mean: without end.
+    // A timeout of zero would mean no timeout.
     let remaining = remaining.max(Duration::from_millis(1));
     let microseconds = i64::from(remaining.subsec_micros());
     let seconds = i64::try_from(remaining.as_secs()).unwrap_or(i64::MAX);
@@ -127,27 +132,36 @@ fn is_trusted(uid: u32) -> bool {
     uid == 0 || uid == geteuid().as_raw()
 }
 
-/// Whether the first directory on the way that belongs to somebody else is that of `uid`, who could
-/// not have made it: anybody can in /tmp. It must be one of the two that a daemon checks at its start.
-fn was_given(socket: &Path, uid: u32) -> bool {
+/// Whether root (or our own user) must have given the socket's directory to `uid`.
+///
+/// The topmost directory in the path that has an untrusted owner must belong to `uid`. Its parent
+/// must not be writable by group or others, since anybody can create a directory in /tmp. It must
+/// also be the socket's parent or grandparent, which a daemon checks when it starts.
+fn is_directory_given_to(socket: &Path, uid: u32) -> bool {
     let socket = std::path::absolute(socket).unwrap_or_default();
     let ancestors =
         socket.ancestors().filter_map(|path| Some((path, path.symlink_metadata().ok()?)));
-    let is_closed = |path: &Path| path.metadata().is_ok_and(|it| it.mode() & 0o022 == 0);
-    ancestors.filter(|(_, it)| !is_trusted(it.uid())).last().is_some_and(|(path, it)| {
-        let is_near = socket.ancestors().take(3).any(|near| near == path);
-        is_near && it.is_dir() && it.uid() == uid && path.parent().is_none_or(is_closed)
-    })
+    let is_closed =
+        |path: &Path| path.metadata().is_ok_and(|metadata| metadata.mode() & 0o022 == 0);
+    ancestors.filter(|(_, metadata)| !is_trusted(metadata.uid())).last().is_some_and(
+        |(path, metadata)| {
+            let is_near = socket.ancestors().take(3).any(|near| near == path);
+            is_near
+                && metadata.is_dir()
+                && metadata.uid() == uid
+                && path.parent().is_none_or(is_closed)
+        },
+    )
 }
 
-fn too_long(path: &Path) -> Error {
+fn path_too_long(path: &Path) -> Error {
     let bytes = path.as_os_str().len();
     let shown = path.display();
     let message = format!("the socket path is {bytes} bytes long, and the limit is 107: {shown}");
     Error::new(ErrorKind::Configuration, message).with_hint("choose a shorter runtime directory")
 }
 
-fn no_answer(path: &Path, errno: Errno) -> SocketOpenError {
+fn connect_error(path: &Path, errno: Errno) -> SocketOpenError {
     let shown = path.display();
     SocketOpenError::Other(if errno == Errno::EAGAIN || errno == Errno::EINPROGRESS {
         Error::new(ErrorKind::Node(ErrorCode::Timeout), format!("timed out connecting to {shown}"))

@@ -1,4 +1,4 @@
-//! Leases that a task renews, and the locks that are held under them.
+//! Leases and locks for the tokio client. A background task renews each lease.
 
 use std::time::Duration;
 
@@ -17,46 +17,57 @@ use crate::raw::{Clock, Deadline};
 use crate::shared_methods::{lock, result};
 use crate::tokio::{Client, Link};
 
-/// A lease that renews itself. Dropping it revokes it in the background, which removes its keys.
+/// A lease that is renewed in the background, created by [`Client::lease`].
 ///
-/// If the runtime ends first, as at the end of `main`, its shutdown waits for the revocation, up to
-/// the client's timeout, unless no daemon runs. So does a drop outside a runtime.
-/// `std::process::exit` does not wait, so call [`Lease::revoke`] before it.
+/// Dropping a `Lease` revokes it in the background, which removes the keys that are attached to it.
+///
+/// If the runtime shuts down first, as at the end of `main`, the shutdown blocks until the lease is
+/// revoked. So does a drop outside a runtime. This wait is limited by the client's timeout, and is
+/// skipped if no daemon runs. `std::process::exit` does not wait, so call [`Lease::revoke`] before
+/// it.
 #[derive(Debug)]
 #[must_use = "the lease is revoked when this is dropped"]
 pub struct Lease {
     owner: RevokeLeaseOnDrop,
-    /// The task ends when this is dropped.
+    /// Updates from the task that renews the lease. Dropping this receiver stops that task.
     validity: watch::Receiver<LeaseValidity>,
 }
 
 impl Lease {
-    /// The id, for `Put::lease`.
+    /// Returns the id of the lease, for attaching keys with [`Put::lease`](crate::Put::lease).
     pub fn id(&self) -> LeaseId {
         self.owner.id
     }
 
-    /// How long the lease certainly lasts, even if no further renewal succeeds. Once this has
-    /// failed, the lease is lost for good.
+    /// Returns how long the lease is certain to last, even if no further renewal succeeds.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the lease is lost. A lost lease never becomes valid again.
     pub fn remaining(&self) -> Result<Duration, Error> {
         self.validity.borrow().remaining()
     }
 
-    /// Waits until the lease is lost, and returns why. It is cancel safe.
+    /// Waits until the lease is lost, and returns the reason.
+    ///
+    /// This method is cancel safe.
     pub async fn lost(&self) -> Error {
         let mut validity = self.validity.clone();
         loop {
-            let look = match validity.borrow_and_update().next_look() {
-                Ok(look) => look,
+            let check_in = match validity.borrow_and_update().next_check_in() {
+                Ok(check_in) => check_in,
                 Err(error) => return error,
             };
-            if let Ok(Err(_)) = timeout(look, validity.changed()).await {
-                tokio::time::sleep(look).await; // The task is gone, and the lease runs out.
+            if let Ok(Err(_)) = timeout(check_in, validity.changed()).await {
+                // The renewal task has ended, so wait for the lease to run out.
+                tokio::time::sleep(check_in).await;
             }
         }
     }
 
-    /// Ends the lease now. If that fails, it expires by itself.
+    /// Revokes the lease, which removes the keys that are attached to it.
+    ///
+    /// If the request fails, the lease is no longer renewed, and expires by itself.
     pub async fn revoke(mut self) -> Result<(), Error> {
         let outcome = revoke(self.owner.client.clone(), self.owner.id).await;
         self.owner.is_revoked = true;
@@ -64,13 +75,17 @@ impl Lease {
     }
 }
 
-/// A lock that is held. Dropping it releases the lock, as dropping a [`Lease`] revokes that.
+/// A guard that holds a cluster-wide lock, created by [`Client::lock`].
 ///
-/// A process can be paused at any time, also right after [`LockGuard::check`]. So pass the
-/// [`LockGuard::token`] to whatever the lock protects, and let that refuse an older one.
+/// Dropping the guard releases the lock in the background, by revoking its [`Lease`].
 ///
-/// If another client revokes the lease, the guard learns of it with the next renewal. If another
-/// client releases the claim with `unlock`, only the token shows it.
+/// A process can be paused at any time, even right after [`LockGuard::check`], and lose the lock
+/// meanwhile. So pass [`LockGuard::token`] to the resource that the lock protects, and let the
+/// resource refuse tokens that are older than the newest it has seen.
+///
+/// If another client revokes the lock's lease, the guard notices at the next renewal. If another
+/// client releases the lock with the operation `unlock`, the guard does not notice, and only the
+/// fencing token protects the resource.
 #[derive(Debug)]
 #[must_use = "the lock is released when this is dropped"]
 pub struct LockGuard {
@@ -79,33 +94,43 @@ pub struct LockGuard {
 }
 
 impl LockGuard {
-    /// The fencing token: each later holder of the lock gets a higher one.
+    /// Returns the fencing token. Each later holder of the lock gets a higher token.
     pub fn token(&self) -> u64 {
         self.token
     }
 
-    /// The lease under which the lock is held.
+    /// Returns the lease under which the lock is held.
     pub fn lease(&self) -> &Lease {
         &self.lease
     }
 
-    /// Fails if the lock may be lost. It asks no node, and so is cheap.
+    /// Checks that the lock's lease is still valid. The check is local, and sends no request.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the lock may have been lost.
     pub fn check(&self) -> Result<(), Error> {
         self.lease.remaining().map(drop)
     }
 
-    /// Waits until the lock is lost, and returns why. It is cancel safe.
+    /// Waits until the lock is lost, and returns the reason.
+    ///
+    /// This method is cancel safe.
     pub async fn lost(&self) -> Error {
         self.lease.lost().await
     }
 
-    /// Releases the lock. It fails if the lock may have been lost before.
+    /// Releases the lock.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the lock may have been lost before this call, or if the request to release it
+    /// fails.
     pub async fn unlock(self) -> Result<(), Error> {
         self.check().and(self.lease.revoke().await)
     }
 }
 
-/// Revokes a lease when it is dropped.
 #[derive(Debug)]
 struct RevokeLeaseOnDrop {
     id: LeaseId,
@@ -127,8 +152,8 @@ impl Drop for RevokeLeaseOnDrop {
     }
 }
 
-/// The revocation of a dropped lease. A runtime that ends drops its tasks, so this blocks instead
-/// if it is dropped before it is done.
+/// Revokes a dropped lease, normally as a task. A runtime that shuts down drops its unfinished
+/// tasks; in that case, `Drop` revokes the lease with a blocking request.
 struct PendingLeaseRevocation {
     id: LeaseId,
     client: Client,
@@ -137,7 +162,8 @@ struct PendingLeaseRevocation {
 
 impl PendingLeaseRevocation {
     async fn run(mut self) {
-        let _ = revoke(self.client.clone(), self.id).await; // Else it expires.
+        // If the revocation fails, the lease expires by itself.
+        let _ = revoke(self.client.clone(), self.id).await;
         self.is_done = true;
     }
 }
@@ -145,7 +171,9 @@ impl PendingLeaseRevocation {
 impl Drop for PendingLeaseRevocation {
     fn drop(&mut self) {
         let Client { pool, policy, .. } = &self.client;
-        if self.is_done || lock(&pool.given_up).is_some_and(|it| !it.remaining().is_zero()) {
+        if self.is_done
+            || lock(&pool.skip_revocations_until).is_some_and(|until| !until.remaining().is_zero())
+        {
             return;
         }
         let mut link = pool.config.link();
@@ -155,7 +183,7 @@ impl Drop for PendingLeaseRevocation {
         }
         let outcome = link.run::<Revoked>(link.lasting_attempts(lease::revoke(self.id), deadline));
         if outcome.is_err_and(|error| !error.is_lease_over()) {
-            *lock(&pool.given_up) = Some(Deadline::after(policy.timeout));
+            *lock(&pool.skip_revocations_until) = Some(Deadline::after(policy.timeout));
         }
     }
 }
@@ -164,7 +192,8 @@ async fn revoke(client: Client, id: LeaseId) -> Result<(), Error> {
     client.request::<Revoked>(lease::revoke(id)).await.map(drop)
 }
 
-/// A lease and its connection.
+/// Renews a lease over a dedicated connection: first in the caller's task, and after `spawn` in a
+/// background task.
 struct KeepAliveTask {
     link: Link,
     keep_alive: KeepAlive,
@@ -187,10 +216,11 @@ pub(super) async fn acquire(client: &Client, lock: &Lock) -> Result<LockGuard, E
         };
         match renewer.wait_for_grant(lock.claim(owner.id, give_up_at, client.policy)?).await {
             Ok(token) => return Ok(LockGuard { lease: renewer.spawn(owner).await?, token }),
-            // An outage has ended the lease: join the queue again.
+            // The lease expired during an outage. Queue for the lock again with a new lease.
             Err(error) if error.is_lease_over() => {}
             Err(error) => {
-                // At once, so that the caller's next claim does not queue behind this one.
+                // Revoke the lease before returning, so that the caller's next attempt to lock does
+                // not queue behind this one.
                 let mut owner = owner;
                 owner.is_revoked = revoke(client.clone(), owner.id).await.is_ok();
                 return Err(error);
@@ -227,7 +257,8 @@ impl KeepAliveTask {
         }
     }
 
-    /// Renews the lease until enough of it is left, and then leaves it to a task.
+    /// Renews the lease until enough of its TTL remains, then spawns the task that keeps renewing
+    /// it.
     async fn spawn(mut self, owner: RevokeLeaseOnDrop) -> Result<Lease, Error> {
         let freshen = async {
             while !self.keep_alive.is_fresh(Clock::Boot.now()) {

@@ -14,19 +14,21 @@ use tokio::time::timeout_at;
 use crate::config::{Config, UnixSocketTransport};
 use crate::raw::{Clock, Connection, Deadline, ReceiveError, Transport, open_any};
 
-/// The lines and frames that a node sends.
+/// Reads the lines and frames that a node sends.
 #[derive(Debug)]
 pub struct NodeLineReader {
     reader: BufReader<OwnedReadHalf>,
-    /// The line of which a part has come.
+    /// The part of the next line or frame that has arrived so far.
     line: Vec<u8>,
 }
 
 impl NodeLineReader {
-    /// Connects to the first socket that has a daemon, starting `at` that index.
+    /// Connects to the first socket that has a daemon, starting at the index `at`. Returns the
+    /// reading and the writing half.
     pub fn open(config: &Config, at: &mut usize) -> Result<(Self, OwnedWriteHalf), Error> {
         let local = UnixSocketTransport(config.clone());
-        // A Unix socket connects at once, unless the queue of its listener is full.
+        // This call does not stall the runtime: a Unix socket connects at once, and if its
+        // listener's queue is full, the immediate deadline makes it time out.
         let opened = open_any(config.sockets(), at, |socket| local.open(socket, Instant::now()));
         let stream = opened.map_err(|error| match error.code() {
             Some(ErrorCode::Timeout) => Failure::new(ErrorCode::Overloaded, error.message()).into(),
@@ -42,11 +44,11 @@ impl NodeLineReader {
 
     /// Waits until a line begins to arrive, or the connection ends.
     pub async fn readable(&mut self) {
-        // `next` finds the error again.
+        // An error is ignored here, because `next` reports it.
         let _ = self.reader.fill_buf().await;
     }
 
-    /// Whether the next line has been read ahead completely.
+    /// Returns whether a complete line or frame is already buffered.
     pub fn has_line(&self) -> bool {
         let ahead = self.reader.buffer();
         if frame::is_frame(ahead) {
@@ -56,7 +58,7 @@ impl NodeLineReader {
         }
     }
 
-    /// The next line or frame, without its newline. It is cancel safe.
+    /// Waits for the next line or frame, and returns it without its newline. It is cancel safe.
     pub async fn next(&mut self) -> Result<Vec<u8>, ReceiveError> {
         let start = if self.line.is_empty() {
             self.reader.fill_buf().await.map_err(|_| ReceiveError::Closed)?
@@ -81,13 +83,14 @@ impl NodeLineReader {
 
     async fn next_frame(&mut self) -> Result<Vec<u8>, ReceiveError> {
         self.fill(frame::HEAD_BYTES).await?;
-        let length = frame::length(&self.line).filter(|it| *it < Connection::LINE_BYTES_MAX);
+        let length =
+            frame::length(&self.line).filter(|length| *length < Connection::LINE_BYTES_MAX);
         self.fill(length.ok_or(ReceiveError::Endless(Connection::LINE_BYTES_MAX))? + 1).await?;
         self.line.pop_if(|last| *last == b'\n').ok_or(ReceiveError::Closed)?;
         Ok(std::mem::take(&mut self.line))
     }
 
-    /// Reads until so many bytes of a frame have come. Long reads bypass the reader's buffer.
+    /// Reads until `self.line` holds `bytes` bytes. Long reads bypass the reader's buffer.
     async fn fill(&mut self, bytes: usize) -> Result<(), ReceiveError> {
         while let missing @ 1.. = bytes.saturating_sub(self.line.len()) {
             self.line.reserve_exact(missing);
@@ -98,14 +101,14 @@ impl NodeLineReader {
     }
 }
 
-/// The tokio driver of a `Machine`: it talks to one node at a time.
+/// Async IO for a client state machine, such as a watch. It talks to one node at a time.
 #[derive(Debug)]
 pub struct Link {
     config: Config,
-    /// The index of the socket in use, or of the next to try.
+    /// The index of the connected node's socket, or of the next socket to try.
     at: usize,
     connection: Option<(NodeLineReader, OwnedWriteHalf)>,
-    /// What is left to send, and by when.
+    /// The unsent rest of the current request, and the deadline for sending it.
     unsent: Option<(Vec<u8>, Deadline)>,
 }
 
@@ -114,13 +117,13 @@ impl Link {
         Self { config, at, connection: None, unsent: None }
     }
 
-    /// A second link, which starts with this one's current node.
+    /// Creates another link with its own connection, which tries this link's current node first.
     #[must_use]
     pub fn another(&self) -> Self {
         Self::new(self.config.clone(), self.at)
     }
 
-    /// Runs a machine until its next event. It is cancel safe.
+    /// Drives a state machine until it yields an event. It is cancel safe.
     pub async fn next<M: Machine>(
         &mut self,
         machine: &mut M,
@@ -142,7 +145,7 @@ impl Link {
                 None => match self.receive(machine.wake_at().map(|at| clock.instant(at))).await {
                     Ok(line) => machine.on_line(clock.now(), &line)?,
                     Err(ReceiveError::TimedOut) => machine.on_idle(clock.now())?,
-                    Err(lost) => machine.on_error(clock.now(), self.lose(lost))?,
+                    Err(lost) => machine.on_error(clock.now(), self.close_after_error(lost))?,
                 },
             }
         }
@@ -158,9 +161,10 @@ impl Link {
         {
             match timeout_at(deadline.ours().into(), writer.write(line)).await {
                 Ok(Ok(written)) if written < line.len() => drop(line.drain(..written)),
-                // A node that turns clients away says why before it closes the connection.
+                // A write error is ignored: a node that rejects a client sends the reason before it
+                // closes, and the next read returns that reason.
                 Ok(_) => self.unsent = None,
-                Err(_) => return Err(self.lose(ReceiveError::TimedOut)),
+                Err(_) => return Err(self.close_after_error(ReceiveError::TimedOut)),
             }
         }
         Ok(())
@@ -178,7 +182,7 @@ impl Link {
         timeout_at(until.into(), line).await.unwrap_or(Err(ReceiveError::TimedOut))
     }
 
-    fn lose(&mut self, lost: ReceiveError) -> Error {
+    fn close_after_error(&mut self, lost: ReceiveError) -> Error {
         self.connection = None;
         self.unsent = None;
         let path = self.config.sockets().get(self.at).map_or(Path::new(""), PathBuf::as_path);

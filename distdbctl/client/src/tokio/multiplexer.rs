@@ -18,13 +18,16 @@ use crate::raw::{Deadline, ReceiveError};
 use crate::shared_methods::lock;
 use crate::tokio::link::NodeLineReader;
 
-/// The most requests without an answer. The node reads no more than [`OUTSTANDING_MAX`].
+/// The most unanswered requests on a connection. It stays below [`OUTSTANDING_MAX`], at which the
+/// node stops reading.
 const IN_FLIGHT_MAX: usize = OUTSTANDING_MAX - 24;
 
-/// A node that answers nothing for this long is left, if there is another.
+/// If requests wait this long without any answer, the client switches to another node, if it has
+/// one.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// A connection, and the task that serves it until this is dropped.
+/// A connection that carries many requests at once. A background task does its IO until the
+/// multiplexer is dropped.
 #[derive(Debug)]
 pub(super) struct RequestMultiplexer {
     shared: Arc<MultiplexerShared>,
@@ -41,12 +44,13 @@ struct MultiplexerShared {
 
 #[derive(Debug, Default)]
 struct MultiplexerState {
-    /// A request keeps its permit until it is answered, even if nobody waits any more.
+    /// The unanswered requests by id. Each keeps its permit until it is answered, even if its
+    /// caller has stopped waiting, so that [`IN_FLIGHT_MAX`] holds.
     waiting: BTreeMap<u64, (oneshot::Sender<Vec<u8>>, OwnedSemaphorePermit)>,
     unsent: Vec<u8>,
-    /// Why the connection has ended.
-    lost: Option<ReceiveError>,
-    /// The reason that the node gave for closing it.
+    /// Why the connection has ended; `None` while it is open.
+    end_reason: Option<ReceiveError>,
+    /// The reason that the node gave for closing the connection.
     refusal: Option<Failure>,
     /// Since when requests have been waiting without any answer.
     silent_since: Option<Instant>,
@@ -62,15 +66,16 @@ impl RequestMultiplexer {
     }
 
     pub(super) fn is_open(&self) -> bool {
-        lock(&self.shared.state).lost.is_none()
+        lock(&self.shared.state).end_reason.is_none()
     }
 
-    /// Why the node has closed the connection, if it has said so.
+    /// Returns the reason that the node gave for closing the connection, if any.
     pub(super) fn refusal(&self) -> Option<Failure> {
         lock(&self.shared.state).refusal.clone()
     }
 
-    /// Whether the node seems to hang. Callers that drop their futures early never find that out.
+    /// Whether requests have waited [`SILENCE_MAX`] without any answer. Timeouts alone would not
+    /// reveal a hung node if callers drop their futures early.
     pub(super) fn is_silent(&self) -> bool {
         lock(&self.shared.state).silent_since.is_some_and(|since| since.elapsed() >= SILENCE_MAX)
     }
@@ -79,8 +84,8 @@ impl RequestMultiplexer {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Sends a line that has this id, and waits for its answer. On failure, also says whether the
-    /// node may have got it.
+    /// Sends `line`, a request with the id `id`, and waits for its answer. An error also says
+    /// whether the node may have received the request.
     pub(super) async fn exchange(
         &self,
         id: u64,
@@ -95,7 +100,9 @@ impl RequestMultiplexer {
                 .map_err(|_| ReceiveError::Closed)?;
             let answer = self.shared.enqueue(id, line, permit)?;
             applied = Applied::Unknown;
-            answer.await.map_err(|_| lock(&self.shared.state).lost.unwrap_or(ReceiveError::Closed))
+            answer
+                .await
+                .map_err(|_| lock(&self.shared.state).end_reason.unwrap_or(ReceiveError::Closed))
         };
         let answer = timeout_at(deadline.ours().into(), answer).await;
         answer.unwrap_or(Err(ReceiveError::TimedOut)).map_err(|lost| (lost, applied))
@@ -116,7 +123,7 @@ impl MultiplexerShared {
         permit: OwnedSemaphorePermit,
     ) -> Result<oneshot::Receiver<Vec<u8>>, ReceiveError> {
         let mut state = lock(&self.state);
-        if let Some(lost) = state.lost {
+        if let Some(lost) = state.end_reason {
             return Err(lost);
         }
         let (sender, receiver) = oneshot::channel();
@@ -132,7 +139,8 @@ impl MultiplexerShared {
     }
 }
 
-/// The task's side. However it ends, also with its runtime, the requests learn of it.
+/// The task that reads and writes the connection. Its `Drop` fails all waiting requests, so they
+/// are notified even if the runtime shuts down.
 struct MultiplexerTask(Arc<MultiplexerShared>);
 
 impl MultiplexerTask {
@@ -141,7 +149,7 @@ impl MultiplexerTask {
             lost = self.read(lines) => lost,
             lost = self.write(writer) => lost,
         };
-        lock(&self.0.state).lost = Some(lost);
+        lock(&self.0.state).end_reason = Some(lost);
     }
 
     async fn write(&self, mut writer: OwnedWriteHalf) -> ReceiveError {
@@ -149,7 +157,7 @@ impl MultiplexerTask {
             self.0.has_unsent.notified().await;
             let unsent = std::mem::take(&mut lock(&self.0.state).unsent);
             if writer.write_all(&unsent).await.is_err() {
-                // The reader gets the last answers, and then finds the end.
+                // Let the reader end the task, so that it first delivers the remaining answers.
                 return std::future::pending().await;
             }
         }
@@ -167,7 +175,7 @@ impl MultiplexerTask {
                 return ReceiveError::Closed;
             };
             if let Some((sender, _)) = state.waiting.remove(&id) {
-                let _ = sender.send(line); // Its caller may be gone.
+                let _ = sender.send(line); // The caller may have stopped waiting.
             }
             state.silent_since = (!state.waiting.is_empty()).then(Instant::now);
         }
@@ -177,7 +185,7 @@ impl MultiplexerTask {
 impl Drop for MultiplexerTask {
     fn drop(&mut self) {
         let mut state = lock(&self.0.state);
-        state.lost.get_or_insert(ReceiveError::Closed);
+        state.end_reason.get_or_insert(ReceiveError::Closed);
         state.waiting = BTreeMap::new();
         state.unsent = Vec::new();
     }

@@ -1,5 +1,5 @@
-//! The tokio driver for retries. It has the connection and the request ids that clones of a client
-//! share.
+//! Sends and retries the requests of the tokio client. It holds the connection and the request ids
+//! that a client's clones share.
 
 use std::sync::{Arc, Mutex};
 
@@ -22,23 +22,24 @@ use crate::tokio::multiplexer::RequestMultiplexer;
 #[derive(Debug)]
 pub(super) struct ConnectionPool {
     pub(super) config: Config,
-    /// After a blocking revocation has failed, no other is tried until then: a program with many
-    /// leases and no quorum must not wait for each.
-    pub(super) given_up: Mutex<Option<Deadline>>,
+    /// After a blocking revocation of a dropped lease has failed, no other is tried before this
+    /// deadline. A program with many leases and no quorum would otherwise wait for each.
+    pub(super) skip_revocations_until: Mutex<Option<Deadline>>,
     current: Mutex<ActivePoolConnection>,
-    /// A node remembers only the latest writes of a client id, and a retry may be overtaken by
-    /// thousands. So each request in flight has an id of its own. These are the unused ones.
+    /// The request id generators that are not in use. Each request in flight borrows one, and so
+    /// has its own client id: a node remembers only the latest writes of a client id, and thousands
+    /// of other requests may overtake a retry.
     idle_ids: Mutex<Vec<RequestIds>>,
 }
 
 #[derive(Debug, Default)]
 struct ActivePoolConnection {
-    /// The index of the socket in use, or of the next to try.
+    /// The index of the connected node's socket, or of the next socket to try.
     at: usize,
     connection: Option<Arc<RequestMultiplexer>>,
 }
 
-/// Request ids that go back to the pool, however the request ends.
+/// A request id generator that returns to the pool on drop, even if the request is cancelled.
 struct BorrowedRequestIds<'a>(&'a ConnectionPool, RequestIds);
 
 impl Drop for BorrowedRequestIds<'_> {
@@ -54,7 +55,7 @@ impl ConnectionPool {
     pub(super) fn new(config: Config) -> Self {
         Self {
             config,
-            given_up: Mutex::default(),
+            skip_revocations_until: Mutex::default(),
             current: Mutex::default(),
             idle_ids: Mutex::default(),
         }
@@ -102,7 +103,8 @@ impl ConnectionPool {
         }
     }
 
-    /// Moves on from a node that has failed. Returns how long to wait before the next call.
+    /// Handles the outcome of an attempt at the node `at`, and switches nodes if that one has
+    /// failed. Returns the pause before the next attempt, if one is needed.
     fn pause_after<R>(
         &self,
         step: Step<R>,
@@ -112,12 +114,12 @@ impl ConnectionPool {
         match step {
             Step::Done(_) | Step::Continue => Ok(None),
             Step::Retry(pause) => {
-                self.leave(at);
+                self.switch_node(at);
                 Ok(Some(pause))
             }
             Step::Failed(error) => {
                 if policy.may_pass(&error, Patience::Failover) {
-                    self.leave(at);
+                    self.switch_node(at);
                 }
                 Err(error)
             }
@@ -146,7 +148,8 @@ impl ConnectionPool {
         let line = self.config.encode(call);
         let may_change = call.request.may_change();
         if line.len() > LINE_BYTES_MAX {
-            // The node would close the connection, which others use, too.
+            // Refuse the request here: the node would close the connection, which other requests
+            // share.
             let message =
                 format!("the request has {} bytes; the limit is {LINE_BYTES_MAX}", line.len());
             return Err(invalid(ErrorCode::TooLarge, message));
@@ -155,19 +158,20 @@ impl ConnectionPool {
         answer.map_err(|(lost, applied)| {
             let error = || lost.error(&self.config.sockets()[at], policy.timeout);
             let error = connection.refusal().map_or_else(error, Error::from);
-            // A node that stops in order has answered all that it has carried out.
+            // A node that shuts down cleanly has answered every request that it executed, so an
+            // unanswered request was not applied.
             let is_settled = error.code() == Some(ErrorCode::ShuttingDown);
             error.with_applied(if may_change && !is_settled { applied } else { Applied::No })
         })
     }
 
-    /// The current connection with the index of its socket; a new one if that has ended.
+    /// Returns the index of the current socket and its connection, reconnecting if necessary.
     pub(super) async fn connect(
         &self,
         awaits: Awaits,
         deadline: Deadline,
     ) -> Result<(usize, Arc<RequestMultiplexer>), Error> {
-        let mut pauses = raw::pauses();
+        let mut pauses = raw::connect_pauses();
         loop {
             let error = match self.open() {
                 Err(error) if awaits.is_worth_it(&error) => error,
@@ -181,10 +185,10 @@ impl ConnectionPool {
     fn open(&self) -> Result<(usize, Arc<RequestMultiplexer>), Error> {
         let ActivePoolConnection { at, connection } = &mut *lock(&self.current);
         let count = self.config.sockets().len().max(1);
-        if connection.take_if(|it| count > 1 && it.is_silent()).is_some() {
+        if connection.take_if(|current| count > 1 && current.is_silent()).is_some() {
             *at = (*at + 1) % count;
         }
-        if let Some(open) = connection.as_ref().filter(|it| it.is_open()) {
+        if let Some(open) = connection.as_ref().filter(|current| current.is_open()) {
             return Ok((*at, Arc::clone(open)));
         }
         let opened = NodeLineReader::open(&self.config, at);
@@ -192,9 +196,9 @@ impl ConnectionPool {
         Ok((*at, Arc::clone(connection.insert(Arc::new(RequestMultiplexer::spawn(lines, writer))))))
     }
 
-    /// Later requests go to the next node, unless another request has moved on already. Those in
-    /// flight keep the old connection.
-    fn leave(&self, from: usize) {
+    /// Sends later requests to the node after `from`, unless another request has already switched
+    /// nodes. Requests in flight keep the old connection.
+    fn switch_node(&self, from: usize) {
         let mut current = lock(&self.current);
         let count = self.config.sockets().len();
         if current.at == from && count > 1 {
@@ -203,7 +207,8 @@ impl ConnectionPool {
     }
 }
 
-/// Reads a line or a frame, and leaves its JSON. A malformed frame counts as a malformed line.
+/// Passes an answer, a line or a frame, to `attempts`, and leaves only its JSON in `answer`. A
+/// malformed frame counts as a malformed line.
 fn on_answer<R: DeserializeOwned>(
     attempts: &mut Attempts,
     answer: &mut Vec<u8>,

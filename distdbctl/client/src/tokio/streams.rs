@@ -18,7 +18,9 @@ use crate::raw::Clock;
 use crate::tokio::{Client, Link};
 use crate::watch::{Changes, WatchSubscription};
 
-/// A running watch. It is a [`Stream`] that ends only after an error.
+/// A [`Stream`] of the changes to watched keys, created by [`Client::watch`].
+///
+/// The stream ends only after it has yielded an error.
 #[derive(Debug)]
 pub struct Watcher {
     items: TryUnfoldStream<WatchStreamState, Changes>,
@@ -31,15 +33,18 @@ impl Watcher {
         let is_current = Arc::new(true.into());
         let watching =
             WatchStreamState { client, link, subscription, is_current: Arc::clone(&is_current) };
-        Self { items: TryUnfoldStream::new(watching, |it| Box::pin(it.next())), is_current }
+        Self { items: TryUnfoldStream::new(watching, |state| Box::pin(state.next())), is_current }
     }
 
-    /// Waits for the next changes; `None` only after an error. It is cancel safe.
+    /// Waits for the next changes. Returns `None` only if the watch has already returned an error.
+    ///
+    /// This method is cancel safe.
     pub async fn next(&mut self) -> Option<Result<Changes, Error>> {
         poll_fn(|context| self.items.poll(context)).await
     }
 
-    /// False if the last wait found the node down or cut off, so that changes may be delayed.
+    /// Returns `false` if changes may be delayed, because the last wait for changes found the node
+    /// down or cut off from the cluster.
     pub fn is_current(&self) -> bool {
         self.is_current.load(Ordering::Relaxed)
     }
@@ -77,7 +82,9 @@ impl WatchStreamState {
     }
 }
 
-/// The leaders of [`Client::observe`]. It is a [`Stream`] that ends only after an error.
+/// A [`Stream`] of the successive leaders of an election, created by [`Client::observe`].
+///
+/// The stream ends only after it has yielded an error.
 #[derive(Debug)]
 pub struct Observer {
     items: TryUnfoldStream<(Link, LeaderPoller), Option<Leader>>,
@@ -93,7 +100,10 @@ impl Observer {
         Self { items }
     }
 
-    /// Waits for the next change; `None` only after an error. It is cancel safe.
+    /// Waits for the next change of leader.
+    ///
+    /// Returns `Some(Ok(None))` if nobody leads, and `None` only if the observer has already
+    /// returned an error. This method is cancel safe.
     pub async fn next(&mut self) -> Option<Result<Option<Leader>, Error>> {
         poll_fn(|context| self.items.poll(context)).await
     }
@@ -107,12 +117,13 @@ impl Stream for Observer {
     }
 }
 
-/// Waits for an item, and hands back the state for the next one.
+/// A future that yields a stream's next item, and the state from which to produce the one after.
 type NextItemFuture<S, T> = Pin<Box<dyn Future<Output = Result<(T, S), Error>> + Send>>;
 
-/// The items of one step after another, until one fails.
+/// A stream that calls `step` on a state for each item, and ends after the first error.
 struct TryUnfoldStream<S, T> {
-    /// The mutex is never locked. It makes the streams `Sync` and `UnwindSafe`.
+    /// The future of the next item; `None` after an error. The mutex is never locked: it only makes
+    /// the stream `Sync` and `UnwindSafe`.
     current: Option<Mutex<NextItemFuture<S, T>>>,
     step: fn(S) -> NextItemFuture<S, T>,
 }
