@@ -1,14 +1,15 @@
 //! The deterministic core of distdb, a distributed key-value store.
 //!
-//! Nothing here does IO. There is no clock, no ambient randomness, no thread, no `async` and no
-//! logging: time is an argument, maps are ordered, and the work to do comes back as
-//! [`protocol::Effects`]. The same records and inputs give the same effects, byte for byte. So the
-//! simulator in `tests` can replay any run from its seed, and it runs the same code as `distdbd`.
-//! Long work comes back as jobs, if the driver asks for them.
+//! This crate does no IO. It has no clock, no ambient randomness, no thread, no `async` and no
+//! logging: time is an argument, maps are ordered, and the work to do is returned as
+//! [`protocol::Effects`]. The same stored records and inputs give the same effects, byte for byte.
+//! So the simulator in `tests` can replay any run from its seed, with the same code as `distdbd`.
+//! The *driver*, which is the daemon or the simulator, performs the effects. It can also request
+//! that long work be returned as jobs, to run them in the background.
 //!
 //! # The modules, from the top down
 //!
-//! Each imports only from those below it; a test compares this table with the code.
+//! Each module imports only from the rows below its own. A test compares this table with the code.
 //!
 //! ```text
 //! node: one node: routes each key to its mode, serves watches, keeps its files
@@ -23,31 +24,32 @@
 //! history, key_map, text: what clients did; the ordered map of the stores; text files
 //! ```
 //!
-//! Below them is the crate [`distdb_protocol`], whose modules this one re-exports: the operations,
-//! the logic of a client, and the basic types.
+//! Below all of them is the crate [`distdb_protocol`], which has the operations, the logic of a
+//! client, and the basic types. This crate re-exports its modules.
 //!
 //! # Where to begin
 //!
-//! - **A new operation**: its fields in [`ops::keys`], [`ops::locks`] or [`ops::admin`], its line
-//!   in the table of [`ops::request`], which begins with the cluster version that it needs, and its
-//!   effect in [`kv::state`] (raft) or [`causal`]. Parser, log, help and version check follow from
-//!   these. It compiles once `ops/view.rs` says what it touches, from which permissions and
-//!   admission follow; `ops/served.rs` names the part that serves it; that part handles it; and
-//!   `node/routing.rs` has its route. `ops/version.rs` lists arguments that need a later version.
+//! - **A new operation**: define its fields in [`ops::keys`], [`ops::locks`] or [`ops::admin`]. Add
+//!   its line to the table in [`ops::request`], starting with the cluster version that it needs.
+//!   Implement it in [`kv::state`] (for raft mode) or [`causal`]. Parsing, logging, help and the
+//!   version check are derived from these. The compiler then requires four more edits: in
+//!   `ops/view.rs`, what the operation accesses, which determines permissions and admission; in
+//!   `ops/served.rs`, the component that serves it; a handler in that component; and a route in
+//!   `node/routing.rs`. `ops/version.rs` lists arguments that need a later cluster version.
 //! - **A new field of a request or an answer**: its struct in [`ops`], and the code that uses it.
-//! - **What a mode does with a message**: `step` of [`broadcast`], [`causal`], or [`raft`] with its
-//!   [`raft_mode`] for clients. The documentation of [`raft_mode`] names its three parts.
+//! - **How a mode handles a message**: `step` of [`broadcast`], [`causal`] or [`raft`]. Client
+//!   requests in raft mode go through [`raft_mode`], whose documentation names its three parts.
 //! - **A fact for `status` or `explain` that only the daemon has**: [`node::HostFacts`].
 //! - **A reply that only the daemon can build**: [`protocol::ReplyFacts`].
-//! - **What a restart finds**: [`node::files`] over [`storage`].
+//! - **What a node reads when it restarts**: [`node::files`], which builds on [`storage`].
 //! - **A size limit**: [`sizes`], where the limits are derived from one another.
 //!
 //! # Invariants
 //!
 //! - State changes only in [`protocol::Protocol::step`] and `flush`.
-//! - Nothing that promises durability leaves a node before it is durable: effects are held back
-//!   until [`protocol::Input::Durable`], or by [`protocol::Effects::commit`].
-//! - The core owns its stores and changes them; its driver never does.
+//! - No reply or message that promises durability leaves a node before the data is on disk. Such
+//!   effects are held back until [`protocol::Input::Durable`], or by [`protocol::Effects::commit`].
+//! - Only the core changes its stores; the driver never does.
 //! - JSON is used in [`ops`], in [`cluster::hello`] and in traces; frames and disk use postcard.
 //! - Everything has a limit. The size limits that depend on one another are in [`sizes`].
 
