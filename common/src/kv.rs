@@ -1,5 +1,5 @@
-//! Keys, values and watches, which all three modes use, and the state that raft mode replicates:
-//! [`command`]s, the [`store`] they change, and the [`session`]s of clients.
+//! The keys, values and watches that all three modes use, and the state that raft mode replicates:
+//! the [`command`]s in its log, the [`store`] that they change, and the [`session`]s of clients.
 
 #[doc(hidden)] // Only for the migration from etcd.
 pub mod accounts;

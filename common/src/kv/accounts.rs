@@ -1,6 +1,7 @@
 //! The users and roles of etcd's clients, with etcd's rules for changing them.
 //!
-//! `State::authorize` checks requests against them. They use no revision of the keys.
+//! `State::authorize` checks requests against these accounts. Changing an account does not advance
+//! the revision of the keys.
 
 mod login;
 mod role;
@@ -19,17 +20,18 @@ use crate::ops::etcd_auth::{EtcdAccess, EtcdPermission, EtcdUser};
 use crate::ops::etcd_auth::{HASH_BYTES, NAME_BYTES_MAX, ROOT, SECRET_BYTES};
 use crate::sizes::CONTENTS_BYTES_MAX;
 
-/// The most users, and the most roles. All their names fit into one answer, escaped.
+/// The limit on the number of users, and on the number of roles. It lets all their names fit into
+/// one answer, even when escaped.
 const NAMES_MAX: usize = 8_000;
 const _: () = assert!(NAMES_MAX * (2 * NAME_BYTES_MAX + 3) < CONTENTS_BYTES_MAX);
 
 /// The approximate size of a user, a role or a grant of a role, in bytes.
 const ROW_BYTES: usize = 128;
 
-/// A clone takes no time.
+/// The users and roles of etcd's clients, and whether authentication is enabled. Cloning is O(1).
 ///
-/// Invariants: while it is enabled, the user root has the role root; every change alters `switch`;
-/// `bytes` is the size of users and roles.
+/// Invariants: while authentication is enabled, the user root has the role root; every change
+/// alters `switch`; `bytes` is the approximate size of all users and roles.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Accounts {
     switch: AuthSwitch,
@@ -38,28 +40,30 @@ pub struct Accounts {
     bytes: usize,
 }
 
-/// Whether authentication is enabled.
+/// Whether authentication is enabled, and a counter of the changes to users and roles.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthSwitch {
-    /// As in etcd, enabling does not count.
+    /// The number of changes so far. As in etcd, enabling authentication does not count as one.
     changes: u64,
-    /// The number of changes before it was enabled, and the key that signs tokens.
+    /// While authentication is enabled: the value of `changes` when it was enabled, and the key
+    /// that signs tokens.
     enabled: Option<(u64, Binary)>,
 }
 
-/// A user.
+/// The password hash and the roles of an etcd user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EtcdUserAccount {
-    /// Of the password, with bcrypt.
+    /// The bcrypt hash of the password; `None` if the user has no password.
     hash: Option<String>,
-    /// The number of changes up to that of the password.
+    /// The auth revision at which the password was set. Tokens depend on it, so a new password
+    /// invalidates them.
     since: u64,
-    /// etcd's option `no_password`.
+    /// Whether the user was created with etcd's option `no_password`.
     is_passwordless: bool,
     roles: BTreeSet<String>,
 }
 
-/// An item of a snapshot or a backup. They may come in any order.
+/// One record of [`Accounts`] in a snapshot or a backup. Rows can be loaded in any order.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Row {
     Switch(AuthSwitch),
@@ -74,11 +78,12 @@ impl Accounts {
         self.switch.enabled.is_some()
     }
 
-    /// Makes a change, and returns etcd's revision of users and roles.
+    /// Applies a change to the users or roles, and returns the new auth revision, as etcd counts
+    /// it.
     ///
     /// # Errors
     ///
-    /// Nothing was changed.
+    /// Returns the reason if the change is refused. The accounts are then unchanged.
     pub fn change(&mut self, change: &AuthChange) -> Result<u64, AuthRefusal> {
         use AuthChange as C;
         match change {
@@ -136,7 +141,8 @@ impl Accounts {
         Ok(facts)
     }
 
-    /// The account of a client; `None` for a certificate whose name is no user.
+    /// Checks a client's credential, and returns its account. Returns `None` for a client
+    /// certificate whose name is not that of a user.
     pub(crate) fn identify(
         &self,
         user: &EtcdUser,
@@ -144,14 +150,15 @@ impl Accounts {
         let account = self.user(&user.name).ok();
         match user.credential {
             None if user.name.is_empty() => Err(AuthRefusal::Anonymous),
-            given @ Some(_) if given != account.and_then(|it| self.credential(it)) => {
+            given @ Some(_) if given != account.and_then(|account| self.credential(account)) => {
                 Err(AuthRefusal::InvalidToken)
             }
             Some(_) | None => Ok(account),
         }
     }
 
-    /// How far from `key` on one of a user's roles gives this access; `None` if none has the key.
+    /// Returns the end of the longest range that contains `key` and for which one of the user's
+    /// roles grants `access`; `None` if no role grants that access to `key`.
     pub(crate) fn reach(
         &self,
         user: &EtcdUserAccount,
@@ -165,20 +172,23 @@ impl Accounts {
         self.bytes as u64
     }
 
-    /// Differs after each change. It is 0 in a cluster that has never had a user or a role.
+    /// Returns a number that differs after each change. It is 0 in a cluster that has never had a
+    /// user or a role.
     #[inline]
     pub(crate) fn digest(&self) -> u64 {
         self.switch.changes << 1 | u64::from(self.is_enabled())
     }
 
-    /// There are none until the first change, so earlier versions can read the snapshots.
+    /// Returns the rows for a snapshot or a backup. There are none until the first change, so that
+    /// earlier versions can read the snapshots of a cluster without accounts.
     pub(crate) fn rows(&self) -> impl Iterator<Item = Row> {
-        let users = self.users.iter().map(|(name, it)| Row::User(name.clone(), Arc::clone(it)));
-        let roles = self.roles.iter().map(|(name, it)| Row::Role(name.clone(), it.permissions()));
+        let users = self.users.iter().map(|(name, user)| Row::User(name.clone(), Arc::clone(user)));
+        let roles =
+            self.roles.iter().map(|(name, role)| Row::Role(name.clone(), role.permissions()));
         self.switch_row().into_iter().chain(users).chain(roles)
     }
 
-    /// Returns whether the row is new.
+    /// Loads a row of a snapshot or a backup. Returns `false` if it replaced an earlier row.
     pub(crate) fn load(&mut self, row: Row) -> bool {
         match row {
             Row::Switch(switch) => std::mem::replace(&mut self.switch, switch).changes == 0,
@@ -187,17 +197,18 @@ impl Accounts {
         }
     }
 
-    /// Becomes equal to `later`, and reports each row that differs, before and after.
+    /// Makes these accounts equal to `later`. Calls `each` with `[before, after]` for every row
+    /// that differs.
     pub(crate) fn catch_up(&mut self, later: &Self, mut each: impl FnMut([Option<Row>; 2])) {
         if self.digest() == later.digest() {
             return;
         }
         each([self.switch_row(), later.switch_row()]);
         for (name, old, new) in difference(&self.users, &later.users) {
-            each([old, new].map(|it| Some(Row::User(name.clone(), Arc::clone(it?)))));
+            each([old, new].map(|user| Some(Row::User(name.clone(), Arc::clone(user?)))));
         }
         for (name, old, new) in difference(&self.roles, &later.roles) {
-            each([old, new].map(|it| Some(Row::Role(name.clone(), it?.permissions()))));
+            each([old, new].map(|role| Some(Row::Role(name.clone(), role?.permissions()))));
         }
         *self = later.clone();
     }
@@ -223,7 +234,7 @@ impl Accounts {
 
     fn add_user(&mut self, name: &str, hash: Option<&str>) -> Result<(), AuthRefusal> {
         check_new(name, &self.users, AuthRefusal::Anonymous, AuthRefusal::UserExists)?;
-        let hash = checked(hash)?;
+        let hash = validated_hash(hash)?;
         let since = self.revision();
         self.set_user(
             name,
@@ -245,7 +256,7 @@ impl Accounts {
     ) -> Result<(), AuthRefusal> {
         let mut user = self.user(name)?.clone();
         user.is_passwordless &= !force;
-        user.hash = checked(hash)?.filter(|_| !user.is_passwordless);
+        user.hash = validated_hash(hash)?.filter(|_| !user.is_passwordless);
         user.since = self.revision();
         self.set_user(name, Some(user));
         Ok(())
@@ -290,12 +301,13 @@ impl Accounts {
     }
 
     fn set_user(&mut self, name: &str, user: Option<EtcdUserAccount>) -> bool {
-        let size = |it: &EtcdUserAccount| it.roles.iter().map(|role| ROW_BYTES + role.len()).sum();
-        set(&mut self.users, name, user, &mut self.bytes, size)
+        let size =
+            |user: &EtcdUserAccount| user.roles.iter().map(|role| ROW_BYTES + role.len()).sum();
+        set_row(&mut self.users, name, user, &mut self.bytes, size)
     }
 
     fn set_role(&mut self, name: &str, role: Option<EtcdRole>) -> bool {
-        set(&mut self.roles, name, role, &mut self.bytes, EtcdRole::bytes)
+        set_row(&mut self.roles, name, role, &mut self.bytes, EtcdRole::bytes)
     }
 }
 
@@ -305,15 +317,16 @@ impl EtcdUserAccount {
     }
 }
 
-/// Replaces or removes a row, and counts its size in `bytes`. Returns whether there was none.
-fn set<T>(
+/// Inserts, replaces or (for `None`) removes the row `name`, and updates the total in `bytes`.
+/// Returns `true` if there was no such row before.
+fn set_row<T>(
     rows: &mut OrdMap<String, Arc<T>>,
     name: &str,
     row: Option<T>,
     bytes: &mut usize,
     size: fn(&T) -> usize,
 ) -> bool {
-    let size = |row: Option<&T>| row.map_or(0, |it| ROW_BYTES + name.len() + size(it));
+    let size = |row: Option<&T>| row.map_or(0, |row| ROW_BYTES + name.len() + size(row));
     *bytes += size(row.as_ref());
     let before = match row {
         Some(row) => rows.insert(name.to_owned(), Arc::new(row)),
@@ -338,7 +351,8 @@ fn check_new<T>(
     })
 }
 
-fn checked(hash: Option<&str>) -> Result<Option<String>, AuthRefusal> {
-    let is_bcrypt = |it: &str| it.len() == HASH_BYTES && it.is_ascii() && it.starts_with("$2");
+fn validated_hash(hash: Option<&str>) -> Result<Option<String>, AuthRefusal> {
+    let is_bcrypt =
+        |hash: &str| hash.len() == HASH_BYTES && hash.is_ascii() && hash.starts_with("$2");
     if hash.is_none_or(is_bcrypt) { Ok(hash.map(str::to_owned)) } else { Err(AuthRefusal::Invalid) }
 }

@@ -1,18 +1,20 @@
-//! The enrolled agents, and their invitations. Both are apart from those of members, so neither an
-//! agent's key nor its token can pass as a member's.
+//! The enrolled agents, and the invitations for agents. Both are stored separately from those of
+//! members, so an agent's key or token is never accepted as a member's.
 //!
-//! An enrolment expires by the log's clock, unless the agent's member renews it. So neither an
-//! outage of the cluster nor a jump of a wall clock locks a fleet out.
+//! An enrolment expires unless the member that the agent is connected to renews it. Expiry uses the
+//! log's clock, which stops while the cluster is down. So neither an outage nor a jump of a wall
+//! clock locks out a fleet of agents.
 //!
 //! # Rules
 //!
-//! 1. A new key enrols with an open token, and takes one of its uses.
-//! 2. If its name is taken, a token with that name replaces the namesake at once. Any other token
-//!    of the same role does so once the namesake has been away for long enough.
-//! 3. From cluster version 5, a key that has expired, or was replaced without a name, is *former*.
-//!    It returns with the token that enrolled it, while that would admit a new key. It takes no
-//!    use, and replaces a namesake only as a token without a name does.
-//! 4. A revocation, and a token with a name, bar all earlier keys of that name.
+//! 1. A new key enrols with the token of an open invitation, and consumes one of its uses.
+//! 2. If another agent has the name, a token that was issued for that name replaces that agent at
+//!    once. Any other token of the same role replaces it once it has been away for long enough.
+//! 3. From cluster version 5, a key is *former* if it has expired, or was replaced through a token
+//!    without a name. A former key can return with the token that enrolled it, as long as that
+//!    token would admit a new key. Returning consumes no use of the token, and replaces an agent of
+//!    the same name only as a token without a name does.
+//! 4. Revoking a name, or enrolling with a token for that name, bars all earlier keys of the name.
 //!
 //! `tests/tests/enrolment.rs` states the properties of these rules, and checks them.
 
@@ -33,18 +35,18 @@ use crate::kv::outcome::{Distrust, Outcome, Refused};
 use crate::ops::agents::{AgentInvite, AgentPage, ListedAgent};
 use crate::term::Stamp;
 
-/// So many take about 20 MB.
+/// The limit on enrolled agents. A full table takes about 20 MB.
 const AGENTS_MAX: usize = 65_536;
 
-/// The most bytes of an agent in a snapshot, with its use of an invitation.
+/// An upper bound on an agent's size in a snapshot, including its entry in its invitation.
 const AGENT_BYTES_MAX: usize = 2 * NAME_BYTES_MAX + 4 * 32 + 7 * 10;
 
-/// Expired agents are dropped when the table's size is a multiple of this.
+/// An enrolment drops the expired agents if the number of agents is a multiple of this.
 const SWEEP_EVERY: usize = 256;
 
 const _: () = assert!(AGENTS_MAX.is_multiple_of(SWEEP_EVERY));
 
-/// A page of so many is far below the limit of an answer.
+/// The most agents in one page of a listing, which keeps a page far below the answer size limit.
 const PAGE_AGENTS_MAX: usize = 1_000;
 
 /// The longest time that an agent may stay away: 30 days.
@@ -54,14 +56,15 @@ pub const ABSENCE_MS_MAX: u64 = 30 * 24 * 3_600_000;
 const RENEWAL_MS_MIN: u64 = 1_000;
 const RENEWAL_MS_MAX: u64 = 3_600_000;
 
-/// What the cluster knows of an agent.
+/// The cluster's record of an enrolled agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentEnrolment {
     pub role: NodeName,
     pub key: PublicKey,
-    /// The log entry that made it.
+    /// The index of the log entry that enrolled the agent.
     pub index: u64,
-    /// The newest first. The agent may have missed that one.
+    /// The last two secrets shared with the agent, newest first. The older one is kept because the
+    /// agent may not have received the newest.
     pub secrets: [AgentSharedSecret; 2],
     invitation: InvitationId,
     renewed: Stamp,
@@ -69,14 +72,15 @@ pub struct AgentEnrolment {
 }
 
 impl AgentEnrolment {
-    /// Whether it should be renewed, for an agent that wants to be kept for `absence_ms`.
+    /// Whether the enrolment should be renewed now. `absence_ms` is how long the agent wants to
+    /// stay enrolled while it is away; a changed value makes the renewal due sooner.
     pub fn is_due(&self, now: Stamp, absence_ms: u64) -> bool {
         let is_same = self.absence_ms == absence_ms.min(ABSENCE_MS_MAX);
         let interval_ms = if is_same { self.renewal_ms() } else { RENEWAL_MS_MIN };
         now.log_ms >= self.renewed.log_ms.saturating_add(interval_ms)
     }
 
-    /// The time since it was made or renewed, by the log's clock.
+    /// The time since the enrolment was made or last renewed, by the log's clock.
     pub(crate) fn age_ms(&self, now: Stamp) -> u64 {
         now.log_ms.saturating_sub(self.renewed.log_ms)
     }
@@ -85,7 +89,8 @@ impl AgentEnrolment {
         (self.absence_ms / 8).clamp(RENEWAL_MS_MIN, RENEWAL_MS_MAX)
     }
 
-    /// The agent may have left just before a renewal, and members look only once a second.
+    /// The time until the enrolment expires. Beyond `absence_ms`, it allows for an agent that left
+    /// just before a renewal was due, and for members checking renewals only once a second.
     fn remaining_ms(&self, now: Stamp) -> u64 {
         let lasts = self.absence_ms + self.renewal_ms() + 3 * RENEWAL_MS_MIN;
         self.renewed.log_ms.saturating_add(lasts).saturating_sub(now.log_ms)
@@ -111,33 +116,35 @@ pub enum AgentEnrolRejection {
     Full,
 }
 
-/// An item of a snapshot.
+/// One record of [`Agents`] in a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Row {
     Invitation(Invitation, NodeName),
     Agent(NodeName, Box<AgentEnrolment>),
     Revocations(u64),
-    /// From cluster version 5 on.
+    /// An ended enrolment whose key may return. Written from cluster version 5 on.
     Former(NodeName, Box<AgentEnrolment>),
-    /// From cluster version 5 on.
+    /// An agent that has not enrolled again since a restore. Written from cluster version 5 on.
     Awaited(NodeName, AwaitedAgent),
 }
 
-/// What a member answers an agent.
+/// A member's decision on an agent's request to enrol.
 #[derive(Debug)]
 #[doc(hidden)]
 pub enum AgentVerdict<'a> {
     Enrolled(&'a AgentEnrolment),
-    /// The member proposes the request, and the agent asks again until its namesake is replaced.
+    /// Another agent has the name. The member proposes the request, and the agent retries until the
+    /// other agent has been replaced.
     AwaitsName {
         is_returning: bool,
     },
-    /// The member proposes the request, and waits for that entry.
+    /// The member proposes the request, and waits until that log entry is applied.
     MayEnrol,
     Refused(AgentEnrolRejection),
 }
 
-/// The log has it, so it is no part of the state.
+/// A cached copy of the cluster version. It comes from the log and is not part of the replicated
+/// state, so all values compare as equal.
 #[derive(Debug, Clone, Copy, Default)]
 struct KnownClusterVersion(u32);
 
@@ -151,15 +158,16 @@ impl Eq for KnownClusterVersion {}
 
 /// All agents, by name.
 ///
-/// Invariants: `roles` has exactly the ids of `invitations`. No key is both enrolled and former
-/// under one name. `former` is empty before cluster version 5.
+/// Invariants: `roles` has exactly the ids of `invitations`. No key is in both `enrolled` and
+/// `former` under one name. `former` is empty before cluster version 5.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Agents {
     enrolled: OrdMap<NodeName, AgentEnrolment>,
     invitations: Invitations,
     roles: BTreeMap<InvitationId, NodeName>,
     revocations: u64,
-    /// An expired key stays in `enrolled` until its place is needed.
+    /// Ended enrolments whose keys may return (rule 3 of the module). An expired enrolment moves
+    /// here only when its name is taken, or when expired agents are swept from `enrolled`.
     former: OrdMap<(NodeName, PublicKey), AgentEnrolment>,
     awaited: OrdMap<NodeName, AwaitedAgent>,
     version: KnownClusterVersion,
@@ -174,22 +182,26 @@ impl Agents {
         self.version = KnownClusterVersion(version);
     }
 
-    fn lets_return(&self) -> bool {
+    fn allows_former_keys(&self) -> bool {
         self.version.0 >= 5
     }
 
-    /// Whether a key has taken a use of an invitation.
+    /// Whether `key` has consumed a use of `invitation`.
     pub fn has_used(&self, key: PublicKey, invitation: InvitationId) -> bool {
-        self.invitations.get(invitation).is_some_and(|it| it.used_by.contains(&user_of(key)))
+        self.invitations
+            .get(invitation)
+            .is_some_and(|invitation| invitation.used_by.contains(&user_of(key)))
     }
 
     /// Whether a key has enrolled with any invitation that is still kept.
     pub fn has_known(&self, key: PublicKey) -> bool {
-        self.invitations.iter().any(|it| it.used_by.contains(&user_of(key)))
+        self.invitations.iter().any(|invitation| invitation.used_by.contains(&user_of(key)))
     }
 
-    /// Decides on an agent that was last enrolled by the entry at `enrolled`. `logged` is the time
-    /// of the last applied entry, which `now` may be ahead of.
+    /// Decides on an agent's request to enrol, without changing the state.
+    ///
+    /// `enrolled` is the index of the log entry that last enrolled the agent, if it has one.
+    /// `logged` is the time of the last applied entry; `now` may be later.
     pub fn judge(
         &self,
         request: &AgentEnrolRequest,
@@ -198,10 +210,11 @@ impl Agents {
         logged: Stamp,
     ) -> AgentVerdict<'_> {
         let known = self.get(&request.name, request.key, now);
-        if let Some(known) = known.filter(|it| Some(it.index) >= enrolled) {
+        if let Some(known) = known.filter(|known| Some(known.index) >= enrolled) {
             return AgentVerdict::Enrolled(known);
         }
-        // If it only seems to have expired, the entry of its renewal decides.
+        // The enrolment has expired by `now`, but not by the last applied entry. Propose the
+        // renewal, and let the time of its log entry decide.
         if self.get(&request.name, request.key, logged).is_some() {
             return AgentVerdict::MayEnrol;
         }
@@ -217,8 +230,9 @@ impl Agents {
         }
     }
 
-    /// The invitation that has enrolled a former key, if that key has `shown` one of the same role.
-    /// The token in its settings may have been renewed since.
+    /// Returns the invitation that enrolled a former agent, if the invitation `shown` that the
+    /// agent presents has the same role. The two may differ, because the token in the agent's
+    /// settings may have been replaced since.
     #[doc(hidden)]
     pub fn invitation_for_return(
         &self,
@@ -230,35 +244,38 @@ impl Agents {
         (self.role_of(shown) == Some(&former.role)).then_some(former.invitation)
     }
 
-    /// The former enrolment of a key that asks with the invitation of that enrolment.
+    /// Returns the ended enrolment of the requesting key, if the request presents the invitation
+    /// that made that enrolment.
     fn returning(&self, request: &AgentEnrolRequest, now: Stamp) -> Option<&AgentEnrolment> {
-        self.former_of(request, now).filter(|it| Some(it.invitation) == request.invitation)
+        self.former_of(request, now).filter(|former| Some(former.invitation) == request.invitation)
     }
 
     fn former_of(&self, request: &AgentEnrolRequest, now: Stamp) -> Option<&AgentEnrolment> {
         let AgentEnrolRequest { name, key, .. } = request;
-        let expired =
-            self.enrolled.get(name).filter(|it| it.key == *key && it.remaining_ms(now) == 0);
+        let expired = self
+            .enrolled
+            .get(name)
+            .filter(|agent| agent.key == *key && agent.remaining_ms(now) == 0);
         let former = expired.or_else(|| self.former.get(&(name.clone(), *key)));
-        former.filter(|_| self.lets_return())
+        former.filter(|_| self.allows_former_keys())
     }
 
     /// The enrolment of the agent with this name and key, unless it has expired.
     pub fn get(&self, name: &NodeName, key: PublicKey, now: Stamp) -> Option<&AgentEnrolment> {
-        self.named(name, now).filter(|it| it.key == key)
+        self.named(name, now).filter(|agent| agent.key == key)
     }
 
     pub(crate) fn named(&self, name: &NodeName, now: Stamp) -> Option<&AgentEnrolment> {
-        self.enrolled.get(name).filter(|it| it.remaining_ms(now) > 0)
+        self.enrolled.get(name).filter(|agent| agent.remaining_ms(now) > 0)
     }
 
     pub(crate) fn unexpired(&self, now: Stamp) -> impl Iterator<Item = &AgentEnrolment> {
-        self.enrolled.values().filter(move |it| it.remaining_ms(now) > 0)
+        self.enrolled.values().filter(move |agent| agent.remaining_ms(now) > 0)
     }
 
-    /// The entries that have enrolled the agents, including expired ones that are not dropped yet.
+    /// The log indexes at which the agents enrolled, including expired agents not yet dropped.
     pub(crate) fn indexes(&self) -> impl ExactSizeIterator<Item = u64> {
-        self.enrolled.values().map(|it| it.index)
+        self.enrolled.values().map(|agent| agent.index)
     }
 
     /// The invitations for agents.
@@ -275,7 +292,8 @@ impl Agents {
         self.revocations
     }
 
-    /// Checks that a request would enrol a new or a former key. Returns its invitation.
+    /// Checks whether a request would enrol a new or a former key, and returns the invitation that
+    /// it would use.
     pub fn check(
         &self,
         enrol_request: &AgentEnrolRequest,
@@ -287,7 +305,8 @@ impl Agents {
         let is_returning =
             self.returning(enrol_request, now).is_some() && invitation.closed(now, None).is_none();
         if !is_returning {
-            // The token is still in the settings of a revoked agent.
+            // A key that has already used this invitation is no longer enrolled, as after a
+            // revocation. The token is still in the agent's settings, and must not enrol it again.
             if self.has_used(*key, id) {
                 return Err(AgentEnrolRejection::Revoked);
             }
@@ -295,7 +314,7 @@ impl Agents {
         }
         let is_full = || {
             self.enrolled.len() >= AGENTS_MAX
-                && self.enrolled.values().all(|it| it.remaining_ms(now) > 0)
+                && self.enrolled.values().all(|agent| agent.remaining_ms(now) > 0)
         };
         match self.named(name, now) {
             Some(_) if is_returning || invitation.name.is_none() => {
@@ -306,14 +325,16 @@ impl Agents {
         }
     }
 
-    /// The agent of the same name and role, if only that keeps the request from enrolling.
+    /// Returns the enrolled agent with the request's name and role, if its name is the only
+    /// obstacle to the request.
     pub fn replaceable(&self, request: &AgentEnrolRequest, now: Stamp) -> Option<&AgentEnrolment> {
         let is_taken = matches!(self.check(request, now), Err(AgentEnrolRejection::Name(_)));
         let role = self.role_of(request.invitation?)?;
-        self.named(&request.name, now).filter(|it| is_taken && it.role == *role)
+        self.named(&request.name, now).filter(|agent| is_taken && agent.role == *role)
     }
 
-    /// Applies the entry at `index`, unless the name has gone to another agent than `replaced`.
+    /// Applies the log entry at `index`, which gives a name to the requesting agent. Does nothing
+    /// unless the name still belongs to the agent that enrolled at the index `replaced`.
     pub(super) fn replace(
         &mut self,
         request: &AgentEnrolRequest,
@@ -321,14 +342,15 @@ impl Agents {
         index: u64,
         now: Stamp,
     ) {
-        if self.replaceable(request, now).is_some_and(|it| it.index == replaced) {
+        if self.replaceable(request, now).is_some_and(|agent| agent.index == replaced) {
             self.revocations += 1;
             self.make_former(&request.name);
             self.on_enrol_request(request, index, now);
         }
     }
 
-    /// Applies the entry at `index`. Several members may report the same request.
+    /// Applies the log entry at `index`, which enrols an agent or renews its enrolment. Several
+    /// members may propose the same request.
     pub(super) fn on_enrol_request(
         &mut self,
         enrol_request: &AgentEnrolRequest,
@@ -345,14 +367,17 @@ impl Agents {
                 self.enrolled.insert(name.clone(), next);
             }
         } else if let Ok(invitation) = self.check(enrol_request, now) {
-            // A returning agent knows only its old secrets.
-            let kept_secrets = self.returning(enrol_request, now).map(|it| it.secrets);
+            // A returning agent knows only its old secrets, so keep them.
+            let kept_secrets = self.returning(enrol_request, now).map(|former| former.secrets);
             if self.enrolled.len().is_multiple_of(SWEEP_EVERY) {
                 self.drop_expired(now);
             }
             self.revocations += u64::from(self.make_former(name));
             self.former.remove(&(name.clone(), key));
-            let is_named = self.invitations.get(invitation).is_some_and(|it| it.name.is_some());
+            let is_named = self
+                .invitations
+                .get(invitation)
+                .is_some_and(|invitation| invitation.name.is_some());
             if is_named && kept_secrets.is_none() {
                 self.bar_former(name);
             }
@@ -364,38 +389,42 @@ impl Agents {
         }
     }
 
-    /// Ends the enrolment of a name. Returns whether it had one, even an expired one.
+    /// Ends the enrolment of `name`, and remembers its key as one that may return, if possible.
+    /// Returns whether the name had an enrolment, even an expired one.
     fn make_former(&mut self, name: &NodeName) -> bool {
         let Some(ended) = self.enrolled.remove(name) else { return false };
-        if self.lets_return() && self.former.len() < AGENTS_MAX {
+        if self.allows_former_keys() && self.former.len() < AGENTS_MAX {
             self.former.insert((name.clone(), ended.key), ended);
         }
         true
     }
 
-    /// Returns one of the enrolments, if the name had any.
+    /// Removes all former enrolments of `name`, so that their keys can't return. Returns one of
+    /// them, if there were any.
     fn bar_former(&mut self, name: &NodeName) -> Option<AgentEnrolment> {
-        let [first, last] = [u8::MIN, u8::MAX].map(|it| (name.clone(), PublicKey([it; 32])));
+        let [first, last] = [u8::MIN, u8::MAX].map(|byte| (name.clone(), PublicKey([byte; 32])));
         let keys: Vec<_> = self.former.range(first..=last).map(|(key, _)| key.clone()).collect();
         keys.iter().fold(None, |_, key| self.former.remove(key))
     }
 
     fn drop_expired(&mut self, now: Stamp) {
-        let expired = self.enrolled.iter().filter(|(_, it)| it.remaining_ms(now) == 0);
+        let expired = self.enrolled.iter().filter(|(_, agent)| agent.remaining_ms(now) == 0);
         for name in expired.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.make_former(&name);
         }
-        self.drop_needless(now);
+        self.drop_unneeded(now);
     }
 
-    /// Drops the keys that can't return any more, and the awaited agents whose time is over.
-    fn drop_needless(&mut self, now: Stamp) {
-        let open = self.invitations.iter().filter(|it| it.closed(now, None).is_none());
-        let open: BTreeSet<_> = open.map(|it| it.verifier.id()).collect();
+    /// Drops the former keys whose invitation is closed, and the awaited agents that are no longer
+    /// needed.
+    fn drop_unneeded(&mut self, now: Stamp) {
+        let open =
+            self.invitations.iter().filter(|invitation| invitation.closed(now, None).is_none());
+        let open: BTreeSet<_> = open.map(|invitation| invitation.verifier.id()).collect();
         let former = std::mem::take(&mut self.former).into_iter();
-        self.former = former.filter(|(_, it)| open.contains(&it.invitation)).collect();
+        self.former = former.filter(|(_, agent)| open.contains(&agent.invitation)).collect();
         let awaited = std::mem::take(&mut self.awaited).into_iter();
-        self.awaited = awaited.filter(|(_, it)| it.is_needed(now)).collect();
+        self.awaited = awaited.filter(|(_, agent)| agent.is_needed(now)).collect();
     }
 
     pub(super) fn invite(
@@ -408,7 +437,7 @@ impl Agents {
             return Err(Refused::Trust(Distrust::TooManyInvitations));
         }
         self.roles.retain(|id, _| self.invitations.get(*id).is_some());
-        self.drop_needless(now);
+        self.drop_unneeded(now);
         self.load(Row::Invitation(invite.terms().made(index, now), invite.role.clone()));
         Ok(Outcome::Invited(invite.verifier.id(), index))
     }
@@ -424,32 +453,35 @@ impl Agents {
     }
 
     pub(super) fn revoke(&mut self, name: &NodeName, now: Stamp) -> Outcome {
-        let is_known = |it: &AgentEnrolment| self.version.0 >= 5 || it.remaining_ms(now) > 0;
+        let is_known = |agent: &AgentEnrolment| self.version.0 >= 5 || agent.remaining_ms(now) > 0;
         let revoked = self.enrolled.remove(name).filter(is_known);
         self.revocations += u64::from(revoked.is_some());
         let former = self.bar_former(name);
         let revoked = revoked.or(former);
         let was_awaited = self.awaited.contains_key(name);
-        let invitation = revoked.as_ref().and_then(|it| self.invitations.get(it.invitation));
-        let open = invitation.filter(|it| it.closed(now, None).is_none());
-        Outcome::AgentRevoked(revoked.is_some() || was_awaited, open.map(|it| it.verifier.id()))
+        let invitation = revoked.as_ref().and_then(|agent| self.invitations.get(agent.invitation));
+        let open = invitation.filter(|invitation| invitation.closed(now, None).is_none());
+        Outcome::AgentRevoked(
+            revoked.is_some() || was_awaited,
+            open.map(|invitation| invitation.verifier.id()),
+        )
     }
 
     pub(crate) fn page(&self, start: Option<&NodeName>, now: Stamp) -> AgentPage {
         let start = start.or(self.enrolled.keys().next());
         let rest = start.into_iter().flat_map(|start| self.enrolled.range(start.clone()..));
-        let mut rest = rest.filter(|(_, it)| it.remaining_ms(now) > 0);
-        let page = rest.by_ref().take(PAGE_AGENTS_MAX).map(|(name, it)| {
-            let role = it.role.clone();
-            let key = it.key.to_string();
-            let expires_ms = now.unix_ms.saturating_add(it.remaining_ms(now));
-            let seen_ms = it.renewed.unix_ms;
+        let mut rest = rest.filter(|(_, agent)| agent.remaining_ms(now) > 0);
+        let page = rest.by_ref().take(PAGE_AGENTS_MAX).map(|(name, agent)| {
+            let role = agent.role.clone();
+            let key = agent.key.to_string();
+            let expires_ms = now.unix_ms.saturating_add(agent.remaining_ms(now));
+            let seen_ms = agent.renewed.unix_ms;
             ListedAgent::from_fields(name.clone(), role, key, seen_ms, expires_ms, None, None, None)
         });
         AgentPage::from_fields(page.collect(), rest.next().map(|(name, _)| name.clone()))
     }
 
-    /// The approximate size; 0 if there never were agents.
+    /// The approximate size of the table in bytes; 0 if there never were agents.
     pub(super) fn bytes(&self) -> usize {
         (self.enrolled.len() + self.former.len() + self.awaited.len()) * AGENT_BYTES_MAX
             + self.roles.len() * (INVITATION_BYTES_MAX + NAME_BYTES_MAX)
@@ -459,34 +491,36 @@ impl Agents {
         let invitations = self.invitations.iter().cloned().zip(self.roles.values().cloned());
         let agents = self.enrolled.iter();
         (invitations.map(|(invitation, role)| Row::Invitation(invitation, role)))
-            .chain(agents.map(|(name, it)| Row::Agent(name.clone(), Box::new(it.clone()))))
+            .chain(agents.map(|(name, agent)| Row::Agent(name.clone(), Box::new(agent.clone()))))
             .chain((self.revocations > 0).then_some(Row::Revocations(self.revocations)))
             .chain(
                 self.former
                     .iter()
-                    .map(|(it, was)| Row::Former(it.0.clone(), Box::new(was.clone()))),
+                    .map(|((name, _), agent)| Row::Former(name.clone(), Box::new(agent.clone()))),
             )
-            .chain(self.awaited.iter().map(|(name, it)| Row::Awaited(name.clone(), it.clone())))
+            .chain(
+                self.awaited.iter().map(|(name, agent)| Row::Awaited(name.clone(), agent.clone())),
+            )
     }
 
-    /// Returns whether the row fits those before it.
+    /// Loads a row of a snapshot. Returns `false` if it is a duplicate, or exceeds a limit.
     pub(super) fn load(&mut self, row: Row) -> bool {
         match row {
             Row::Invitation(invitation, role) => {
                 self.roles.entry(invitation.verifier.id()).or_insert(role);
                 self.invitations.next_dropped().is_none() && self.invitations.merge(invitation)
             }
-            Row::Agent(name, it) => {
-                it.absence_ms <= ABSENCE_MS_MAX && self.enrolled.insert(name, *it).is_none()
+            Row::Agent(name, agent) => {
+                agent.absence_ms <= ABSENCE_MS_MAX && self.enrolled.insert(name, *agent).is_none()
             }
             Row::Revocations(count) => std::mem::replace(&mut self.revocations, count) == 0,
-            Row::Former(name, it) => self.former.insert((name, it.key), *it).is_none(),
-            Row::Awaited(name, it) => self.awaited.insert(name, it).is_none(),
+            Row::Former(name, agent) => self.former.insert((name, agent.key), *agent).is_none(),
+            Row::Awaited(name, agent) => self.awaited.insert(name, agent).is_none(),
         }
     }
 }
 
-/// How an invitation remembers an agent, which has no id.
+/// The entry for an agent in an invitation's list of users. Agents have no node id, so it is 0.
 fn user_of(key: PublicKey) -> (NodeId, PublicKey) {
     (NodeId(0), key)
 }

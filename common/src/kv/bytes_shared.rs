@@ -1,4 +1,4 @@
-//! Shared bytes in postcard's encoding, for `#[serde(with = ...)]`.
+//! Serializes an `Arc<[u8]>` as a byte string, for `#[serde(with = ...)]` with postcard.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! The commands in the log, which change the replicated state.
+//! The commands in the Raft log, which change the replicated state.
 //!
 //! A proposal is encoded only once, by the node that makes it: the same bytes go to the disk and to
-//! every member. A client's request has the same fields as in its line, by the same definition.
+//! every member. A client's request is logged as the same type that its JSON line is parsed into.
 
 use bytes::Bytes;
 use postcard::ser_flavors::Size;
@@ -16,109 +16,121 @@ use crate::kv::agents::AgentEnrolRequest;
 use crate::ops::etcd_auth::EtcdUser;
 use crate::ops::request::{OnceId, Request, RequestTag};
 
-/// A change of the state.
+/// A change to the replicated state, as stored in an entry of the Raft log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// A client's request.
     Asked(Request),
-    /// Only updates the time.
+    /// Advances the log's clock, so that whatever is due expires.
     Tick,
-    /// Withdraws a waiting claim to a lock. If the claim was granted meanwhile, it stays: the
-    /// holder may know that from another request.
+    /// Withdraws a waiting claim to a lock. A claim that was granted meanwhile stays, because its
+    /// holder may already have learned of the grant through another request.
     Withdraw {
         name: Key,
         /// The token of the claim.
         token: u64,
     },
-    /// A member reports whether it holds keys that are to change their mode.
+    /// A member's report on whether it holds keys under a prefix whose mode is about to change.
     Holds {
-        /// The log entry that asked for the change.
+        /// The index of the log entry that requested the change of mode.
         change: u64,
         node: NodeId,
         has_keys: bool,
     },
-    /// All members have reported that they hold no such keys: the mode changes.
+    /// Completes a change of mode, after all members have reported that they hold no affected keys.
     Agreed {
-        /// The log entry that asked for the change.
+        /// The index of the log entry that requested the change of mode.
         change: u64,
     },
-    /// Removes values from remembered outcomes, the oldest first, until all outcomes take at most
-    /// so many bytes.
+    /// Drops the values from the outcomes that are remembered for retries, oldest first, until the
+    /// outcomes take at most this many bytes.
     ForgetValues(u64),
-    /// A node joins with this invitation.
+    /// Records that a joining node has used an invitation.
     Redeem { invitation: InvitationId, node: NodeId, key: PublicKey },
-    /// Ends unlogged leases, each only if its last grant or renewal in the log is still at this
-    /// index. From version 3 on.
+    /// Ends unlogged leases, whose renewals are not in the log. Each comes with the index of its
+    /// last logged grant or renewal, and ends only if that is unchanged. From cluster version 3 on.
     Expire(Vec<(LeaseId, u64)>),
-    /// Renews all unlogged leases as logged ones, which a tick can end. From version 3 on.
+    /// Renews all unlogged leases as logged ones, which expire by the log's clock. From cluster
+    /// version 3 on.
     LogLeases,
-    /// Makes a member's secret that of the cluster, if it has none. From version 3 on.
+    /// Makes a member's secret the cluster's secret, if the cluster has none. From cluster version
+    /// 3 on.
     AdoptSecret(Verifier),
-    /// Enrols an agent, or renews its enrolment. From version 3 on.
+    /// Enrols an agent, or renews its enrolment. From cluster version 3 on.
     #[doc(hidden)]
     Enrol(AgentEnrolRequest),
-    /// The request of a gateway's client. From version 3 on.
+    /// A request that the etcd gateway makes on behalf of an etcd user. From cluster version 3 on.
     #[doc(hidden)]
     AskedBy(EtcdUser, Request),
-    /// Enrols an agent instead of the namesake that this entry has enrolled. From version 4 on.
+    /// Enrols an agent in place of the agent with the same name that enrolled at the given log
+    /// index. From cluster version 4 on.
     #[doc(hidden)]
     ReplaceAgent(AgentEnrolRequest, u64),
 }
 
-/// A client's number for one of its writes, by which a retry is recognised.
+/// The request id of a client's write, by which the cluster recognises a retry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Tag {
-    /// 128 random bits.
+    /// The client's id: 128 random bits.
     pub client: u128,
     /// Increases with each write of the client.
     pub seq: u64,
 }
 
 impl Tag {
-    /// The tag of a request from a line that was checked.
+    /// Converts the request id of a client's request; `None` if its client id is not hexadecimal.
     pub fn of(tag: &RequestTag) -> Option<Self> {
         let client = u128::from_str_radix(&tag.client, 16).ok()?;
         Some(Self { client, seq: tag.seq })
     }
 }
 
-/// Who sent the request, and how to recognise a repetition.
+/// Who sent a request, and the ids by which a retry of it is recognised.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     pub tag: Option<Tag>,
     pub actor: Option<Actor>,
-    /// Whether the user may use only leases of their own.
+    /// Whether the user is restricted to leases that they own.
     pub is_limited: bool,
-    /// The command is done only once in a day under this id.
+    /// The idempotency key: commands with this id are executed only once within a day.
     pub once: Option<OnceId>,
 }
 
-/// A command with its origin, as an entry of the log.
+/// A decoded log entry: a command and its origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposal<'a> {
     pub origin: Origin,
     pub command: Command,
-    /// The bytes of the command alone, to compare commands of different clients.
+    /// The encoded command without its origin, so that commands of different clients can be
+    /// compared.
     pub bytes: &'a [u8],
 }
 
 impl Command {
-    /// The request, if it is a client's.
+    /// Returns the client's request, or `None` for a command that a node has made.
     pub(crate) fn request(&self) -> Option<&Request> {
-        if let Self::Asked(it) | Self::AskedBy(_, it) = self { Some(it) } else { None }
+        if let Self::Asked(request) | Self::AskedBy(_, request) = self {
+            Some(request)
+        } else {
+            None
+        }
     }
 
     pub(crate) fn into_request(self) -> Option<Request> {
-        if let Self::Asked(it) | Self::AskedBy(_, it) = self { Some(it) } else { None }
+        if let Self::Asked(request) | Self::AskedBy(_, request) = self {
+            Some(request)
+        } else {
+            None
+        }
     }
 
     pub(crate) fn etcd_user(&self) -> Option<&EtcdUser> {
         if let Self::AskedBy(user, _) = self { Some(user) } else { None }
     }
 
-    /// The bytes for the log.
+    /// Encodes the command with its origin, as the payload of a log entry.
     pub fn encode(&self, origin: &Origin) -> Bytes {
-        // The log keeps these bytes, so they should have no spare capacity.
+        // Compute the size first: the log keeps this buffer, so spare capacity would waste memory.
         let size = postcard::serialize_with_flavor(&(origin, self), Size::default());
         let bytes =
             size.and_then(|size| postcard::to_io(&(origin, self), Vec::with_capacity(size)));
@@ -127,13 +139,14 @@ impl Command {
 }
 
 impl<'a> Proposal<'a> {
-    /// A hash that is equal for a retry of the proposal, also at another node.
+    /// Hashes the command and its `once` id. A retry has the same hash, even through another node.
     pub fn hash(&self) -> u64 {
         let once = self.origin.once.as_ref().map_or(0, |id| xxh3_64(id.as_str().as_bytes()));
         xxh3_64_with_seed(self.bytes, once)
     }
 
-    /// Reads a proposal. `None` if this version does not know its command.
+    /// Decodes the payload of a log entry. Returns `None` if this version does not know its
+    /// command.
     pub fn read(bytes: &'a [u8]) -> Option<Self> {
         let (origin, bytes) = postcard::take_from_bytes(bytes).ok()?;
         Some(Self { origin, command: postcard::from_bytes(bytes).ok()?, bytes })

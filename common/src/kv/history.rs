@@ -9,14 +9,14 @@
 //! ```
 //!
 //! Every change has the values of its key before and after it, and the revision of the key's
-//! previous change. A sparse index has every eighth change of each key. To find a value at a
-//! revision, we follow the changes back from the next one in the index. So that takes logarithmic
-//! time, and most writes only append to a list.
+//! previous change. A sparse index has every eighth change of each key. To find a key's value at a
+//! revision, we start at its next indexed change, and follow the links back. So a lookup takes
+//! logarithmic time, and most writes only append to a list.
 //!
-//! The floor is the compaction revision. It is part of the state, and is raised by a log entry;
-//! reads below it are refused at once. Each node then removes the older changes from memory in
-//! small steps. It keeps the last change of each key that existed at the floor, which records since
-//! when the key had that value. Answers do not depend on how much a node has already removed.
+//! The *floor* is the compaction revision. It is part of the replicated state, and a log entry
+//! raises it. Reads below the floor are refused at once. Each node then *sweeps*: it removes the
+//! older changes from memory in small steps. The last change at or before the floor stays, because
+//! it tells the time of the state at the floor. Answers do not depend on how far a node has swept.
 
 mod index;
 mod saved;
@@ -32,26 +32,25 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::access::Actor;
 use crate::key::Key;
 use crate::key_map::{KeyMap, KeyMapSubtreeSummary, SummarizedMapValue};
-use crate::kv::history::index::{
-    HistoryChangeLocation, HistoryKeyIndex, SEARCHED_MAX, is_landmark,
-};
+use crate::kv::history::index::{HistoryChangeLocation, HistoryKeyIndex, SEARCHED_MAX, is_sampled};
 use crate::kv::revision_jump::UnchangedRun;
 use crate::kv::store::{Item, Store};
 use crate::ops::status::ClockSetBack;
 use crate::ops::watching::EventKind;
 
-/// The approximate size of a change beyond the value that it replaced, in bytes.
+/// The approximate memory for one change, not counting the value that it replaced.
 const CHANGE_BYTES: u64 = 256;
 
-/// Clocks that differ by more are wrong. Less is the ordinary difference between two leaders.
+/// A step back in time of more than this counts as a clock that was set back. Smaller steps are the
+/// normal difference between the clocks of two leaders.
 pub(crate) const SET_BACK_MS_MAX: u64 = 10_000;
 
-/// The user and the time of a change.
+/// Who made a change, and when.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Author {
-    /// `None` for the end of a lease.
+    /// The user who made the change; `None` if a lease expired.
     pub actor: Option<Actor>,
-    /// In milliseconds since 1970, by the leader's clock.
+    /// The time of the change in milliseconds since 1970, by the leader's clock.
     pub unix_ms: u64,
 }
 
@@ -62,11 +61,11 @@ pub struct Event {
     pub kind: EventKind,
     pub revision: u64,
     pub author: Author,
-    /// The log's clock.
+    /// The time of the change, by the log's clock.
     pub log_ms: u64,
-    /// The key's value before; `None` if it did not exist.
+    /// The key's value before the change; `None` if the key did not exist.
     pub before: Option<Item>,
-    /// The key's value after; `None` if it does not exist any more.
+    /// The key's value after the change; `None` if the change removed the key.
     pub after: Option<Item>,
     /// The revision of the key's previous change; 0 if unknown.
     previous: u64,
@@ -83,7 +82,7 @@ impl SummarizedMapValue for DeletionRevision {
     }
 }
 
-/// The changes from the floor on.
+/// The changes of keys in raft mode, in order, from the compaction revision (the *floor*) on.
 ///
 /// Invariants: neither revisions nor `log_ms` decrease from change to change; `deleted` has the
 /// last change of each key that was changed and does not exist any more; `bytes` is the size of all
@@ -93,22 +92,23 @@ pub struct History {
     events: Vector<Event>,
     deleted: KeyMap<DeletionRevision>,
     index: HistoryKeyIndex,
-    /// Times of the leaders' clocks, each with the last revision that is not later. Both increase.
-    /// The newest revision may be missing, with those before it that are not earlier.
+    /// An index from wall-clock time to revision: pairs of a leader's time in ms, and the last
+    /// revision that is not later. Both increase. The newest revision may be missing, and so may
+    /// the revisions just before it whose time is not earlier than its own.
     times: Vector<(u64, u64)>,
-    /// The first revision that can be read.
+    /// The compaction revision: the oldest revision that can be read.
     floor: u64,
     bytes: u64,
     /// The part of `bytes` that snapshots do not contain.
     unsaved_bytes: u64,
-    /// A hash of all changes that ever were, in order.
+    /// A running hash of all changes so far, including compacted ones.
     digest: u64,
     set_back: Option<ClockSetBack>,
-    /// Not part of the state: the log has it.
+    /// A cached copy of the cluster version. It comes from the log, and is not part of the state.
     cluster_version: u32,
 }
 
-/// `previous` does not count: that change may have been removed already.
+/// Ignores `previous`, because the change that it refers to may have been swept already.
 impl PartialEq for Event {
     fn eq(&self, other: &Self) -> bool {
         let what = |event: &Self| (event.kind, event.revision, event.author.clone(), event.log_ms);
@@ -138,7 +138,7 @@ impl Default for History {
 }
 
 impl History {
-    /// Adds a change.
+    /// Records a change of `key`. Revisions must not decrease from call to call.
     pub fn push(
         &mut self,
         key: Key,
@@ -160,31 +160,34 @@ impl History {
         }
         let last = self.events.back();
         let set_back =
-            last.and_then(|it| set_back_between(it.author.unix_ms, author.unix_ms, revision));
+            last.and_then(|last| set_back_between(last.author.unix_ms, author.unix_ms, revision));
         self.set_back = set_back.or(self.set_back);
-        // Unless the time has advanced, the note of this change would replace that of the last.
+        // Index the previous change by its time only once the time has advanced. Until then, the
+        // entry for this change would replace it anyway.
         let is_later =
             |last: &&Event| last.revision < revision && last.author.unix_ms < author.unix_ms;
         if let Some(last) = last.filter(is_later) {
-            note(&mut self.times, last);
+            index_by_time(&mut self.times, last);
         }
         let last = last.filter(|last| last.revision == revision);
         let location = last.map(|last| last.location.next(key < last.key)).unwrap_or_default();
         let mut event =
             Event { key, kind, revision, author, log_ms, before, after, previous, location };
-        event.enter(&mut self.index);
+        event.add_to_index(&mut self.index);
         self.bytes += event.weight();
         self.events.push_back(event);
     }
 
-    /// If a transaction changes a key twice, that is one change.
+    /// Merges a second change of `key` at the same revision into the first: a transaction that
+    /// changes a key twice makes one change in history.
     fn amend(&mut self, key: &Key, kind: EventKind, revision: u64, after: Option<Item>) {
         let at = self.position_among(self.position(revision), key, revision);
         let at = at.expect("it was changed at this revision");
         let event = self.events.get_mut(at).expect("it was just seen");
         event.kind = kind;
         event.after = after;
-        // Its version may have jumped or begun again.
+        // Always index a merged change: the key's version may have jumped or restarted, so the rule
+        // of every eighth version could miss it.
         self.index.add(key, revision, &mut event.location);
         if event.after.is_some() {
             return;
@@ -200,24 +203,27 @@ impl History {
         }
     }
 
-    /// Returns the revision of the deletion that it replaces.
+    /// Records that `key` was deleted at `revision`, or clears that record for `None`. Returns the
+    /// revision that was recorded before.
     fn set_deleted(&mut self, key: &Key, revision: Option<u64>) -> Option<u64> {
-        self.deleted.set(key, |_| revision.map(DeletionRevision)).map(|it| it.0)
+        self.deleted.set(key, |_| revision.map(DeletionRevision)).map(|deletion| deletion.0)
     }
 
-    /// The first revision that can be read.
+    /// Returns the compaction revision: the oldest revision that can be read.
     pub fn floor(&self) -> u64 {
         self.floor
     }
 
-    /// If a restore has skipped `revision`, which is not below the floor: the next one with a
-    /// change, or else `latest`. The cluster before the restore may have had that revision, with
-    /// changes that are lost. The gap begins after the last change of a key in the backup. Its
-    /// length identifies it, so it also shows in backups of earlier versions.
+    /// If a restore has skipped `revision`, returns the next revision that has a change, or else
+    /// `latest`. `revision` must not be below the floor.
+    ///
+    /// The cluster before the restore may have had that revision, with changes that are now lost.
+    /// The gap begins after the last change of a key in the backup. A gap is recognised only by its
+    /// length, so this also works for backups of earlier versions.
     pub(crate) fn end_of_gap(&self, revision: u64, latest: u64) -> Option<u64> {
         let is_gap =
             |previous, next| UnchangedRun { previous, revision, next }.is_gap(self.cluster_version);
-        // Most reads need no search.
+        // Fast path: if all of history spans too few revisions for a gap, skip the search.
         if !is_gap(self.floor, latest) {
             return None;
         }
@@ -232,27 +238,32 @@ impl History {
         self.cluster_version = version;
     }
 
-    /// The last time that the leader's clock was set back, if history has the change after it.
+    /// Returns the last time that a leader's clock was set back, unless the first change after that
+    /// has been compacted.
     pub(crate) fn set_back(&self) -> Option<ClockSetBack> {
-        self.set_back.filter(|it| it.revision >= self.floor)
+        self.set_back.filter(|set_back| set_back.revision >= self.floor)
     }
 
-    /// Moves the floor. Old values that its own changes have replaced are kept for watches that are
-    /// behind, but not saved: if they removed all keys, that is most of the data.
+    /// Raises the compaction revision to `floor`. [`Self::sweep`] frees the memory later.
+    ///
+    /// The old values that the changes at `floor` replaced stay in memory, for lagging watches.
+    /// Snapshots omit them, because they would be most of the data if that revision removed all
+    /// keys.
     pub fn compact(&mut self, floor: u64) {
         if floor > self.floor {
             self.floor = floor;
-            let its = self.since(floor).take_while(|event| event.revision == floor);
-            self.unsaved_bytes = its.map(|event| event.weight() - event.base_weight()).sum();
+            let at_floor = self.since(floor).take_while(|event| event.revision == floor);
+            self.unsaved_bytes = at_floor.map(|event| event.weight() - event.base_weight()).sum();
         }
     }
 
-    /// Undoes a compaction, before any sweep.
+    /// Undoes a compaction. It must be called before any sweep has removed the compacted changes.
     pub(crate) fn lower_floor(&mut self, floor: u64) {
         self.floor = floor;
     }
 
-    /// Removes at most `count` changes below the floor from memory. Returns whether there are more.
+    /// Removes at most `count` compacted changes from memory. Returns whether more remain to
+    /// remove.
     pub fn sweep(&mut self, count: usize) -> bool {
         for _ in 0..count {
             if !self.has_forgotten() {
@@ -272,13 +283,13 @@ impl History {
         self.has_forgotten()
     }
 
-    /// Whether there are changes below the floor.
+    /// Whether compacted changes remain for [`Self::sweep`] to remove.
     pub fn has_forgotten(&self) -> bool {
         let is_behind = self.events.front().is_some_and(|event| event.revision < self.floor);
         is_behind && self.events.get(1).is_some_and(|next| next.revision <= self.floor)
     }
 
-    /// The number of changes that are kept.
+    /// The number of changes in memory, including compacted ones that are not swept yet.
     pub(crate) fn len(&self) -> usize {
         self.events.len()
     }
@@ -288,63 +299,65 @@ impl History {
         self.len() - self.position(revision.saturating_add(1))
     }
 
-    /// The size of the changes, in bytes.
+    /// The approximate size of the changes in memory, in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The bytes that they take in a snapshot.
+    /// The part of [`Self::bytes`] that a snapshot contains.
     pub fn saved_bytes(&self) -> u64 {
         self.bytes - self.unsaved_bytes
     }
 
-    /// A hash; equal for histories with the same changes.
+    /// Returns a hash that is equal for histories with the same changes and compaction revision.
     pub fn digest(&self) -> u64 {
         xxh3_64_with_seed(&self.floor.to_le_bytes(), self.digest)
     }
 
-    /// The changes from a revision on, in order.
+    /// Returns the changes from `revision` on, in order, omitting compacted ones.
     pub fn since(&self, revision: u64) -> impl Iterator<Item = &Event> {
         self.since_amid(revision, 0)
     }
 
-    /// The changes after a revision that are still in memory, even if they are below the floor.
+    /// Returns the changes after `revision` that are still in memory, even if they are compacted.
     pub(crate) fn unswept_after(&self, revision: u64) -> impl Iterator<Item = &Event> {
         self.events.focus().narrow(self.position(revision + 1)..).into_iter()
     }
 
-    /// The time of the last change up to a revision, if it is still in memory.
+    /// The wall-clock time of the last change at or before `revision`, if that is still in memory.
     pub(crate) fn time_at(&self, revision: u64) -> Option<u64> {
         let last = self.position(revision + 1).checked_sub(1)?;
         self.events.get(last).map(|event| event.author.unix_ms)
     }
 
-    /// The changes from a revision on, without the first `passed` of that revision.
+    /// Like [`Self::since`], but skips the first `passed` changes of `revision`.
     pub fn since_amid(&self, revision: u64, passed: usize) -> impl Iterator<Item = &Event> {
         let from = self.position(revision.max(self.floor)) + passed;
         self.events.focus().narrow(from..).into_iter()
     }
 
-    /// The revision of the first change after a time, by the leaders' clocks: the one after the
-    /// last change with no later time. `None` if there is none. Below the floor it may be any
-    /// change, but never one at or above the floor in its place.
+    /// Returns the revision of the first change after the time `unix_ms`, by the leaders' clocks,
+    /// or `None` if there is none.
+    ///
+    /// Clocks can go back, so this is the change that follows the last one whose time is at most
+    /// `unix_ms`. If that change is compacted, the result is some revision below the floor.
     pub fn first_behind(&self, unix_ms: u64) -> Option<u64> {
         self.events.back().filter(|newest| newest.author.unix_ms > unix_ms)?;
-        let earlier = partition(&self.times, |(time, _)| *time <= unix_ms);
+        let earlier = partition_point(&self.times, |(time, _)| *time <= unix_ms);
         let last = earlier.checked_sub(1).and_then(|at| self.times.get(at));
         let behind = self.position(last.map_or(0, |(_, revision)| revision + 1));
         self.events.get(behind).map(|event| event.revision)
     }
 
-    /// The first revision after which no change is known to be older than `log_ms`, by the log's
-    /// clock.
+    /// Returns the revision after the last change that is older than `log_ms` by the log's clock,
+    /// or 1 if history has no such change.
     pub fn first_since(&self, log_ms: u64) -> u64 {
-        let older = partition(&self.events, |event| event.log_ms < log_ms);
+        let older = partition_point(&self.events, |event| event.log_ms < log_ms);
         let last = older.checked_sub(1).and_then(|at| self.events.get(at));
         last.map_or(1, |event| event.revision + 1)
     }
 
-    /// The revision of the change at position `count` from the end.
+    /// Returns the revision of the `count`th newest change, where 1 is the newest.
     pub fn nth_from_end(&self, count: usize) -> Option<u64> {
         let at = self.events.len().checked_sub(count)?;
         self.events.get(at).map(|event| event.revision)
@@ -357,15 +370,15 @@ impl History {
         if last <= revision {
             return held;
         }
-        self.stretch(key, revision + 1, last).last()?.before.as_ref()
+        self.first_changes_since(key, revision + 1, last).last()?.before.as_ref()
     }
 
-    /// The changes of a key, the newest first.
+    /// Returns the changes of `key`, newest first.
     pub fn of<'a>(&'a self, store: &Store, key: &'a Key) -> impl Iterator<Item = &'a Event> {
         self.chain(key, 0, self.last_change(key, store.get(key))).map(|(_, event)| event)
     }
 
-    /// The changes of a key from a revision on, the oldest first.
+    /// Returns the changes of `key` from the revision `from` on, oldest first.
     pub(crate) fn of_since<'a>(
         &'a self,
         store: &Store,
@@ -374,14 +387,15 @@ impl History {
     ) -> impl Iterator<Item = &'a Event> {
         let last = self.last_change(key, store.get(key));
         let stretches = std::iter::from_fn(move || {
-            let events: Vec<_> = self.stretch(key, from, last).collect();
+            let events: Vec<_> = self.first_changes_since(key, from, last).collect();
             from = events.first()?.revision + 1;
             Some(events.into_iter().rev())
         });
         stretches.flatten()
     }
 
-    /// Where [`Self::since_amid`] finds the changes of a key from a revision on.
+    /// Returns the positions of the changes of `key` from the revision `from` on, newest first, as
+    /// arguments for [`Self::since_amid`].
     pub(super) fn positions_of(
         &self,
         store: &Store,
@@ -392,7 +406,7 @@ impl History {
         self.chain(key, from, last).map(|(passed, event)| (event.revision, passed))
     }
 
-    /// The keys with a prefix that were changed and do not exist any more, from `start` on.
+    /// Returns the deleted keys that history still knows with `prefix`, from `start` on.
     pub fn deleted<'a>(
         &'a self,
         prefix: &'a str,
@@ -405,19 +419,28 @@ impl History {
         &self.deleted
     }
 
-    /// The revision of the last change of a key that holds this; 0 if it is unknown.
+    /// The revision of the last change of `key`, whose current item is `held`; 0 if it is unknown.
     fn last_change(&self, key: &Key, held: Option<&Item>) -> u64 {
-        held.map_or_else(|| self.deleted.get(key).map_or(0, |it| it.0), |item| item.mod_revision)
+        held.map_or_else(
+            || self.deleted.get(key).map_or(0, |deletion| deletion.0),
+            |item| item.mod_revision,
+        )
     }
 
-    /// The first few changes of a key from a revision on, the newest of them first.
-    fn stretch<'a>(&'a self, key: &Key, from: u64, last: u64) -> impl Iterator<Item = &'a Event> {
+    /// The changes of `key` from the revision `from` up to its next indexed change, newest first.
+    /// `last` is the revision of the key's last change.
+    fn first_changes_since<'a>(
+        &'a self,
+        key: &Key,
+        from: u64,
+        last: u64,
+    ) -> impl Iterator<Item = &'a Event> {
         let from = from.max(self.floor);
         self.chain(key, from, self.index.next(key, from).unwrap_or(last)).map(|(_, event)| event)
     }
 
-    /// The changes of a key from that at `last` back to `from`, each with the number of earlier
-    /// changes in its revision.
+    /// Follows the changes of `key` back from the revision `last` to the revision `from`. Each
+    /// comes with the number of changes that precede it in its revision.
     fn chain<'a>(
         &'a self,
         key: &Key,
@@ -432,32 +455,37 @@ impl History {
         })
     }
 
-    /// The position of a key's change at a revision, whose changes begin at `first`.
+    /// The position in `events` of the change of `key` at `revision`. `first` is the position of
+    /// that revision's first change.
     fn position_among(&self, first: usize, key: &Key, revision: u64) -> Option<usize> {
         #[cfg(test)]
         crate::work_counter::add(1);
-        let is_it = |event: &Event| event.key == *key && event.revision == revision;
-        let its = self.events.focus().narrow(first..).into_iter();
-        if let Some(passed) = its.take(SEARCHED_MAX.into()).position(is_it) {
+        let is_wanted = |event: &Event| event.key == *key && event.revision == revision;
+        let of_revision = self.events.focus().narrow(first..).into_iter();
+        if let Some(passed) = of_revision.take(SEARCHED_MAX.into()).position(is_wanted) {
             return Some(first + passed);
         }
         let wanted = (revision, self.index.run_of(key, revision), key);
-        let at = partition(&self.events, |it| (it.revision, it.location.run, &it.key) < wanted);
-        self.events.get(at).is_some_and(is_it).then_some(at)
+        let at = partition_point(&self.events, |event| {
+            (event.revision, event.location.run, &event.key) < wanted
+        });
+        self.events.get(at).is_some_and(is_wanted).then_some(at)
     }
 
-    /// The position of the first change at or after `revision`. Revisions tend to have equally many
-    /// changes, so the search widens around a guess.
+    /// The position in `events` of the first change at or after `revision`. Revisions tend to have
+    /// similar numbers of changes, so the search starts at an interpolated guess, and widens.
     fn position(&self, revision: u64) -> usize {
-        let Some(first) = self.events.front().filter(|it| it.revision < revision) else { return 0 };
-        let Some(last) = self.events.back().filter(|it| it.revision >= revision) else {
+        let Some(first) = self.events.front().filter(|event| event.revision < revision) else {
+            return 0;
+        };
+        let Some(last) = self.events.back().filter(|event| event.revision >= revision) else {
             return self.len();
         };
         let share = u128::from(revision - first.revision) * self.len() as u128;
         let guess = share / u128::from(last.revision - first.revision + 1);
         let mut at = usize::try_from(guess).expect("it is a position");
         let mut stride = 1_usize;
-        // The change at `low` is before the revision, and that at `high` is not.
+        // Loop invariant: the change at `low` is before `revision`, and that at `high` is not.
         let mut events = self.events.focus();
         let mut low = 0;
         let mut high = self.len() - 1;
@@ -477,16 +505,17 @@ impl History {
 }
 
 impl Event {
-    /// Adds it to the index if it belongs there.
-    fn enter(&mut self, index: &mut HistoryKeyIndex) {
+    /// Adds this change to the sparse index, if it is one of those that the index must have.
+    fn add_to_index(&mut self, index: &mut HistoryKeyIndex) {
         let [before, after] =
-            [&self.before, &self.after].map(|it| it.as_ref().map(|it| it.version));
-        if self.location.is_hard_to_find() || self.previous != 0 && is_landmark(before, after) {
+            [&self.before, &self.after].map(|item| item.as_ref().map(|item| item.version));
+        if self.location.is_hard_to_find() || self.previous != 0 && is_sampled(before, after) {
             index.add(&self.key, self.revision, &mut self.location);
         }
     }
 
-    /// Members of all versions must agree on it, so it counts only binary keys, which may be long.
+    /// The size of a change without its actor and old value. Members of all versions must agree on
+    /// it, so it counts the key's length only for binary keys, which may be long.
     fn base_weight(&self) -> u64 {
         CHANGE_BYTES + if self.key.is_binary() { self.key.as_bytes().len() as u64 } else { 0 }
     }
@@ -499,8 +528,8 @@ impl Event {
     }
 }
 
-/// Whether a clock was set back between two times that follow each other. `revision` is that of the
-/// second.
+/// Detects a clock that was set back between two consecutive changes, made at `first_ms` and
+/// `second_ms`. `revision` is that of the second change.
 pub(crate) fn set_back_between(
     first_ms: u64,
     second_ms: u64,
@@ -510,8 +539,9 @@ pub(crate) fn set_back_between(
     (by_ms > SET_BACK_MS_MAX).then(|| ClockSetBack::from_fields(revision, by_ms))
 }
 
-/// If the clock was set back, earlier records with later times are useless, and removed.
-fn note(times: &mut Vector<(u64, u64)>, event: &Event) {
+/// Appends the time and revision of `event` to `times`. First removes the entries whose time is not
+/// earlier, as after a clock was set back, so that the times keep increasing.
+fn index_by_time(times: &mut Vector<(u64, u64)>, event: &Event) {
     let unix_ms = event.author.unix_ms;
     while times.back().is_some_and(|(time, _)| *time >= unix_ms) {
         times.pop_back();
@@ -519,8 +549,8 @@ fn note(times: &mut Vector<(u64, u64)>, event: &Event) {
     times.push_back((unix_ms, event.revision));
 }
 
-/// The number of rows at the beginning for which `is_before` is true. The rows are in order.
-fn partition<T: Clone>(rows: &Vector<T>, is_before: impl Fn(&T) -> bool) -> usize {
+/// Like `slice::partition_point`: the number of leading rows for which `is_before` is true.
+fn partition_point<T: Clone>(rows: &Vector<T>, is_before: impl Fn(&T) -> bool) -> usize {
     let order = |row: &T| if is_before(row) { Ordering::Less } else { Ordering::Greater };
     let found = rows.binary_search_by(order);
     found.unwrap_or_else(|position| position)
@@ -553,7 +583,7 @@ mod tests {
                 }
                 for limit in 0..8 {
                     let behind = kept.iter().rev().take_while(|(time, _)| *time > limit).last();
-                    prop_assert_eq!(history.first_behind(limit), behind.map(|it| it.1));
+                    prop_assert_eq!(history.first_behind(limit), behind.map(|change| change.1));
                 }
             }
         }

@@ -1,10 +1,12 @@
-//! The journal: data that a continuous backup needs, and that history does not keep.
+//! The journal: recent changes that a continuous backup needs, and that history does not keep.
 //!
-//! History has the changes of keys until they are compacted, and nothing about the other tables:
-//! leases, locks, `once` ids, modes and access rules. The journal has the rows that each recent
-//! entry has changed in these tables. While a backup is connected, it also has the changes of keys
-//! that the backup has yet to fetch. It is neither replicated nor saved: a node that restarts
-//! builds it again from the log after its last snapshot.
+//! History has the changes of keys until they are compacted, but nothing about the other tables:
+//! leases, locks, `once` ids, modes and access rules. The journal has a *step* for each recent log
+//! entry that changed these tables, with the rows that it changed. While a backup is connected, the
+//! journal also has a *backlog* of the changes of keys that the backup has yet to fetch.
+//!
+//! The journal is neither replicated nor saved: a node that restarts rebuilds it from the log after
+//! its last snapshot.
 
 use std::sync::Arc;
 
@@ -20,35 +22,36 @@ use crate::kv::state::State;
 use crate::kv::state::part::Part;
 use crate::modes::ModeTable;
 
-/// The most memory for changes of tables: some 50,000 grants or renewals of leases.
+/// The memory limit for changes of tables: enough for about 50,000 grants or renewals of leases.
 const STEPS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The most memory for changes of keys: several seconds of writes at the speed of a network. The
-/// largest entry does not count, or a large delete would push out the changes just before it.
+/// The memory limit for changes of keys: several seconds of writes at network speed. The largest
+/// log entry is exempt, because a large delete would otherwise evict the changes just before it.
 const BACKLOG_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// The approximate size of a step or a change beyond its rows, or its key and value.
+/// The approximate fixed size of a step or of a key's change, excluding rows, key and value.
 const BASE_BYTES: usize = 256;
 
-/// The most steps that fit.
+/// The most steps that a journal can hold within its memory limit.
 pub(crate) const STEPS_MAX: usize = STEPS_BYTES_MAX / BASE_BYTES;
 
-/// The recent changes of a node's state. A clone takes no time.
+/// The recent changes of a node's replicated state, kept for continuous backups. Cloning is O(1).
 ///
-/// Invariants: `steps` has every change of the tables after `origin`, and leads to `tables`;
-/// `bytes` is their size.
+/// Invariants: `steps` has every change of the tables after the entry `origin`, and applying them
+/// gives `tables`; `bytes` is the size of `steps`.
 #[derive(Debug, Clone)]
 pub struct Journal {
     origin: JournalEntryPosition,
     steps: Vector<Arc<JournalRowDelta>>,
     bytes: usize,
     tables: JournalTableCopies,
-    /// The revision after the last entry.
+    /// The revision after the last recorded log entry.
     revision: u64,
     backlog: Option<JournalKeyChanges>,
 }
 
-/// An entry of the log, with the revision after it, and its number of items.
+/// Identifies a log entry in the journal and in backups: its index, the revision after it, its
+/// times, and the number of items that are stored for it.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct JournalEntryPosition {
     pub(crate) index: u64,
@@ -58,7 +61,8 @@ pub(crate) struct JournalEntryPosition {
     pub(crate) items: u64,
 }
 
-/// The rows that an entry has removed and added, in postcard.
+/// A step of the journal: the table rows that one log entry removed and added, encoded with
+/// postcard.
 #[derive(Debug)]
 pub(crate) struct JournalRowDelta {
     pub(crate) mark: JournalEntryPosition,
@@ -66,7 +70,8 @@ pub(crate) struct JournalRowDelta {
     pub(crate) added: Vec<Box<[u8]>>,
 }
 
-/// Copies of the tables, except the leases, which report their changes themselves.
+/// The tables as of the last recorded entry, which are compared with the state to find changed
+/// rows. Leases are not copied, because they track their own changes.
 #[derive(Debug, Clone)]
 struct JournalTableCopies {
     locks: Locks,
@@ -76,18 +81,18 @@ struct JournalTableCopies {
     accounts: Accounts,
 }
 
-/// All changes of keys after a revision, without the values before them.
+/// The backlog: all changes of keys after the revision `after`, without their old values.
 #[derive(Debug, Clone)]
 struct JournalKeyChanges {
     after: u64,
     changes: Vector<Event>,
     bytes: usize,
-    /// The revision after the largest entry, and the size of its changes.
+    /// The revision after the log entry with the largest changes, and the size of those changes.
     largest: (u64, usize),
 }
 
 impl Journal {
-    /// An empty journal of the state after the entry at `index`.
+    /// Creates an empty journal that starts at `state`, the state after the log entry at `index`.
     pub fn new(index: u64, state: &State) -> Self {
         let State { locks, once, modes, rules, accounts, revision, log_ms, .. } = state.clone();
         Self {
@@ -100,13 +105,14 @@ impl Journal {
         }
     }
 
-    /// Begins again with the state of a snapshot.
+    /// Discards the recorded changes, and restarts from `state`, a snapshot taken at `index`.
     pub fn skip_to(&mut self, index: u64, state: &State) {
         let backlog = self.backlog.as_ref().map(|_| JournalKeyChanges::after(state.revision));
         *self = Self { backlog, ..Self::new(index, state) };
     }
 
-    /// Records the effect of an entry. It must be called after each that is applied.
+    /// Records what the log entry at `index` has changed. It must be called after each applied
+    /// entry.
     pub fn record(&mut self, index: u64, unix_ms: u64, state: &State) {
         if let Some(backlog) = &mut self.backlog {
             backlog.add_entry(state.revision, state.history.unswept_after(self.revision));
@@ -134,33 +140,36 @@ impl Journal {
         }
     }
 
-    /// Keeps the changes of keys after a revision, from now on; `None` keeps none.
+    /// Starts or continues the backlog of key changes, and drops those up to `revision`, which the
+    /// backup has fetched. `None` ends the backlog.
     pub fn keep_after(&mut self, revision: Option<u64>) {
         let Some(revision) = revision else { return self.backlog = None };
         let backlog = self.backlog.get_or_insert_with(|| JournalKeyChanges::after(self.revision));
-        // This takes no time, since the backup's clone has the changes too.
+        // Drop the entire backlog at once if possible. That is cheap, because the backup's clone of
+        // the journal still shares the changes.
         if let Some(last) = backlog.changes.back().filter(|last| last.revision <= revision) {
             *backlog = JournalKeyChanges::after(last.revision);
         }
         while backlog.changes.front().is_some_and(|first| first.revision <= revision) {
-            backlog.forget_first();
+            backlog.drop_oldest();
         }
     }
 
-    /// Becomes a clone that has recorded an entry meanwhile, but keeps what was asked of this one.
+    /// Replaces this journal with `later`, a clone that has recorded another entry meanwhile. The
+    /// latest [`Self::keep_after`] on this journal still applies.
     pub(crate) fn replace(&mut self, later: Self) {
         let earlier = std::mem::replace(self, later);
         self.keep_after(earlier.backlog.map(|backlog| backlog.after));
     }
 
-    /// The changes of keys after a revision, if all are here.
+    /// Returns the changes of keys after `revision`, or `None` if the backlog lacks some of them.
     pub(crate) fn changes_after(&self, revision: u64) -> Option<impl Iterator<Item = &Event>> {
         let backlog = self.backlog.as_ref().filter(|backlog| backlog.after <= revision)?;
         Some(backlog.changes.iter().skip_while(move |change| change.revision <= revision))
     }
 
-    /// The newest steps for which `is_wanted` is true, and the last entry before them that the
-    /// journal knows.
+    /// Returns the newest consecutive steps for which `is_wanted` is true, oldest first, and the
+    /// position of the last known entry before them.
     pub(crate) fn newest(
         &self,
         is_wanted: impl Fn(&JournalEntryPosition) -> bool,
@@ -192,7 +201,8 @@ impl JournalRowDelta {
 }
 
 impl JournalTableCopies {
-    /// Becomes equal to the tables of `state`, and reports each row that differs, before and after.
+    /// Makes these copies equal to the tables of `state`. Calls `each` with the old and the new row
+    /// for every row that differs.
     fn catch_up(&mut self, state: &State, mut each: impl FnMut(Option<Part>, Option<Part>)) {
         for (old, new) in state.leases.changes() {
             each(old.cloned().map(Part::Lease), new.map(Part::Lease));
@@ -200,7 +210,7 @@ impl JournalTableCopies {
         self.locks
             .catch_up(&state.locks, |old, new| each(old.map(Part::Lock), new.map(Part::Lock)));
         self.once.catch_up(&state.once, |id, old, new| {
-            let [old, new] = [old, new].map(|it| Some(Part::Once(id.clone(), it?.clone())));
+            let [old, new] = [old, new].map(|done| Some(Part::Once(id.clone(), done?.clone())));
             each(old, new);
         });
         self.accounts.catch_up(&state.accounts, |[old, new]| {
@@ -209,26 +219,27 @@ impl JournalTableCopies {
         if self.modes.digest() != state.modes.digest() {
             let rows = |modes: &ModeTable| modes.rows().clone().into_iter().collect();
             let part = |(prefix, rule)| Part::Rule(prefix, rule);
-            compare(rows(&self.modes), rows(&state.modes), part, &mut each);
+            report_differing_rows(rows(&self.modes), rows(&state.modes), part, &mut each);
             self.modes = state.modes.clone();
         }
         if !Arc::ptr_eq(&self.rules, &state.rules) {
             let [old, new] = [&self.rules, &state.rules].map(|rules| rules.rows().collect());
-            compare(old, new, Part::Access, &mut each);
+            report_differing_rows(old, new, Part::Access, &mut each);
             self.rules = Arc::clone(&state.rules);
         }
     }
 }
 
-/// Reports the rows that only one of two small tables has.
-fn compare<R: PartialEq>(
+/// Calls `each` for every row that is in only one of `old` and `new`. It takes quadratic time, so
+/// it is for small tables.
+fn report_differing_rows<R: PartialEq>(
     mut old: Vec<R>,
     new: Vec<R>,
     part: impl Fn(R) -> Part,
     each: &mut impl FnMut(Option<Part>, Option<Part>),
 ) {
     for row in new {
-        match old.iter().position(|it| *it == row) {
+        match old.iter().position(|old_row| *old_row == row) {
             Some(at) => drop(old.remove(at)),
             None => each(None, Some(part(row))),
         }
@@ -254,11 +265,11 @@ impl JournalKeyChanges {
             self.largest = (revision, self.bytes - before);
         }
         while self.bytes > BACKLOG_BYTES_MAX + self.largest.1 {
-            self.forget_first();
+            self.drop_oldest();
         }
     }
 
-    fn forget_first(&mut self) {
+    fn drop_oldest(&mut self) {
         let first = self.changes.pop_front().expect("the caller has seen one");
         self.bytes -= weight(&first);
         self.after = first.revision;
@@ -268,10 +279,10 @@ impl JournalKeyChanges {
 fn weight(change: &Event) -> usize {
     BASE_BYTES
         + change.key.as_bytes().len()
-        + change.after.as_ref().map_or(0, |it| it.bytes().len())
+        + change.after.as_ref().map_or(0, |item| item.bytes().len())
 }
 
-/// The bytes of a row.
+/// Encodes a table row with postcard.
 pub(crate) fn encode(row: &Part) -> Box<[u8]> {
     postcard::to_stdvec(row).expect("a row has no unsized part").into()
 }

@@ -1,10 +1,10 @@
 //! Leases: keys and lock claims that expire together unless a client renews their lease.
 //!
-//! They use the log's clock, which the leader writes into its entries. So all nodes expire a lease
-//! at the same entry, and wall clocks do not matter.
+//! Leases expire by the log's clock, which the leader writes into its entries. So all nodes expire
+//! a lease at the same entry, and wall clocks do not matter.
 //!
-//! An *unlogged* lease does not end by that clock, but by an entry that names it. So its renewals
-//! need no entries: see `raft_mode/leadership/leases.rs`.
+//! An *unlogged* lease does not expire by that clock. It ends only through a log entry that names
+//! it, so its renewals need no log entries. See `raft_mode/leadership/leases.rs`.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -16,54 +16,58 @@ use crate::access::Actor;
 use crate::identity::LeaseId;
 use crate::key::Key;
 
-/// The most leases at the same time.
+/// The most leases that can exist at the same time.
 pub const LEASES_MAX: usize = 1_000_000;
 
 /// The approximate size of a lease, and of each of its keys and claims, in bytes.
 const LEASE_BYTES: u64 = 256;
 const MEMBER_BYTES: u64 = 64;
 
-/// The log's clock never gets here. The end of an unlogged lease is this plus the index of its last
-/// entry, so that both kinds have the same rows, and earlier versions can restore a backup.
+/// A time that the log's clock never reaches. An unlogged lease stores as its `ends_ms` this plus
+/// the index of its last logged grant or renewal. So both kinds of lease have the same snapshot
+/// row, and earlier versions can restore a backup.
 const NEVER_MS: u64 = 1 << 63;
 
-/// A lease.
+/// A lease: a time to live, and the keys and lock claims that end with it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Lease {
-    /// How long it lasts after each renewal.
+    /// How long the lease lasts after each renewal.
     pub ttl_ms: u64,
-    /// When the lease ends, by the log's clock; out of that clock's reach for an unlogged lease.
+    /// When the lease expires, by the log's clock. For an unlogged lease, whose renewals are not in
+    /// the log, it is a time that this clock never reaches.
     pub ends_ms: u64,
-    /// The keys that are removed at its end.
+    /// The keys that are removed when the lease ends.
     pub keys: OrdSet<Key>,
-    /// The locks that are claimed with it, with the tokens of the claims.
+    /// The locks that are claimed under this lease, each with the token of its claim.
     pub locks: OrdMap<Key, u64>,
-    /// Whether it was made for a single key: then it ends as soon as it has no key and no claim.
+    /// Whether the lease was created for the TTL of a single key. If so, it ends as soon as it has
+    /// no key and no claim.
     pub is_own: bool,
-    /// Who made it.
+    /// The user who created the lease.
     pub owner: Option<Actor>,
 }
 
 impl Lease {
-    /// How long it still lasts at a time of the log's clock. Of an unlogged lease, the state knows
-    /// only the upper limit: its TTL.
+    /// Returns how long the lease has left at the time `log_ms` of the log's clock. For an unlogged
+    /// lease, the state does not know the last renewal, so this returns the TTL as an upper bound.
     pub fn remaining_ms(&self, log_ms: u64) -> u64 {
         if self.logged_at().is_some() { self.ttl_ms } else { self.ends_ms.saturating_sub(log_ms) }
     }
 
-    /// Whether it has a key with this prefix. That takes one look-up, however many it has.
+    /// Whether the lease has a key that starts with `prefix`. This takes a single tree lookup.
     pub(crate) fn has_key_below(&self, prefix: &str) -> bool {
         let first = self.keys.range::<_, Key>(keys_from(prefix)).next();
         first.is_some_and(|key| key.as_str().starts_with(prefix))
     }
 
-    /// Whether it claims a lock with this prefix.
+    /// Whether the lease claims a lock whose name starts with `prefix`.
     pub(crate) fn has_claim_below(&self, prefix: &str) -> bool {
         let first = self.locks.range::<_, Key>(keys_from(prefix)).next();
         first.is_some_and(|(name, _)| name.as_str().starts_with(prefix))
     }
 
-    /// For an unlogged lease: the index of the last entry that has granted or renewed it.
+    /// For an unlogged lease, the index of the last log entry that granted or renewed it; `None`
+    /// for a logged lease.
     pub(crate) fn logged_at(&self) -> Option<u64> {
         self.ends_ms.checked_sub(NEVER_MS)
     }
@@ -73,10 +77,10 @@ fn keys_from(prefix: &str) -> (Bound<Key>, Bound<Key>) {
     (Key::from_bytes(prefix.as_bytes()).map_or(Bound::Unbounded, Bound::Included), Bound::Unbounded)
 }
 
-/// All leases.
+/// The table of all leases, indexed by id and by expiry.
 ///
-/// Invariants: `by_end` has each lease once, at its `ends_ms`; `members` is the number of their
-/// keys and claims.
+/// Invariants: `by_end` has each lease once, at its `ends_ms`; `members` is the total number of
+/// keys and claims that are attached to leases.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Leases {
     all: OrdMap<LeaseId, Lease>,
@@ -85,7 +89,8 @@ pub struct Leases {
     replaced: ReplacedLeaseRows,
 }
 
-/// The rows that the last entry has replaced. They are not part of the state.
+/// The leases that the last log entry changed, as they were before it (`None` for a new lease).
+/// This is not part of the replicated state, so all values compare as equal.
 #[derive(Debug, Clone, Default)]
 struct ReplacedLeaseRows(BTreeMap<LeaseId, Option<Row>>);
 
@@ -97,7 +102,7 @@ impl PartialEq for ReplacedLeaseRows {
 
 impl Eq for ReplacedLeaseRows {}
 
-/// A lease in a snapshot. Its keys and claims name it themselves.
+/// A lease as stored in a snapshot. It omits the keys and claims, whose own rows name their lease.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Row {
     pub(crate) id: LeaseId,
@@ -113,12 +118,13 @@ impl Row {
         Self { id, ttl_ms, ends_ms, is_own, owner: lease.owner.clone() }
     }
 
-    /// A lease of which only the id is known.
+    /// Creates a lease without an owner that expires `ttl_ms` after `now_ms`, for use when only its
+    /// id is known.
     pub(crate) fn bare(id: LeaseId, ttl_ms: u64, now_ms: u64) -> Self {
         Self::ending(id, ttl_ms, now_ms.saturating_add(ttl_ms))
     }
 
-    /// A lease without an owner that ends at a time of the log's clock.
+    /// Creates a lease without an owner that expires at `ends_ms`, by the log's clock.
     pub(crate) fn ending(id: LeaseId, ttl_ms: u64, ends_ms: u64) -> Self {
         Self { id, ttl_ms, ends_ms, is_own: false, owner: None }
     }
@@ -129,12 +135,12 @@ impl Row {
 }
 
 impl Leases {
-    /// A lease; `None` if there is none with this id.
+    /// Returns the lease `id`, if it exists.
     pub fn get(&self, id: LeaseId) -> Option<&Lease> {
         self.all.get(&id)
     }
 
-    /// The token of its claim to a lock, if it has one.
+    /// Returns the token of the claim that the lease `id` has to the lock `name`, if any.
     pub fn token_of(&self, id: LeaseId, name: &Key) -> Option<u64> {
         self.get(id)?.locks.get(name).copied()
     }
@@ -144,7 +150,7 @@ impl Leases {
         self.since(None)
     }
 
-    /// The leases from an id on.
+    /// Returns the leases from the id `start` on, in order; all of them for `None`.
     pub fn since(&self, start: Option<LeaseId>) -> impl Iterator<Item = (LeaseId, &Lease)> {
         let from = start.map_or(Bound::Unbounded, Bound::Included);
         self.all.range((from, Bound::Unbounded)).map(|(id, lease)| (*id, lease))
@@ -165,7 +171,7 @@ impl Leases {
         self.len() as u64 * LEASE_BYTES + self.members * MEMBER_BYTES
     }
 
-    /// Creates a lease.
+    /// Creates a lease that expires `ttl_ms` after `now_ms`. Panics if `id` is already in use.
     pub fn grant(
         &mut self,
         id: LeaseId,
@@ -175,27 +181,29 @@ impl Leases {
         owner: Option<Actor>,
     ) {
         let ends_ms = now_ms.saturating_add(ttl_ms);
-        self.note_change(id);
+        self.save_row_before_change(id);
         assert!(self.load(Row { id, ttl_ms, ends_ms, is_own, owner }), "it has a name of its own");
     }
 
-    /// Renews a lease for its whole duration, which is returned.
+    /// Renews a lease for its full TTL. Returns that TTL, or `None` if the lease does not exist.
     pub fn keep_alive(&mut self, id: LeaseId, now_ms: u64) -> Option<u64> {
         self.set_end(id, |ttl_ms| now_ms.saturating_add(ttl_ms))
     }
 
-    /// Renews a lease by the entry at `index`. The lease is unlogged from then on.
+    /// Renews a lease through the log entry at `index`, and makes it unlogged. Returns its TTL, or
+    /// `None` if the lease does not exist.
     pub(crate) fn keep_unlogged(&mut self, id: LeaseId, index: u64) -> Option<u64> {
         self.set_end(id, |_| NEVER_MS.saturating_add(index))
     }
 
-    /// Lets a lease end at a time of the log's clock. It is logged from then on.
+    /// Makes a lease expire at `ends_ms`, by the log's clock. An unlogged lease becomes a logged
+    /// one.
     pub(crate) fn end_at(&mut self, id: LeaseId, ends_ms: u64) {
         self.set_end(id, |_| ends_ms);
     }
 
     fn set_end(&mut self, id: LeaseId, end_by_ttl: impl FnOnce(u64) -> u64) -> Option<u64> {
-        self.note_change(id);
+        self.save_row_before_change(id);
         let lease = self.all.get_mut(&id)?;
         self.by_end.remove(&(lease.ends_ms, id));
         lease.ends_ms = end_by_ttl(lease.ttl_ms);
@@ -203,32 +211,32 @@ impl Leases {
         Some(lease.ttl_ms)
     }
 
-    /// Ends a lease, and returns it with its keys and claims.
+    /// Removes a lease, and returns it so that the caller can end its keys and claims.
     pub fn remove(&mut self, id: LeaseId) -> Option<Lease> {
-        self.note_change(id);
+        self.save_row_before_change(id);
         let lease = self.all.remove(&id)?;
         self.by_end.remove(&(lease.ends_ms, id));
         self.members -= (lease.keys.len() + lease.locks.len()) as u64;
         Some(lease)
     }
 
-    /// The first lease that is due to end.
+    /// Returns the lease with the earliest expiry, if it has expired by `now_ms`.
     pub fn first_due(&self, now_ms: u64) -> Option<LeaseId> {
         self.by_end.get_min().filter(|(ends_ms, _)| *ends_ms <= now_ms).map(|(_, id)| *id)
     }
 
-    /// All leases whose time is over.
+    /// Returns all leases that have expired by `now_ms`.
     pub(super) fn due(&self, now_ms: u64) -> impl Iterator<Item = &Lease> {
         let all = self.first_due(now_ms).into_iter().flat_map(|_| &self.by_end);
         all.take_while(move |(ends_ms, _)| *ends_ms <= now_ms).filter_map(|(_, id)| self.get(*id))
     }
 
-    /// The next end of a lease, by the log's clock.
+    /// Returns when the next lease expires, by the log's clock. Unlogged leases are ignored.
     pub fn ends_at(&self) -> Option<u64> {
         self.by_end.get_min().map(|(ends_ms, _)| *ends_ms).filter(|ends_ms| *ends_ms < NEVER_MS)
     }
 
-    /// A lease, if it is unlogged.
+    /// Returns the lease `id` if it exists and is unlogged.
     pub(crate) fn unlogged(&self, id: LeaseId) -> Option<&Lease> {
         self.get(id).filter(|lease| lease.logged_at().is_some())
     }
@@ -237,7 +245,8 @@ impl Leases {
         self.by_end.get_max().is_some_and(|(ends_ms, _)| *ends_ms >= NEVER_MS)
     }
 
-    /// The positions of the unlogged leases. Only an entry about a lease moves it.
+    /// Returns the unlogged leases after `position`, as `(ends_ms, id)`, which also serves as a
+    /// cursor. A lease moves in this order only when a log entry changes it.
     pub(crate) fn unlogged_after(
         &self,
         position: Option<(u64, LeaseId)>,
@@ -246,7 +255,7 @@ impl Leases {
         self.by_end.range((from, Bound::Unbounded)).copied()
     }
 
-    /// Attaches a key to a lease. Returns whether there is such a lease.
+    /// Attaches a key to a lease. Returns `false` if the lease does not exist.
     pub fn attach(&mut self, id: LeaseId, key: Key) -> bool {
         let Some(lease) = self.all.get_mut(&id) else { return false };
         self.members += u64::from(lease.keys.insert(key).is_none());
@@ -257,19 +266,19 @@ impl Leases {
     pub fn detach(&mut self, id: LeaseId, key: &Key) {
         let Some(lease) = self.all.get_mut(&id) else { return };
         self.members -= u64::from(lease.keys.remove(key).is_some());
-        self.end_own(id);
+        self.end_if_own_and_unused(id);
     }
 
-    /// Removes a lease that was made for a single key when it has no key left. If it has claimed
-    /// locks, it stays until its end: otherwise they would never be released.
-    fn end_own(&mut self, id: LeaseId) {
+    /// Removes a lease that was created for a single key, once it has no key left. If it has lock
+    /// claims, it stays until it expires, because they would otherwise never be released.
+    fn end_if_own_and_unused(&mut self, id: LeaseId) {
         let is_over = |lease: &Lease| lease.keys.is_empty() && lease.locks.is_empty();
         if self.get(id).is_some_and(|lease| lease.is_own && is_over(lease)) {
             self.remove(id);
         }
     }
 
-    /// Attaches a claim to a lease. Returns whether there is such a lease.
+    /// Attaches a lock claim to a lease. Returns `false` if the lease does not exist.
     pub fn claim(&mut self, id: LeaseId, name: Key, token: u64) -> bool {
         let Some(lease) = self.all.get_mut(&id) else { return false };
         self.members += u64::from(lease.locks.insert(name, token).is_none());
@@ -280,7 +289,7 @@ impl Leases {
     pub fn release(&mut self, id: LeaseId, name: &Key) {
         if let Some(lease) = self.all.get_mut(&id) {
             self.members -= u64::from(lease.locks.remove(name).is_some());
-            self.end_own(id);
+            self.end_if_own_and_unused(id);
         }
     }
 
@@ -289,13 +298,13 @@ impl Leases {
         self.iter().map(|(id, lease)| Row::of(id, lease))
     }
 
-    /// Begins the next entry of the log, for [`Self::changes`].
+    /// Clears the record behind [`Self::changes`]. Called before each log entry is applied.
     pub(crate) fn forget_changes(&mut self) {
         self.replaced.0.clear();
     }
 
-    /// Each lease that the last entry has changed, before and after. Leases change too often to
-    /// compare copies of them, as the journal does with other tables.
+    /// Returns `(before, after)` for each lease that the last log entry changed. Leases change too
+    /// often for the journal to find this by comparing copies, as it does for the other tables.
     pub(crate) fn changes(&self) -> impl Iterator<Item = (Option<&Row>, Option<Row>)> {
         let now = |id: LeaseId| self.get(id).map(|lease| Row::of(id, lease));
         self.replaced.0.iter().map(move |(id, before)| (before.as_ref(), now(*id)))
@@ -306,9 +315,12 @@ impl Leases {
         self.replaced.0.keys().copied()
     }
 
-    /// Must be called before a lease is changed.
-    fn note_change(&mut self, id: LeaseId) {
-        self.replaced.0.entry(id).or_insert_with(|| self.all.get(&id).map(|it| Row::of(id, it)));
+    /// Saves the current row of a lease for [`Self::changes`]. Must be called before changing it.
+    fn save_row_before_change(&mut self, id: LeaseId) {
+        self.replaced
+            .0
+            .entry(id)
+            .or_insert_with(|| self.all.get(&id).map(|lease| Row::of(id, lease)));
     }
 
     /// Adds a lease without keys or claims. Returns whether its id is new.

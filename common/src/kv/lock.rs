@@ -1,10 +1,11 @@
 //! Locks: queues of claims, in the order in which they were made.
 //!
 //! A claim is granted if it is the first in the queue, if it and all earlier claims are shared, or
-//! if it and all earlier claims take semaphore slots and one is free. Its fencing token is the
-//! revision of the claim, so each holder has a higher token than the last. A write that is fenced
-//! by a token is refused if the lock was later granted to a claim that could not have held it
-//! together with the token's holder.
+//! if it and all earlier claims take semaphore slots and one is free.
+//!
+//! A claim's fencing token is the revision at which it was made, so each holder has a higher token
+//! than the last. A write that is fenced by a token is refused if the lock was later granted to a
+//! claim that could not have held it together with the token's holder.
 
 use std::ops::Bound;
 
@@ -17,54 +18,55 @@ use crate::kv::map_diff::difference;
 use crate::ops::locks::Sharing;
 use crate::value::Value;
 
-/// The most unclaimed locks that are remembered. Above this, the one with the oldest last holder is
-/// forgotten; then writes fenced by its token are refused.
+/// The most unclaimed locks whose last tokens are remembered. Beyond this, the lock with the oldest
+/// token is forgotten, and writes that are fenced by its token are refused.
 const IDLE_MAX: usize = 16_384;
 
 /// The approximate size of a claim beyond its value and the lock's name, in bytes.
 const CLAIM_BYTES: u64 = 256;
 
-/// The most claims to one lock.
+/// The most claims, granted or waiting, that one lock can have.
 pub const CLAIMS_MAX: usize = 10_000;
 
-/// A claim to a lock.
+/// A client's request for a lock, which is either granted or waiting in the lock's queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
-    /// The claim ends with this lease.
+    /// The lease that the claim depends on. The claim ends when the lease does.
     pub lease: LeaseId,
     /// Whether others may hold the lock at the same time.
     pub sharing: Sharing,
-    /// What the claimant publishes about itself.
+    /// The value that the claimant publishes, such as its name in an election.
     pub value: Value,
 }
 
-/// The claims to a lock.
+/// The claims to one lock, and the fencing tokens that are valid for it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct LockQueue {
-    /// By token, which is the order in which they were made.
+    /// The claims by token, which is the order in which they were made.
     claims: OrdMap<u64, Claim>,
-    /// The tokens of the granted claims: always the first ones.
+    /// The tokens of the granted claims, which are always the first ones in `claims`.
     holders: OrdSet<u64>,
-    /// The tokens of the last holders that have released it, if nobody has got it since.
+    /// The tokens of holders that have released the lock since its last grant. They stay valid for
+    /// fencing until the next grant.
     former: OrdSet<u64>,
 }
 
 #[doc(hidden)]
 pub use GrantEvent as Turn;
 
-/// A claim was granted, or has ended.
+/// Reports that a claim to a lock was granted, or has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GrantEvent {
     pub name: Key,
     pub token: u64,
-    /// Whether it was granted; if not, it has ended.
+    /// `true` if the claim was granted, `false` if it has ended.
     pub is_granted: bool,
 }
 
 /// The holders of a lock, and the number of waiting claims.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Held<'a> {
-    /// The first holder, if there is one.
+    /// The token and the claim of the first holder, if the lock is held.
     pub first: Option<(u64, &'a Claim)>,
     /// The number of holders.
     pub holders: usize,
@@ -72,7 +74,7 @@ pub struct Held<'a> {
     pub waiting: usize,
 }
 
-/// All locks.
+/// The table of all locks, with their queues and their valid fencing tokens.
 ///
 /// Invariants: `fences` has each valid token once, with its lock; `idle` has the unclaimed locks,
 /// each by its first valid token; `claims` and `bytes` are the totals of all claims.
@@ -85,18 +87,19 @@ pub struct Locks {
     bytes: u64,
 }
 
-/// An item of a snapshot.
+/// One record of [`Locks`] in a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Row {
     /// A claim, with its lock and token.
     Claim(Key, u64, Claim),
-    /// A token of a current or last holder. These come after all claims.
+    /// A valid fencing token of a lock, whose holder is current or was the last. In a snapshot,
+    /// these rows follow all claims.
     Valid(Key, u64),
 }
 
 impl LockQueue {
-    /// Whether a claim could be granted beside the current holders.
-    fn lets(&self, next: Sharing) -> bool {
+    /// Whether a claim with the sharing mode `next` is compatible with the current holders.
+    fn is_compatible(&self, next: Sharing) -> bool {
         let first = self.claims.get_min().filter(|_| !self.holders.is_empty());
         match (first.map(|(_, claim)| claim.sharing), next) {
             (None, _) | (Some(Sharing::Shared), Sharing::Shared) => true,
@@ -105,11 +108,11 @@ impl LockQueue {
         }
     }
 
-    /// The first waiting claim, if it can be granted.
-    fn next(&self) -> Option<u64> {
+    /// The token of the first waiting claim, if that can be granted now.
+    fn next_grantable(&self) -> Option<u64> {
         let last = self.holders.get_max().copied().unwrap_or(0);
         let (token, claim) = self.claims.range((Bound::Excluded(last), Bound::Unbounded)).next()?;
-        self.lets(claim.sharing).then_some(*token)
+        self.is_compatible(claim.sharing).then_some(*token)
     }
 }
 
@@ -129,7 +132,7 @@ impl Locks {
         self.idle.len() as u64 * CLAIM_BYTES
     }
 
-    /// Whether the claim is granted; `None` if there is no such claim.
+    /// Whether the claim `token` to the lock `name` is granted; `None` if there is no such claim.
     pub fn is_held(&self, name: &Key, token: u64) -> Option<bool> {
         let queue = self.all.get(name)?;
         queue.claims.contains_key(&token).then(|| queue.holders.contains(&token))
@@ -140,10 +143,10 @@ impl Locks {
         Some(self.all.get(name)?.claims.get(&token)?.lease)
     }
 
-    /// Whether a claim would be granted at once.
+    /// Whether a new claim to the lock `name` would be granted at once.
     pub fn is_free(&self, name: &Key, sharing: Sharing) -> bool {
         let Some(queue) = self.all.get(name) else { return true };
-        queue.holders.len() == queue.claims.len() && queue.lets(sharing)
+        queue.holders.len() == queue.claims.len() && queue.is_compatible(sharing)
     }
 
     /// Whether a lock accepts no more claims.
@@ -151,7 +154,8 @@ impl Locks {
         self.all.get(name).is_some_and(|queue| queue.claims.len() >= CLAIMS_MAX)
     }
 
-    /// Whether nobody has got the lock since the holder with this token.
+    /// Whether a fencing token is still valid: the lock has not passed from its holder to a later
+    /// one.
     pub fn is_valid(&self, token: u64) -> bool {
         self.fences.contains_key(&token)
     }
@@ -171,7 +175,8 @@ impl Locks {
         self.all.iter().filter(|(_, queue)| !queue.holders.is_empty()).map(|(name, _)| name)
     }
 
-    /// Adds a claim at the end of the queue. Returns whether it is granted.
+    /// Adds a claim at the end of the lock's queue, and returns whether it is granted at once.
+    /// Grants are appended to `turns`.
     pub fn claim(
         &mut self,
         name: Key,
@@ -184,7 +189,7 @@ impl Locks {
         self.is_held(&name, token) == Some(true)
     }
 
-    /// Returns whether the claim is new.
+    /// Queues a claim without granting it. Returns `false` if the lock already had this token.
     fn add(&mut self, name: &Key, token: u64, claim: Claim) -> bool {
         let queue = self.all.entry(name.clone()).or_default();
         if queue.claims.is_empty()
@@ -197,7 +202,8 @@ impl Locks {
         queue.claims.insert(token, claim).is_none()
     }
 
-    /// Ends a claim, if it exists, and grants those that were waiting for it. Returns its lease.
+    /// Ends a claim, and returns its lease; `None` if there is no such claim. The caller must then
+    /// call [`Self::grant`] to pass the lock on.
     pub fn end(&mut self, name: &Key, token: u64, turns: &mut Vec<GrantEvent>) -> Option<LeaseId> {
         let queue = self.all.get_mut(name)?;
         let claim = queue.claims.remove(&token)?;
@@ -211,15 +217,16 @@ impl Locks {
             && let Some(first) = queue.former.get_min()
         {
             self.idle.insert(*first, name.clone());
-            self.forget_idle();
+            self.evict_oldest_idle();
         }
         Some(claim.lease)
     }
 
-    /// Grants all claims that can be. Earlier holders' tokens become invalid.
+    /// Grants the lock to as many waiting claims as possible. A grant invalidates the fencing
+    /// tokens of the holders that have released the lock.
     pub fn grant(&mut self, name: &Key, turns: &mut Vec<GrantEvent>) {
         let Some(queue) = self.all.get_mut(name) else { return };
-        while let Some(token) = queue.next() {
+        while let Some(token) = queue.next_grantable() {
             queue.holders.insert(token);
             self.fences.insert(token, name.clone());
             turns.push(GrantEvent { name: name.clone(), token, is_granted: true });
@@ -229,7 +236,7 @@ impl Locks {
         }
     }
 
-    fn forget_idle(&mut self) {
+    fn evict_oldest_idle(&mut self) {
         if self.idle.len() > IDLE_MAX
             && let Some((first, name)) = self.idle.get_min().cloned()
         {
@@ -250,7 +257,8 @@ impl Locks {
         claims.chain(self.fences.iter().map(|(token, name)| Row::Valid(name.clone(), *token)))
     }
 
-    /// Becomes a copy of a later version, and reports each row that differs, before and after.
+    /// Makes this table equal to `later`. Calls `each` with the old and the new row for every row
+    /// that differs.
     pub(crate) fn catch_up(
         &mut self,
         later: &Self,
@@ -274,19 +282,20 @@ impl Locks {
         *self = later.clone();
     }
 
-    /// Adds an item of a snapshot. Returns whether it fits those before it.
+    /// Loads a row of a snapshot. Returns `false` if it is a duplicate.
     pub fn load(&mut self, row: Row) -> bool {
         match row {
             Row::Claim(name, token, claim) => self.add(&name, token, claim),
             Row::Valid(name, token) => {
                 let queue = self.all.entry(name.clone()).or_default();
-                // Tokens come in order, so the first is the lowest.
+                // `idle` needs the lock's lowest token. Rows are sorted by token, so that is the
+                // first one.
                 if queue.claims.is_empty() && queue.former.is_empty() {
                     self.idle.insert(token, name.clone());
                 }
                 let is_held = queue.claims.contains_key(&token);
-                let its = if is_held { &mut queue.holders } else { &mut queue.former };
-                its.insert(token);
+                let tokens = if is_held { &mut queue.holders } else { &mut queue.former };
+                tokens.insert(token);
                 self.fences.insert(token, name).is_none()
             }
         }

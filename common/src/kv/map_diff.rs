@@ -3,8 +3,8 @@
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
-/// Each key whose value differs, with its old and its new value. What the two maps share is
-/// skipped, so the time depends on the number of changes.
+/// Returns each key whose value differs between the maps, with its old and its new value. Subtrees
+/// that the maps share are skipped, so the time depends on the number of changes.
 pub(super) fn difference<'a, K: Ord, V: PartialEq>(
     old: &'a OrdMap<K, V>,
     new: &'a OrdMap<K, V>,

@@ -9,21 +9,21 @@ use crate::kv::outcome::{Outcome, Remembered};
 use crate::kv::session::Known;
 use crate::ops::request::OnceId;
 
-/// How long an id is remembered, by the log's clock.
+/// How long an idempotency key is remembered: one day, by the log's clock.
 pub const ONCE_MS: u64 = 24 * 3_600 * 1_000;
 
-/// The most bytes for all ids with their outcomes: about a million of them. More are refused,
-/// because no id may be forgotten too early.
+/// The memory limit for all ids with their outcomes: enough for about a million. Beyond it, new ids
+/// are refused, because forgetting one early could apply its command twice.
 const BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// The longest outcome that is remembered for a day, in bytes. Commands with longer ones are
-/// refused, because a few of them would use up the memory budget.
+/// The largest outcome that a command with a `once` id may have, in bytes. Larger ones are refused,
+/// because they are kept for a day, and would soon use up the memory budget.
 pub const OUTCOME_BYTES_MAX: u64 = 64 * 1024;
 
-/// The size of an id beyond its text and its outcome.
+/// The approximate fixed size of a remembered id, excluding its text and its outcome.
 pub const BASE_BYTES: u64 = 128;
 
-/// A command that was executed.
+/// The record of a command that was executed with a `once` id: its hash, outcome and expiry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Done {
     hash: u64,
@@ -31,7 +31,7 @@ pub struct Done {
     ends_ms: u64,
 }
 
-/// All ids that are remembered.
+/// The table of remembered idempotency keys (`once` ids).
 ///
 /// Invariants: `by_end` has each id once, at its `ends_ms`; `bytes` is the size of all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Once {
         self.bytes >= BYTES_MAX
     }
 
-    /// Whether the command with this hash was executed with this id.
+    /// Looks up whether `id` was used, and if so, whether for the command with this `hash`.
     pub fn look_up(&self, id: &OnceId, hash: u64) -> Known {
         match self.done.get(id) {
             None => Known::New,
@@ -71,12 +71,12 @@ impl Once {
         }
     }
 
-    /// Remembers the outcome of a command.
+    /// Remembers the outcome of a command under `id`, for [`ONCE_MS`] from `now_ms`.
     pub fn remember(&mut self, id: OnceId, hash: u64, outcome: Outcome, now_ms: u64) {
         self.load(id, Done { hash, outcome: outcome.into(), ends_ms: now_ms + ONCE_MS });
     }
 
-    /// Forgets ids after their time.
+    /// Removes the ids that have expired by `now_ms`.
     pub fn forget(&mut self, now_ms: u64) {
         while let Some((ends_ms, id)) = self.by_end.get_min().cloned()
             && ends_ms <= now_ms
@@ -88,7 +88,7 @@ impl Once {
         }
     }
 
-    /// When the next id is forgotten, by the log's clock.
+    /// Returns when the next id expires, by the log's clock.
     pub fn forgets_at(&self) -> Option<u64> {
         self.by_end.get_min().map(|(ends_ms, _)| *ends_ms)
     }
@@ -98,7 +98,8 @@ impl Once {
         self.done.iter().map(|(id, done)| (id.clone(), done.clone()))
     }
 
-    /// Becomes a copy of a later version, and reports each id that differs, before and after.
+    /// Makes this table equal to `later`. Calls `each` with the old and the new record for every id
+    /// that differs.
     pub(crate) fn catch_up(
         &mut self,
         later: &Self,
@@ -112,7 +113,7 @@ impl Once {
         }
     }
 
-    /// Adds an item of a snapshot. Returns whether its id is new.
+    /// Loads a row of a snapshot. Returns `false` if its id was already present.
     pub fn load(&mut self, id: OnceId, done: Done) -> bool {
         self.bytes += weight(&id, &done);
         self.by_end.insert((done.ends_ms, id.clone()));

@@ -1,4 +1,4 @@
-//! The outcomes of commands, as clients get them and sessions remember them.
+//! The outcomes of commands, which are sent to clients, and remembered to answer their retries.
 //!
 //! Outcomes and their replies are in one long file, since they change together.
 
@@ -27,27 +27,27 @@ use crate::ops::urls::UrlsSet;
 use crate::sizes::{ANSWER_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX};
 use crate::value::Value;
 
-/// The longest outcome, in bytes: half of an answer. It decides what a transaction does, so it must
-/// be the same on all nodes.
+/// The size limit of an outcome, in bytes: half that of an answer. It decides whether a transaction
+/// is applied or refused, so it must be the same on all nodes.
 pub const OUTCOME_BYTES_MAX: u64 = ANSWER_BYTES_MAX as u64 / 2;
 
 const _: () = assert!(ANSWER_BYTES_MAX / 2 > RAFT_VALUE_JSON_BYTES_MAX + 64 * 1024);
 
-/// The outcome of a command; the same on every node.
+/// The result of applying a command. It is the same on every node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     Put {
         revision: u64,
         /// The old value, if it was requested.
         previous: Option<Value>,
-        /// The lease that the key got with `ttl_ms`.
+        /// The lease that was created for the key, if the put had `ttl_ms`.
         lease: Option<LeaseId>,
     },
     /// Keys were removed.
     Deleted {
-        /// The number of keys.
+        /// The number of keys that were removed.
         deleted: u64,
-        /// The revision of the removal; if nothing was removed, the latest.
+        /// The revision of the removal, or the latest revision if nothing was removed.
         revision: u64,
         /// The old value, if it was requested.
         previous: Option<Value>,
@@ -55,7 +55,7 @@ pub enum Outcome {
     ModeSet,
     /// The command was refused, without any effect.
     Refused(Refused),
-    /// In causal mode: the last write made for the request.
+    /// A write in causal mode was made. `dot` identifies the last write for the request.
     Originated {
         dot: Dot,
         revision: u64,
@@ -64,89 +64,90 @@ pub enum Outcome {
     },
     /// A counter was changed.
     Counted {
-        /// The new value.
+        /// The counter's new value.
         value: i64,
         revision: u64,
     },
-    /// The transaction was done.
+    /// A simple transaction (`txn`) was executed.
     Txn {
-        /// Whether its conditions held.
+        /// Whether the transaction's conditions held.
         succeeded: bool,
         results: Vec<OpOutcome>,
-        /// The revision of all its writes; if it wrote nothing, the latest.
+        /// The revision of the transaction's writes, or the latest revision if it wrote nothing.
         revision: u64,
     },
-    /// Old history was removed.
+    /// History was compacted.
     Compacted {
-        /// The first revision that can still be read.
+        /// The oldest revision that can still be read.
         floor: u64,
     },
     Leased {
         lease: LeaseId,
-        /// How long it lasts from now on.
+        /// The TTL of the lease, which starts anew with this command.
         ttl_ms: u64,
-        /// The number of keys that it removes at its end.
+        /// The number of keys that are attached to the lease.
         keys: u64,
     },
     Revoked {
-        /// The number of keys that were removed with it.
+        /// The number of keys that were removed with the lease.
         deleted: u64,
-        /// The revision of their removal; if there were none, the latest.
+        /// The revision at which the keys were removed, or the latest revision if there were none.
         revision: u64,
     },
     /// A claim to a lock was added.
     Claimed {
         token: u64,
-        /// Whether the client has the lock now.
+        /// Whether the client holds the lock now. If not, its claim is waiting.
         is_granted: bool,
     },
     Unlocked {
-        /// Whether there was such a claim.
+        /// Whether the claim existed, and so was released.
         released: bool,
     },
-    /// The time was updated, or a member's report was recorded.
+    /// A command without a result was applied, such as a tick or a member's report.
     Ticked,
-    /// The members are asked whether they hold keys with the prefix. If none does, the mode
-    /// changes.
+    /// A change of mode has begun. It completes once all members have reported that they hold no
+    /// keys with the prefix.
     ModeAwaited {
-        /// The log entry that asked for the change.
+        /// The index of the log entry that requested the change.
         change: u64,
     },
-    /// An invitation was made by the entry at this index.
+    /// An invitation was created. The number is the index of its log entry.
     Invited(InvitationId, u64),
     Withdrawn(InvitationId),
     /// The access rules were changed.
     RulesSet,
-    /// A backup was reported at this time.
+    /// A completed backup was recorded, at this time in milliseconds since 1970.
     BackedUp(u64),
-    /// A general transaction was done.
+    /// A general transaction (`transact`), which may be nested and use ranges, was executed.
     Transacted {
-        /// Whether its conditions held.
+        /// Whether the transaction's conditions held.
         succeeded: bool,
         results: Vec<StepOutcome>,
-        /// The revision of all its writes; if it wrote nothing, the latest.
+        /// The revision of the transaction's writes, or the latest revision if it wrote nothing.
         revision: u64,
     },
     RangeDeleted {
-        /// The number of keys.
+        /// The number of keys that were removed.
         deleted: u64,
-        /// The keys as they were, if that was requested.
+        /// The removed keys with their last values, if they were requested.
         previous: Option<Rows>,
-        /// The revision of the removal; if nothing was removed, the latest.
+        /// The revision of the removal, or the latest revision if nothing was removed.
         revision: u64,
     },
-    /// A member's client URLs were set; `true` if they were different before.
+    /// A member's client URLs were set; `true` if that changed them.
     UrlsSet(bool),
-    /// The secrets that the cluster accepts, and whether they have changed.
+    /// The ids of the secrets that the cluster accepts, and whether the command changed them.
     Secrets(Vec<InvitationId>, bool),
-    /// Whether there was such an agent, and its invitation if that is still open.
+    /// An agent was revoked. It has whether the agent existed, and its invitation if that is still
+    /// open.
     AgentRevoked(bool, Option<InvitationId>),
-    /// The users and roles of etcd's clients have this revision.
+    /// The users or roles of etcd's clients were changed. The number is the new auth revision.
     #[doc(hidden)]
     AuthChanged(u64),
 }
 
-/// The outcome of an operation in a transaction.
+/// The outcome of one operation in a simple transaction (`txn`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OpOutcome {
     Put {
@@ -154,7 +155,7 @@ pub enum OpOutcome {
         previous: Option<Value>,
     },
     Delete {
-        /// The number of keys.
+        /// The number of keys that were removed.
         deleted: u64,
         /// The old value, if it was requested.
         previous: Option<Value>,
@@ -167,9 +168,9 @@ pub enum OpOutcome {
     },
     /// The first keys of a range.
     List {
-        /// In the order of the keys' bytes.
+        /// The keys with their values, in byte order of the keys.
         items: Vec<(Key, Item)>,
-        /// The first key after these.
+        /// The key at which the range continues; `None` if `items` is complete.
         next: Option<Key>,
     },
     /// The new value of a counter.
@@ -177,7 +178,7 @@ pub enum OpOutcome {
 }
 
 impl Outcome {
-    /// The reply to the client, if the outcome alone decides it.
+    /// Converts the outcome into the client's reply; `None` if the caller must build the reply.
     pub(crate) fn into_reply(self, duplicate: bool) -> Option<Reply> {
         Some(match self {
             Self::Put { revision, previous, lease } => {
@@ -241,8 +242,8 @@ impl Outcome {
         })
     }
 
-    /// The revisions at which its client reads the rest of the pages that were cut, and whether
-    /// those are empty.
+    /// For each page in this outcome that was truncated to fit the answer: the revision at which
+    /// the client can read the rest, and whether the page has no items at all.
     pub(crate) fn cut_at(&self) -> impl Iterator<Item = (u64, bool)> {
         let steps = if let Self::Transacted { results, .. } = self { &results[..] } else { &[] };
         let own =
@@ -254,7 +255,8 @@ impl Outcome {
             .filter_map(|rows| Some((rows.revision?, rows.items.is_empty())))
     }
 
-    /// Whether only the fact of its execution is still known.
+    /// Whether this stands in for an outcome whose values were dropped to save memory. It then only
+    /// says that the command was executed.
     pub fn is_untold(&self) -> bool {
         matches!(self, Self::Refused(Refused::Untold | Refused::UntoldUnchanged))
     }
@@ -268,8 +270,8 @@ impl Outcome {
     }
 }
 
-/// A remembered outcome in its encoded form: the outcome of a transaction would take many times as
-/// much memory.
+/// An outcome that is remembered for retries. It is kept encoded, because the decoded outcome of a
+/// transaction would take many times as much memory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Outcome", into = "Outcome")]
 pub struct Remembered(Box<[u8]>);
@@ -310,7 +312,7 @@ impl OpOutcome {
         }
     }
 
-    /// The most bytes that it takes in the line of an answer, and so in a frame.
+    /// An upper bound on this outcome's size in a JSON answer, and therefore also in a frame.
     pub fn line_bytes(&self) -> u64 {
         const BASE: u64 = ITEM_LINE_BYTES as u64;
         let value = |bytes: &[u8]| bytes::line_bytes(bytes) as u64;
@@ -361,86 +363,87 @@ fn written(revision: u64, previous: Option<Value>) -> Written {
 /// Why a command was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refused {
-    /// The prefix has keys.
+    /// The mode of a prefix can't change, because keys with that prefix exist.
     HasKeys,
-    /// The key is now in another mode.
+    /// The key is not in raft mode, but in the given one.
     OtherMode(Mode),
-    /// The client has already used this number for a different command.
+    /// The client has already used this request id for a different command.
     OtherCommand,
-    /// The number is so old that it is unknown whether the command was executed.
+    /// The request id is so old that it is unknown whether the command was executed.
     Forgotten,
     /// The mode table is full.
     TooManyModes,
-    /// This version can't read the command.
+    /// This version can't decode the command, or the command is invalid.
     Unreadable,
     /// A condition did not hold.
     Condition {
         /// The revision of the key's last write; 0 if it does not exist.
         mod_revision: u64,
     },
-    /// Somebody has got the lock since the holder with this token.
+    /// The fencing token is stale: the lock has passed to a later holder.
     Fenced,
     /// The lease does not exist, or has ended.
     NoLease,
     /// There is already a lease with this id.
     LeaseExists,
-    /// There are too many leases, or claims to the lock.
+    /// The limit on leases, or on the claims to one lock, is reached.
     TooMany,
     /// The value is not a number.
     NotANumber,
     /// The sum does not fit into 64 bits.
     Overflow,
-    /// The answer would be too long to send, or to remember for a day.
+    /// The answer would be too large to send or, with a `once` id, to remember for a day.
     TooLarge,
-    /// The lock is not free.
+    /// The lock is not free, and the client did not want to wait.
     Busy,
     /// The `once` id was already used for a different command.
     OtherOnce,
     /// Too many `once` ids are remembered.
     TooManyOnce,
-    /// The revision does not exist yet.
+    /// The revision to compact to does not exist yet.
     Future,
-    /// Too many clients are remembered.
+    /// The session table, which detects retries, has no space for another client.
     TooManyClients,
     /// Another change of modes is under way.
     OtherChange,
     /// The transaction would remove too many keys.
     TooManyKeys,
-    /// The command was already executed, and the values in its answer were forgotten.
+    /// The command was already executed, but the values in its answer were dropped to save memory.
     Untold,
     /// Like `Untold`, for a command that changed nothing.
     UntoldUnchanged,
     Trust(Distrust),
-    /// The key does not exist, but its value or its lease is needed.
+    /// The key does not exist, but the command needs its current value or lease.
     NoKey,
     /// The revision to read does not exist yet.
     FutureRevision {
         latest: u64,
     },
-    /// The revision to read is no longer kept.
+    /// The revision to read has been compacted.
     Compacted {
         floor: u64,
     },
-    /// Only the cluster before a restore had the revision to read.
+    /// The revision to read was skipped by a restore. Only the cluster before the restore had it.
     LostInRestore {
         /// The next revision that can be read.
         next: u64,
     },
-    /// The transaction would look at too many keys.
+    /// The transaction would examine too many keys.
     TooMuchWork,
     #[doc(hidden)]
     Auth(AuthRefusal),
 }
 
-/// The reasons that concern invitations, access rules and owners.
+/// Why a command was refused, for reasons of invitations, secrets, access rules or lease owners.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Distrust {
     NoInvitation,
     TooManyInvitations,
     /// The lease belongs to another user.
     NotOwner,
-    /// The first access rule, or the removal of the last, was not confirmed.
+    /// Adding the first access rule needs a confirmation, which the request lacks.
     FirstRule,
+    /// Removing the last access rule needs a confirmation, which the request lacks.
     LastRule,
     NoRule,
     TooManyRules,
@@ -453,7 +456,8 @@ pub enum Distrust {
 mod tests {
     use super::*;
 
-    /// The limit for a small disk was once exceeded by many transactions with deletions.
+    /// Remembered outcomes must stay small, or many transactions with deletions exceed the limit
+    /// for a small disk.
     #[test]
     fn what_a_long_transaction_did_takes_little() {
         const OPS: usize = 128;

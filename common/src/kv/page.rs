@@ -1,4 +1,4 @@
-//! Pages: the part of a range that one answer contains.
+//! Splits a range of keys into pages, each of which fits into one answer.
 
 use crate::identity::LeaseId;
 use crate::key::Key;
@@ -10,17 +10,18 @@ use crate::sizes::{
 };
 use crate::value::Value;
 
-/// The most keys on a page, so that other clients do not have to wait.
+/// The most keys on a page, so that one list does not delay other clients for long.
 pub(crate) const PAGE_ITEMS_MAX: usize = 10_000;
 
-/// The size of keys and values on a page, in bytes; the item that exceeds it is its last. A page
-/// fits into a line together with that item, even if JSON's escapes make it six times as long.
+/// The size of keys and values at which a page ends; the item that exceeds it is the page's last.
+/// The page still fits into a line with that item, even if JSON escapes make it six times as long.
 pub(crate) const PAGE_BYTES_MAX: usize = 96 * 1024;
 
-/// The bytes that an item takes in a line beyond key and value: names and numbers.
+/// The JSON overhead of one item beyond its key and value: field names and numbers.
 pub(crate) const ITEM_LINE_BYTES: usize = 192;
 
-/// What a page of a list may take in its line. So one with fewer items can hold longer ones.
+/// The size budget of a list's page as JSON. Keys, values and the overhead of items share it, so a
+/// page with fewer items can hold larger ones.
 pub(crate) const LIST_BYTES_MAX: usize =
     ESCAPE_BYTES * PAGE_BYTES_MAX + PAGE_ITEMS_MAX * ITEM_LINE_BYTES;
 
@@ -29,18 +30,18 @@ const _: () = assert!(
         < ANSWER_BYTES_MAX - ANSWER_ENVELOPE_BYTES
 );
 
-/// A key and what it holds.
+/// A key with its value and metadata, as the input for a page.
 #[derive(Debug, Clone)]
 pub struct Row<'a> {
     pub key: &'a Key,
     pub value: Value,
     /// The revision that created the key.
     pub create_revision: u64,
-    /// The revision of its last write.
+    /// The revision at which the key was last written.
     pub mod_revision: u64,
-    /// The number of writes since it was created.
+    /// The number of writes to the key since it was created.
     pub version: u64,
-    /// In raft mode: the lease that removes it.
+    /// The lease that the key is attached to. Only keys in raft mode can have one.
     pub lease: Option<LeaseId>,
 }
 
@@ -59,7 +60,7 @@ impl Row<'_> {
     }
 }
 
-/// The first page of `range`. The rows begin where the range does, and are in the order of keys.
+/// Builds the first page of `range`. `rows` must start where the range does, and be sorted by key.
 pub fn page<'a>(range: &Range, rows: impl Iterator<Item = Row<'a>>) -> List {
     let below_end =
         |row: &Row<'_>| range.end.as_ref().is_none_or(|end| row.key.as_str() < end.as_str());
@@ -84,7 +85,7 @@ pub fn page<'a>(range: &Range, rows: impl Iterator<Item = Row<'a>>) -> List {
     List { items, count, more: next.is_some(), next, context: None }
 }
 
-/// The most bytes that an item with a value of this length takes in a line.
+/// An upper bound on the JSON size of an item with this key and a value of `value_bytes` bytes.
 pub(crate) fn line_bytes(key: &Key, value_bytes: usize) -> usize {
     ITEM_LINE_BYTES + ESCAPE_BYTES * (key.as_str().len() + value_bytes)
 }

@@ -1,14 +1,15 @@
-//! The rules for adding and removing cluster secrets, with or without a log.
+//! The rules for adding and removing cluster secrets. They apply with or without a Raft log.
 
 use crate::invitation::secret::SECRETS_MAX;
 use crate::invitation::{Invitation, Invitations};
 use crate::kv::outcome::Distrust;
 use crate::ops::forming::Secrets;
 
-/// What a request merges into the table; `None` if it changes nothing.
+/// Validates a request to add or remove a secret. Returns the record to merge into the table of
+/// invitations, or `None` if the request changes nothing.
 pub(crate) fn change(all: &Invitations, update: &Secrets) -> Result<Option<Invitation>, Distrust> {
     if let Some(id) = update.remove {
-        let known = all.get(id).filter(|it| it.is_secret()).ok_or(Distrust::NoSecret)?;
+        let known = all.get(id).filter(|known| known.is_secret()).ok_or(Distrust::NoSecret)?;
         let removed = || Invitation { is_withdrawn: true, ..known.clone() };
         return Ok((!known.is_withdrawn).then(removed));
     }

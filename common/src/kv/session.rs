@@ -1,9 +1,10 @@
-//! The table of executed writes, which makes retries harmless (Raft §8).
+//! The session table: each client's executed writes, so that a retry is not executed again (Raft
+//! §8).
 //!
-//! It is part of the replicated state, so a retry through another leader finds it. A client is
-//! remembered for [`REMEMBERED`] after its last write, by the log's clock, which is never faster
-//! than real time. If the table is full, writes of new clients are refused. Forgetting a client
-//! early would be worse: its retries would be executed again.
+//! The table is part of the replicated state, so a retry through another leader is detected too. A
+//! client is remembered for [`REMEMBERED`] after its last write, by the log's clock, which never
+//! runs faster than real time. If the table is full, writes of new clients are refused. Forgetting
+//! a client early would be worse: its retries would be executed again.
 
 #[cfg(test)]
 mod tests;
@@ -22,64 +23,67 @@ pub use crate::ops::REMEMBERED;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::sizes::{CLIENTS_BYTES_MAX, OUTCOMES_BYTES_MAX};
 
-/// The approximate size of a client without its outcomes, in bytes.
+/// The approximate memory for one client, not counting its outcomes.
 const CLIENT_BYTES: usize = 288;
 
-/// The approximate size of a client without its outcomes on the disk, in bytes.
+/// The approximate size of one client in a snapshot, not counting its outcomes.
 const SAVED_CLIENT_BYTES: usize = 32;
 
 /// The most clients that are remembered.
 const CLIENTS_MAX: usize = CLIENTS_BYTES_MAX / CLIENT_BYTES;
 
-// Each `distdbctl` process is a client, and a busy machine starts hundreds of them each second.
+// The table must absorb 1,000 new clients a second: each `distdbctl` process is a client, and a
+// busy machine starts hundreds of them each second.
 const _: () = assert!(CLIENTS_MAX as u64 / REMEMBERED.as_secs() >= 1_000);
 
-/// The most clients that one command removes after their time, so that no commit is delayed.
+/// The most expired clients that one log entry removes, so that applying it stays fast.
 const FORGOTTEN_AT_ONCE: usize = 32;
 
-/// The most outcomes that are remembered of one client. It never has more than
-/// [`crate::ops::OUTSTANDING_MAX`] outstanding requests; scripts have one.
+/// The most outcomes that are remembered for one client. A client never has more than
+/// [`crate::ops::OUTSTANDING_MAX`] outstanding requests; a script has one.
 const OUTCOMES_MAX: usize = 1_024;
 
-/// An outcome that is larger, in bytes, contains values.
-const SHORT_BYTES: u64 = 128;
+/// An outcome above this size, in bytes, is assumed to contain values, which can be dropped to save
+/// memory.
+const VALUELESS_BYTES_MAX: u64 = 128;
 
-// The memory budget covers each client's last write, without its values.
-const _: () = assert!(CLIENTS_MAX as u64 * SHORT_BYTES <= OUTCOMES_BYTES_MAX as u64);
+// The memory budget must hold each client's last outcome, without its values.
+const _: () = assert!(CLIENTS_MAX as u64 * VALUELESS_BYTES_MAX <= OUTCOMES_BYTES_MAX as u64);
 
-/// The writes of a client.
+/// The remembered writes of one client.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct ClientSession {
-    /// In the order of their numbers. Shared with snapshots, like the whole state.
+    /// The writes, sorted by sequence number. The `Arc` lets snapshots share them without a copy.
     done: Arc<VecDeque<Done>>,
-    /// The highest number that was forgotten; `None` if there is none.
+    /// The highest sequence number whose write was dropped from `done`, if any.
     forgotten: Option<u64>,
-    /// The log position of its latest write.
+    /// The log index of the client's latest write.
     used: u64,
-    /// The log's clock at that position.
+    /// The time of the client's latest write, by the log's clock.
     used_ms: u64,
-    /// The number of outcomes with values.
+    /// The number of outcomes in `done` that still contain values.
     long: usize,
 }
 
-/// A write that was executed.
+/// The record of an executed write: its sequence number, its command's hash and its outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Done {
     seq: u64,
-    /// The hash of the command.
+    /// The hash of the command, to tell a retry from another command with the same `seq`.
     hash: u64,
-    /// Whether it changed the state; this is known even after its outcome was forgotten.
+    /// Whether the write changed the state. This stays known after the outcome's values are
+    /// dropped.
     has_changed: bool,
     outcome: Remembered,
 }
 
 impl ClientSession {
-    fn forgotten_at(&self) -> u64 {
+    fn expires_at(&self) -> u64 {
         self.used_ms + REMEMBERED.as_secs() * 1_000
     }
 
     fn find(&self, seq: u64) -> Result<&Done, usize> {
-        // Most writes are new, and a search would miss the cache ten times.
+        // Fast path: most writes are new, and a binary search would cost ten cache misses.
         if self.done.back().is_none_or(|last| last.seq < seq) {
             return Err(self.done.len());
         }
@@ -87,34 +91,32 @@ impl ClientSession {
         Ok(&self.done[position])
     }
 
-    /// Returns by how many bytes the session has grown.
+    /// Adds a write unless it is already present. Returns by how many bytes the session has grown.
     fn remember(&mut self, done: Done) -> u64 {
         let Err(position) = self.find(done.seq) else { return 0 };
         let more = done.outcome.weight();
-        self.long += usize::from(done.is_long());
+        self.long += usize::from(done.has_values());
         let all = Arc::make_mut(&mut self.done);
         if all.is_empty() {
-            all.reserve_exact(1); // Most clients have only one.
+            all.reserve_exact(1); // Most clients make only one write.
         }
         all.insert(position, done);
         more
     }
 
-    /// Forgets the outcome with the lowest number. Returns by how many bytes the session has
-    /// shrunk.
-    fn forget(&mut self) -> u64 {
+    /// Drops the write with the lowest sequence number. Returns the number of bytes freed.
+    fn drop_oldest_write(&mut self) -> u64 {
         let Some(oldest) = Arc::make_mut(&mut self.done).pop_front() else { return 0 };
         self.forgotten = Some(oldest.seq);
-        self.long -= usize::from(oldest.is_long());
+        self.long -= usize::from(oldest.has_values());
         oldest.outcome.weight()
     }
 
-    /// Forgets the values in the first outcome that has any. It stays known that the write was
-    /// executed, and whether it changed the state. Returns by how many bytes the session has
-    /// shrunk.
-    fn shorten(&mut self) -> u64 {
+    /// Drops the values from the oldest outcome that has any, and returns the number of bytes
+    /// freed. It stays known that the write was executed, and whether it changed the state.
+    fn drop_oldest_values(&mut self) -> u64 {
         let all = Arc::make_mut(&mut self.done);
-        let Some(at) = all.iter().position(Done::is_long) else { return 0 };
+        let Some(at) = all.iter().position(Done::has_values) else { return 0 };
         self.long -= 1;
         let before = all[at].outcome.weight();
         let why = if all[at].has_changed { Refused::Untold } else { Refused::UntoldUnchanged };
@@ -124,55 +126,59 @@ impl ClientSession {
 }
 
 impl Done {
-    fn is_long(&self) -> bool {
-        self.outcome.weight() > SHORT_BYTES
+    fn has_values(&self) -> bool {
+        self.outcome.weight() > VALUELESS_BYTES_MAX
     }
 }
 
-/// The sessions of all clients.
+/// The session table: the recent writes of all clients, by which retries are detected.
 ///
-/// Invariants: `by_use` has each client once, at its `used`; `long` has those clients with values
-/// in their outcomes; `bytes` is the size of all outcomes.
+/// Invariants: `by_use` has each client once, under the log index of its latest write; `long` is
+/// the part of `by_use` whose clients have values in their outcomes; `bytes` is the size of all
+/// outcomes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Sessions {
     sessions: OrdMap<u128, ClientSession>,
     by_use: OrdMap<u64, u128>,
     long: OrdMap<u64, u128>,
-    /// The log's clock.
+    /// The current time of the log's clock.
     now_ms: u64,
-    /// Sessions last used at or before this position have at most one outcome.
+    /// A cursor for `forget_outcomes`: sessions whose latest write is at or before this log index
+    /// have at most one outcome left.
     emptied: u64,
     bytes: u64,
-    /// A hash of everything that was ever remembered, in order.
+    /// A running hash of all writes that were ever remembered.
     digest: u64,
 }
 
-/// What is known of a write.
+/// The result of looking up a write by its request id or its `once` id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Known {
     /// The write was not executed.
     New,
     /// The write was executed, with this outcome.
     Done(Outcome),
-    /// A different command was executed with the same tag.
+    /// A different command was executed with the same id.
     Other,
-    /// The write is too old to know.
+    /// The write is so old that it is unknown whether it was executed.
     Forgotten,
 }
 
-/// An item of a snapshot. A client comes before its writes.
+/// One record of [`Sessions`] in a snapshot. A client's row precedes the rows of its writes.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Row {
-    /// The table's own values: `emptied`, `digest` and `now_ms`.
+    /// The table's own fields: the cursor `emptied`, the digest, and the time of the log's clock.
     Table(u64, u64, u64),
-    /// A client with its `forgotten`, `used` and `used_ms`.
+    /// A client's id, its highest forgotten sequence number, and the log index and the time of its
+    /// latest write.
     Client(u128, Option<u64>, u64, u64),
-    /// A write of the previous client.
+    /// A client's id, and one of its writes.
     Done(u128, Done),
 }
 
 impl Sessions {
-    /// Whether the command with this hash was executed with `tag`.
+    /// Looks up whether the request id `tag` was used, and if so, whether for the command with this
+    /// `hash`.
     pub fn look_up(&self, tag: Tag, hash: u64) -> Known {
         let Some(session) = self.sessions.get(&tag.client) else { return Known::New };
         match session.find(tag.seq) {
@@ -183,18 +189,18 @@ impl Sessions {
         }
     }
 
-    /// Whether the table can take a write of this client.
+    /// Whether the table can record a write of `client`: it knows the client, or has space for it.
     pub fn admits(&self, client: u128) -> bool {
         self.sessions.len() < CLIENTS_MAX || self.sessions.contains_key(&client)
     }
 
-    /// The released name of [`Self::admits`].
+    /// The former name of [`Self::admits`], kept because it was released.
     #[doc(hidden)]
     pub fn has_room_for(&self, client: u128) -> bool {
         self.admits(client)
     }
 
-    /// Remembers the outcome of the command at log position `index`.
+    /// Records the outcome of the write that the log entry at `index` executed.
     pub fn remember(&mut self, index: u64, tag: Tag, hash: u64, outcome: Outcome) {
         let session = self.sessions.entry(tag.client).or_default();
         self.by_use.remove(&session.used);
@@ -207,7 +213,7 @@ impl Sessions {
         let done = Done { seq: tag.seq, hash, has_changed, outcome: outcome.into() };
         self.bytes += session.remember(done);
         if session.done.len() > OUTCOMES_MAX {
-            self.bytes -= session.forget();
+            self.bytes -= session.drop_oldest_write();
         }
         let parts = [self.digest, index, tag.seq, hash].map(u64::to_le_bytes);
         self.digest = xxh3_64(parts.as_flattened());
@@ -218,17 +224,17 @@ impl Sessions {
         self.forget_outcomes();
     }
 
-    /// Updates the log's clock, and forgets some of the clients whose time is over.
+    /// Advances the log's clock to `log_ms`, and removes a few of the expired clients.
     pub fn tell(&mut self, log_ms: u64) {
         self.now_ms = self.now_ms.max(log_ms);
         self.forget_clients(FORGOTTEN_AT_ONCE);
     }
 
-    /// Forgets at most `count` clients whose time is over.
+    /// Removes at most `count` expired clients.
     pub fn forget_clients(&mut self, count: usize) {
         for _ in 0..count {
             let Some((used, client)) = self.by_use.get_min().copied() else { return };
-            if self.sessions[&client].forgotten_at() > self.now_ms {
+            if self.sessions[&client].expires_at() > self.now_ms {
                 return;
             }
             self.by_use.remove(&used);
@@ -238,20 +244,20 @@ impl Sessions {
         }
     }
 
-    /// When the next client is forgotten, by the log's clock.
+    /// Returns when the next client expires, by the log's clock.
     pub fn forgets_at(&self) -> Option<u64> {
         let (_, client) = self.by_use.get_min()?;
-        Some(self.sessions[client].forgotten_at())
+        Some(self.sessions[client].expires_at())
     }
 
-    /// The last value of the log's clock.
+    /// Returns the latest time of the log's clock that the table has seen.
     pub fn log_ms(&self) -> u64 {
         self.now_ms
     }
 
-    /// If all outcomes take too much memory, forgets the values in them, and then all but each
-    /// client's last outcome, beginning with the clients that have not written for longest. It
-    /// stays known that the writes were executed, so nothing is executed twice.
+    /// Shrinks the outcomes to their memory budget. It first drops their values, and then all but
+    /// each client's last outcome, starting with the clients that have been idle longest. A retry
+    /// of a dropped write is refused, so nothing is executed twice.
     fn forget_outcomes(&mut self) {
         self.forget_values(OUTCOMES_BYTES_MAX as u64, usize::MAX);
         while self.bytes > OUTCOMES_BYTES_MAX as u64 {
@@ -259,15 +265,14 @@ impl Sessions {
             let Some((used, client)) = self.by_use.range(behind).next() else { return };
             if self.sessions[client].done.len() > 1 {
                 let session = self.sessions.get_mut(client).expect("it was just seen");
-                self.bytes -= session.forget();
+                self.bytes -= session.drop_oldest_write();
             } else {
                 self.emptied = *used;
             }
         }
     }
 
-    /// Forgets values in outcomes until all take at most `bytes_max`, or `count` of them were
-    /// forgotten.
+    /// Drops the values from at most `count` outcomes, until all outcomes take at most `bytes_max`.
     pub fn forget_values(&mut self, bytes_max: u64, count: usize) {
         for _ in 0..count {
             if self.bytes <= bytes_max {
@@ -275,19 +280,19 @@ impl Sessions {
             }
             let Some((used, client)) = self.long.get_min().copied() else { return };
             let session = self.sessions.get_mut(&client).expect("it is in both");
-            self.bytes -= session.shorten();
+            self.bytes -= session.drop_oldest_values();
             if session.long == 0 {
                 self.long.remove(&used);
             }
         }
     }
 
-    /// Whether there are any values left to forget.
+    /// Whether any outcome still has values that [`Self::forget_values`] could drop.
     pub fn has_values(&self) -> bool {
         !self.long.is_empty()
     }
 
-    /// A hash; equal for tables with the same history.
+    /// Returns a hash that is equal for tables that have recorded the same writes.
     pub fn digest(&self) -> u64 {
         self.digest
     }
@@ -312,12 +317,12 @@ impl Sessions {
         self.bytes + (self.len() * CLIENT_BYTES) as u64
     }
 
-    /// The approximate bytes that it takes in a snapshot.
+    /// The approximate size of the table in a snapshot, in bytes.
     pub fn saved_bytes(&self) -> u64 {
         self.bytes + (self.len() * SAVED_CLIENT_BYTES) as u64
     }
 
-    /// The items for a snapshot.
+    /// Returns the table's rows for a snapshot.
     pub fn rows(&self) -> impl Iterator<Item = Row> {
         let sessions = self.sessions.iter().flat_map(|(client, session)| {
             let done = session.done.iter().map(|done| Row::Done(*client, done.clone()));
@@ -327,7 +332,7 @@ impl Sessions {
         std::iter::once(Row::Table(self.emptied, self.digest, self.now_ms)).chain(sessions)
     }
 
-    /// Adds an item of a snapshot. Returns whether it fits those before it.
+    /// Loads a row of a snapshot. Returns `false` if it is a duplicate or out of order.
     pub fn load(&mut self, row: Row) -> bool {
         match row {
             Row::Table(emptied, digest, now_ms) => {
@@ -355,13 +360,13 @@ impl Sessions {
     }
 }
 
-/// The failure if the table cannot hold another client.
+/// The error for a write of a new client while the session table is full.
 pub fn too_many_clients() -> Failure {
     let message = "too many clients have written with a `request` in the last five minutes";
     Failure::new(ErrorCode::Overloaded, message).retry_after_ms(1_000)
 }
 
-/// The failure for a write whose outcome was forgotten.
+/// The error for a retry that is so old that its outcome is no longer known.
 pub fn forgotten() -> Failure {
     let message =
         "field `request`: that seq is too old, so it is unknown whether the request was executed";

@@ -4,10 +4,10 @@
 //!
 //! # Time
 //!
-//! The leader writes two clocks into its entries. Leases and `once` use `log_ms`. A new leader
-//! continues it from its last value, so it is never faster than real time, stands still while
-//! there is no leader, and never goes back. `unix_ms` is the wall clock of the leader, and may go
-//! back. It is used for look-ups by time, and for the expiry of invitations.
+//! The leader writes two clocks into its entries. `log_ms`, *the log's clock*, expires leases and
+//! `once` ids. A new leader continues it from its last value, so it never runs faster than real
+//! time, stands still while there is no leader, and never goes back. `unix_ms` is the leader's wall
+//! clock, and may go back. It is used for lookups by time, and for the expiry of invitations.
 
 mod agents;
 mod authorize;
@@ -51,8 +51,8 @@ use crate::ops::request::{OnceId, Request};
 use crate::ops::served::RaftLoggedRequest;
 use crate::term::Stamp;
 
-/// The most clients, and values in answers, that a command made for this removes, so that no commit
-/// is delayed.
+/// The most expired clients that one `Tick` removes, and the most outcomes that one `ForgetValues`
+/// shrinks, so that applying these entries stays fast.
 const FORGOTTEN_AT_ONCE: usize = 4_096;
 
 /// The approximate memory for a key beyond its name and value, in bytes.
@@ -75,16 +75,17 @@ pub struct State {
     #[doc(hidden)]
     pub accounts: Accounts,
     pub invitations: Invitations,
-    /// A backup has only their names and roles.
+    /// The enrolled agents. A backup keeps only their names and roles.
     #[doc(hidden)]
     pub agents: Arc<Agents>,
     /// The latest revision. A new cluster begins at 1, so that 0 always means none.
     pub revision: u64,
-    /// The log's clock: see the module's description.
+    /// The log's clock, which expires leases. It never goes back, and stops while there is no
+    /// leader.
     pub log_ms: u64,
     /// When a backup was last reported as stored, in milliseconds since 1970.
     pub backup_ms: Option<u64>,
-    /// The URLs of the members' gateways. Like the members, they are not in backups.
+    /// The client URLs of the members' etcd gateways. Like the membership, they are not in backups.
     pub client_urls: OrdMap<NodeId, Vec<String>>,
 }
 
@@ -92,25 +93,26 @@ pub struct State {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
     pub outcome: Outcome,
-    /// Whether an earlier command with the same tag had already done it.
+    /// Whether the command was a retry, so that `outcome` is the remembered one of its first
+    /// execution.
     pub duplicate: bool,
-    /// The claims to locks that were granted or have ended.
+    /// The lock claims that this entry granted or ended.
     pub turns: Vec<GrantEvent>,
 }
 
-/// The entry that is being applied.
+/// The context in which the command of one log entry is executed.
 struct EntryApplyContext<'a> {
     index: u64,
     author: Author,
-    /// The Unix user, who owns the leases that it grants.
+    /// The Unix user who sent the request, and who owns any lease that it creates.
     owner: Option<&'a Actor>,
     turns: &'a mut Vec<GrantEvent>,
-    /// The longest outcome that it may have, in bytes.
+    /// The size limit for the entry's outcome, in bytes.
     outcome_max: u64,
 }
 
 impl State {
-    /// The state before the first entry.
+    /// Creates the state before the first log entry, with `mode` as the default mode of keys.
     pub fn new(mode: Mode) -> Self {
         Self {
             store: Store::default(),
@@ -131,8 +133,9 @@ impl State {
         }
     }
 
-    /// Some entries have another effect from version 5 on. The log has the version, so the node
-    /// sets it for each state, and after each change of the configuration.
+    /// Sets the cluster version, which changes the effect of some entries from version 5 on. The
+    /// version is stored in the log and not in the state, so the node must call this for each new
+    /// state, and after each change of the Raft configuration.
     pub(crate) fn set_cluster_version(&mut self, version: u32) {
         self.history.set_cluster_version(version);
         if self.agents.cluster_version() != version {
@@ -140,8 +143,8 @@ impl State {
         }
     }
 
-    /// Executes the [`Proposal`] at log position `index`, unless it was already executed. First
-    /// ends everything that is due by the entry's time.
+    /// Applies the log entry at `index`: first expires whatever is due by the entry's time, then
+    /// executes the [`Proposal`] in `payload`, unless it was executed before.
     pub fn apply(&mut self, index: u64, stamp: Stamp, payload: &[u8]) -> Applied {
         self.apply_read(index, stamp, Proposal::read(payload))
     }
@@ -167,7 +170,8 @@ impl State {
         Applied { outcome, duplicate, turns }
     }
 
-    /// The outcome of a proposal that was already executed, by its tag or its `once` id.
+    /// Returns the remembered outcome if the proposal in `payload` was already executed, as found
+    /// by its request id or its `once` id.
     pub fn recall(&self, payload: &[u8]) -> Option<Outcome> {
         let proposal = Proposal::read(payload)?;
         match self.known(&proposal, tagged(&proposal)) {
@@ -176,8 +180,8 @@ impl State {
         }
     }
 
-    /// What is known of a proposal by its tag; or by its `once` id, which is remembered for a day,
-    /// longer than the client.
+    /// Looks up a proposal by its request id, and then by its `once` id, which is remembered for a
+    /// day and so outlives the client's session.
     fn known(&self, proposal: &Proposal<'_>, tagged: Option<(Tag, u64)>) -> Known {
         let Proposal { origin, bytes, .. } = proposal;
         let by_tag = tagged.map_or(Known::New, |(tag, hash)| self.sessions.look_up(tag, hash));
@@ -192,7 +196,8 @@ impl State {
         }
     }
 
-    /// Executes a proposal unless it was already executed. Returns whether it was.
+    /// Executes a proposal unless it was executed before. Returns its outcome, and whether it was a
+    /// duplicate.
     fn execute_once(
         &mut self,
         index: u64,
@@ -203,7 +208,8 @@ impl State {
         let tagged = tagged(proposal);
         match self.known(proposal, tagged) {
             Known::Done(outcome) => {
-                // Even if it was found only by its `once` id, it counts as a write of this client.
+                // Record the write in this client's session, even if it was found only by its
+                // `once` id.
                 if let Some((tag, hash)) = tagged
                     && self.sessions.admits(tag.client)
                     && self.sessions.look_up(tag, hash) == Known::New
@@ -237,7 +243,8 @@ impl State {
         let Proposal { origin, command, bytes } = proposal;
         let owner = origin.actor.as_ref();
         let etcd_user = command.etcd_user();
-        if let Some(Err(why)) = command.request().map(|it| self.authorize(etcd_user, it)) {
+        if let Some(Err(why)) = command.request().map(|request| self.authorize(etcd_user, request))
+        {
             return (Outcome::Refused(Refused::Auth(why)), false);
         }
         if let Some(request) = command.request()
@@ -255,9 +262,12 @@ impl State {
         }
     }
 
-    /// A command with a `once` id counts as done only if it had an effect. If it was refused, or
-    /// its condition did not hold, it may be tried again. A transaction counts as done even then,
-    /// since it may write something else (X1).
+    /// Executes a command with a `once` id, unless that id is already used. Returns the outcome,
+    /// and whether the command was a duplicate.
+    ///
+    /// A command that is refused, or whose condition does not hold, leaves the id unused, so it can
+    /// be tried again. A transaction whose other branch has written something does use the id
+    /// (property X1).
     fn run_once(
         &mut self,
         id: &OnceId,
@@ -341,10 +351,10 @@ impl State {
             RaftLoggedRequest::Transact(transaction) => self.transact(transaction, step),
             RaftLoggedRequest::TransactFenced(fenced) => self.transact_fenced(fenced, step),
             RaftLoggedRequest::DeleteRange(delete) => self.delete_range(delete, step),
-            RaftLoggedRequest::EtcdAuthChange(it) => {
-                self.accounts.change(it).map(Outcome::AuthChanged).map_err(Refused::Auth)
+            RaftLoggedRequest::EtcdAuthChange(change) => {
+                self.accounts.change(change).map(Outcome::AuthChanged).map_err(Refused::Auth)
             }
-            RaftLoggedRequest::MemberUrls(it) => self.set_urls(it),
+            RaftLoggedRequest::MemberUrls(urls) => self.set_urls(urls),
             RaftLoggedRequest::Compact(Compact::To(floor)) => self.compact(*floor),
             RaftLoggedRequest::Compact(Compact::Older(ms)) => {
                 self.compact(self.first_within(self.log_ms, *ms))
@@ -352,8 +362,12 @@ impl State {
             RaftLoggedRequest::LeaseGrant(grant) => self.grant(grant, false, step),
             RaftLoggedRequest::LeaseGrantUnlogged(grant) => self.grant(grant, true, step),
             RaftLoggedRequest::LeaseRevoke(NamedLease { lease }) => self.revoke(*lease, step),
-            RaftLoggedRequest::LeaseKeepAlive(it) => self.keep_alive(it.lease, false, step),
-            RaftLoggedRequest::LeaseKeepAliveUnlogged(it) => self.keep_alive(it.lease, true, step),
+            RaftLoggedRequest::LeaseKeepAlive(renewal) => {
+                self.keep_alive(renewal.lease, false, step)
+            }
+            RaftLoggedRequest::LeaseKeepAliveUnlogged(renewal) => {
+                self.keep_alive(renewal.lease, true, step)
+            }
             RaftLoggedRequest::Lock(lock) | RaftLoggedRequest::Elect(lock) => self.lock(lock, step),
             RaftLoggedRequest::Unlock(Unlock { name, by })
             | RaftLoggedRequest::Resign(Unlock { name, by }) => Ok(self.unlock(name, *by, step)),
@@ -361,20 +375,22 @@ impl State {
                 self.set_mode(prefix, *rule, step)
             }
             RaftLoggedRequest::AgentInvite(invite) => self.invite_agents(invite, step),
-            RaftLoggedRequest::AgentRevoke(it) => Ok(self.revoke_agent(&it.name, step)),
+            RaftLoggedRequest::AgentRevoke(revoke) => Ok(self.revoke_agent(&revoke.name, step)),
             RaftLoggedRequest::MemberInvite(invite) => self.invite(invite, step),
-            RaftLoggedRequest::Secrets(it) => self.change_secrets(it, step),
-            RaftLoggedRequest::MemberWithdraw(it) => self.close_invitation(it.invitation),
+            RaftLoggedRequest::Secrets(secrets) => self.change_secrets(secrets, step),
+            RaftLoggedRequest::MemberWithdraw(withdraw) => {
+                self.close_invitation(withdraw.invitation)
+            }
             RaftLoggedRequest::AccessAllow(allow) => self.allow(allow),
-            RaftLoggedRequest::AccessRemove(it) => self.disallow(it),
+            RaftLoggedRequest::AccessRemove(removal) => self.disallow(removal),
             RaftLoggedRequest::BackupDone => {
                 Ok(Outcome::BackedUp(*self.backup_ms.insert(step.author.unix_ms)))
             }
         }
     }
 
-    /// The new floor of history if it should not be older than `age_ms` at a time of the log's
-    /// clock.
+    /// Returns the compaction revision that keeps only the changes of the last `age_ms` before the
+    /// time `log_ms` of the log's clock.
     pub fn first_within(&self, log_ms: u64, age_ms: u64) -> u64 {
         self.history.first_since(log_ms.saturating_sub(age_ms)).min(self.revision)
     }
@@ -405,18 +421,18 @@ impl State {
         self.bytes() - rows * (ITEM_BYTES - SAVED_ITEM_BYTES) - unsaved
     }
 
-    /// When the next remembered write can be forgotten, by the log's clock.
+    /// Returns when the next client session or `once` id expires, by the log's clock.
     pub fn forgets_at(&self) -> Option<u64> {
         [self.sessions.forgets_at(), self.once.forgets_at()].into_iter().flatten().min()
     }
 
-    /// The size of data that clients can't remove, but that expires on its own: remembered writes,
-    /// and old locks.
+    /// The size of the data that clients can't remove, but that expires by itself: sessions, `once`
+    /// ids and the tokens of unclaimed locks.
     pub fn passing_bytes(&self) -> u64 {
         self.sessions.bytes() + self.once.bytes() + self.locks.idle_bytes()
     }
 
-    /// A hash; equal for equal states.
+    /// Returns a hash that is equal for equal states, for comparing replicas.
     pub fn hash(&self) -> u64 {
         let parts = [
             self.store.hash(),
@@ -435,7 +451,7 @@ impl State {
     }
 }
 
-/// The tag of a proposal, with its hash.
+/// Returns the request id of a proposal together with its hash; `None` if it has no request id.
 fn tagged(proposal: &Proposal<'_>) -> Option<(Tag, u64)> {
     proposal.origin.tag.map(|tag| (tag, proposal.hash()))
 }

@@ -15,35 +15,35 @@ use crate::kv::page::Row;
 use crate::ops::range_watch::KeyMeta;
 use crate::value::Value;
 
-/// The value of a key, with its revisions, in one allocation: there may be millions. The store,
-/// history and answers share it.
+/// The value of a key with its metadata. Both are in one allocation, since there may be millions of
+/// items. The store, history and answers share that allocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Item(ThinArc<Head, u8>);
 
-/// What is known of a value.
+/// The metadata of a key: its revisions, its version and its lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     /// The revision that created the key.
     pub create_revision: u64,
-    /// The revision of its last write.
+    /// The revision at which the key was last written.
     pub mod_revision: u64,
-    /// The number of writes since it was created.
+    /// The number of writes to the key since it was created.
     pub version: u64,
-    /// The lease that removes it.
+    /// The lease that the key is attached to.
     pub lease: Option<LeaseId>,
 }
 
-/// The data of a write.
+/// The arguments of [`Store::put`].
 #[derive(Debug, Clone, Copy)]
 pub struct Writing<'a> {
     pub value: &'a [u8],
-    /// The lease that removes the key.
+    /// The lease to attach the key to.
     pub lease: Option<LeaseId>,
     pub revision: u64,
 }
 
-/// Keys in the order of their bytes. A clone takes no time, and shares all unchanged data: that is
-/// a snapshot.
+/// The current keys in raft mode, in byte order. Cloning is O(1), and clones share all unchanged
+/// data, so a clone serves as a snapshot.
 ///
 /// Invariant: `bytes` and `hash` are computed from `items`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -70,33 +70,34 @@ impl Store {
             after = Some(Item::new(head, value));
             after.clone()
         });
-        self.count(key, before.as_ref(), after.as_ref());
+        self.update_size_and_hash(key, before.as_ref(), after.as_ref());
         (before, after.expect("it was just stored"))
     }
 
-    /// Stores an item unchanged. Its key must not exist yet.
+    /// Inserts an item from a snapshot, keeping its revisions. The key must not exist yet.
     pub fn load(&mut self, key: Key, item: Item) {
-        self.count(&key, None, Some(&item));
+        self.update_size_and_hash(&key, None, Some(&item));
         let before = self.items.set(&key, |_| Some(item));
         debug_assert!(before.is_none(), "a key is loaded once");
     }
 
-    /// Removes a key. Returns its item.
+    /// Removes a key, and returns its item if it existed.
     pub fn remove(&mut self, key: &Key) -> Option<Item> {
         let before = self.items.set(key, |_| None);
-        self.count(key, before.as_ref(), None);
+        self.update_size_and_hash(key, before.as_ref(), None);
         before
     }
 
-    fn count(&mut self, key: &Key, before: Option<&Item>, after: Option<&Item>) {
-        let of = |item: Option<&Item>| item.map_or((0, 0), |it| (weight(key, it), hash(key, it)));
+    fn update_size_and_hash(&mut self, key: &Key, before: Option<&Item>, after: Option<&Item>) {
+        let of =
+            |item: Option<&Item>| item.map_or((0, 0), |item| (weight(key, item), hash(key, item)));
         let before = of(before);
         let after = of(after);
         self.bytes = self.bytes + after.0 - before.0;
         self.hash = self.hash.wrapping_add(after.1).wrapping_sub(before.1);
     }
 
-    /// The keys with `prefix` that are not below `start`.
+    /// Returns the keys with `prefix` from `start` on, in order, with their items.
     pub fn range<'a>(
         &'a self,
         prefix: &'a str,
@@ -109,7 +110,7 @@ impl Store {
         &self.items
     }
 
-    /// All keys.
+    /// Returns all keys in order, with their items.
     pub fn iter(&self) -> impl Iterator<Item = (&Key, &Item)> {
         self.range("", None)
     }
@@ -124,19 +125,20 @@ impl Store {
         self.bytes
     }
 
-    /// Equal for stores with the same content; for others, equal only with a probability of 2^-64.
+    /// Returns a hash of the contents. Stores with different contents collide with a probability of
+    /// 2^-64.
     pub fn hash(&self) -> u64 {
         self.hash
     }
 }
 
 impl Item {
-    /// An item with a copy of `value`.
+    /// Creates an item with a copy of `value`.
     pub fn new(head: Head, value: &[u8]) -> Self {
         Self(ThinArc::from_header_and_slice(head, value))
     }
 
-    /// The item's row on a page.
+    /// Returns the item with its `key`, as a row for a page of a list.
     pub(crate) fn row<'a>(&self, key: &'a Key) -> Row<'a> {
         Row {
             key,
@@ -148,13 +150,13 @@ impl Item {
         }
     }
 
-    /// The item's revisions and lease, for an event.
+    /// Returns the item's revisions, version and lease, for a watch event.
     pub(crate) fn meta(&self) -> KeyMeta {
         let Head { create_revision, mod_revision, version, lease } = **self;
         KeyMeta::from_fields(create_revision, mod_revision, version, lease)
     }
 
-    /// The value, which shares the bytes.
+    /// Returns the value without copying its bytes.
     pub fn value(&self) -> Value {
         let bytes = Bytes::from_owner(self.clone());
         Value::try_from(bytes).expect("what is stored was a value")
@@ -193,7 +195,7 @@ impl Deref for Item {
     }
 }
 
-/// An item in a snapshot.
+/// The serialized form of an [`Item`]: its value, and then its metadata.
 #[derive(Serialize, Deserialize)]
 struct SnapshotItem<'a>(#[serde(serialize_with = "bytes_shared::serialize")] &'a [u8], Head);
 

@@ -1,18 +1,19 @@
 //! Watches: which clients follow which keys, and what they are sent.
 //!
-//! A *live* watch has been sent everything that its node has, and gets each change as it is
-//! applied. In raft mode a watch may begin in the past. Until it has *caught up*, it gets changes
-//! from history, as fast as its client reads, and always whole revisions. It may also begin in the
-//! future: then it gets nothing before that revision.
+//! A *live* watch has been sent every change that its node has applied, and gets each new one as it
+//! is applied. In raft mode, a watch may begin in the past. It is then *catching up*: it gets
+//! changes from history, as fast as its client reads, and always in whole revisions. A watch may
+//! also begin in the future, and then gets nothing before that revision.
 //!
 //! Watches of the same keys with the same options get the same lines, which are encoded only once.
 //!
 //! # Invariants
 //!
-//! - A live watch has been sent all its changes up to `position`, each once, in order; one that is
-//!   catching up, those below `next`. Spec: NoGap, Unique, Ordered.
-//! - The changes of a revision are in one line, or in several if that would be too long; all but
-//!   the last have `more`. A watch that is resumed continues with whole revisions. Spec: Atomic.
+//! - A live watch has been sent all its changes up to `position`, each once and in order. A watch
+//!   that is catching up has been sent those before its `next`. Spec: NoGap, Unique, Ordered.
+//! - The changes of a revision are sent in one line, or in several if that would be too long; all
+//!   but the last of these set `more`. A resumed watch continues with whole revisions. Spec:
+//!   Atomic.
 //! - A progress line never names a revision that may still get changes. Spec: ProgressNeverAhead.
 
 mod catch_up_plan;
@@ -42,17 +43,17 @@ use crate::ops::watching::{EventKinds, Events, KeyMetaChange, WatchEvent, WatchL
 use crate::protocol::{Answer, Change, RequestId};
 use crate::time::{Time, Timers};
 
-/// A client's watch.
+/// The keys and options of a client's watch.
 #[derive(Debug, Clone)]
 pub struct Watch {
-    /// The id that the client chose.
+    /// The request id that the client chose, which is repeated in each line of the watch.
     pub id: Option<Id>,
     pub selection: Selection,
-    /// The modes of these keys. The watch counts the revisions of the first.
+    /// The modes of the watched keys. The watch's revisions are those of the first mode.
     pub modes: Vec<Mode>,
     /// Whether events have the previous value.
     pub previous: bool,
-    /// The longest silence before the watch reports its revision.
+    /// If the watch has no events for this long, it sends a progress line with its revision.
     pub progress: Option<Duration>,
 }
 
@@ -60,43 +61,46 @@ pub struct Watch {
 struct OpenWatch {
     watch: Watch,
     filter: Arc<WatchFilter>,
-    /// In raft mode, while it is catching up: where it continues.
+    /// In raft mode, the position in history of the next change to send; `None` if the watch is
+    /// live.
     next: Option<HistoryPosition>,
     plan: Option<Box<WatchCatchUpPlan>>,
-    /// In the other modes: what was sent since the client last read.
+    /// In causal and broadcast mode, how much was sent since the client last read its lines.
     unread: UnreadWatchOutput,
 }
 
 /// All watches of a node.
 #[derive(Debug, Default)]
 pub struct Watches {
-    /// Boxed, because ascending ids leave the nodes of the tree half empty.
+    /// The watches are boxed, because ascending ids leave the B-tree's nodes half empty, and empty
+    /// slots of full size would waste memory.
     all: BTreeMap<RequestId, Box<OpenWatch>>,
     names: BTreeMap<(u64, Id), RequestId>,
     live: BTreeMap<Mode, WatchGroups>,
     catching_up: BTreeSet<RequestId>,
-    /// Only for modes without history.
-    notes: BTreeMap<Mode, UnsentWatchKeyQueue>,
-    /// The watches that must know whether their clients read.
+    /// For causal and broadcast mode, which have no history: the changed keys that slow watches
+    /// have yet to be sent.
+    unsent: BTreeMap<Mode, UnsentWatchKeyQueue>,
+    /// The watches with so much unread output that they need to hear when their client has read it.
     awaiting_read: BTreeSet<RequestId>,
-    /// When their next progress line is due.
+    /// When each watch's next progress line is due.
     progress: Timers<RequestId>,
-    /// The number of watches of ranges.
+    /// The number of watches that were started with `watch_range`.
     ranges: usize,
     /// The watches that begin in the future, with their first revision.
     future: BTreeSet<(u64, RequestId)>,
-    /// The revision of raft mode up to which live watches were sent everything.
+    /// The revision in raft mode up to which all changes were sent to the live watches.
     position: u64,
 }
 
 impl Watches {
-    /// Begins a live watch.
+    /// Starts a live watch, which gets the changes from now on.
     pub fn begin(&mut self, now: Time, request: RequestId, watch: Watch) {
         self.begin_filtered(now, request, watch, EventKinds::ALL, None);
     }
 
-    /// Begins a live watch that gets only some kinds of events. With a `span` within its selection,
-    /// it is a `watch_range`.
+    /// Starts a live watch that gets only the given `kinds` of events. For a `watch_range`, `span`
+    /// is its range, which must lie within the watch's selection.
     pub(crate) fn begin_filtered(
         &mut self,
         now: Time,
@@ -126,13 +130,14 @@ impl Watches {
         self.all.insert(request, Box::new(open));
     }
 
-    /// Begins a watch in raft mode at a revision, past or future.
+    /// Starts a watch in raft mode at the revision `from`, which may be in the past or the future.
     pub fn begin_at(&mut self, now: Time, request: RequestId, watch: Watch, from: u64) {
         self.begin(now, request, watch);
         self.move_to(request, from);
     }
 
-    /// Makes a watch in raft mode that has just begun start at a revision, past or future.
+    /// Moves the start of a watch in raft mode that has just begun to the revision `from`, which
+    /// may be in the past or the future.
     pub(crate) fn move_to(&mut self, request: RequestId, from: u64) {
         if from == self.position + 1 {
             return;
@@ -147,7 +152,7 @@ impl Watches {
         }
     }
 
-    /// The watch that the client of `connection` calls `id`.
+    /// Finds the watch to which the client on `connection` gave the id `id`.
     pub fn find(&self, connection: u64, id: &Id) -> Option<RequestId> {
         self.names.get(&(connection, id.clone())).copied()
     }
@@ -160,8 +165,8 @@ impl Watches {
         for mode in &watch.modes {
             self.live.entry(*mode).or_default().remove(request, &open);
         }
-        for notes in self.notes.values_mut() {
-            notes.settle(request);
+        for unsent in self.unsent.values_mut() {
+            unsent.remove_backlog(request);
         }
         if let Some(id) = &watch.id {
             self.names.remove(&(request.connection, id.clone()));
@@ -174,7 +179,8 @@ impl Watches {
         }
     }
 
-    /// Ends a watch that was sent everything up to `revision`. Returns its last line.
+    /// Ends a watch, and returns its last line, which tells the client where to resume. A live
+    /// watch must have been sent everything up to `revision`.
     pub fn end(
         &mut self,
         request: RequestId,
@@ -193,45 +199,48 @@ impl Watches {
         self.all.is_empty()
     }
 
-    /// Whether there is a watch that its client may end, and continue soon after.
+    /// Whether any `watch_range` is open. The client of such a watch may end it, and resume it soon
+    /// after.
     pub(crate) fn may_pause(&self) -> bool {
         self.ranges > 0
     }
 
-    /// All watches.
+    /// Returns the request ids of all watches.
     pub fn requests(&self) -> Vec<RequestId> {
         self.all.keys().copied().collect()
     }
 
-    /// A watch.
+    /// Returns the watch that `request` started, if it is still open.
     pub fn get(&self, request: RequestId) -> Option<&Watch> {
         self.all.get(&request).map(|open| &open.watch)
     }
 
-    /// Whether a watch follows only keys in raft mode, whatever the modes become.
+    /// Whether a watch is a `watch_range`, which follows only keys in raft mode, even if modes
+    /// change.
     pub(crate) fn is_of_range(&self, request: RequestId) -> bool {
         self.all.get(&request).is_some_and(|open| open.filter.span.is_some())
     }
 
-    /// The revision of raft mode up to which some watches of a connection were sent everything;
-    /// without `ids`, all its watches.
+    /// Returns the revision in raft mode up to which the watches `ids` of a connection were sent
+    /// all changes. `None` means all watches of the connection.
     pub(crate) fn sent_up_to(&self, connection: u64, ids: Option<&[Id]>) -> u64 {
         let id = |sequence| RequestId { connection, sequence };
-        let behind = self.catching_up.range(id(0)..=id(u64::MAX)).map(|it| &*self.all[it]);
-        let is_meant = |it: &&OpenWatch| {
-            ids.is_none_or(|ids| it.watch.id.as_ref().is_some_and(|id| ids.contains(id)))
+        let behind =
+            self.catching_up.range(id(0)..=id(u64::MAX)).map(|request| &*self.all[request]);
+        let is_meant = |open: &&OpenWatch| {
+            ids.is_none_or(|ids| open.watch.id.as_ref().is_some_and(|id| ids.contains(id)))
         };
         let next = behind.filter(is_meant).filter_map(|open| open.next);
         next.map(|next| next.revision.saturating_sub(1)).fold(self.position, u64::min)
     }
 
-    /// The revision of raft mode up to which live watches were sent everything.
+    /// Returns the revision in raft mode up to which all changes were sent to the live watches.
     pub fn position(&self) -> u64 {
         self.position
     }
 
-    /// Sends changes in a mode without history to the watches of their keys. If there are too many
-    /// at once for a watch, it later gets the current values of these keys.
+    /// Sends changes in causal or broadcast mode to the watches of their keys. A watch that can't
+    /// take them all at once later gets the current values of the keys that it missed.
     pub fn publish(
         &mut self,
         mode: Mode,
@@ -241,40 +250,43 @@ impl Watches {
         if self.is_empty() {
             return;
         }
-        let Self { all, live, notes, awaiting_read, .. } = self;
+        let Self { all, live, unsent, awaiting_read, .. } = self;
         let groups = live.entry(mode).or_default();
-        let notes = notes.entry(mode).or_default();
-        if groups.is_empty() && notes.lacking().next().is_none() {
+        let unsent = unsent.entry(mode).or_default();
+        if groups.is_empty() && unsent.lagging_watches().next().is_none() {
             return;
         }
-        let begun = notes.end();
+        let begun = unsent.end();
         let mut full = BTreeMap::new();
         let mut fan_out = WatchFanOut::new(groups, |to, events: Events, revision| {
             let OpenWatch { watch, unread, .. } = &mut **all.get_mut(&to).expect("it is live");
             unread.add(&events);
-            if unread.is_much() {
+            if unread.needs_read_check() {
                 awaiting_read.insert(to);
             }
-            if unread.is_enough() {
+            if unread.is_at_limit() {
                 full.insert(to, None);
             }
             send(to, watch.line(mode, events, revision, false));
         });
         for change in changes {
-            notes.add(&change.borrow().key);
+            unsent.add(&change.borrow().key);
             fan_out.take(change.borrow(), KeyMetaChange::default());
         }
         let behind = fan_out.end();
         full.extend(behind.into_iter().map(|(request, start)| (request, Some(start.passed))));
         for (request, passed) in full {
             groups.remove(request, &all[&request]);
-            notes.lack(request, passed.map_or(notes.end(), |passed| begun + passed as u64));
+            unsent.start_backlog(
+                request,
+                passed.map_or(unsent.end(), |passed| begun + passed as u64),
+            );
         }
-        notes.tidy();
+        unsent.clear_if_unneeded();
     }
 
-    /// Sends new changes in raft mode to all live watches. A watch with too many at once has to
-    /// catch up; this does not delay others.
+    /// Sends the changes in raft mode up to `revision` to all live watches. A watch that would get
+    /// too many at once switches to catching up from history, so that it does not delay the others.
     pub fn advance(
         &mut self,
         revision: u64,
@@ -285,7 +297,7 @@ impl Watches {
             return;
         }
         let from = self.position + 1;
-        self.awake(revision);
+        self.start_future_watches(revision);
         self.position = revision;
         let live = self.live.get(&Mode::Raft).filter(|groups| !groups.is_empty());
         let Some(groups) = live else { return };
@@ -311,21 +323,23 @@ impl Watches {
         self.progress.next()
     }
 
-    /// The watches whose progress lines are due. Those that are catching up need none.
+    /// Returns the watches that are due for a progress line, and restarts their timers. Watches
+    /// that still have changes to be sent are omitted.
     pub fn take_quiet(&mut self, now: Time) -> Vec<RequestId> {
         let mut quiet = Vec::new();
         while let Some(request) = self.progress.take_due(now) {
             let interval = self.all[&request].watch.progress.expect("it has a timer");
             self.progress.set(request, progress_at(now, interval));
-            let lacks = self.notes.values().any(|notes| notes.is_lacked_by(request));
-            if !lacks && !self.catching_up.contains(&request) {
+            let has_backlog = self.unsent.values().any(|unsent| unsent.has_backlog(request));
+            if !has_backlog && !self.catching_up.contains(&request) {
                 quiet.push(request);
             }
         }
         quiet
     }
 
-    /// The line that reports that all changes up to `revision` were sent.
+    /// Builds the progress line that tells a watch's client that all changes up to `revision` were
+    /// sent.
     pub fn progress(&self, request: RequestId, revision: u64) -> Option<Answer> {
         let open = self.all.get(&request)?;
         let id = open.watch.id.clone();
@@ -333,14 +347,15 @@ impl Watches {
     }
 }
 
-/// Whether the changes after a revision are compacted, or too many to look at in one step.
+/// Whether the changes after `revision` can't be sent to live watches in one step, because they are
+/// compacted or too many.
 pub(crate) fn is_jump(history: &History, revision: u64) -> bool {
     const CHANGES_MAX: usize = 32_768;
     revision + 1 < history.floor() || history.len_after(revision) > CHANGES_MAX
 }
 
-/// Progress lines that are due at about the same time are sent together. So thousands of quiet
-/// watches wake the node at most a hundred times a second.
+/// Returns when the next progress line is due, rounded up to 10 ms. So thousands of idle watches
+/// wake the node at most a hundred times a second.
 fn progress_at(now: Time, interval: Duration) -> Time {
     const TOGETHER_MS: u128 = 10;
     let Time(at) = now + interval;

@@ -1,5 +1,5 @@
-//! Logins and tokens. A token is signed, not stored, so every member accepts it at once, and neither
-//! getting nor using one writes to the log.
+//! Logins and tokens of etcd users. A token is signed, not stored, so every member accepts it at
+//! once, and neither getting nor using one writes to the log.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -10,7 +10,8 @@ use crate::kv::accounts::{Accounts, EtcdUserAccount};
 use crate::ops::etcd_auth::{AuthRefusal, EtcdLogin, SALT_BYTES};
 
 impl Accounts {
-    /// `None` if no password will be accepted.
+    /// Returns the bcrypt salt of a user's password; `None` if the user is unknown or has no hash,
+    /// so that no password can match.
     pub(super) fn salt(&self, name: &str) -> Result<Option<String>, AuthRefusal> {
         self.secret()?;
         match self.user(name) {
@@ -26,11 +27,11 @@ impl Accounts {
         unix_ms: u64,
     ) -> Result<EtcdLogin, AuthRefusal> {
         let secret = self.secret()?;
-        // This comparison takes constant time.
+        // Compare in constant time, so that the timing reveals nothing about the stored hash.
         let is_right = |stored: &String| Hash::verify(stored, &Hash::hash(hash.as_bytes()));
-        let user = self.user(name).ok().filter(|it| it.hash.as_ref().is_some_and(is_right));
+        let user = self.user(name).ok().filter(|user| user.hash.as_ref().is_some_and(is_right));
         let credential =
-            user.and_then(|it| self.credential(it)).ok_or(AuthRefusal::WrongPassword)?;
+            user.and_then(|user| self.credential(user)).ok_or(AuthRefusal::WrongPassword)?;
         let mut signed = postcard::to_stdvec(&(name, credential, unix_ms)).expect("all is sized");
         signed.extend(HMAC::mac(&signed, secret));
         let token = URL_SAFE_NO_PAD.encode(signed);
@@ -41,7 +42,8 @@ impl Accounts {
         self.user(name).is_ok() && self.log_in(name, hash, 0) == Err(AuthRefusal::WrongPassword)
     }
 
-    /// `None` if the token is false, or has ended with its password.
+    /// Returns the login that `token` stands for; `None` if the token is forged, or no longer
+    /// matches the user's credential, as after a change of password.
     pub(super) fn verify(&self, token: &str, unix_ms: u64) -> Option<EtcdLogin> {
         let bytes = URL_SAFE_NO_PAD.decode(token).ok()?;
         let (claims, signature) = bytes.split_last_chunk()?;
@@ -53,15 +55,16 @@ impl Accounts {
         Some(EtcdLogin { token: token.to_owned(), user, credential, age_ms })
     }
 
-    /// A number that changes with a user's password, and when authentication is enabled again. The
-    /// salt tells apart two histories after a restore. It is no secret.
+    /// Returns a number that ties tokens to a user's current password. It changes with the
+    /// password, and when authentication is enabled again. It includes the salt, because revisions
+    /// can repeat after a restore. The number is not secret.
     pub(super) fn credential(&self, user: &EtcdUserAccount) -> Option<u64> {
         let (enabled_since, _) = self.switch.enabled.as_ref()?;
         Some(xxh3_64_with_seed(salt_of(user)?.as_bytes(), user.since.max(*enabled_since)))
     }
 
     fn secret(&self) -> Result<&[u8], AuthRefusal> {
-        self.switch.enabled.as_ref().map(|(_, it)| &it.0[..]).ok_or(AuthRefusal::NotEnabled)
+        self.switch.enabled.as_ref().map(|(_, secret)| &secret.0[..]).ok_or(AuthRefusal::NotEnabled)
     }
 }
 

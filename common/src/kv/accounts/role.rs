@@ -4,13 +4,15 @@ use bytes::Bytes;
 
 use crate::ops::etcd_auth::{AuthRefusal, Binary, EtcdAccess, EtcdPermission};
 
-/// The largest role. It is one item of a snapshot, and one answer.
+/// The size limit of a role, which must fit into one snapshot row and into one answer.
 const BYTES_MAX: usize = 1024 * 1024;
 
-/// The size of a permission beyond its bounds.
+/// The size that a permission counts for, in addition to its key and range end.
 const PERMISSION_BYTES: usize = 128;
 
-/// Invariant: all three are sorted by their first keys, and there are gaps between the ranges.
+/// A role's permissions, and the merged key ranges that they make readable and writable.
+///
+/// Invariant: all three lists are sorted by start key, and merged ranges neither overlap nor touch.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct EtcdRole {
     permissions: Vec<EtcdPermission>,
@@ -18,7 +20,7 @@ pub(super) struct EtcdRole {
     writable: Vec<(Bytes, PermissionRangeEnd)>,
 }
 
-/// The end of a range.
+/// The exclusive end of a range of keys that a permission covers.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PermissionRangeEnd {
     Before(Bytes),
@@ -28,7 +30,8 @@ pub(crate) enum PermissionRangeEnd {
 impl EtcdRole {
     pub(super) fn new(mut permissions: Vec<EtcdPermission>) -> Self {
         permissions.sort_by(|one, other| one.key.cmp(&other.key));
-        let all_but = |access| merged(permissions.iter().filter(|it| it.access != access));
+        let all_but =
+            |access| merged(permissions.iter().filter(|permission| permission.access != access));
         let readable = all_but(EtcdAccess::Write);
         let writable = all_but(EtcdAccess::Read);
         Self { permissions, readable, writable }
@@ -38,7 +41,7 @@ impl EtcdRole {
         self.permissions.clone()
     }
 
-    /// The permission replaces one for the same range.
+    /// Returns a copy of the role with `permission` added, replacing any for the same range.
     pub(super) fn with(&self, permission: &EtcdPermission) -> Result<Self, AuthRefusal> {
         let mut all = self.permissions();
         match self.position(&permission.key, &permission.range_end) {
@@ -54,7 +57,7 @@ impl EtcdRole {
         Ok(Self::new(all))
     }
 
-    /// The end of the range that has `key`.
+    /// Returns the end of the merged range that grants `access` to `key`; `None` if there is none.
     pub(super) fn reach(&self, access: EtcdAccess, key: &[u8]) -> Option<&PermissionRangeEnd> {
         let within = |ranges| end_of_range_with(ranges, key);
         match access {
@@ -65,12 +68,16 @@ impl EtcdRole {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        let size = |it: &EtcdPermission| PERMISSION_BYTES + it.key.0.len() + it.range_end.0.len();
+        let size = |permission: &EtcdPermission| {
+            PERMISSION_BYTES + permission.key.0.len() + permission.range_end.0.len()
+        };
         self.permissions.iter().map(size).sum()
     }
 
     fn position(&self, key: &Binary, range_end: &Binary) -> Option<usize> {
-        self.permissions.iter().position(|it| it.key == *key && it.range_end == *range_end)
+        self.permissions
+            .iter()
+            .position(|permission| permission.key == *key && permission.range_end == *range_end)
     }
 }
 
@@ -88,7 +95,7 @@ impl PermissionRangeEnd {
     }
 }
 
-/// Checks that a permission has at least one key.
+/// Checks that a permission covers at least one key.
 pub(super) fn check(permission: &EtcdPermission) -> Result<(), AuthRefusal> {
     let key = &permission.key.0;
     let is_valid = !key.is_empty() && PermissionRangeEnd::of(permission).is_beyond(key);

@@ -1,8 +1,9 @@
 //! The agents that a restored cluster had before its restore.
 //!
-//! A backup has no credentials, or a copy of the cluster could capture the agents. So each needs a
-//! new token. Until it has enrolled, it is *awaited*: it counts as away, and its services stay
-//! listed for a while. It is admitted nowhere, and does not hold its name.
+//! A backup has no credentials, because a copy of the cluster could otherwise take over the agents.
+//! So each agent needs a new token after a restore. Until it has enrolled again, it is *awaited*:
+//! it counts as away, and its services stay listed for a while. An awaited agent has no access, and
+//! its name is not reserved.
 
 use std::time::Duration;
 
@@ -16,10 +17,11 @@ use crate::time::millis;
 /// How long the services of an awaited agent stay listed.
 pub const SERVICE_HOLD: Duration = Duration::from_mins(30);
 
-/// Several times the clients that an agent has by default. A row of a snapshot must stay small.
+/// The most leases that are held for one awaited agent, so that its snapshot row stays small. It is
+/// several times an agent's default limit on clients.
 const HELD_LEASES_MAX: usize = 10_000;
 
-/// What a backup says of an agent.
+/// The record of an agent in a backup, which has no credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BackedUpAgent {
     name: NodeName,
@@ -31,10 +33,10 @@ pub(crate) struct BackedUpAgent {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AwaitedAgent {
     role: NodeName,
-    /// The restore, by the log's clock.
+    /// The time of the restore, by the log's clock.
     since_ms: u64,
     absence_ms: u64,
-    /// The leases of its services, which the restore has prolonged.
+    /// The leases of the agent's services, which the restore has extended.
     leases: Vec<LeaseId>,
 }
 
@@ -58,27 +60,28 @@ impl AwaitedAgent {
         holds_services || !self.has_expired(now)
     }
 
-    /// Whether the state must keep this record. The agent's leases may outlast the agent.
+    /// Whether the record must be kept: the agent has not expired, or its leases are still held.
     pub(super) fn is_needed(&self, now: Stamp) -> bool {
         !self.has_expired(now) || self.is_within_hold(now)
     }
 }
 
 impl Agents {
-    /// The table of a cluster that is restored at this time of the log's clock.
+    /// Creates the agent table of a restored cluster, in which all `agents` are awaited. `log_ms`
+    /// is the time of the restore, by the log's clock.
     pub(crate) fn awaiting(agents: &[BackedUpAgent], log_ms: u64) -> Self {
-        let row = |it: &BackedUpAgent| {
-            (it.name.clone(), AwaitedAgent::new(it.role.clone(), log_ms, it.absence_ms))
+        let row = |agent: &BackedUpAgent| {
+            (agent.name.clone(), AwaitedAgent::new(agent.role.clone(), log_ms, agent.absence_ms))
         };
         Self { awaited: agents.iter().take(AGENTS_MAX).map(row).collect(), ..Self::default() }
     }
 
-    /// The agents for a backup.
+    /// Returns the agents for a backup: the unexpired ones, and those whose services are held.
     pub(crate) fn backed_up(&self, now: Stamp) -> Vec<BackedUpAgent> {
-        let enrolled = self.enrolled.iter().filter(|(_, it)| it.remaining_ms(now) > 0);
-        let enrolled = enrolled.map(|(name, it)| (name, &it.role, it.absence_ms));
+        let enrolled = self.enrolled.iter().filter(|(_, agent)| agent.remaining_ms(now) > 0);
+        let enrolled = enrolled.map(|(name, agent)| (name, &agent.role, agent.absence_ms));
         let awaited = self.awaited.iter().filter(|(_, agent)| agent.is_reported(now));
-        let awaited = awaited.map(|(name, it)| (name, &it.role, it.absence_ms));
+        let awaited = awaited.map(|(name, agent)| (name, &agent.role, agent.absence_ms));
         let row = |(name, role, absence_ms): (&NodeName, &NodeName, u64)| BackedUpAgent {
             name: name.clone(),
             role: role.clone(),
@@ -90,10 +93,11 @@ impl Agents {
     /// The names and roles of the awaited agents.
     pub(crate) fn awaited(&self, now: Stamp) -> impl Iterator<Item = (&NodeName, &NodeName)> {
         let awaited = self.awaited.iter().filter(move |(_, agent)| agent.is_reported(now));
-        awaited.map(|(name, it)| (name, &it.role))
+        awaited.map(|(name, agent)| (name, &agent.role))
     }
 
-    /// How many agents a state awaits that has just been restored.
+    /// The number of awaited agents, including expired ones. Meant for a state that has just been
+    /// restored.
     pub fn awaited_count(&self) -> usize {
         self.awaited.len()
     }
@@ -102,7 +106,8 @@ impl Agents {
         self.awaited.contains_key(name)
     }
 
-    /// Notes a lease of an agent, and awaits that agent. Returns whether there was space for it.
+    /// Records that `lease` is held for an agent, and marks the agent as awaited. Returns `false`
+    /// if the agent already has [`HELD_LEASES_MAX`] leases.
     pub(in crate::kv) fn hold_lease(
         &mut self,
         (name, role): (NodeName, NodeName),
@@ -116,8 +121,8 @@ impl Agents {
         fits
     }
 
-    /// Returns the leases that were held for it.
+    /// Removes the awaited agent `name`, and returns the leases that were held for it.
     pub(in crate::kv) fn stop_awaiting(&mut self, name: &NodeName) -> Vec<LeaseId> {
-        self.awaited.remove(name).map(|it| it.leases).unwrap_or_default()
+        self.awaited.remove(name).map(|agent| agent.leases).unwrap_or_default()
     }
 }

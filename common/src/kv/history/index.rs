@@ -1,27 +1,29 @@
-//! The sparse index of history, by key. It is not saved, and no answer depends on its contents.
+//! A sparse index of history by key. It is not saved, and it affects only the speed of lookups, not
+//! their results.
 
 use imbl::OrdMap;
 
 use crate::key::Key;
 
-/// Of so many versions of a key, one is in the index. With all of them, each write would pay for
-/// two more searches of a tree.
+/// One in this many versions of a key is indexed. Indexing all of them would cost each write two
+/// more tree searches.
 const VERSIONS_APART: u64 = 8;
 
-/// So many changes of a revision are searched one by one: all those of one of etcd's transactions.
+/// This many changes of a revision are searched linearly before a binary search takes over. That
+/// covers any transaction within etcd's limit of 128 operations.
 pub(super) const SEARCHED_MAX: u8 = 128;
 
-/// Some changes by key and revision, each with its run.
+/// The indexed changes by key and revision, each with its [`HistoryChangeLocation::run`].
 #[derive(Debug, Clone, Default)]
 pub(super) struct HistoryKeyIndex(OrdMap<(Key, u64), u32>);
 
-/// How a change is found.
+/// Where a change lies among the changes of its revision, and whether it is indexed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct HistoryChangeLocation {
-    /// The changes of a revision are in runs, each in the order of keys; this numbers them. A
-    /// transaction has at most one for each step, other revisions have only one.
+    /// The number of the change's *run*. A revision's changes consist of runs that are each sorted
+    /// by key. A transaction has at most one run for each step; other revisions have only one.
     pub(super) run: u32,
-    /// At most so many changes of its revision come before it, unless it is the largest number.
+    /// An upper bound on the number of earlier changes in the same revision. It saturates at 255.
     rank: u8,
     is_indexed: bool,
 }
@@ -38,13 +40,14 @@ impl HistoryKeyIndex {
         }
     }
 
-    /// The first revision of a key in the index, from this one on.
+    /// The first indexed revision of `key` at or after `from`.
     pub(super) fn next(&self, key: &Key, from: u64) -> Option<u64> {
-        let ((its, revision), _) = self.0.range((key.clone(), from)..).next()?;
-        (its == key).then_some(*revision)
+        let ((indexed_key, revision), _) = self.0.range((key.clone(), from)..).next()?;
+        (indexed_key == key).then_some(*revision)
     }
 
-    /// The run of a change that is not among the first of its revision.
+    /// The run of the change of `key` at `revision`. It is correct for every change that the linear
+    /// search does not reach: these are indexed unless their run is 0.
     pub(super) fn run_of(&self, key: &Key, revision: u64) -> u32 {
         self.0.get(&(key.clone(), revision)).copied().unwrap_or(0)
     }
@@ -57,14 +60,16 @@ impl HistoryChangeLocation {
         Self { run, rank: self.rank.saturating_add(1), is_indexed: false }
     }
 
-    /// Whether the index must have its run.
+    /// Whether the change must be indexed, because it is beyond the linear search, and a binary
+    /// search needs its run.
     pub(super) fn is_hard_to_find(self) -> bool {
         self.run > 0 && self.rank >= SEARCHED_MAX
     }
 }
 
-/// Whether the change between these versions of a key is one of the few in the index.
-pub(super) fn is_landmark(before: Option<u64>, after: Option<u64>) -> bool {
+/// Whether a change from the version `before` to `after` belongs in the sparse index: a creation,
+/// every eighth version, or a jump in the version.
+pub(super) fn is_sampled(before: Option<u64>, after: Option<u64>) -> bool {
     match (before, after) {
         (_, None) => false,
         (None, Some(_)) => true,

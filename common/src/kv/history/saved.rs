@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Author, Event, History, HistoryChangeLocation, note, set_back_between};
+use super::{Author, Event, History, HistoryChangeLocation, index_by_time, set_back_between};
 use crate::key::Key;
 use crate::kv::store::{Item, Store};
 use crate::ops::watching::EventKind;
 
-/// A change in a snapshot. Its new value is the old one of the key's next change.
+/// A change of a key, as stored in a snapshot. It omits the new value, which is the old value of
+/// the key's next change, or else the key's current value.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Kept {
     key: Key,
@@ -21,8 +22,7 @@ pub struct Kept {
     previous: u64,
 }
 
-/// Changes that a node has yet to remove do not count, nor does anything that snapshots do not
-/// contain.
+/// Compares only what a snapshot contains, and ignores compacted changes that are not swept yet.
 impl PartialEq for History {
     fn eq(&self, other: &Self) -> bool {
         self.head() == other.head() && self.saved().eq(other.saved())
@@ -30,7 +30,7 @@ impl PartialEq for History {
 }
 
 impl History {
-    /// The changes for a snapshot.
+    /// Returns the changes to store in a snapshot.
     pub fn kept(&self) -> impl Iterator<Item = Kept> + use<> {
         let floor = self.floor;
         self.events.clone().into_iter().map(move |event| {
@@ -48,7 +48,7 @@ impl History {
         })
     }
 
-    /// The other data for a snapshot: floor and digest.
+    /// Returns what a snapshot stores besides the changes: the compaction revision and the digest.
     pub fn head(&self) -> (u64, u64) {
         (self.floor, self.digest)
     }
@@ -58,8 +58,8 @@ impl History {
     pub fn restore((floor, digest): (u64, u64), kept: Vec<Kept>, store: &Store) -> Self {
         let mut next: BTreeMap<Key, Option<Item>> = BTreeMap::new();
         let mut history = Self { floor, digest, ..Self::default() };
-        let places = places_of(&kept);
-        for (kept, location) in kept.into_iter().zip(places).rev() {
+        let locations = locations_of(&kept);
+        for (kept, location) in kept.into_iter().zip(locations).rev() {
             let Kept { key, kind, revision, author, log_ms, before, previous } = kept;
             let after = match next.get(&key) {
                 Some(after) => after.clone(),
@@ -74,13 +74,13 @@ impl History {
             next.insert(key.clone(), before.clone());
             let mut event =
                 Event { key, kind, revision, author, log_ms, before, after, previous, location };
-            event.enter(&mut history.index);
+            event.add_to_index(&mut history.index);
             history.bytes += event.weight();
             history.events.push_front(event);
         }
         let mut last_ms = 0;
         for event in &history.events {
-            note(&mut history.times, event);
+            index_by_time(&mut history.times, event);
             let set_back = set_back_between(last_ms, event.author.unix_ms, event.revision);
             history.set_back = set_back.or(history.set_back);
             last_ms = event.author.unix_ms;
@@ -89,13 +89,13 @@ impl History {
     }
 }
 
-/// The place of each change within its revision.
-fn places_of(kept: &[Kept]) -> Vec<HistoryChangeLocation> {
-    let mut places = vec![HistoryChangeLocation::default(); kept.len()];
+/// Computes the location of each change within its revision.
+fn locations_of(kept: &[Kept]) -> Vec<HistoryChangeLocation> {
+    let mut locations = vec![HistoryChangeLocation::default(); kept.len()];
     for (at, (last, next)) in kept.iter().zip(kept.iter().skip(1)).enumerate() {
         if last.revision == next.revision {
-            places[at + 1] = places[at].next(next.key < last.key);
+            locations[at + 1] = locations[at].next(next.key < last.key);
         }
     }
-    places
+    locations
 }

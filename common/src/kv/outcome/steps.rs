@@ -7,8 +7,10 @@ use crate::kv::store::{Head, Item};
 use crate::ops::scan::Page;
 use crate::ops::transaction::{DEPTH_MAX, StepDone};
 
-/// The outcome of a step. Those of all levels are in one list, so that reading them takes no
-/// recursion. Add variants only at the end.
+/// The outcome of one step of a general transaction.
+///
+/// The steps of nested transactions are stored in the same flat list, so that decoding needs no
+/// recursion. The encoding is stored, so add variants only at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StepOutcome {
     Put {
@@ -21,14 +23,14 @@ pub enum StepOutcome {
     Scanned(Rows),
     /// The new value of a counter.
     Counted(i64),
-    /// A nested transaction. The outcomes of its `steps` follow.
+    /// A nested transaction. The outcomes of its `steps` steps follow it in the list.
     Branch {
         succeeded: bool,
         steps: usize,
     },
 }
 
-/// A [`Page`] as nodes remember and forward it.
+/// A [`Page`] of keys, in the form in which nodes remember it and forward it to each other.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rows {
     pub items: Vec<(Key, Item)>,
@@ -73,14 +75,15 @@ impl Rows {
     }
 }
 
-/// The results of a transaction, with those of nested ones inside them.
+/// Converts a flat list of step outcomes into the client's results, in which each nested
+/// transaction contains its own.
 pub(super) fn nest(outcomes: Vec<StepOutcome>) -> Vec<StepDone> {
     branch(&mut outcomes.into_iter(), usize::MAX, 1)
 }
 
 fn branch(rest: &mut std::vec::IntoIter<StepOutcome>, steps: usize, depth: usize) -> Vec<StepDone> {
     let mut results = Vec::new();
-    // No correct leader sends deeper ones.
+    // Limit the recursion: only a faulty leader would send results nested deeper than `DEPTH_MAX`.
     while results.len() < steps
         && depth <= DEPTH_MAX
         && let Some(outcome) = rest.next()

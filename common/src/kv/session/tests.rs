@@ -77,7 +77,7 @@ fn the_last_write_of_each_client_is_remembered() {
     let mut sessions = Sessions::default();
     let previous = Value::try_from(vec![1; 75]).expect("just short");
     let outcome = Outcome::Put { revision: 1, previous: Some(previous), lease: None };
-    let clients = (OUTCOMES_BYTES_MAX / OUTCOMES_MAX) as u64 / SHORT_BYTES + 1;
+    let clients = (OUTCOMES_BYTES_MAX / OUTCOMES_MAX) as u64 / VALUELESS_BYTES_MAX + 1;
     for n in 0..clients * OUTCOMES_MAX as u64 {
         let client = u128::from(n) / OUTCOMES_MAX as u128;
         let seq = n % OUTCOMES_MAX as u64;

@@ -11,7 +11,7 @@ use crate::kv::state::{EntryApplyContext, State};
 use crate::ops::agents::AgentInvite;
 use crate::time::millis;
 
-/// The prefix of `register`.
+/// The key prefix under which `distdbctl register` lists services.
 const SERVICES: &str = "services/";
 
 impl State {
@@ -24,7 +24,8 @@ impl State {
         Arc::make_mut(&mut self.agents).invite(invite, step.index, now)
     }
 
-    /// `replaced` is the entry that has enrolled the namesake, which has been away for long.
+    /// Enrols an agent, or renews its enrolment. If it replaces a long-absent agent of the same
+    /// name, `replaced` is the log index at which that agent enrolled.
     pub(super) fn enrol_agent(
         &mut self,
         request: &AgentEnrolRequest,
@@ -54,20 +55,21 @@ impl State {
         outcome
     }
 
-    /// For a state that was just restored: prolongs the leases of agents' services, which nobody
-    /// can renew until the agent has a new token. Returns their number. A lock is not worth the
-    /// wait: others need it.
+    /// Extends the leases of agents' services in a state that was just restored, and returns their
+    /// number. Nobody can renew these leases until the agent has a new token. Leases with lock
+    /// claims are not extended, because other clients need those locks.
     #[doc(hidden)]
     pub fn hold_services_of_agents(&mut self) -> usize {
         let hold_ms = millis(SERVICE_HOLD);
-        let is_held = |it: &Lease| {
-            it.has_key_below(SERVICES)
-                && it.locks.is_empty()
-                && it.remaining_ms(self.log_ms) < hold_ms
+        let is_held = |lease: &Lease| {
+            lease.has_key_below(SERVICES)
+                && lease.locks.is_empty()
+                && lease.remaining_ms(self.log_ms) < hold_ms
         };
-        let leases = self.leases.iter().filter(|(_, it)| is_held(it));
-        let leases = leases.filter_map(|(id, it)| Some((id, agent_of(it.owner.as_ref()?)?)));
-        // A backup of an earlier release names no agent. Otherwise, one that it omits was revoked.
+        let leases = self.leases.iter().filter(|(_, lease)| is_held(lease));
+        let leases = leases.filter_map(|(id, lease)| Some((id, agent_of(lease.owner.as_ref()?)?)));
+        // A backup of an earlier release lists no agents, so hold the leases of all agents then. If
+        // the backup does list agents, one that it omits was revoked.
         let names_none = self.agents.awaited_count() == 0;
         let leases = leases.filter(|(_, (name, _))| names_none || self.agents.is_awaited(name));
         let mut count = 0;
@@ -80,17 +82,23 @@ impl State {
         count
     }
 
-    /// The agent is not awaited any more, so its services get one TTL for their renewal.
+    /// Stops awaiting the agent `name`, and cuts its extended leases back to one TTL, within which
+    /// its services must renew them.
     fn release_services(&mut self, name: &NodeName) {
         for id in Arc::make_mut(&mut self.agents).stop_awaiting(name) {
-            if self.leases.get(id).is_some_and(|it| it.remaining_ms(self.log_ms) > it.ttl_ms) {
+            if self
+                .leases
+                .get(id)
+                .is_some_and(|lease| lease.remaining_ms(self.log_ms) > lease.ttl_ms)
+            {
                 self.leases.keep_alive(id, self.log_ms);
             }
         }
     }
 }
 
-/// The name and the role of the agent whose client this is.
+/// Returns the name and the role of the agent through which `actor` connected; `None` if it did not
+/// connect through an agent.
 fn agent_of(actor: &Actor) -> Option<(NodeName, NodeName)> {
     let (_, user, node) = actor.parts()?;
     Some((node.parse().ok()?, user.strip_prefix(ROLE)?.parse().ok()?))

@@ -1,7 +1,9 @@
-//! The one check of what an etcd user may do. It refuses a request as a whole, and never filters.
+//! Checks requests against the permissions of etcd users. A request is allowed or refused as a
+//! whole; results are never filtered.
 //!
-//! It runs on the state that the request acts on: for a write when it is applied, for a read after
-//! its read index, for an unlogged renewal at its place in the log, and for a watch at its start.
+//! The check runs on the state that the request acts on. For a write, that is when it is applied;
+//! for a read, after its read index; for the renewal of an unlogged lease, at its position in the
+//! log; and for a watch, at its start.
 
 use std::ops::Bound;
 
@@ -17,11 +19,12 @@ use crate::ops::request::Request;
 use crate::ops::span::Span;
 use crate::ops::view::{KeyAccess, Keys, LeaseUse};
 
-/// No key is below this one, so it stands for the start of a range without one.
+/// The lowest possible key, which stands for the start of a range that has no lower bound.
 const FIRST_KEY: &[u8] = b"\0";
 
 impl State {
-    /// A request without an etcd user is limited only by the access rules.
+    /// Checks that the etcd `user` may make `request`. A request without an etcd user passes, and
+    /// is limited only by distdb's access rules.
     #[inline]
     pub(crate) fn authorize(
         &self,
@@ -32,7 +35,8 @@ impl State {
         UserPermissions { state: self, account: self.accounts.identify(user)? }.check(user, request)
     }
 
-    /// Whom history names: the etcd user if there is one, otherwise the Unix user.
+    /// The author that history records: the etcd user if there is one and authentication is
+    /// enabled, else the Unix user.
     pub(super) fn author_of(
         &self,
         actor: Option<&Actor>,
@@ -59,12 +63,13 @@ impl UserPermissions<'_> {
         if self.needs_root(user, request) {
             return Err(self.account.map_or(AuthRefusal::NoUser, |_| AuthRefusal::Denied));
         }
-        let is_allowed = !request.view().any(|it| !self.allow(it)) && self.allow_leases(request);
+        let is_allowed = !request.view().any(|access| !self.permits(access))
+            && self.permits_named_leases(request);
         if is_allowed { Ok(()) } else { Err(AuthRefusal::Denied) }
     }
 
     fn has_role(&self, role: &str) -> bool {
-        self.account.is_some_and(|it| it.has(role))
+        self.account.is_some_and(|account| account.has(role))
     }
 
     fn needs_root(&self, user: &EtcdUser, request: &Request) -> bool {
@@ -83,34 +88,38 @@ impl UserPermissions<'_> {
         }
     }
 
-    fn allow(&self, access: KeyAccess<'_>) -> bool {
-        (!access.writes() || self.cover(EtcdAccess::Write, access.keys))
-            && (!access.reveals || self.cover(EtcdAccess::Read, access.keys))
-            && access.lease.is_none_or(|lease| self.cover_lease(EtcdAccess::Write, lease))
+    fn permits(&self, access: KeyAccess<'_>) -> bool {
+        (!access.writes() || self.permits_keys(EtcdAccess::Write, access.keys))
+            && (!access.reveals || self.permits_keys(EtcdAccess::Read, access.keys))
+            && access.lease.is_none_or(|lease| self.permits_lease(EtcdAccess::Write, lease))
     }
 
-    /// A lease has no owner among etcd's users. It stands for its keys.
-    fn allow_leases(&self, request: &Request) -> bool {
+    /// Checks a request that names or lists leases. Leases have no owner among etcd's users, so the
+    /// user needs the permission for the keys that are attached to them.
+    fn permits_named_leases(&self, request: &Request) -> bool {
         if let Request::LeaseList(list) = request {
             let mut page = self.state.leases.since(list.start).take(PAGE_ITEMS_MAX);
-            return page.all(|(lease, _)| self.cover_lease(EtcdAccess::Read, lease));
+            return page.all(|(lease, _)| self.permits_lease(EtcdAccess::Read, lease));
         }
         match request.view().lease {
             None => true,
-            Some(LeaseUse::Id(it)) if request.may_change() => {
-                self.cover_lease(EtcdAccess::Write, it)
+            Some(LeaseUse::Id(lease)) if request.may_change() => {
+                self.permits_lease(EtcdAccess::Write, lease)
             }
-            Some(LeaseUse::Id(it)) => self.cover_lease(EtcdAccess::Read, it),
+            Some(LeaseUse::Id(lease)) => self.permits_lease(EtcdAccess::Read, lease),
             Some(LeaseUse::Claim(..)) => false,
         }
     }
 
-    /// As in etcd, an empty range needs the permission for its start.
-    fn cover(&self, access: EtcdAccess, keys: Keys<'_>) -> bool {
+    /// Whether the user has `access` to all of `keys`. As in etcd, an empty range needs the
+    /// permission for its start.
+    fn permits_keys(&self, access: EtcdAccess, keys: Keys<'_>) -> bool {
         let bounds = match keys {
             Keys::One(key) => Err(key),
             Keys::Span(span) => span.bounds(),
-            Keys::Prefix(prefix) => return self.cover(access, Keys::Span(&Span::prefix(prefix))),
+            Keys::Prefix(prefix) => {
+                return self.permits_keys(access, Keys::Span(&Span::prefix(prefix)));
+            }
         };
         let (mut next, end) = match bounds {
             Ok((start, end)) => (start.max(FIRST_KEY), end),
@@ -118,18 +127,21 @@ impl UserPermissions<'_> {
         };
         loop {
             match self.reach(access, next) {
-                Some(PermissionRangeEnd::Before(it)) if end.is_none_or(|end| it[..] < *end) => {
-                    next = it;
+                Some(PermissionRangeEnd::Before(permitted_end))
+                    if end.is_none_or(|end| permitted_end[..] < *end) =>
+                {
+                    next = permitted_end;
                 }
                 reach => return reach.is_some(),
             }
         }
     }
 
-    /// Looks at only one key in each permitted range, however many the lease has.
-    fn cover_lease(&self, access: EtcdAccess, lease: LeaseId) -> bool {
+    /// Whether the user has `access` to all keys of `lease`. It checks only one key in each
+    /// permitted range, however many keys the lease has.
+    fn permits_lease(&self, access: EtcdAccess, lease: LeaseId) -> bool {
         let Some(lease) = self.state.leases.get(lease) else { return true };
-        // etcd's roles say nothing about the locks of `distdbctl`, so only root may end those.
+        // etcd's roles don't cover distdb's locks, so only root may change a lease that has claims.
         if access != EtcdAccess::Read && !lease.locks.is_empty() {
             return false;
         }

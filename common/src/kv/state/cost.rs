@@ -1,6 +1,7 @@
 //! Estimates, in logarithmic time, how much work a request causes beyond what its size shows.
 //!
-//! The unit is a look at one key: about 50 ns. Estimates decide only where the work is done.
+//! The unit of cost is one *look* at a key, about 50 ns. The estimates decide only whether work
+//! runs in the background, and never affect a result.
 
 use crate::key_map::KeyMapSubtreeSummary;
 use crate::kv::command::Command;
@@ -16,42 +17,43 @@ use crate::ops::view::{Action, KeyAccess, Keys};
 use crate::sizes::RAFT_VALUE_BYTES_MAX;
 use crate::term::Stamp;
 
-/// To change or remove a key.
-const WRITE: u64 = 20;
+/// The cost of changing or removing a key, in looks at a key.
+const WRITE_COST: u64 = 20;
 
-/// To find a former value.
-const PAST: u64 = 60;
+/// The cost of finding a key's value at a past revision, in looks at a key.
+const PAST_READ_COST: u64 = 60;
 
-/// To sort a key.
-const SORT: u64 = 8;
+/// The cost per key of sorting, in looks at a key.
+const SORT_COST: u64 = 8;
 
-/// So many bytes are copied, compared or hashed during a look.
+/// The number of bytes that can be copied, compared or hashed in the time of one look at a key.
 const BYTES_PER_LOOK: u64 = 256;
 
 impl State {
-    /// The cost of an entry, including the leases that end before it. Counting may stop at `enough`.
+    /// Estimates the cost of applying a log entry, including the leases that expire before it. The
+    /// count may stop once it exceeds `enough`.
     pub(crate) fn cost_of_entry(
         &self,
         stamp: Stamp,
         command: Option<&Command>,
         enough: u64,
     ) -> u64 {
-        let mut cost = WRITE;
+        let mut cost = WRITE_COST;
         for lease in self.leases.due(self.log_ms.max(stamp.log_ms)) {
-            cost += self.cost_of_end(lease);
+            cost += self.cost_of_ending_lease(lease);
             if cost > enough {
                 break;
             }
         }
         if let Some(Command::Expire(leases)) = command {
             let ending = leases.iter().filter_map(|(id, _)| self.leases.get(*id));
-            cost += ending.map(|lease| self.cost_of_end(lease)).sum::<u64>();
+            cost += ending.map(|lease| self.cost_of_ending_lease(lease)).sum::<u64>();
         } else if let Some(Command::LogLeases) = command {
-            cost += 2 * WRITE * self.leases.len() as u64;
+            cost += 2 * WRITE_COST * self.leases.len() as u64;
         }
         let Some(request) = command.and_then(Command::request) else { return cost };
-        cost + if let Request::LeaseRevoke(it) = request {
-            self.leases.get(it.lease).map_or(0, |lease| self.cost_of_end(lease))
+        cost + if let Request::LeaseRevoke(revoke) = request {
+            self.leases.get(revoke.lease).map_or(0, |lease| self.cost_of_ending_lease(lease))
         } else if let Request::Compact(compact) = request {
             self.cost_of_compaction(*compact)
         } else {
@@ -59,19 +61,20 @@ impl State {
         }
     }
 
-    /// The cost of what a request does to keys, in all its branches.
+    /// Estimates the cost of a request's reads and writes of keys, counting both branches of a
+    /// transaction.
     pub(crate) fn cost_of_accesses(&self, request: &Request) -> u64 {
         let mut cost = 0;
         request.view().each(|access| cost += self.cost_of_access(access));
         cost
     }
 
-    /// The cost of one page.
+    /// Estimates the cost of reading one page of `scan`.
     pub(crate) fn cost_of_scan(&self, scan: &Scan) -> u64 {
         let Ok(mut bounds) = bounds_of(&scan.span) else {
-            return scan.revision.map_or(0, |_| PAST);
+            return scan.revision.map_or(0, |_| PAST_READ_COST);
         };
-        // A count also reports how many binary keys it leaves out.
+        // A count also visits the binary keys, to report how many of them it omits.
         bounds.is_text_only &= !scan.count_only;
         let KeyMapSubtreeSummary { len, bytes, .. } = self.store.items().summary(bounds);
         let changed = scan.revision.map_or(0, |revision| {
@@ -87,10 +90,10 @@ impl State {
         let looks = match scan.sort {
             Sort::Key if is_filtered => 2 * len as u64,
             Sort::Key => len.min(page_len(scan)) as u64,
-            Sort::Version | Sort::Create | Sort::Mod => SORT * len as u64,
-            Sort::Value => SORT * (len as u64 + bytes / BYTES_PER_LOOK),
+            Sort::Version | Sort::Create | Sort::Mod => SORT_COST * len as u64,
+            Sort::Value => SORT_COST * (len as u64 + bytes / BYTES_PER_LOOK),
         };
-        looks + PAST * changed as u64
+        looks + PAST_READ_COST * changed as u64
     }
 
     fn cost_of_access(&self, access: KeyAccess<'_>) -> u64 {
@@ -100,29 +103,30 @@ impl State {
         let span = match access.keys {
             _ if access.copies() => return RAFT_VALUE_BYTES_MAX as u64 / BYTES_PER_LOOK,
             _ if access.keys.key().is_some() && !access.is_numeric => {
-                return if access.writes() { WRITE } else { 0 };
+                return if access.writes() { WRITE_COST } else { 0 };
             }
             Keys::Span(span) => span,
             Keys::One(_) | Keys::Prefix(_) => &Span::from(access.keys.cover()),
         };
         let span = if access.writes() { &span.with_binary() } else { span };
-        let (keys, bytes) = match bounds_of(span).map(|it| self.store.items().summary(it)) {
+        let (keys, bytes) = match bounds_of(span).map(|bounds| self.store.items().summary(bounds)) {
             Ok(KeyMapSubtreeSummary { len, bytes, .. }) => (len as u64, bytes),
             Err(key) => (1, self.store.get(key).map_or(0, |item| item.bytes().len() as u64)),
         };
         match access.action {
-            Action::Store | Action::Remove => WRITE * keys + bytes / BYTES_PER_LOOK,
+            Action::Store | Action::Remove => WRITE_COST * keys + bytes / BYTES_PER_LOOK,
             Action::Read | Action::Compare => keys + bytes / BYTES_PER_LOOK,
             Action::Await | Action::Name => 0,
         }
     }
 
-    fn cost_of_end(&self, lease: &Lease) -> u64 {
+    fn cost_of_ending_lease(&self, lease: &Lease) -> u64 {
         let mean_bytes = self.store.bytes() / self.store.keys().max(1);
-        2 * WRITE + lease.keys.len() as u64 * (WRITE + mean_bytes / BYTES_PER_LOOK)
+        2 * WRITE_COST + lease.keys.len() as u64 * (WRITE_COST + mean_bytes / BYTES_PER_LOOK)
     }
 
-    /// A compaction looks at the changes of the new compaction revision.
+    /// Estimates the cost of a compaction, which looks at each change of the new compaction
+    /// revision.
     fn cost_of_compaction(&self, compact: Compact) -> u64 {
         let floor = match compact {
             Compact::To(floor) => floor,

@@ -10,7 +10,7 @@ use crate::kv::state::{EntryApplyContext, State};
 use crate::ops::locks::LeaseGrant;
 use crate::ops::watching::EventKind;
 
-/// The step from a used lease id to the next one to try.
+/// If a lease id is taken, this is added to get the next candidate.
 pub(super) const NAME_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 impl State {
@@ -23,7 +23,7 @@ impl State {
         let lease = match lease {
             Some(lease) if self.leases.get(lease).is_some() => return Err(Refused::LeaseExists),
             Some(lease) => lease,
-            None => self.free_name(step.index),
+            None => self.unused_lease_id(step.index),
         };
         self.check_lease_limit()?;
         self.leases.grant(lease, ttl_ms, self.log_ms, false, step.owner.cloned());
@@ -33,14 +33,14 @@ impl State {
         Ok(Outcome::Leased { lease, ttl_ms, keys: 0 })
     }
 
-    /// Creates a lease for a single key.
+    /// Creates the lease for a put with a TTL. The lease belongs to that single key.
     pub(super) fn grant_own(
         &mut self,
         ttl_ms: u64,
         step: &EntryApplyContext<'_>,
     ) -> Result<LeaseId, Refused> {
         self.check_lease_limit()?;
-        let lease = self.free_name(step.index);
+        let lease = self.unused_lease_id(step.index);
         self.leases.grant(lease, ttl_ms, self.log_ms, true, step.owner.cloned());
         Ok(lease)
     }
@@ -49,10 +49,10 @@ impl State {
         if self.leases.len() < LEASES_MAX { Ok(()) } else { Err(Refused::TooMany) }
     }
 
-    /// A free id: the index of the entry, which no other lease has got, unless a client chose it.
-    /// If it is taken, the next ones are tried. The step is odd, so that it reaches all numbers,
-    /// and hardly ever those of the next entries.
-    fn free_name(&self, index: u64) -> LeaseId {
+    /// Chooses an unused lease id: the entry's `index`, unless a client has chosen that id itself.
+    /// Further candidates are [`NAME_STEP`] apart. The step is odd, so that it reaches all numbers,
+    /// and large, so that it rarely takes the id of a later entry.
+    fn unused_lease_id(&self, index: u64) -> LeaseId {
         let mut name = LeaseId(index);
         while self.leases.get(name).is_some() {
             name.0 = name.0.wrapping_add(NAME_STEP);
@@ -60,19 +60,19 @@ impl State {
         name
     }
 
-    /// Checks that a lease exists. Those that were due have already ended.
-    pub(super) fn running(&self, lease: LeaseId) -> Result<LeaseId, Refused> {
+    /// Checks that a lease exists. Expired leases were removed before the command runs.
+    pub(super) fn existing_lease(&self, lease: LeaseId) -> Result<LeaseId, Refused> {
         self.leases.get(lease).map(|_| lease).ok_or(Refused::NoLease)
     }
 
-    /// A lease, if it is unlogged and the user may renew it.
+    /// Returns the lease if it is unlogged and the user of `origin` may renew it.
     pub(crate) fn renewable(&self, origin: &Origin, lease: LeaseId) -> Option<&Lease> {
         let may_renew = !origin.is_limited || self.owns(origin.actor.as_ref(), Some(lease));
         self.leases.unlogged(lease).filter(|_| may_renew)
     }
 
-    /// A plain renewal makes its lease logged, as at a member of an earlier version that has
-    /// restored it from a backup.
+    /// Renews a lease. A plain renewal turns an unlogged lease into a logged one, as it also does
+    /// on a member of an earlier version that has restored the lease from a backup.
     pub(super) fn keep_alive(
         &mut self,
         lease: LeaseId,
@@ -95,18 +95,18 @@ impl State {
         step: &mut EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         let ended = self.leases.remove(lease).ok_or(Refused::NoLease)?;
-        let deleted = self.end_keys(&ended, EventKind::Delete, &step.author);
+        let deleted = self.remove_keys_of(&ended, EventKind::Delete, &step.author);
         self.end_claims(&[(lease, ended)], step.turns);
         Ok(Outcome::Revoked { deleted, revision: self.revision })
     }
 
-    /// Ends all leases whose time is over. T2: only an entry of the log does this. All end
-    /// together, so no lock goes from one of them to another (T5).
+    /// Ends all leases that have expired by the log's clock. Only applying a log entry does this
+    /// (property T2). They end together, so no lock passes from one of them to another (T5).
     pub(super) fn expire(&mut self, author: &Author, turns: &mut Vec<GrantEvent>) {
         let mut all = Vec::new();
         while let Some(id) = self.leases.first_due(self.log_ms) {
             let ended = self.leases.remove(id).expect("it was just seen");
-            self.end_keys(&ended, EventKind::Expire, author);
+            self.remove_keys_of(&ended, EventKind::Expire, author);
             all.push((id, ended));
         }
         self.end_claims(&all, turns);
@@ -119,7 +119,8 @@ impl State {
         Outcome::Ticked
     }
 
-    /// Makes the leases due that no entry has renewed or replaced since the leader has decided.
+    /// Expires the unlogged leases that the leader has named. A lease is skipped if a log entry has
+    /// renewed or replaced it since the leader's decision.
     pub(super) fn expire_unlogged(
         &mut self,
         leases: &[(LeaseId, u64)],
@@ -134,8 +135,8 @@ impl State {
         Outcome::Ticked
     }
 
-    /// Removes all keys of a lease, at one revision.
-    fn end_keys(&mut self, ended: &Lease, kind: EventKind, author: &Author) -> u64 {
+    /// Removes all keys of an ended lease at one revision, and returns their number.
+    fn remove_keys_of(&mut self, ended: &Lease, kind: EventKind, author: &Author) -> u64 {
         let revision = self.revision + 1;
         for key in &ended.keys {
             self.remove_at(key.clone(), kind, revision, author);

@@ -9,8 +9,8 @@ use crate::kv::state::{EntryApplyContext, State};
 use crate::ops::locks::{Claimant, Lock};
 
 impl State {
-    /// A lease can claim a lock only once: a repeated claim gets the same answer. T5: without a
-    /// valid lease the claim is refused, and it ends with its lease.
+    /// Queues a claim to a lock. A lease can claim a lock only once, so a repeated claim returns
+    /// the existing token. A claim needs a valid lease, and ends with it (property T5).
     pub(super) fn lock(
         &mut self,
         lock: &Lock,
@@ -19,7 +19,7 @@ impl State {
         let Lock { name, lease, sharing, value, no_wait } = lock;
         let claim = Claim { lease: *lease, sharing: *sharing, value: value.clone() };
         self.check_raft(name.as_str())?;
-        self.running(claim.lease)?;
+        self.existing_lease(claim.lease)?;
         if let Some(token) = self.leases.token_of(claim.lease, name) {
             let is_granted = self.locks.is_held(name, token) == Some(true);
             return Ok(Outcome::Claimed { token, is_granted });
@@ -37,7 +37,8 @@ impl State {
         Ok(Outcome::Claimed { token, is_granted })
     }
 
-    /// T9: a late request never releases the claim of another client.
+    /// Releases the claim with a given token or lease. Since the request names its claim, a delayed
+    /// one never releases that of another client (property T9).
     pub(super) fn unlock(
         &mut self,
         name: &Key,
@@ -55,7 +56,7 @@ impl State {
         Outcome::Unlocked { released: true }
     }
 
-    /// Withdraws a claim at its deadline, unless it was granted.
+    /// Withdraws a waiting claim whose client has reached its deadline. A granted claim stays.
     pub(super) fn withdraw(
         &mut self,
         name: &Key,
@@ -68,7 +69,7 @@ impl State {
         }
     }
 
-    /// Ends the claims of leases that have ended.
+    /// Removes the claims of the `ended` leases, and only then passes their locks on.
     pub(super) fn end_claims(&mut self, ended: &[(LeaseId, Lease)], turns: &mut Vec<GrantEvent>) {
         let claims = ended.iter().flat_map(|(_, lease)| lease.locks.iter());
         for (name, token) in claims.clone() {

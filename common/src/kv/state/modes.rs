@@ -6,11 +6,11 @@ use crate::modes::{MODES_MAX, Mode, Rule};
 use crate::ops::span::Span;
 
 impl State {
-    /// Checks that a key is in raft mode: its mode may have changed since the request.
+    /// Checks that `key` is in raft mode. Its mode may have changed since the request was made.
     ///
     /// # Errors
     ///
-    /// The mode that the key is in.
+    /// Returns [`Refused::OtherMode`] with the key's current mode.
     pub fn check_raft(&self, key: &str) -> Result<(), Refused> {
         match self.modes.mode_of(key) {
             Mode::Raft => Ok(()),
@@ -27,7 +27,7 @@ impl State {
         self.check_mode(prefix, rule)?;
         if !self.modes.needs_consent(prefix, rule) {
             self.modes.set(prefix.to_owned(), rule);
-            self.revision += 1; // So sessions can refer to the change.
+            self.revision += 1; // The change gets a revision, so that sessions can refer to it.
             return Ok(Outcome::ModeSet);
         }
         if self.modes.open_change().is_some() {
@@ -37,12 +37,12 @@ impl State {
         Ok(Outcome::ModeAwaited { change: step.index })
     }
 
-    /// Checks whether `prefix` may change to `rule`: no existing key may change its mode. Only the
-    /// other members know their keys in causal and broadcast mode.
+    /// Checks whether `prefix` may change to `rule`. No existing key may change its mode. This
+    /// checks only the keys in raft mode; each member must report its own keys in the other modes.
     ///
     /// # Errors
     ///
-    /// The reason why it may not.
+    /// Fails if the mode table would be too large, or if a key in raft mode would change its mode.
     pub fn check_mode(&self, prefix: &str, rule: Rule) -> Result<(), Refused> {
         let mut after = self.modes.clone();
         after.set(prefix.to_owned(), rule);
@@ -53,7 +53,8 @@ impl State {
         if moves { Err(Refused::HasKeys) } else { Ok(()) }
     }
 
-    /// Whether a key has this prefix, but no longer one of the mode table.
+    /// Whether any key would be governed by a mode rule for `prefix`: it has that prefix, and no
+    /// longer prefix in the mode table matches it.
     fn has_keys_of_row(&self, prefix: &str) -> bool {
         let count = |prefix: &str| self.count(&Span::bytes(prefix.as_bytes(), None, None), None);
         let is_longer = |row: &&String| row.starts_with(prefix) && *row != prefix;

@@ -18,17 +18,17 @@ use crate::modes::change::ModeChange;
 use crate::modes::{Mode, ModeTable, Rule};
 use crate::ops::request::OnceId;
 
-/// The data that is not in items.
+/// The header of a snapshot: the values of the state that are not stored as [`Part`]s.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Head {
     revision: u64,
     log_ms: u64,
     history: (u64, u64),
-    /// The hash of the keys.
+    /// The hash of the store, which the restored keys must match.
     hash: u64,
 }
 
-/// An item. They come in the order of the variants.
+/// One item of a snapshot of the state. Items are written in the order of these variants.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Part {
     Rule(String, Rule),
@@ -36,11 +36,11 @@ pub enum Part {
     Key(Key, Item),
     /// A change in history.
     Change(Kept),
-    /// A claim to a lock, or a valid token.
+    /// A claim to a lock, or a valid fencing token.
     Lock(lock::Row),
-    /// A command with a `once` id.
+    /// An idempotency key, and the command that was executed with it.
     Once(OnceId, once::Done),
-    /// A client, or one of its writes.
+    /// A client's session, or one of its writes.
     Session(session::Row),
     /// The last change of modes that needed the members' consent.
     ModeChange(ModeChange),
@@ -50,7 +50,7 @@ pub enum Part {
     BackedUp(u64),
     /// The client URLs of a member; from cluster version 2 on.
     ClientUrls(NodeId, Vec<String>),
-    /// From cluster version 3 on.
+    /// A row of the table of agents; from cluster version 3 on.
     #[doc(hidden)]
     Agent(agents::Row),
     /// A user or a role of etcd's clients; from cluster version 3 on.
@@ -58,21 +58,21 @@ pub enum Part {
     Account(accounts::Row),
 }
 
-/// A state that is being restored from its items.
+/// Rebuilds a [`State`] from the items of a snapshot.
 #[derive(Debug)]
 pub struct Assembly {
     state: State,
     rules: BTreeMap<String, Rule>,
     mode_change: Option<ModeChange>,
     changes: Vec<Kept>,
-    /// The last key that was added.
+    /// The last key that was added, to check that keys are in order.
     last: Option<Key>,
-    /// Whether all items fitted those before them.
+    /// `false` once an item has conflicted with earlier ones, as a duplicate does.
     is_sound: bool,
 }
 
 impl State {
-    /// The data that is not in items.
+    /// Returns the header for a snapshot of this state.
     pub fn head(&self) -> Head {
         Head {
             revision: self.revision,
@@ -82,7 +82,7 @@ impl State {
         }
     }
 
-    /// All pieces.
+    /// Returns all items for a snapshot of this state.
     pub fn parts(&self) -> impl Iterator<Item = Part> {
         let rules = self.modes.rows().iter();
         let keys = self.store.iter().map(|(key, item)| Part::Key(key.clone(), item.clone()));
@@ -103,7 +103,7 @@ impl State {
             .chain(self.accounts.rows().map(Part::Account))
     }
 
-    /// The pieces beside keys and history that belong into a backup.
+    /// Returns the table rows that a backup stores in addition to the keys and their history.
     pub(crate) fn tables(&self) -> impl Iterator<Item = Part> {
         let rules = self.modes.rows().iter();
         rules
@@ -131,7 +131,7 @@ impl Default for Assembly {
 }
 
 impl Assembly {
-    /// Adds the next item.
+    /// Adds the next item. An inconsistent item makes [`Self::finish`] fail later.
     pub fn add(&mut self, part: Part) {
         let state = &mut self.state;
         self.is_sound &= match part {
@@ -166,7 +166,8 @@ impl Assembly {
         };
     }
 
-    /// Keys must come in order, and only once: a duplicate would count twice.
+    /// Adds a key. Returns `false` if its lease is missing, or if it is not above the previous key:
+    /// a duplicate would count twice in the store's size and hash.
     fn add_key(&mut self, key: Key, item: Item) -> bool {
         if self.last.as_ref().is_some_and(|last| *last >= key) {
             return false;
@@ -177,7 +178,8 @@ impl Assembly {
         lease.is_none_or(|lease| self.state.leases.attach(lease, key))
     }
 
-    /// The state with these keys and their history, if the items were its other tables.
+    /// Builds a state from `store`, `history`, and the items that were added, which must be only
+    /// the other tables. Returns `None` if they are inconsistent, as when a key's lease is missing.
     pub(crate) fn around(self, store: Store, history: History) -> Option<State> {
         let mut state = self.finish(&State::new(Mode::Raft).head())?;
         for (key, item) in store.iter() {
@@ -186,7 +188,7 @@ impl Assembly {
         Some(State { store, history, ..state })
     }
 
-    /// The state, if it fits the head.
+    /// Returns the rebuilt state, or `None` if the items are inconsistent or don't match `head`.
     pub fn finish(self, head: &Head) -> Option<State> {
         let Self { mut state, rules, mode_change, changes, last: _, is_sound } = self;
         if !is_sound || state.store.hash() != head.hash {

@@ -1,4 +1,4 @@
-//! The one iterator over ranges of keys, now or at a past revision, and their counts.
+//! Iterates over and counts ranges of keys, in the current state or at a past revision.
 
 use crate::key::Key;
 use crate::key_map::{KeyBounds, KeyMapSubtreeSummary};
@@ -9,7 +9,8 @@ use crate::ops::span::Span;
 pub(super) type KeyRow<'a> = (&'a Key, &'a Item);
 
 impl State {
-    /// The keys of a span, now or at a revision, in order.
+    /// Returns the keys in `span` with their items, in order: as they were at `revision`, or the
+    /// current ones for `None`.
     pub(crate) fn within<'a>(
         &'a self,
         span: &'a Span,
@@ -18,7 +19,8 @@ impl State {
         self.walk(span, revision, None, false)
     }
 
-    /// The keys of a span in either direction: from `from` on or, if descending, below it.
+    /// Like [`Self::within`], but in either direction. Ascending, it starts at the key `from`;
+    /// descending, it starts below `from`.
     pub(super) fn walk<'a>(
         &'a self,
         span: &'a Span,
@@ -34,18 +36,19 @@ impl State {
             }
             Ok(all) => KeyBounds { start: all.start.max(from), ..all },
         };
-        let there = self.store.items().walk(bounds, descending);
-        let Some(revision) = revision else { return Box::new(there) };
-        let is_later = move |it: KeyMapSubtreeSummary| it.modified > revision;
-        let gone = self.history.deletions().walk_where(bounds, descending, is_later);
-        let keys = merge(there, gone.map(|(key, _)| key), descending);
+        let existing = self.store.items().walk(bounds, descending);
+        let Some(revision) = revision else { return Box::new(existing) };
+        let is_later = move |summary: KeyMapSubtreeSummary| summary.modified > revision;
+        let deleted = self.history.deletions().walk_where(bounds, descending, is_later);
+        let keys = merge(existing, deleted.map(|(key, _)| key), descending);
         Box::new(keys.filter_map(move |(key, held)| {
             let unchanged = held.filter(|item| item.mod_revision <= revision);
             unchanged.map(|item| (key, item)).or_else(|| then(key))
         }))
     }
 
-    /// The number of keys. In the past, it looks only at those created or deleted since.
+    /// Counts the keys in `span`. For a past `revision`, it corrects the current count by looking
+    /// only at the keys that were created or deleted since.
     pub(crate) fn count(&self, span: &Span, revision: Option<u64>) -> u64 {
         let existed = |key: &Key| self.held_at(key, revision).is_some();
         let bounds = match bounds_of(span) {
@@ -54,11 +57,14 @@ impl State {
         };
         let now = self.store.items().summary(bounds).len;
         let Some(revision) = revision else { return now as u64 };
-        let new = self.store.items().walk_where(bounds, false, move |it| it.created > revision);
-        let gone =
-            self.history.deletions().walk_where(bounds, false, move |it| it.modified > revision);
+        let new =
+            self.store.items().walk_where(bounds, false, move |summary| summary.created > revision);
+        let deleted = self
+            .history
+            .deletions()
+            .walk_where(bounds, false, move |summary| summary.modified > revision);
         let added = new.filter(|(key, _)| !existed(key)).count();
-        (now - added + gone.filter(|(key, _)| existed(key)).count()) as u64
+        (now - added + deleted.filter(|(key, _)| existed(key)).count()) as u64
     }
 
     /// The keys of a span that may have changed after a revision, in order.
@@ -71,15 +77,17 @@ impl State {
             Ok(bounds) => bounds,
             Err(key) => return Box::new(std::iter::once(key)),
         };
-        let is_later = move |it: KeyMapSubtreeSummary| it.modified > revision;
-        let there = self.store.items().walk_where(bounds, false, is_later);
-        let gone = self.history.deletions().walk_where(bounds, false, is_later);
-        Box::new(merge(there, gone.map(|(key, _)| key), false).map(|(key, _)| key))
+        let is_later = move |summary: KeyMapSubtreeSummary| summary.modified > revision;
+        let existing = self.store.items().walk_where(bounds, false, is_later);
+        let deleted = self.history.deletions().walk_where(bounds, false, is_later);
+        Box::new(merge(existing, deleted.map(|(key, _)| key), false).map(|(key, _)| key))
     }
 
-    /// Whether a span leaves out binary keys, now or at any kept revision.
+    /// Whether `span` omits binary keys that lie within its bounds, now or at any kept revision.
     pub(super) fn may_omit(&self, span: &Span) -> bool {
-        let Some(texts) = bounds_of(span).ok().filter(|it| it.is_text_only) else { return false };
+        let Some(texts) = bounds_of(span).ok().filter(|bounds| bounds.is_text_only) else {
+            return false;
+        };
         let all = KeyBounds { is_text_only: false, ..texts };
         self.store.items().summary(all).binary + self.history.deletions().summary(all).binary > 0
     }
@@ -92,7 +100,7 @@ impl State {
     }
 }
 
-/// The bounds of a range, or else the only key.
+/// Returns the bounds of `span`, or `Err` with its key if it is a single key.
 pub(super) fn bounds_of(span: &Span) -> Result<KeyBounds<'_>, &Key> {
     span.bounds().map(|(start, end)| KeyBounds {
         start: Some(start),
@@ -101,19 +109,19 @@ pub(super) fn bounds_of(span: &Span) -> Result<KeyBounds<'_>, &Key> {
     })
 }
 
-/// Existing and deleted keys, in their common order.
+/// Merges the sorted existing and deleted keys into one sorted sequence. Deleted keys have no item.
 fn merge<'a>(
-    there: impl Iterator<Item = KeyRow<'a>>,
-    gone: impl Iterator<Item = &'a Key>,
+    existing: impl Iterator<Item = KeyRow<'a>>,
+    deleted: impl Iterator<Item = &'a Key>,
     descending: bool,
 ) -> impl Iterator<Item = (&'a Key, Option<&'a Item>)> {
-    let mut there = there.peekable();
-    let mut gone = gone.peekable();
+    let mut existing = existing.peekable();
+    let mut deleted = deleted.peekable();
     std::iter::from_fn(move || {
-        let next = there.peek().map(|(key, _)| *key);
-        match gone.next_if(|key| next.is_none_or(|next| (*key < next) != descending)) {
+        let next = existing.peek().map(|(key, _)| *key);
+        match deleted.next_if(|key| next.is_none_or(|next| (*key < next) != descending)) {
             Some(key) => Some((key, None)),
-            None => there.next().map(|(key, item)| (key, Some(item))),
+            None => existing.next().map(|(key, item)| (key, Some(item))),
         }
     })
 }

@@ -13,19 +13,20 @@ use crate::ops::keys::at_most;
 use crate::ops::scan::{Page, Scan, Sort};
 use crate::sizes::{KEY_JSON_BYTES_MAX, RAFT_VALUE_JSON_BYTES_MAX};
 
-/// What a page takes in its line: the longest item fits.
+/// The size budget for a scan's page as JSON. It is chosen so that the largest item fits.
 const PAGE_LINE_BYTES: usize = ITEM_LINE_BYTES + KEY_JSON_BYTES_MAX + RAFT_VALUE_JSON_BYTES_MAX;
 
-/// All rows of a sorted scan, so that its later pages need no sorting.
+/// All rows of a scan that is not sorted by key, cached so that its later pages need no sorting.
 #[derive(Debug)]
 pub(crate) struct CachedSortedScan {
-    /// The scan, without its position and its limit.
+    /// The scan that the rows belong to, without the fields that differ between its pages.
     whole: Scan,
     rows: Vec<(Key, Item)>,
 }
 
 impl CachedSortedScan {
-    /// Whether a scan continues a sorted one.
+    /// Whether `scan` requests a later page of a result that is not sorted by key, at a fixed
+    /// revision. Only such a scan can use the cache.
     pub(crate) fn is_needed_by(scan: &Scan) -> bool {
         scan.sort != Sort::Key
             && scan.after.is_some()
@@ -33,13 +34,13 @@ impl CachedSortedScan {
             && !scan.count_only
     }
 
-    /// Whether it has the rows for a scan.
+    /// Whether this cache has the rows that `scan` needs.
     pub(crate) fn serves(&self, scan: &Scan) -> bool {
-        Self::is_needed_by(scan) && self.whole == whole(scan)
+        Self::is_needed_by(scan) && self.whole == without_paging(scan)
     }
 }
 
-fn whole(scan: &Scan) -> Scan {
+fn without_paging(scan: &Scan) -> Scan {
     let mut whole = scan.clone();
     whole.after = None;
     whole.limit = 0;
@@ -49,14 +50,15 @@ fn whole(scan: &Scan) -> Scan {
     whole
 }
 
-/// What a request may still take. It is the same on all nodes.
+/// The remaining limits on a request's work and answer size. They decide outcomes, so they are the
+/// same on all nodes.
 #[derive(Debug)]
 pub(super) struct RequestWorkBudget {
-    /// For items in the line of the answer.
+    /// The bytes left for items in the JSON answer.
     pub(super) bytes: usize,
-    /// The number of keys to look at.
+    /// How many more keys the request may examine; `None` for no limit.
     pub(super) looks: Option<u64>,
-    /// The number of keys to delete in ranges.
+    /// How many more keys the request may delete through ranges.
     pub(super) deletions: usize,
     /// Whether a scan may count its whole range.
     pub(super) counts: bool,
@@ -75,7 +77,8 @@ impl RequestWorkBudget {
         Ok(())
     }
 
-    /// Takes the bytes for a row, if there are enough.
+    /// Deducts the size of a row from the budget. Returns `false`, and deducts nothing, if the row
+    /// does not fit.
     fn take(&mut self, (key, item): KeyRow<'_>, keys_only: bool) -> bool {
         let value = if keys_only { 0 } else { line_bytes(item.bytes()) };
         let bytes = ITEM_LINE_BYTES + key_line_bytes(key) + value;
@@ -84,7 +87,7 @@ impl RequestWorkBudget {
 }
 
 impl State {
-    /// The first page of a scan.
+    /// Reads one page of `scan`.
     pub(crate) fn scan(&self, scan: &Scan) -> Result<Page, Refused> {
         let rows = self.rows(scan, &mut RequestWorkBudget::of(PAGE_LINE_BYTES))?;
         let mut page = Rows { revision: scan.revision.or(Some(self.revision)), ..rows }.into_page();
@@ -96,10 +99,10 @@ impl State {
         Ok(with_checksum(page, scan))
     }
 
-    /// Sorts the rows of all pages of a scan.
+    /// Collects and sorts the rows of all pages of `scan`, for [`Self::scan_sorted`].
     pub(crate) fn sort(&self, scan: &Scan) -> Result<CachedSortedScan, Refused> {
         scan.revision.map_or(Ok(()), |revision| self.check_revision(revision))?;
-        let whole = whole(scan);
+        let whole = without_paging(scan);
         let mut rows: Vec<_> =
             self.visible(&whole).filter(|row| passes(&whole, None, *row)).collect();
         rows.sort_unstable_by(|one, other| order(scan, *one, *other));
@@ -107,7 +110,7 @@ impl State {
         Ok(CachedSortedScan { whole, rows })
     }
 
-    /// Like [`Self::scan`], from rows that are already sorted for it.
+    /// Like [`Self::scan`], but takes the page from the cached rows of [`Self::sort`].
     pub(crate) fn scan_sorted(
         &self,
         scan: &Scan,
@@ -117,11 +120,12 @@ impl State {
         let last = self.last_returned(scan)?;
         let rest = &rows[rows.partition_point(|(key, item)| !passes(scan, last, (key, item)))..];
         let rest = rest.iter().map(|(key, item)| (key, item));
-        let rows = fill(scan, rest, &mut RequestWorkBudget::of(PAGE_LINE_BYTES));
+        let rows = fill_page(scan, rest, &mut RequestWorkBudget::of(PAGE_LINE_BYTES));
         Ok(with_checksum(Rows { revision: scan.revision, ..rows }.into_page(), scan))
     }
 
-    /// Checks that the state after a revision is known.
+    /// Checks that `revision` can be read: it is not in the future, compacted, or lost in a
+    /// restore.
     pub(crate) fn check_revision(&self, revision: u64) -> Result<(), Refused> {
         if revision > self.revision {
             return Err(Refused::FutureRevision { latest: self.revision });
@@ -133,7 +137,8 @@ impl State {
     pub(crate) fn check_kept(&self, revision: u64) -> Result<(), Refused> {
         let floor = self.history.floor();
         if revision < floor {
-            // Clients retry at the revision that is named, so it must not be lost, too.
+            // Clients retry at the revision in the error, so name one that was not lost in a
+            // restore.
             let floor = self.history.end_of_gap(floor, self.revision).unwrap_or(floor);
             return Err(Refused::Compacted { floor });
         }
@@ -141,7 +146,7 @@ impl State {
         next.map_or(Ok(()), |next| Err(Refused::LostInRestore { next }))
     }
 
-    /// As much of a scan's result as the budget allows.
+    /// Returns as many rows of `scan` as its limit and `budget` allow.
     pub(super) fn rows(
         &self,
         scan: &Scan,
@@ -155,10 +160,10 @@ impl State {
         }
         let passing = self.visible(scan).filter(|row| passes(scan, last, *row));
         let rows = if scan.sort == Sort::Key || scan.count_only {
-            fill(scan, passing, budget)
+            fill_page(scan, passing, budget)
         } else {
-            // One more row shows whether the range goes on.
-            fill(scan, first_of(passing, page_len(scan) + 1, scan).into_iter(), budget)
+            // Fetch one extra row, to learn whether the range continues.
+            fill_page(scan, first_of(passing, page_len(scan) + 1, scan).into_iter(), budget)
         };
         Ok(Rows { count, ..rows })
     }
@@ -170,7 +175,8 @@ impl State {
         }
     }
 
-    /// The rows that the user may see. If they are sorted by key, they begin at the scan's position.
+    /// Returns the rows of `scan` that the user may see. A scan that is sorted by key starts at
+    /// `scan.after`.
     fn visible<'a>(&'a self, scan: &'a Scan) -> impl Iterator<Item = KeyRow<'a>> {
         let is_by_key = scan.sort == Sort::Key;
         let from = scan.after.as_ref().filter(|_| is_by_key).map(Key::as_bytes);
@@ -180,8 +186,8 @@ impl State {
             .filter(|(key, _)| scan.visible.shows(key.as_str()))
     }
 
-    /// What a scan with `after` takes of a transaction's budget. It is not the real work, but decides
-    /// outcomes, so it is the same in all versions.
+    /// How many examined keys a scan with `after` is charged in a transaction's budget. This is not
+    /// the real work, but it decides outcomes, so it must be the same in all versions.
     fn looks_of_rest(&self, scan: &Scan) -> u64 {
         if scan.count_only {
             return 0;
@@ -190,18 +196,19 @@ impl State {
         }
         let mut looks = 0;
         let passing =
-            self.visible(scan).inspect(|_| looks += 1).filter(|it| passes(scan, None, *it));
+            self.visible(scan).inspect(|_| looks += 1).filter(|row| passes(scan, None, *row));
         for _ in passing.take(page_len(scan) + 1) {}
         looks
     }
 
-    /// The key after which a scan continues, if its position in the order depends on what it holds.
+    /// Returns the row of `scan.after`, the last of the previous page, if the scan is not sorted by
+    /// key. Its item is then needed to find the position in the order.
     fn last_returned<'a>(&'a self, scan: &'a Scan) -> Result<Option<KeyRow<'a>>, Refused> {
         let Some(key) = scan.after.as_ref().filter(|_| scan.sort != Sort::Key) else {
             return Ok(None);
         };
-        let is_its = scan.span.has(key) && scan.visible.shows(key.as_str());
-        let item = self.held_at(key, scan.revision).filter(|_| is_its);
+        let is_in_scan = scan.span.has(key) && scan.visible.shows(key.as_str());
+        let item = self.held_at(key, scan.revision).filter(|_| is_in_scan);
         item.map(|item| Some((key, item))).ok_or(Refused::NoKey)
     }
 }
@@ -218,8 +225,8 @@ pub(super) fn page_len(scan: &Scan) -> usize {
     if scan.count_only { 0 } else { at_most(Some(scan.limit)).min(PAGE_ITEMS_MAX) }
 }
 
-/// A page with as many of these rows as the limit and the budget allow.
-fn fill<'a>(
+/// Builds a page from as many rows of `found` as the scan's limit and `budget` allow.
+fn fill_page<'a>(
     scan: &Scan,
     found: impl Iterator<Item = KeyRow<'a>>,
     budget: &mut RequestWorkBudget,
@@ -236,7 +243,7 @@ fn fill<'a>(
     Rows { items, keys_only: scan.keys_only, count: None, more, cut, revision: None }
 }
 
-/// Whether a row passes the filters, and was not on an earlier page.
+/// Whether `row` passes the scan's revision filters, and comes after the previous page.
 fn passes(scan: &Scan, last: Option<KeyRow<'_>>, row: KeyRow<'_>) -> bool {
     let (key, item) = row;
     let is_within = |revision, min, max| min <= revision && (max == 0 || revision <= max);
@@ -251,7 +258,7 @@ fn passes(scan: &Scan, last: Option<KeyRow<'_>>, row: KeyRow<'_>) -> bool {
         && is_within(item.mod_revision, scan.min_mod_revision, scan.max_mod_revision)
 }
 
-/// No two keys are equal in this order, so all nodes sort alike.
+/// Compares two rows in the scan's sort order. Ties are broken by key, so all nodes sort alike.
 fn order(scan: &Scan, (one_key, one): KeyRow<'_>, (other_key, other): KeyRow<'_>) -> Ordering {
     let ascending = match scan.sort {
         Sort::Key => one_key.cmp(other_key),
@@ -264,7 +271,7 @@ fn order(scan: &Scan, (one_key, one): KeyRow<'_>, (other_key, other): KeyRow<'_>
     ordering.then_with(|| one_key.cmp(other_key))
 }
 
-/// The first `count` rows in the order of a scan. It never holds more than twice as many.
+/// Returns the first `count` rows in the scan's order, holding at most twice as many in memory.
 fn first_of<'a>(
     rows: impl Iterator<Item = KeyRow<'a>>,
     count: usize,

@@ -1,4 +1,4 @@
-//! The executor of all transactions.
+//! Executes transactions, both general ones and the simple ones that `txn.rs` converts.
 //!
 //! The conditions choose a *path*: the steps to execute, at all levels of nesting. The path is
 //! validated, and then executed. If a step is refused, the old state is restored.
@@ -6,9 +6,10 @@
 //! # Long results
 //!
 //! All results together must fit into one answer, which is also what nodes remember and forward. A
-//! page that does not fit is *cut*, and names a revision at which a scan finds the rest: the one
-//! before the transaction if no earlier step writes to its keys, or else that of the transaction if
-//! no later step does. If there is no such revision, the transaction is refused.
+//! page that does not fit is *cut*, and names a revision at which a scan finds the rest. That is
+//! the revision before the transaction, if no earlier step writes to the page's keys. Otherwise it
+//! is the transaction's own revision, if no later step writes to them. If neither holds, the
+//! transaction is refused.
 
 use std::cmp::Ordering;
 
@@ -28,16 +29,17 @@ use crate::ops::transaction::{Assign, Comparison, Step, Transaction};
 use crate::ops::watching::EventKind;
 use crate::value::Value;
 
-/// A transaction may look at each key of the store so often. Later writes wait while it does.
+/// A transaction may examine this many times as many keys as the store has. The limit exists
+/// because later writes wait for the transaction.
 const LOOKS_PER_KEY: u64 = 4;
 
-/// A transaction may look at this many keys, however small the store is.
+/// A transaction may always examine this many keys, however small the store is.
 const LOOKS_MIN: u64 = 1_000_000;
 
-/// A part of a path.
+/// One element of a transaction's path, the flat list of steps that its conditions have chosen.
 #[derive(Debug, Clone, Copy)]
 enum TransactionPathItem<'a> {
-    /// The branch of a nested transaction, with the number of its steps, which follow.
+    /// Starts the chosen branch of a nested transaction. Its `steps` steps follow in the path.
     Branch {
         succeeded: bool,
         steps: usize,
@@ -45,10 +47,10 @@ enum TransactionPathItem<'a> {
     Step(&'a Step),
 }
 
-/// A transaction that is being done.
+/// The state of a transaction during its execution.
 pub(super) struct RunningTransaction<'a> {
     path: Vec<TransactionPathItem<'a>>,
-    /// The position of the current step.
+    /// The position of the current step in `path`.
     at: usize,
     author: &'a Author,
     budget: RequestWorkBudget,
@@ -62,7 +64,7 @@ impl<'a> RunningTransaction<'a> {
 }
 
 impl State {
-    /// The outcome of a transaction that only reads.
+    /// Evaluates a read-only transaction on a clone of the state, without a log entry.
     pub(crate) fn evaluate(&self, transaction: &Request) -> Result<Outcome, Refused> {
         let turns = &mut Vec::new();
         let mut step = EntryApplyContext {
@@ -81,7 +83,7 @@ impl State {
         step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         let only = Transaction::of([Step::DeleteRange(delete.clone())]);
-        match self.do_general(&only, true, self.begin(step))?.1.pop() {
+        match self.execute_general(&only, true, self.begin_transaction(step))?.1.pop() {
             Some(StepOutcome::Deleted { deleted, previous }) => {
                 Ok(Outcome::RangeDeleted { deleted, previous, revision: self.revision })
             }
@@ -95,7 +97,8 @@ impl State {
         step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         transaction.check().map_err(|_| Refused::Unreadable)?;
-        let (succeeded, results) = self.do_general(transaction, true, self.begin(step))?;
+        let (succeeded, results) =
+            self.execute_general(transaction, true, self.begin_transaction(step))?;
         Ok(Outcome::Transacted { succeeded, results, revision: self.revision })
     }
 
@@ -106,17 +109,17 @@ impl State {
     ) -> Result<Outcome, Refused> {
         fenced.check().map_err(|_| Refused::Unreadable)?;
         self.check_fence(fenced.fence)?;
-        let run = self.begin(step);
+        let run = self.begin_transaction(step);
         let mut counts_hold = true;
         for expected in &fenced.counts {
             self.check_span(&expected.span)?;
             counts_hold &= self.count(&expected.span, None) == expected.count;
         }
-        let (succeeded, results) = self.do_general(&fenced.transaction, counts_hold, run)?;
+        let (succeeded, results) = self.execute_general(&fenced.transaction, counts_hold, run)?;
         Ok(Outcome::Transacted { succeeded, results, revision: self.revision })
     }
 
-    fn begin<'a>(&self, step: &'a EntryApplyContext<'_>) -> RunningTransaction<'a> {
+    fn begin_transaction<'a>(&self, step: &'a EntryApplyContext<'_>) -> RunningTransaction<'a> {
         let bytes = usize::try_from(step.outcome_max).expect("an outcome fits into memory");
         let looks = Some(LOOKS_MIN.max(LOOKS_PER_KEY * self.store.keys()));
         RunningTransaction::new(
@@ -125,38 +128,41 @@ impl State {
         )
     }
 
-    fn do_general<'a>(
+    fn execute_general<'a>(
         &mut self,
         transaction: &'a Transaction,
         may_succeed: bool,
         mut run: RunningTransaction<'a>,
     ) -> Result<(bool, Vec<StepOutcome>), Refused> {
         let succeeded = self.plan(transaction, may_succeed, &mut run)?;
-        // As in etcd, the failure of a put comes before that of a read.
+        // Validate all puts first: as in etcd, a put's error takes precedence over a read's.
         for step in steps_of(&run.path) {
             if let Step::Put(put) = step {
                 self.check_put(put)?;
             }
         }
-        // A step is refused before it writes.
+        // A step that fails has written nothing, so a rollback is needed only if a step can fail
+        // after an earlier one has written.
         let may_undo = steps_of(&run.path).skip_while(|step| !step.writes()).skip(1).any(may_fail);
-        Ok((succeeded, self.do_path(run, may_undo, |_, outcome| Ok(outcome))?))
+        Ok((succeeded, self.execute_path(run, may_undo, |_, outcome| Ok(outcome))?))
     }
 
-    /// Chooses the path. Returns whether the conditions hold.
+    /// Evaluates the conditions, and stores the steps to execute in `run.path`. Returns whether the
+    /// top-level conditions hold; if `may_succeed` is false, they count as failed.
     pub(super) fn plan<'a>(
         &self,
         transaction: &'a Transaction,
         may_succeed: bool,
         run: &mut RunningTransaction<'a>,
     ) -> Result<bool, Refused> {
-        let succeeded = may_succeed && self.succeeds(transaction, &mut run.budget)?;
-        self.follow(transaction.branch(succeeded), &mut run.budget, &mut run.path)?;
+        let succeeded = may_succeed && self.conditions_hold(transaction, &mut run.budget)?;
+        self.append_branch(transaction.branch(succeeded), &mut run.budget, &mut run.path)?;
         Ok(succeeded)
     }
 
-    /// Whether the conditions hold. A false one guards those after it.
-    fn succeeds(
+    /// Whether all conditions hold. Evaluation stops at the first false one, so those after it
+    /// can't cause an error.
+    fn conditions_hold(
         &self,
         transaction: &Transaction,
         budget: &mut RequestWorkBudget,
@@ -171,28 +177,29 @@ impl State {
 
     fn holds_for_all(
         &self,
-        it: &Comparison,
+        comparison: &Comparison,
         budget: &mut RequestWorkBudget,
     ) -> Result<bool, Refused> {
-        self.check_span(&it.span)?;
+        self.check_span(&comparison.span)?;
         let mut is_empty = true;
-        for (_, item) in self.within(&it.span, None) {
+        for (_, item) in self.within(&comparison.span, None) {
             budget.look_at(1)?;
             is_empty = false;
-            if !relates(Some(item), it.relation, &it.target)? {
+            if !condition_holds(Some(item), comparison.relation, &comparison.target)? {
                 return Ok(false);
             }
         }
-        Ok(!is_empty || relates(None, it.relation, &it.target)?)
+        Ok(!is_empty || condition_holds(None, comparison.relation, &comparison.target)?)
     }
 
-    /// A range has only keys in raft mode; a key that is named must be in it.
+    /// Checks that a span of a single key is in raft mode. A range needs no check, because it
+    /// covers only keys in raft mode.
     pub(super) fn check_span(&self, span: &Span) -> Result<(), Refused> {
         span.key().map_or(Ok(()), |key| self.check_raft(key.as_str()))
     }
 
-    /// Adds a branch to the path.
-    fn follow<'a>(
+    /// Appends the steps of `branch` to `path`, choosing the branch of each nested transaction.
+    fn append_branch<'a>(
         &self,
         branch: &'a [Step],
         budget: &mut RequestWorkBudget,
@@ -203,27 +210,29 @@ impl State {
                 path.push(TransactionPathItem::Step(step));
                 continue;
             };
-            let succeeded = self.succeeds(inner, budget)?;
+            let succeeded = self.conditions_hold(inner, budget)?;
             let branch = inner.branch(succeeded);
             path.push(TransactionPathItem::Branch { succeeded, steps: branch.len() });
-            self.follow(branch, budget, path)?;
+            self.append_branch(branch, budget, path)?;
         }
         Ok(())
     }
 
-    /// Does all steps or none. `finish` makes the result of each, and may refuse it.
-    pub(super) fn do_path<T>(
+    /// Executes all steps of the path, or none if one fails. `finish` converts each step's outcome,
+    /// and may refuse it. `may_undo` must be true if a step can fail after a write.
+    pub(super) fn execute_path<T>(
         &mut self,
         mut run: RunningTransaction<'_>,
         may_undo: bool,
         mut finish: impl FnMut(&Self, StepOutcome) -> Result<T, Refused>,
     ) -> Result<Vec<T>, Refused> {
-        // A clone takes no time, but makes the next write copy some nodes of the trees.
+        // Clone only if a rollback may be needed: the clone is O(1), but makes the next write copy
+        // some tree nodes.
         let before =
             may_undo.then(|| (self.store.clone(), self.history.clone(), self.leases.clone()));
         let results = (0..run.path.len()).map(|at| {
             run.at = at;
-            let outcome = self.do_step(&mut run)?;
+            let outcome = self.execute_step(&mut run)?;
             finish(self, outcome)
         });
         let results: Result<Vec<_>, _> = results.collect();
@@ -235,7 +244,7 @@ impl State {
         results
     }
 
-    fn do_step(&mut self, run: &mut RunningTransaction<'_>) -> Result<StepOutcome, Refused> {
+    fn execute_step(&mut self, run: &mut RunningTransaction<'_>) -> Result<StepOutcome, Refused> {
         let revision = self.revision + 1;
         let outcome = match run.path[run.at] {
             TransactionPathItem::Branch { succeeded, steps } => {
@@ -262,7 +271,7 @@ impl State {
                 StepOutcome::Deleted { deleted, previous }
             }
             TransactionPathItem::Step(Step::Scan(scan)) => {
-                StepOutcome::Scanned(self.read_in(scan, run)?)
+                StepOutcome::Scanned(self.read_for_step(scan, run)?)
             }
             TransactionPathItem::Step(Step::Incr(incr)) => {
                 StepOutcome::Counted(self.add_at(&incr.key, incr.delta, revision, run.author)?)
@@ -287,13 +296,14 @@ impl State {
         Ok(keys)
     }
 
-    /// The item of which a put keeps something, and the lease that the key gets.
+    /// Validates a put. Returns the current item if the put keeps its value or lease, and the lease
+    /// that the key will have.
     fn check_put(&self, put: &Assign) -> Result<(Option<Item>, Option<LeaseId>), Refused> {
         self.check_raft(put.key.as_str())?;
         let keeps = put.keep_value || put.keep_lease;
         let held = keeps.then(|| self.store.get(&put.key).ok_or(Refused::NoKey)).transpose()?;
         let kept = held.filter(|_| put.keep_lease).and_then(|item| item.lease);
-        let given = put.lease.map(|lease| self.running(lease)).transpose()?;
+        let given = put.lease.map(|lease| self.existing_lease(lease)).transpose()?;
         Ok((held.cloned(), given.or(kept)))
     }
 
@@ -303,11 +313,16 @@ impl State {
         span: impl FnOnce() -> Span,
         run: &mut RunningTransaction<'_>,
     ) -> Result<Option<Rows>, Refused> {
-        wants_previous.then(|| self.read_in(&Scan::new(span()), run)).transpose()
+        wants_previous.then(|| self.read_for_step(&Scan::new(span()), run)).transpose()
     }
 
-    /// Reads for the current step, before that writes anything.
-    fn read_in(&self, scan: &Scan, run: &mut RunningTransaction<'_>) -> Result<Rows, Refused> {
+    /// Performs a read for the current step, before that step writes. A page that is cut gets a
+    /// revision at which the rest can be read.
+    fn read_for_step(
+        &self,
+        scan: &Scan,
+        run: &mut RunningTransaction<'_>,
+    ) -> Result<Rows, Refused> {
         let mut rows = self.rows(scan, &mut run.budget)?;
         if scan.keys_only {
             rows.drop_values();
@@ -324,12 +339,13 @@ impl State {
 }
 
 fn steps_of<'a>(path: &'a [TransactionPathItem<'a>]) -> impl Iterator<Item = &'a Step> {
-    path.iter()
-        .filter_map(|it| if let TransactionPathItem::Step(step) = it { Some(*step) } else { None })
+    path.iter().filter_map(|item| {
+        if let TransactionPathItem::Step(step) = item { Some(*step) } else { None }
+    })
 }
 
-/// Whether a step may be refused even though all puts were checked before the first step.
-/// An earlier step may end the lease of a put, if that was made for a single key.
+/// Whether a step can still be refused after the initial validation of all puts. A put with a lease
+/// can, because an earlier step may end a lease that was created for a single key.
 fn may_fail(step: &Step) -> bool {
     let Step::Put(put) = step else { return true };
     put.previous || put.keep_value || put.keep_lease || put.lease.is_some()
@@ -340,8 +356,12 @@ fn writes_to(path: &[TransactionPathItem<'_>], span: &Span) -> bool {
     written.any(|written| written.overlaps(span))
 }
 
-/// Whether a condition holds for a key with this item.
-fn relates(held: Option<&Item>, relation: Relation, target: &Target) -> Result<bool, Refused> {
+/// Evaluates a condition on a key's item; `held` is `None` if the key does not exist.
+fn condition_holds(
+    held: Option<&Item>,
+    relation: Relation,
+    target: &Target,
+) -> Result<bool, Refused> {
     let number = |of: fn(&Item) -> u64| held.map_or(0, of);
     Ok(match target {
         Target::Value(value) => {

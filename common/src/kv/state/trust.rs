@@ -55,15 +55,17 @@ impl State {
         step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
         let now = self.stamp(step);
-        if change.as_ref().is_some_and(|it| !it.is_withdrawn) && !self.invitations.free_slot(now) {
+        if change.as_ref().is_some_and(|secret| !secret.is_withdrawn)
+            && !self.invitations.free_slot(now)
+        {
             return Err(Refused::Trust(Distrust::TooManyInvitations));
         }
-        let changed = change.is_some_and(|it| self.invitations.merge(it));
+        let changed = change.is_some_and(|secret| self.invitations.merge(secret));
         Ok(Outcome::Secrets(self.invitations.secrets(), changed))
     }
 
     pub(super) fn close_invitation(&mut self, id: InvitationId) -> Result<Outcome, Refused> {
-        let is_token = self.invitations.get(id).is_some_and(|it| !it.is_secret());
+        let is_token = self.invitations.get(id).is_some_and(|invitation| !invitation.is_secret());
         (is_token && self.invitations.withdraw(id) || Arc::make_mut(&mut self.agents).withdraw(id))
             .then_some(Outcome::Withdrawn(id))
             .ok_or(Refused::Trust(Distrust::NoInvitation))
@@ -73,13 +75,13 @@ impl State {
         Stamp { log_ms: self.log_ms, unix_ms: step.author.unix_ms }
     }
 
-    pub(super) fn set_urls(&mut self, it: &MemberUrls) -> Result<Outcome, Refused> {
-        let member = it.member.filter(|_| it.check().is_ok()).ok_or(Refused::Unreadable)?;
-        let before = match it.urls.as_slice() {
+    pub(super) fn set_urls(&mut self, update: &MemberUrls) -> Result<Outcome, Refused> {
+        let member = update.member.filter(|_| update.check().is_ok()).ok_or(Refused::Unreadable)?;
+        let before = match update.urls.as_slice() {
             [] => self.client_urls.remove(&member),
             urls => self.client_urls.insert(member, urls.to_vec()),
         };
-        Ok(Outcome::UrlsSet(before.unwrap_or_default() != it.urls))
+        Ok(Outcome::UrlsSet(before.unwrap_or_default() != update.urls))
     }
 
     pub(super) fn allow(&mut self, allow: &Allow) -> Result<Outcome, Refused> {
@@ -88,19 +90,20 @@ impl State {
         self.set_rules(rules, allow.yes)
     }
 
-    pub(super) fn disallow(&mut self, it: &Disallow) -> Result<Outcome, Refused> {
+    pub(super) fn disallow(&mut self, removal: &Disallow) -> Result<Outcome, Refused> {
         let mut rules = Rules::clone(&self.rules);
-        rules.remove(&it.who, it.rights.as_deref(), it.prefix.as_deref());
+        rules.remove(&removal.who, removal.rights.as_deref(), removal.prefix.as_deref());
         if rules == *self.rules {
             Err(Refused::Trust(Distrust::NoRule))
         } else {
-            self.set_rules(rules, it.yes)
+            self.set_rules(rules, removal.yes)
         }
     }
 
     fn set_rules(&mut self, rules: Rules, is_confirmed: bool) -> Result<Outcome, Refused> {
-        // Earlier releases know no roles, and their entries must keep their outcomes. So the node
-        // that accepts a rule for a role confirms it.
+        // The first and the last rule need a confirmation. Rules for agents' roles are not checked
+        // here, because earlier releases know no roles, and their log entries must keep their
+        // outcomes. Instead, the node that accepts a rule for a role checks the confirmation.
         let is_first = self.rules.is_empty() || !self.rules.has_local() && rules.has_local();
         let is_last = rules.is_empty() || self.rules.has_local() && !rules.has_local();
         match (is_first, is_last) {
@@ -114,8 +117,8 @@ impl State {
         Ok(Outcome::RulesSet)
     }
 
-    /// Whether a request uses no lease of another user. The receiving node can't check that: it may
-    /// not have applied the lease yet.
+    /// Whether `actor` owns every lease that `request` uses. This is checked when the entry is
+    /// applied, because the node that received the request may not have applied the lease yet.
     pub(super) fn owns_leases(&self, actor: Option<&Actor>, request: &Request) -> bool {
         let view = request.view();
         let lease = view.lease.and_then(|lease| match lease {
@@ -127,7 +130,7 @@ impl State {
 
     pub(super) fn owns(&self, actor: Option<&Actor>, lease: Option<LeaseId>) -> bool {
         let lease = lease.and_then(|id| self.leases.get(id));
-        lease.is_none_or(|it| it.owner.as_ref().map(Actor::user) == actor.map(Actor::user))
+        lease.is_none_or(|lease| lease.owner.as_ref().map(Actor::user) == actor.map(Actor::user))
     }
 
     /// The approximate size of invitations, agents and rules, in bytes.

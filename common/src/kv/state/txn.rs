@@ -1,8 +1,9 @@
-//! The adapter for the simple transactions of cluster version 1.
+//! Executes the simple transactions (`txn`) of cluster version 1, by converting them to general
+//! ones.
 //!
-//! They run as general ones, with their own limits and their own order of errors: the modes of all
-//! compared keys come first, and then each operation fails in its turn. Results are never cut.
-//! Members of different versions apply the same entries, so none of this may change.
+//! Simple transactions keep their own limits and their own order of errors: the modes of all
+//! compared keys are checked first, and then each operation can fail in order. Results are never
+//! truncated. Members of different versions apply the same entries, so none of this may change.
 
 use crate::kv::outcome::{OpOutcome, Outcome, Refused, Rows, StepOutcome};
 use crate::kv::state::scan::RequestWorkBudget;
@@ -13,11 +14,11 @@ use crate::ops::span::Span;
 use crate::ops::transaction::{Step, Transaction};
 use crate::ops::txn::Txn;
 
-/// The most keys that a transaction removes by prefix: a refused transaction is undone, and may be
-/// tried often.
+/// The most keys that a simple transaction may remove by prefix. It bounds the wasted work, since a
+/// refused transaction is rolled back, and may be retried often.
 const DELETED_MAX: usize = 10_000;
 
-/// The most keys in a list of a transaction.
+/// The most keys that a list in a simple transaction returns.
 const LIST_MAX: usize = 1_000;
 
 impl State {
@@ -26,9 +27,9 @@ impl State {
         txn: &Txn,
         step: &EntryApplyContext<'_>,
     ) -> Result<Outcome, Refused> {
-        let general = widen(txn)?;
-        for it in &general.compares {
-            self.check_span(&it.span)?;
+        let general = to_general_transaction(txn)?;
+        for comparison in &general.compares {
+            self.check_span(&comparison.span)?;
         }
         let budget = RequestWorkBudget {
             deletions: DELETED_MAX,
@@ -39,16 +40,17 @@ impl State {
         let succeeded = self.plan(&general, true, &mut run)?;
         let mut steps = general.branch(succeeded).iter();
         let mut bytes_left = step.outcome_max;
-        // Even the last step is undone if its result is too long.
-        let results = self.do_path(run, true, |state, outcome| {
-            let result = state.narrow(steps.next().expect("each outcome has its step"), outcome)?;
+        // Always allow for a rollback: even the last step is undone if its result is too large.
+        let results = self.execute_path(run, true, |state, outcome| {
+            let result = state
+                .to_simple_outcome(steps.next().expect("each outcome has its step"), outcome)?;
             bytes_left = bytes_left.checked_sub(result.line_bytes()).ok_or(Refused::TooLarge)?;
             Ok(result)
         })?;
         Ok(Outcome::Txn { succeeded, results, revision: self.revision })
     }
 
-    fn narrow(&self, step: &Step, outcome: StepOutcome) -> Result<OpOutcome, Refused> {
+    fn to_simple_outcome(&self, step: &Step, outcome: StepOutcome) -> Result<OpOutcome, Refused> {
         let value = |previous: Option<Rows>| Some(previous?.items.first()?.1.value());
         Ok(match (outcome, step) {
             (StepOutcome::Put { previous }, _) => OpOutcome::Put { previous: value(previous) },
@@ -74,8 +76,9 @@ impl State {
     }
 }
 
-/// Each list reads one more key than it returns: the one at which it goes on.
-fn widen(txn: &Txn) -> Result<Transaction, Refused> {
+/// Converts a simple transaction to a general one. Each list reads one extra key, which tells the
+/// client where the range continues.
+fn to_general_transaction(txn: &Txn) -> Result<Transaction, Refused> {
     let mut general = txn.to_general().map_err(|_| Refused::Unreadable)?;
     for step in general.then.iter_mut().chain(&mut general.otherwise) {
         if let Step::Scan(scan) = step {

@@ -20,10 +20,10 @@ impl State {
     ) -> Result<Outcome, Refused> {
         let Put { key, value, conditions, previous, .. } = put;
         self.check_raft(key.as_str())?;
-        self.check(key, conditions)?;
+        self.check_conditions(key, conditions)?;
         self.check_previous(key, *previous, step)?;
         let lease = match (put.lease, put.ttl_ms) {
-            (Some(lease), _) => Some(self.running(lease)?),
+            (Some(lease), _) => Some(self.existing_lease(lease)?),
             (None, Some(ttl_ms)) => Some(self.grant_own(ttl_ms, step)?),
             (None, None) => None,
         };
@@ -44,7 +44,9 @@ impl State {
         for PlainPut { key, lease, .. } in &many.puts {
             self.check_raft(key.as_str())?;
             let lease = lease.map(|id| self.leases.get(id).ok_or(Refused::NoLease)).transpose()?;
-            // An earlier put may end such a lease, by replacing its only key.
+            // A lease that was created for a single key ends if an earlier put of this batch
+            // replaces that key. A later put with that lease then fails, and the batch must be
+            // undone.
             may_undo |= lease.is_some_and(|lease| lease.is_own);
         }
         let before = may_undo.then(|| Box::new(self.clone()));
@@ -59,7 +61,7 @@ impl State {
         Ok(Outcome::Put { revision: self.revision, previous: None, lease: None })
     }
 
-    /// Removes all these keys that exist, at one revision.
+    /// Removes a key, or all keys with a prefix, at one revision.
     pub(super) fn delete(
         &mut self,
         delete: &Delete,
@@ -69,7 +71,7 @@ impl State {
         let keys = match selection {
             Selection::Key(key) => {
                 self.check_raft(key.as_str())?;
-                self.check(key, conditions)?;
+                self.check_conditions(key, conditions)?;
                 self.check_previous(key, *previous, step)?;
                 vec![key.clone()]
             }
@@ -93,7 +95,7 @@ impl State {
         Ok(Outcome::Deleted { deleted, revision: self.revision, previous })
     }
 
-    /// Checks that the old value is short enough for the answer.
+    /// Checks that the key's old value fits into the answer, if the client has requested it.
     fn check_previous(
         &self,
         key: &Key,
@@ -117,7 +119,8 @@ impl State {
         Ok(Outcome::Counted { value, revision })
     }
 
-    /// Adds to a counter. A missing key counts as 0. The key keeps its lease.
+    /// Adds `delta` to the counter `key` at `revision`, and returns the sum. A missing key counts
+    /// as 0. The key keeps its lease.
     pub(super) fn add_at(
         &mut self,
         key: &Key,
@@ -148,7 +151,7 @@ impl State {
         keys.filter(|key| self.check_raft(key.as_str()).is_ok()).cloned().collect()
     }
 
-    /// Stores a value at `revision`. Returns the old one.
+    /// Stores a value at `revision`, and updates leases and history. Returns the key's old item.
     pub(super) fn store_at(
         &mut self,
         key: Key,
@@ -160,7 +163,7 @@ impl State {
         let (before, after) = self.store.put(&key, Writing { value, lease, revision });
         let lease_before = before.as_ref().and_then(|item| item.lease);
         if lease_before != lease {
-            // A write without a lease detaches the key from its old one (T10).
+            // A write without a lease detaches the key from its old lease (property T10).
             if let Some(lease) = lease_before {
                 self.leases.detach(lease, &key);
             }
@@ -173,7 +176,8 @@ impl State {
         before
     }
 
-    /// Removes a key at `revision`. Returns its value.
+    /// Removes a key at `revision`, and updates leases and history. Returns its item, if it
+    /// existed.
     pub(super) fn remove_at(
         &mut self,
         key: Key,
@@ -190,7 +194,7 @@ impl State {
         Some(before)
     }
 
-    fn check(&self, key: &Key, conditions: &Conditions) -> Result<(), Refused> {
+    fn check_conditions(&self, key: &Key, conditions: &Conditions) -> Result<(), Refused> {
         self.check_fence(conditions.fence)?;
         if conditions.is_fence() {
             return Ok(());

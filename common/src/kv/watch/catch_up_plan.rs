@@ -1,29 +1,31 @@
-//! Which changes in history a lagging watch reads. If few of them are its own, it finds them by
-//! their keys, and skips all others.
+//! Plans which changes in history a lagging watch reads. If few of them concern the watch, it looks
+//! those up by key, and skips all others.
 
 use crate::kv::history::{Event, History};
 use crate::kv::state::State;
 use crate::ops::span::Span;
 
-/// To find a change by its key takes as long as to pass over so many.
+/// Looking up one change by its key takes as long as scanning this many changes.
 const SEARCH_COST: usize = 16;
 
-/// The most changes that are searched for a watch: all at once, so it delays other work.
+/// The most changes that are looked up by key for one watch. The lookups happen in one step, which
+/// delays other work.
 const SEARCHED_MAX: usize = 4_096;
 
-/// A position in history.
+/// The position of a change in history, at which a watch continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct HistoryPosition {
-    /// All revisions before this one were sent.
+    /// The revision of the change. All earlier revisions were sent.
     pub(super) revision: u64,
-    /// The changes of this revision that were sent or skipped.
+    /// How many changes of `revision` were already sent or skipped.
     passed: usize,
 }
 
-/// The changes that a watch has to look at. By default, all.
+/// The changes in history that a lagging watch has to look at. The default plan scans all of them.
 #[derive(Debug, Default)]
 pub(super) struct WatchCatchUpPlan {
-    /// The watch's changes before the revision `end`, in order.
+    /// The positions of the watch's changes before the revision `end`, in order. From `end` on,
+    /// history is scanned.
     stops: Vec<HistoryPosition>,
     end: u64,
 }
@@ -35,7 +37,8 @@ impl HistoryPosition {
 }
 
 impl WatchCatchUpPlan {
-    /// Searches the changes of some keys. Also returns what that has cost, in changes.
+    /// Looks up the changes in `span` from the revision `from` on, or returns the default plan if
+    /// there are too many. Also returns the cost of the search, as a number of scanned changes.
     pub(super) fn plan(state: &State, span: &Span, from: u64) -> (Self, usize) {
         let most = (state.history.len_after(from - 1) / SEARCH_COST).min(SEARCHED_MAX);
         let keys = state.changed_after(span, from - 1);
@@ -52,7 +55,7 @@ impl WatchCatchUpPlan {
         (Self { stops, end: state.revision + 1 }, cost)
     }
 
-    /// The changes to look at, from a position on.
+    /// Returns the planned changes from the position `from` on, each with its position.
     pub(super) fn follow<'a>(
         &'a self,
         history: &'a History,

@@ -1,4 +1,5 @@
-//! Groups of live watches that get the same lines.
+//! Sends changes to live watches. Watches that get the same lines are grouped, so that each line is
+//! encoded only once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,10 +12,12 @@ use crate::ops::watching::{EventKind, EventKinds, Events, KeyMetaChange, Piece};
 use crate::protocol::Change;
 use crate::protocol::RequestId;
 
-/// The most changes that a live watch gets at once. If there are more, it has to catch up.
+/// The most changes that a live watch is sent in one step. With more, it stops being live, and
+/// catches up as its client reads.
 pub(super) const LIVE_EVENTS_MAX: usize = 4_096;
 
-/// The most bytes that a live watch gets at once. If there are more, it has to catch up.
+/// The most bytes that a live watch is sent in one step. With more, it stops being live, and
+/// catches up as its client reads.
 pub const LIVE_BYTES_MAX: usize = 1024 * 1024;
 
 /// The options that decide which lines a watch gets.
@@ -22,67 +25,71 @@ pub const LIVE_BYTES_MAX: usize = 1024 * 1024;
 pub(super) struct WatchFilter {
     pub(super) previous: bool,
     pub(super) kinds: EventKinds,
-    /// Only for `watch_range`, whose events also have the revisions and leases of their keys.
+    /// The range of a `watch_range`, whose events also carry their keys' revisions and leases;
+    /// `None` for a plain `watch`.
     pub(super) span: Option<Span>,
 }
 
-/// The watches of the same keys, sorted by their options. Most have one entry, and a map would
-/// have room for eleven.
+/// The watches of one key or prefix, grouped and sorted by their options. It is a `Vec` because
+/// most have one entry, and a `BTreeMap` would allocate space for eleven.
 type WatchGroup = Vec<(Arc<WatchFilter>, BTreeSet<RequestId>)>;
 
-/// All groups of a mode.
+/// The live watches of one mode, by their key or prefix.
 #[derive(Debug, Default)]
 pub(super) struct WatchGroups {
     of_keys: BTreeMap<Key, WatchGroup>,
     of_prefixes: BTreeMap<String, WatchGroup>,
-    /// The lengths of the prefixes, with the number of prefixes of each length.
+    /// The number of watched prefixes of each length. A key is looked up only at these lengths.
     lengths: BTreeMap<usize, usize>,
 }
 
-/// Identifies watches with the same lines: the key or prefix, whether it is a prefix, and their
-/// options.
+/// Identifies the watches that get the same lines: their key or prefix, whether it is a prefix, and
+/// their options.
 type WatchGroupKey<'a> = (&'a str, bool, &'a WatchFilter);
 
-/// The beginning of a revision.
+/// Where a revision starts among the changes that are passed to a [`WatchFanOut`].
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct FanOutRevisionStart {
     pub(super) revision: u64,
-    /// The number of changes before it.
+    /// The number of changes that the fan-out received before this revision.
     pub(super) passed: usize,
 }
 
-/// Sends changes to live watches, revision by revision. Watches with too many at once have to get
-/// them later.
+/// Sends changes to live watches, revision by revision. It stops sending to watches that would get
+/// too many at once, and [`Self::end`] returns those.
 pub(super) struct WatchFanOut<'a, T> {
     groups: &'a WatchGroups,
     send: T,
-    /// The revision of the last change, and the number of its changes so far.
+    /// Where the current revision starts. `taken` counts all changes that were received so far.
     begun: FanOutRevisionStart,
     taken: usize,
-    /// The watches that get changes of this revision.
-    concerned: Vec<WatchGroupKey<'a>>,
+    /// The groups of watches that get changes of the current revision.
+    affected: Vec<WatchGroupKey<'a>>,
     batches: BTreeMap<WatchGroupKey<'a>, WatchGroupBatch<'a>>,
 }
 
-/// The changes for some watches.
+/// What one fan-out sends to a group of watches with the same lines.
 struct WatchGroupBatch<'a> {
     requests: &'a BTreeSet<RequestId>,
-    /// The changes of this revision.
+    /// The group's changes in the current revision, which have not been sent yet.
     piece: Piece,
-    /// The number of changes of earlier revisions, and their size.
+    /// The number of changes that were sent for earlier revisions; `bytes` is their size.
     events: usize,
     bytes: usize,
-    /// From here on they have to get the changes later.
+    /// Set once the group has reached a limit: the first revision that it was not sent.
     waits_from: Option<FanOutRevisionStart>,
 }
 
 impl WatchFilter {
-    /// Whether it gets this change of a key in its selection.
+    /// Whether a watch with this filter gets a change of this `kind` to `key`, which must be within
+    /// the watch's selection.
     pub(super) fn wants(&self, kind: EventKind, key: &Key) -> bool {
-        self.kinds.contains(kind) && self.span.as_ref().map_or(!key.is_binary(), |it| it.has(key))
+        self.kinds.contains(kind)
+            && self.span.as_ref().map_or(!key.is_binary(), |span| span.has(key))
     }
 
-    /// Adds a change to a line. Returns whether it fits.
+    /// Adds a change to the line that is being built in `piece`. Returns `false` if it does not
+    /// fit.
     pub(super) fn add_to(
         &self,
         piece: &mut Piece,
@@ -119,13 +126,13 @@ impl WatchGroups {
         match &open.watch.selection {
             Selection::Key(key) => {
                 let Some(group) = self.of_keys.get_mut(key) else { return };
-                if leave(group, filter, request) {
+                if remove_from_group(group, filter, request) {
                     self.of_keys.remove(key);
                 }
             }
             Selection::Prefix(prefix) => {
                 let Some(group) = self.of_prefixes.get_mut(prefix) else { return };
-                if leave(group, filter, request) {
+                if remove_from_group(group, filter, request) {
                     self.of_prefixes.remove(prefix);
                     let count = self.lengths.get_mut(&prefix.len()).expect("it was counted");
                     *count -= 1;
@@ -146,7 +153,8 @@ impl WatchGroups {
         groups.flatten().flat_map(|(_, requests)| requests).copied()
     }
 
-    /// The groups that follow a key, each with its key or prefix.
+    /// Returns the groups that watch `key`, each with its key or prefix, and whether that is a
+    /// prefix.
     fn of<'a>(&'a self, key: &Key) -> impl Iterator<Item = (&'a str, bool, &'a WatchGroup)> {
         let one = self.of_keys.get_key_value(key).map(|(key, group)| (key.as_str(), false, group));
         let text = key.as_str();
@@ -158,8 +166,8 @@ impl WatchGroups {
     }
 }
 
-/// Returns whether the group is empty now.
-fn leave(group: &mut WatchGroup, filter: &WatchFilter, request: RequestId) -> bool {
+/// Removes a watch from `group`. Returns whether the group is now empty.
+fn remove_from_group(group: &mut WatchGroup, filter: &WatchFilter, request: RequestId) -> bool {
     if let Ok(at) = group.binary_search_by(|(other, _)| (**other).cmp(filter)) {
         let (_, requests) = &mut group[at];
         requests.remove(&request);
@@ -171,14 +179,15 @@ fn leave(group: &mut WatchGroup, filter: &WatchFilter, request: RequestId) -> bo
 }
 
 impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
-    /// `send` sends the events of a line, and their revision, to requests.
+    /// Creates a fan-out that calls `send` with a watch, the events of one line, and their
+    /// revision.
     pub(super) fn new(groups: &'a WatchGroups, send: T) -> Self {
         Self {
             groups,
             send,
             begun: FanOutRevisionStart::default(),
             taken: 0,
-            concerned: Vec::new(),
+            affected: Vec::new(),
             batches: BTreeMap::new(),
         }
     }
@@ -192,7 +201,7 @@ impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
         self.taken += 1;
         for (text, is_prefix, group) in self.groups.of(&change.key) {
             for (filter, requests) in
-                group.iter().filter(|(it, _)| it.wants(change.kind, &change.key))
+                group.iter().filter(|(filter, _)| filter.wants(change.kind, &change.key))
             {
                 self.add((text, is_prefix, &**filter), requests, change, metas);
             }
@@ -217,11 +226,11 @@ impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
             return;
         }
         if batch.piece.is_empty() {
-            if batch.is_enough() {
+            if batch.is_full() {
                 batch.waits_from = Some(self.begun);
                 return;
             }
-            self.concerned.push(group_key);
+            self.affected.push(group_key);
         }
         if !group_key.2.add_to(&mut batch.piece, change, metas) {
             batch.piece.take();
@@ -230,7 +239,7 @@ impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
     }
 
     fn end_revision(&mut self) {
-        for group_key in self.concerned.drain(..) {
+        for group_key in self.affected.drain(..) {
             let batch = self.batches.get_mut(&group_key).expect("it is concerned");
             if batch.piece.is_empty() {
                 continue;
@@ -244,8 +253,8 @@ impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
         }
     }
 
-    /// Ends the last revision. Returns the watches that have to wait, and the first revision that
-    /// they lack.
+    /// Sends the last revision. Returns the watches that reached a limit, each with the first
+    /// revision that it was not sent.
     pub(super) fn end(mut self) -> Vec<(RequestId, FanOutRevisionStart)> {
         self.end_revision();
         let waiting = self
@@ -257,7 +266,7 @@ impl<'a, T: FnMut(RequestId, Events, u64)> WatchFanOut<'a, T> {
 }
 
 impl WatchGroupBatch<'_> {
-    fn is_enough(&self) -> bool {
+    fn is_full(&self) -> bool {
         self.events >= LIVE_EVENTS_MAX || self.bytes >= LIVE_BYTES_MAX
     }
 }

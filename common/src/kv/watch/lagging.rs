@@ -13,14 +13,14 @@ use crate::ops::watching::Piece;
 use crate::protocol::Change;
 use crate::protocol::{Answer, RequestId};
 
-/// The most changes that are checked at a time for the watches of one connection, so that other
+/// The most changes that one time slice examines for the watches of a connection, so that other
 /// work is not delayed.
 pub(super) const CATCH_UP_EVENTS: usize = 4_096;
 
-/// The most bytes that these watches are sent at a time.
+/// The size of the output at which a time slice for the watches of a connection ends.
 pub(super) const CATCH_UP_BYTES: usize = 256 * 1024;
 
-/// The work done for a connection at a time.
+/// The work done so far in one time slice of catching up, for the watches of one connection.
 #[derive(Debug, Default)]
 struct WatchCatchUpSlice {
     looked_at: usize,
@@ -34,8 +34,8 @@ impl WatchCatchUpSlice {
 }
 
 impl Watches {
-    /// Wakes watches whose first revision has been reached. They catch up, or are live at once.
-    pub(super) fn awake(&mut self, revision: u64) {
+    /// Moves the watches whose start revision is now reached from `future` to `catching_up`.
+    pub(super) fn start_future_watches(&mut self, revision: u64) {
         while let Some((from, request)) = self.future.first().copied()
             && from <= revision
         {
@@ -51,21 +51,22 @@ impl Watches {
         self.catching_up.insert(request);
     }
 
-    /// The connections of watches that are catching up, or must know whether their clients read.
+    /// Returns the connections that have a watch which is catching up, or which waits for the
+    /// client to read its lines.
     pub fn catching_up(&self) -> BTreeSet<u64> {
-        let lacking = self.notes.values().flat_map(UnsentWatchKeyQueue::lacking);
-        let all = self.catching_up.iter().chain(&self.awaiting_read).copied().chain(lacking);
+        let lagging = self.unsent.values().flat_map(UnsentWatchKeyQueue::lagging_watches);
+        let all = self.catching_up.iter().chain(&self.awaiting_read).copied().chain(lagging);
         all.map(|request| request.connection).collect()
     }
 
-    /// Whether a watch continues at one of these revisions.
+    /// Whether any watch that is catching up needs one of `revisions` next.
     pub(crate) fn lags_within(&self, revisions: &Range<u64>) -> bool {
         let mut all = self.catching_up.iter().filter_map(|request| self.all[request].next);
         all.any(|next| revisions.contains(&next.revision))
     }
 
-    /// Sends the next changes to the watches of a connection that are catching up. Returns those
-    /// that can't go on because their next revision is no longer kept.
+    /// Sends the next changes to the watches of `connection` that are catching up. Returns the
+    /// watches that can't continue, because their next revision has been compacted.
     pub fn catch_up(
         &mut self,
         connection: u64,
@@ -75,8 +76,9 @@ impl Watches {
         self.catch_up_from(connection, |_| (history, None), send)
     }
 
-    /// Like [`Self::catch_up`]. `source` has the history for a revision, which may end before the
-    /// latest one, and its state, in which changes are found by their keys.
+    /// Like [`Self::catch_up`], but `source` supplies the history that has a given revision. That
+    /// history may end before the latest revision. If `source` also returns its state, changes can
+    /// be looked up by key.
     pub(crate) fn catch_up_from<'a>(
         &mut self,
         connection: u64,
@@ -84,10 +86,10 @@ impl Watches {
         mut send: impl FnMut(RequestId, Answer),
     ) -> Vec<RequestId> {
         let id = |sequence| RequestId { connection, sequence };
-        let of_it = self.catching_up.range(id(0)..=id(u64::MAX)).copied();
+        let of_connection = self.catching_up.range(id(0)..=id(u64::MAX)).copied();
         let mut lost = Vec::new();
         let mut slice = WatchCatchUpSlice::default();
-        for request in of_it.collect::<Vec<_>>() {
+        for request in of_connection.collect::<Vec<_>>() {
             let open = self.all.get_mut(&request).expect("it catches up");
             while let Some(next) = open.next.filter(|_| !slice.is_over()) {
                 let (history, state) = source(next.revision);
@@ -114,7 +116,8 @@ impl Watches {
 }
 
 impl OpenWatch {
-    /// Gives the watch a plan, unless it has one. Returns the cost.
+    /// Creates the watch's catch-up plan, unless it has one. Returns the cost, as a number of
+    /// scanned changes.
     fn plan(&mut self, state: &State, next: HistoryPosition) -> usize {
         if self.plan.is_some() {
             return 0;
@@ -125,7 +128,8 @@ impl OpenWatch {
         cost
     }
 
-    /// Sends changes while the time slice lasts. Returns where it goes on, if history has more.
+    /// Sends changes from the position `from` on, while the time slice lasts. Returns where to
+    /// continue, or `None` at the end of `history`.
     fn send(
         &self,
         history: &History,

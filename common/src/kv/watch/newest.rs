@@ -1,10 +1,11 @@
 //! Watches of modes without history: causal and broadcast mode.
 //!
-//! Such a watch gets each change while its client reads. After some lines it asks whether the
-//! client has read them. If many more changes arrive before that, only their keys are recorded.
-//! Once the client has caught up, it gets the current values of these keys. A watch that is resumed
-//! on another node first gets all existing keys, because that node does not know what it has
-//! missed.
+//! Such a watch gets each change as long as its client keeps reading. After some lines, the node
+//! checks whether the client has read them. If many more changes arrive before the client has, only
+//! their keys are queued. Once the client has caught up, it gets the current values of these keys.
+//!
+//! A watch that is resumed on another node first gets all existing keys, because that node does not
+//! know what the watch has missed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -20,21 +21,21 @@ use crate::protocol::{Answer, RequestId};
 use crate::sizes::{CONTENTS_BYTES_MAX, KEY_BYTES_MAX, NOTED_BYTES_MAX, VALUE_JSON_BYTES_MAX};
 use crate::value::Value;
 
-// A line has the changes sent at once, and the one that exceeds the limit.
+// A line must hold the changes of one time slice, including the one that exceeds the limit.
 const _: () =
     assert!(CATCH_UP_BYTES + VALUE_JSON_BYTES_MAX + 2 * KEY_BYTES_MAX + 1_024 < CONTENTS_BYTES_MAX);
 
-/// The size of a noted key beyond its text.
+/// The approximate memory for a queued key, not counting its text.
 const NOTE_BYTES: usize = 32;
 
-/// The keys of a node in one mode.
+/// Gives watches access to the current keys of a mode without history.
 pub trait Holder {
     const MODE: Mode;
 
-    /// The value of a key, and its revision.
+    /// Returns the current value of `key` (`None` if it does not exist), and its revision.
     fn held(&self, key: &Key) -> (Option<Value>, u64);
 
-    /// The current value of a key, as a change.
+    /// Returns the current state of `key`, as a change to send to a watch.
     fn newest(&self, key: &Key) -> Change {
         let (after, revision) = self.held(key);
         let key = key.clone();
@@ -42,7 +43,7 @@ pub trait Holder {
         Change { key, kind, revision, before: None, after, actor: None }
     }
 
-    /// The existing keys with `prefix` after `after`.
+    /// Returns the existing keys with `prefix` that sort after `after`.
     fn behind<'a>(
         &'a self,
         prefix: &'a str,
@@ -50,11 +51,11 @@ pub trait Holder {
     ) -> Box<dyn Iterator<Item = &'a Key> + 'a>;
 }
 
-/// The most lines that a watch gets before its client has read: the limit, and what is sent at
-/// once.
+/// The most lines that a watch is sent before its client reads: the limit on unread lines, plus one
+/// more step's worth.
 pub const UNREAD_LINES_MAX: usize = 2 * LIVE_EVENTS_MAX;
 
-/// What a watch was sent since its client last read.
+/// How much a watch was sent since its client last read its lines.
 #[derive(Debug, Default)]
 pub(super) struct UnreadWatchOutput {
     lines: usize,
@@ -67,36 +68,36 @@ impl UnreadWatchOutput {
         self.bytes += events.bytes();
     }
 
-    /// Whether to ask if the client reads.
-    pub(super) fn is_much(&self) -> bool {
+    /// Whether so much is unread that the node should check whether the client is reading.
+    pub(super) fn needs_read_check(&self) -> bool {
         self.lines >= LIVE_EVENTS_MAX / 4 || self.bytes >= LIVE_BYTES_MAX
     }
 
-    /// Whether to send nothing more until the client has read.
-    pub(super) fn is_enough(&self) -> bool {
+    /// Whether the watch must be sent nothing more until its client has read.
+    pub(super) fn is_at_limit(&self) -> bool {
         self.lines >= LIVE_EVENTS_MAX || self.bytes >= 3 * LIVE_BYTES_MAX
     }
 }
 
-/// What a watch has yet to be sent.
+/// The keys that a lagging watch has yet to be sent.
 #[derive(Debug, Clone)]
 enum WatchBacklog {
-    /// All existing keys after this one; then the keys that were noted from this position on.
+    /// All existing keys after the given key, and then the queued keys from the given position on.
     State(Option<Key>, u64),
-    /// The keys that were noted from this position on.
+    /// The queued keys from the given position on.
     Noted(u64),
 }
 
-/// The keys of a mode that have changed while a watch could not be sent them, in order.
+/// The keys of one mode that changed while some watch could not be sent them, in order of change.
 ///
-/// Invariant: empty if no watch lacks any.
+/// Invariant: the queue is empty if no watch has a backlog.
 #[derive(Debug, Default)]
 pub(super) struct UnsentWatchKeyQueue {
     keys: VecDeque<Key>,
-    /// The position of the first one.
+    /// The position of the first of `keys`, counted over all keys that were ever queued.
     first: u64,
     bytes: usize,
-    lacks: BTreeMap<RequestId, WatchBacklog>,
+    backlogs: BTreeMap<RequestId, WatchBacklog>,
 }
 
 impl UnsentWatchKeyQueue {
@@ -104,7 +105,8 @@ impl UnsentWatchKeyQueue {
         self.first + self.keys.len() as u64
     }
 
-    /// If there are too many keys, the watches that lack the first ones are lost.
+    /// Queues a changed key. Beyond the memory limit, the oldest keys are dropped, and the watches
+    /// that still need them can't continue.
     pub(super) fn add(&mut self, key: &Key) {
         self.bytes += key.as_str().len() + NOTE_BYTES;
         self.keys.push_back(key.clone());
@@ -116,42 +118,42 @@ impl UnsentWatchKeyQueue {
         }
     }
 
-    pub(super) fn lack(&mut self, request: RequestId, from: u64) {
-        self.lacks.insert(request, WatchBacklog::Noted(from));
+    pub(super) fn start_backlog(&mut self, request: RequestId, from: u64) {
+        self.backlogs.insert(request, WatchBacklog::Noted(from));
     }
 
-    /// The watch lacks nothing any more, or has ended.
-    pub(super) fn settle(&mut self, request: RequestId) {
-        self.lacks.remove(&request);
-        self.tidy();
+    /// Removes the backlog of a watch that has caught up or ended.
+    pub(super) fn remove_backlog(&mut self, request: RequestId) {
+        self.backlogs.remove(&request);
+        self.clear_if_unneeded();
     }
 
-    /// Removes the keys that no watch lacks.
-    pub(super) fn tidy(&mut self) {
-        if self.lacks.is_empty() {
+    /// Empties the queue if no watch has a backlog.
+    pub(super) fn clear_if_unneeded(&mut self) {
+        if self.backlogs.is_empty() {
             self.first = self.end();
             self.bytes = 0;
             self.keys = VecDeque::new();
         }
     }
 
-    /// The watches that lack something.
-    pub(super) fn lacking(&self) -> impl Iterator<Item = RequestId> {
-        self.lacks.keys().copied()
+    pub(super) fn lagging_watches(&self) -> impl Iterator<Item = RequestId> {
+        self.backlogs.keys().copied()
     }
 
-    pub(super) fn is_lacked_by(&self, request: RequestId) -> bool {
-        self.lacks.contains_key(&request)
+    pub(super) fn has_backlog(&self, request: RequestId) -> bool {
+        self.backlogs.contains_key(&request)
     }
 
-    /// The next keys for a watch.
-    fn lacked<'a>(
+    /// Returns the keys that a watch with this `backlog` must be sent next. Queued keys are not yet
+    /// filtered by `selection`.
+    fn keys_for<'a>(
         &'a self,
-        lack: &'a WatchBacklog,
+        backlog: &'a WatchBacklog,
         selection: &'a Selection,
         holder: &'a impl Holder,
     ) -> Box<dyn Iterator<Item = &'a Key> + 'a> {
-        match (lack, selection) {
+        match (backlog, selection) {
             (WatchBacklog::Noted(from), _) => {
                 let passed = usize::try_from(from - self.first).expect("they are in memory");
                 Box::new(self.keys.range(passed..))
@@ -168,14 +170,14 @@ impl UnsentWatchKeyQueue {
 }
 
 impl Watches {
-    /// Makes a watch get all existing keys of a mode before their changes.
+    /// Makes a watch get all existing keys of `mode` first, and only then their changes.
     pub fn begin_with_state(&mut self, request: RequestId, mode: Mode) {
         self.live.entry(mode).or_default().remove(request, &self.all[&request]);
-        let notes = self.notes.entry(mode).or_default();
-        notes.lacks.insert(request, WatchBacklog::State(None, notes.end()));
+        let unsent = self.unsent.entry(mode).or_default();
+        unsent.backlogs.insert(request, WatchBacklog::State(None, unsent.end()));
     }
 
-    /// Adds modes to a watch; its keys were in none of them before.
+    /// Extends a watch to further `modes`, after the mode of some of its keys has changed.
     pub fn widen(&mut self, request: RequestId, modes: &[Mode]) {
         for mode in modes {
             let Some(open) = self.all.get_mut(&request) else { return };
@@ -186,50 +188,55 @@ impl Watches {
         }
     }
 
-    /// The client of a connection has read the lines of its watches.
+    /// Records that the client on `connection` has read all lines that its watches were sent.
     pub fn on_read(&mut self, connection: u64) {
-        let is_its = |request: &RequestId| request.connection == connection;
-        for request in self.awaiting_read.extract_if(.., is_its) {
+        let is_of_connection = |request: &RequestId| request.connection == connection;
+        for request in self.awaiting_read.extract_if(.., is_of_connection) {
             self.all.entry(request).and_modify(|open| open.unread = UnreadWatchOutput::default());
         }
     }
 
-    /// Sends the watches of a connection the keys of `holder` that they lack; its revision is
-    /// `revision`. Returns those that can't go on because too many keys were to be noted.
+    /// Sends the lagging watches of `connection` the current values of the keys that they missed.
+    /// `revision` is the current revision of `holder`.
+    ///
+    /// Returns the watches that can't continue, because the queue of changed keys has overflowed.
     pub fn tell_newest<H: Holder>(
         &mut self,
         connection: u64,
         (holder, revision): (&H, u64),
         mut send: impl FnMut(RequestId, Answer),
     ) -> Vec<RequestId> {
-        let Some(notes) = self.notes.get(&H::MODE) else { return Vec::new() };
+        let Some(unsent) = self.unsent.get(&H::MODE) else { return Vec::new() };
         let id = |sequence| RequestId { connection, sequence };
-        let of_it = notes.lacks.range(id(0)..=id(u64::MAX));
+        let of_connection = unsent.backlogs.range(id(0)..=id(u64::MAX));
         let mut lost = Vec::new();
         let mut bytes = 0;
-        for (request, lack) in of_it.map(|(id, lack)| (*id, lack.clone())).collect::<Vec<_>>() {
-            let (WatchBacklog::State(_, from) | WatchBacklog::Noted(from)) = lack;
-            if from < self.notes[&H::MODE].first {
+        for (request, backlog) in
+            of_connection.map(|(id, backlog)| (*id, backlog.clone())).collect::<Vec<_>>()
+        {
+            let (WatchBacklog::State(_, from) | WatchBacklog::Noted(from)) = backlog;
+            if from < self.unsent[&H::MODE].first {
                 lost.push(request);
             } else if bytes < CATCH_UP_BYTES {
-                bytes += self.send_backlog(request, &lack, (holder, revision), &mut send);
+                bytes += self.send_backlog(request, &backlog, (holder, revision), &mut send);
             }
         }
         lost
     }
 
-    /// Returns how many bytes were sent.
+    /// Sends one line of a watch's backlog, and makes the watch live again if nothing remains.
+    /// Returns the number of bytes sent.
     fn send_backlog<H: Holder>(
         &mut self,
         request: RequestId,
-        lack: &WatchBacklog,
+        backlog: &WatchBacklog,
         (holder, revision): (&H, u64),
         send: &mut impl FnMut(RequestId, Answer),
     ) -> usize {
         let open = self.all.get_mut(&request).expect("who lacks something is there");
-        let notes = self.notes.get_mut(&H::MODE).expect("it lacks some");
+        let unsent = self.unsent.get_mut(&H::MODE).expect("it lacks some");
         let watch = &open.watch;
-        let mut keys = notes.lacked(lack, &watch.selection, holder);
+        let mut keys = unsent.keys_for(backlog, &watch.selection, holder);
         let mut piece = Piece::default();
         let mut sent = BTreeSet::new();
         let mut passed = 0;
@@ -245,9 +252,9 @@ impl Watches {
                 }
             }
         }
-        let is_state = matches!(lack, WatchBacklog::State(..));
+        let is_state = matches!(backlog, WatchBacklog::State(..));
         let has_more = last.is_some();
-        let rest = match (lack, last.cloned()) {
+        let rest = match (backlog, last.cloned()) {
             (WatchBacklog::State(_, from), Some(last)) => {
                 Some(WatchBacklog::State(Some(last), *from))
             }
@@ -262,9 +269,9 @@ impl Watches {
             send(request, watch.line(H::MODE, piece.take(), revision, more));
         }
         if let Some(rest) = rest {
-            notes.lacks.insert(request, rest);
+            unsent.backlogs.insert(request, rest);
         } else {
-            notes.settle(request);
+            unsent.remove_backlog(request);
             open.unread = UnreadWatchOutput::default();
             self.live.entry(H::MODE).or_default().add(request, open);
         }

@@ -69,7 +69,7 @@ fn compare(
     let next = state.revision + 1;
     let outcome = state.txn(txn, &step);
     assert_eq!(outcome, released.released_txn(txn, &step), "{context}: {txn:?}");
-    let facts = |it: &State| (it.hash(), it.bytes(), it.leases.clone());
+    let facts = |state: &State| (state.hash(), state.bytes(), state.leases.clone());
     assert_eq!(facts(state), facts(&released), "{context}: {txn:?}");
     assert!(state.history.since(next).eq(released.history.since(next)), "{context}: {txn:?}");
     outcome

@@ -85,7 +85,7 @@ impl State {
         Ok(match op {
             Request::Put(Put { key, value, lease, previous, .. }) => {
                 self.check_raft(key.as_str())?;
-                let lease = lease.map(|lease| self.running(lease)).transpose()?;
+                let lease = lease.map(|lease| self.existing_lease(lease)).transpose()?;
                 let before = self.store_at(key.clone(), value.as_bytes(), lease, revision, author);
                 let before = before.filter(|_| *previous);
                 OpOutcome::Put { previous: before.as_ref().map(Item::value) }

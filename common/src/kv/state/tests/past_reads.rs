@@ -62,8 +62,8 @@ proptest! {
         state.history.compact(floor);
         state.history.sweep(100);
         for state in [restore(&state), state] {
-            for it in stores.iter().filter(|it| it.0 >= floor) {
-                assert_finds(&state, it.0, &it.1);
+            for store in stores.iter().filter(|store| store.0 >= floor) {
+                assert_finds(&state, store.0, &store.1);
             }
         }
     }
