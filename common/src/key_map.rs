@@ -1,8 +1,8 @@
-//! The ordered map of the stores: a B+tree whose clones share all nodes that neither has changed.
+//! The ordered map of the stores: a copy-on-write B+tree, whose clones share all unchanged nodes.
 //!
-//! A node takes only the memory that its rows need. The nodes of `imbl` have a fixed size, and stay
-//! half empty if keys come in order, as they do from every snapshot: that costs 50 more bytes per
-//! key.
+//! A node allocates only the memory that its rows need. The nodes of the crate `imbl` have a fixed
+//! size, and stay half empty if keys arrive in order, as they do from every snapshot. That would
+//! cost 50 more bytes per key.
 //!
 //! Nodes are not merged, but removed when they are empty (Johnson and Shasha 1993: free-at-empty).
 
@@ -16,16 +16,17 @@ use std::sync::Arc;
 
 use crate::key::Key;
 
-/// The most rows of a node. The first write after a clone copies that many on each level.
+/// The number of rows at which a node is split. The first write after a clone copies up to this
+/// many on each level.
 const ROWS_MAX: usize = 32;
 
-/// A node grows and shrinks in steps of so many rows.
+/// A node's capacity grows and shrinks in steps of this many rows.
 const ROWS_STEP: usize = 4;
 
-/// A search first looks at every so many rows.
+/// A search within a node first skips ahead in steps of this many rows, and then scans one by one.
 const SEARCH_STEP: usize = 4;
 
-/// Values by their keys, in the order of bytes. A clone takes no time.
+/// A map from keys to values, in byte order of the keys. Cloning is O(1).
 #[derive(Debug, Clone)]
 pub(crate) struct KeyMap<V> {
     root: Arc<KeyMapNode<V>>,
@@ -33,13 +34,15 @@ pub(crate) struct KeyMap<V> {
 
 #[derive(Debug, Clone)]
 struct KeyMapNode<V> {
-    /// Of all values below it.
+    /// The summary of all values in this node's subtree.
     summary: KeyMapSubtreeSummary,
     rows: KeyMapNodeRows<V>,
 }
 
-/// Invariants: only a leaf at the root may be empty. A child has the keys from that of its row up
-/// to that of the next; the first child also has all smaller ones.
+/// The rows of a node: values in a leaf, children in a branch.
+///
+/// Invariants: only a leaf at the root may be empty. A child holds the keys from its row's key up
+/// to the next row's key; the first child also holds all smaller keys.
 #[derive(Debug, Clone)]
 enum KeyMapNodeRows<V> {
     Leaf(Vec<(Key, V)>),
@@ -56,7 +59,8 @@ impl<V: SummarizedMapValue> KeyMap<V> {
         find(rows, key.as_bytes()).ok().map(|at| &rows[at].1)
     }
 
-    /// Sets the value that `next` makes of the old one; `None` removes the key. Returns the old one.
+    /// Replaces the value of `key` with the result of calling `next` on the old value; a result of
+    /// `None` removes the key. Returns the old value.
     pub(crate) fn set(
         &mut self,
         key: &Key,
@@ -76,7 +80,7 @@ impl<V: SummarizedMapValue> KeyMap<V> {
         before
     }
 
-    /// The rows with `prefix` that are not below `start`.
+    /// Returns the rows with `prefix` from `start` on, in order.
     pub(crate) fn range<'a>(
         &'a self,
         prefix: &'a str,
@@ -92,7 +96,8 @@ impl<V: SummarizedMapValue> KeyMap<V> {
             })
     }
 
-    /// The rows among which `key` would be, and the key at which the next leaf begins.
+    /// Returns the rows of the leaf that would hold `key`, and the key at which the next leaf
+    /// begins.
     fn leaf(&self, key: &[u8]) -> (&[(Key, V)], Option<&Key>) {
         let mut node = &*self.root;
         let mut next = None;
@@ -110,8 +115,8 @@ impl<V: SummarizedMapValue> KeyMap<V> {
 }
 
 impl<V: PartialEq> KeyMap<V> {
-    /// The keys that have another value in `other`, or are in only one of the two. Shared nodes are
-    /// skipped, so between clones it takes as long as there are changes.
+    /// Returns the keys whose values differ between the two maps, or that are in only one. Shared
+    /// nodes are skipped, so between clones the time is proportional to the number of changes.
     pub(crate) fn differing<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a Key> {
         let mut sides = [vec![&*self.root], vec![&*other.root]];
         while sides.iter().flatten().any(|node| matches!(node.rows, KeyMapNodeRows::Branch(_))) {
@@ -122,18 +127,18 @@ impl<V: PartialEq> KeyMap<V> {
             sides = sides.map(|side| side.into_iter().flat_map(below).collect());
             let [ours, theirs]: [BTreeSet<*const KeyMapNode<V>>; 2] = sides
                 .each_ref()
-                .map(|side| side.iter().map(|it| std::ptr::from_ref(*it)).collect());
+                .map(|side| side.iter().map(|node| std::ptr::from_ref(*node)).collect());
             let is_shared = |node| ours.contains(&node) && theirs.contains(&node);
             for side in &mut sides {
-                side.retain(|it| !is_shared(std::ptr::from_ref(*it)));
+                side.retain(|side_node| !is_shared(std::ptr::from_ref(*side_node)));
             }
         }
         let rows = |node: &'a KeyMapNode<V>| match &node.rows {
             KeyMapNodeRows::Leaf(rows) => rows.as_slice(),
             KeyMapNodeRows::Branch(_) => &[],
         };
-        let [ours, theirs]: [BTreeMap<&Key, &V>; 2] =
-            sides.map(|side| side.into_iter().flat_map(rows).map(|(key, it)| (key, it)).collect());
+        let [ours, theirs]: [BTreeMap<&Key, &V>; 2] = sides
+            .map(|side| side.into_iter().flat_map(rows).map(|(key, value)| (key, value)).collect());
         let keys = ours.keys().chain(theirs.keys()).copied();
         keys.filter(|key| ours.get(key) != theirs.get(key)).collect()
     }
@@ -169,7 +174,8 @@ impl<V: SummarizedMapValue> KeyMapNode<V> {
         Self { summary, rows }
     }
 
-    /// `added` becomes the summary of the new value.
+    /// Like [`KeyMap::set`], for this subtree. Stores the summary of the new value in `added`, for
+    /// updating the nodes above.
     fn set(
         &mut self,
         key: &Key,
@@ -203,19 +209,21 @@ impl<V: SummarizedMapValue> KeyMapNode<V> {
             }
         };
         let removed =
-            before.as_ref().map(|it| KeyMapSubtreeSummary::of(key, it)).unwrap_or_default();
+            before.as_ref().map(|value| KeyMapSubtreeSummary::of(key, value)).unwrap_or_default();
         self.summary = self.summary.with(*added).without(removed);
         before
     }
 
-    /// Takes the second half out of a full node, as a row for its parent.
+    /// If the node is full, moves its second half to a new node, and returns that as a row for the
+    /// parent.
     fn split(&mut self) -> Option<(Key, Arc<Self>)> {
         fn half<T: Clone, R>(
             rows: &mut Vec<(Key, T)>,
             kind: fn(Vec<(Key, T)>) -> R,
         ) -> Option<(Key, R)> {
             let right = (rows.len() == ROWS_MAX).then(|| rows.split_off(ROWS_MAX / 2))?;
-            // An allocator that is asked to shrink a block by half may keep all of it.
+            // Copy instead of shrinking in place: an allocator that is asked to shrink a block by
+            // half may keep all of it.
             *rows = rows.to_vec();
             Some((right[0].0.clone(), kind(right)))
         }
@@ -229,10 +237,11 @@ impl<V: SummarizedMapValue> KeyMapNode<V> {
     }
 }
 
-/// The position of a key, or where it would be. A binary search needs about as many comparisons,
-/// but waits for each cache miss before the next one begins.
+/// Returns the position of `key` in `rows`, or `Err` with its insertion point. The search is
+/// linear: a binary search needs about as many comparisons, but waits for each cache miss before
+/// the next.
 fn find<T>(rows: &[(Key, T)], key: &[u8]) -> Result<usize, usize> {
-    let order = |(its, _): &(Key, T)| compare(its.as_bytes(), key);
+    let order = |(row_key, _): &(Key, T)| compare(row_key.as_bytes(), key);
     let mut first = 0;
     while rows.get(first + SEARCH_STEP).is_some_and(|row| order(row).is_le()) {
         first += SEARCH_STEP;
@@ -251,7 +260,8 @@ fn child<T>(rows: &[(Key, T)], key: &[u8]) -> usize {
     find(&rows[1..], key).map_or_else(|at| at, |at| at + 1)
 }
 
-/// The order of bytes. For texts as short as keys, a call of `memcmp` takes longer.
+/// Compares two byte strings lexicographically, eight bytes at a time. For strings as short as
+/// keys, this is faster than calling `memcmp`.
 #[inline]
 fn compare(one: &[u8], other: &[u8]) -> Ordering {
     let shared = one.len().min(other.len());
@@ -263,7 +273,7 @@ fn compare(one: &[u8], other: &[u8]) -> Ordering {
     while at < last && word(one, at) == word(other, at) {
         at += 8;
     }
-    // The last word may overlap the one before, which is equal.
+    // The last word may overlap the previous one. That is harmless, since those bytes are equal.
     let at = at.min(last);
     word(one, at).cmp(&word(other, at)).then(one.len().cmp(&other.len()))
 }
@@ -332,15 +342,15 @@ mod tests {
             }
             for (map, model, start) in clones {
                 prop_assert!(map.len() == model.len() && map.range("", None).eq(&model));
-                let expected = model.range(start.clone()..).filter(|(it, _)| it.as_str().starts_with("01"));
+                let expected = model.range(start.clone()..).filter(|(key, _)| key.as_str().starts_with("01"));
                 prop_assert!(map.range("01", Some(start.as_str())).eq(expected));
                 let (from, end) = (Some(start.as_bytes()), Some(b"025".as_slice()));
                 let bounds = KeyBounds { start: from, end, is_text_only: true };
-                let within = || model.range(start.clone()..).filter(|(it, _)| it.as_str() < "025");
+                let within = || model.range(start.clone()..).filter(|(key, _)| key.as_str() < "025");
                 prop_assert!(map.walk(bounds, true).eq(within().rev()));
-                let newer = map.walk_where(bounds, false, |it| it.modified > 99);
-                prop_assert!(newer.eq(within().filter(|(_, it)| **it > 99)));
-                let (ours, sum) = (map.summary(bounds), within().map(|it| u64::from(*it.1)).sum());
+                let newer = map.walk_where(bounds, false, |summary| summary.modified > 99);
+                prop_assert!(newer.eq(within().filter(|(_, value)| **value > 99)));
+                let (ours, sum) = (map.summary(bounds), within().map(|row| u64::from(*row.1)).sum());
                 prop_assert_eq!((ours.len, ours.bytes), (within().count(), sum));
             }
         }

@@ -1,5 +1,5 @@
-//! Each node has a summary of the values below it. So a range is counted in logarithmic time, and a
-//! search for recent changes skips the nodes that have none.
+//! Each node of a [`KeyMap`] has a summary of its subtree. So a range is counted in logarithmic
+//! time, and a search for recent changes skips the subtrees that have none.
 
 use std::iter::Sum;
 use std::sync::Arc;
@@ -7,28 +7,30 @@ use std::sync::Arc;
 use super::{KeyMap, KeyMapNode, KeyMapNodeRows, child, find};
 use crate::key::Key;
 
-/// What is known of some values together.
+/// Counts, total size and newest revisions of a set of values, such as a subtree.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct KeyMapSubtreeSummary {
     pub(crate) len: usize,
-    /// How many of them have a binary key.
+    /// How many of the values have a binary key.
     pub(crate) binary: usize,
     pub(crate) bytes: u64,
-    /// None was changed after this revision. A removal does not lower it.
+    /// An upper bound on the revisions at which the values were last changed. A removal does not
+    /// lower it.
     pub(crate) modified: u64,
-    /// None was created after this revision. A removal does not lower it.
+    /// An upper bound on the revisions at which the values were created. A removal does not lower
+    /// it.
     pub(crate) created: u64,
 }
 
-/// A value of a [`KeyMap`].
+/// A value that can be stored in a [`KeyMap`], and contributes to the summaries of its nodes.
 pub(crate) trait SummarizedMapValue: Clone {
-    /// By default, values are only counted.
+    /// Returns the summary of this one value. The default only counts it.
     fn summary(&self) -> KeyMapSubtreeSummary {
         KeyMapSubtreeSummary::ONE
     }
 }
 
-/// The keys from `start` up to, and without, `end`.
+/// A range of keys from `start` up to, but not including, `end`. `None` leaves that side unbounded.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct KeyBounds<'a> {
     pub(crate) start: Option<&'a [u8]>,
@@ -40,13 +42,14 @@ pub(crate) struct KeyBounds<'a> {
 impl KeyMapSubtreeSummary {
     pub(crate) const ONE: Self = Self { len: 1, binary: 0, bytes: 0, modified: 0, created: 0 };
 
-    /// The summary of one row. Only a binary key can be so long that its bytes matter.
+    /// Returns the summary of one row. Only a binary key adds to `bytes`, because only such a key
+    /// can be long enough to matter.
     pub(super) fn of(key: &Key, value: &impl SummarizedMapValue) -> Self {
-        let its = value.summary();
+        let summary = value.summary();
         if !key.is_binary() {
-            return its;
+            return summary;
         }
-        Self { binary: 1, bytes: its.bytes + key.as_bytes().len() as u64, ..its }
+        Self { binary: 1, bytes: summary.bytes + key.as_bytes().len() as u64, ..summary }
     }
 
     pub(super) fn with(self, other: Self) -> Self {
@@ -76,7 +79,8 @@ impl Sum for KeyMapSubtreeSummary {
 }
 
 impl<V: SummarizedMapValue> KeyMap<V> {
-    /// If binary keys are left out, its `bytes` and its revisions are only upper limits.
+    /// Returns the summary of the rows within `bounds`. If these exclude binary keys, `len` is
+    /// exact, but `bytes` and the revisions are only upper bounds.
     pub(crate) fn summary(&self, bounds: KeyBounds<'_>) -> KeyMapSubtreeSummary {
         let all = self.root.summary_of(bounds);
         if bounds.is_text_only {
@@ -95,15 +99,16 @@ impl<V: SummarizedMapValue> KeyMap<V> {
         self.walk_where(bounds, descending, |_| true)
     }
 
-    /// The rows whose summary is wanted. If a value's is, so must be that of any node above it.
+    /// Like [`Self::walk`], but skips the rows and subtrees whose summary fails `is_wanted`. If a
+    /// row passes `is_wanted`, every node above it must pass too.
     pub(crate) fn walk_where<'a>(
         &'a self,
         bounds: KeyBounds<'a>,
         descending: bool,
         is_wanted: impl Fn(KeyMapSubtreeSummary) -> bool + Copy + 'a,
     ) -> impl Iterator<Item = (&'a Key, &'a V)> {
-        let is_wanted = move |it: KeyMapSubtreeSummary| {
-            is_wanted(it) && !(bounds.is_text_only && it.binary == it.len)
+        let is_wanted = move |summary: KeyMapSubtreeSummary| {
+            is_wanted(summary) && !(bounds.is_text_only && summary.binary == summary.len)
         };
         let mut stack = vec![(&*self.root, bounds)];
         let leaves = std::iter::from_fn(move || {
@@ -131,11 +136,13 @@ impl<V: SummarizedMapValue> KeyMapNode<V> {
     fn summary_of(&self, bounds: KeyBounds<'_>) -> KeyMapSubtreeSummary {
         match &self.rows {
             _ if bounds.start.or(bounds.end).is_none() => self.summary,
-            KeyMapNodeRows::Leaf(rows) => {
-                bounds.rows(rows).iter().map(|(key, it)| KeyMapSubtreeSummary::of(key, it)).sum()
-            }
+            KeyMapNodeRows::Leaf(rows) => bounds
+                .rows(rows)
+                .iter()
+                .map(|(key, value)| KeyMapSubtreeSummary::of(key, value))
+                .sum(),
             KeyMapNodeRows::Branch(rows) => {
-                bounds.children(rows).map(|(it, its)| it.summary_of(its)).sum()
+                bounds.children(rows).map(|(node, within)| node.summary_of(within)).sum()
             }
         }
     }
@@ -151,7 +158,8 @@ impl KeyBounds<'_> {
         rows.get(start..end).unwrap_or_default()
     }
 
-    /// The children that may have such keys, each with the bounds that cut through it.
+    /// Returns the children that may have keys within these bounds, each with only the bounds that
+    /// fall inside it.
     fn children<V>(
         self,
         rows: &[(Key, Arc<KeyMapNode<V>>)],
