@@ -1,8 +1,8 @@
-//! The log and the snapshots of a node, on any disk.
+//! The write-ahead log and the snapshots of a node, independent of the kind of disk.
 //!
-//! [`Disk`] has a few operations on bytes. It is implemented by the data directory, and by the
-//! simulator's disk. All rules of recovery are above it, so the simulator tests them.
-//! [`crate::node::files`] describes the files of a node.
+//! [`Disk`] has a few operations on files of bytes. The daemon's data directory and the simulator's
+//! disk implement it. All rules of crash recovery are built on top of that trait, so the simulator
+//! tests them. [`crate::node::files`] describes the files of a node.
 
 pub(crate) mod extent;
 mod frame;
@@ -22,12 +22,14 @@ use serde::{Deserialize, Serialize};
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::sizes::SEGMENT_BYTES_MIN;
 
-/// A node's data directory. After a failure it is unknown what the files contain, and the node
-/// must not go on. The exception is an error of [`Disk::create`] or [`Disk::prepare`] that
-/// [`is_full`]: these leave nothing behind.
+/// The file operations on a node's data directory.
 ///
-/// A disk may queue its changes, if it makes them in their order. They are then durable when its
-/// owner says so, and not when the call returns: see [`crate::node::Node::submit`].
+/// After an error, the contents of the files are unknown, and the node must stop. The exception is
+/// an error of [`Disk::create`] or [`Disk::prepare`] for which [`is_full`] is true: it leaves
+/// nothing behind.
+///
+/// An implementation may queue changes, if it performs them in order. A change is then durable only
+/// when the driver reports so, and not when the call returns. See [`crate::node::Node::submit`].
 #[expect(clippy::missing_errors_doc, reason = "all are those of the disk")]
 pub trait Disk {
     /// The names of all files.
@@ -36,22 +38,22 @@ pub trait Disk {
     /// Reads a file from its beginning.
     fn reader(&self, file: &str) -> io::Result<Box<dyn Read + '_>>;
 
-    /// Replaces a file durably. After a crash, either the old or the new one is there, complete;
-    /// after `Ok`, it is the new one.
+    /// Replaces a file atomically and durably. After a crash, the file is either the complete old
+    /// one or the complete new one; after `Ok`, it is the new one.
     fn replace(&mut self, file: &str, bytes: &[u8]) -> io::Result<()>;
 
-    /// Creates a file with so many zeros, durably, and reserves space on the disk for all of them.
+    /// Durably creates a file of `bytes` zeros, and reserves disk space for all of them.
     fn create(&mut self, file: &str, bytes: u64) -> io::Result<()>;
 
-    /// Does the same in the background. Returns whether the file is there; if not, call it again
-    /// later.
+    /// Like [`Disk::create`], but in the background. Returns whether the file is ready; if not,
+    /// call this again later.
     fn prepare(&mut self, file: &str, bytes: u64) -> io::Result<bool>;
 
     /// Writes into a file. After a crash before [`Disk::sync`], any of the sectors may be missing.
     fn write(&mut self, file: &str, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Like [`Disk::write`], for bytes of a known length that take long to encode. A disk that
-    /// works in the background encodes them there.
+    /// Like [`Disk::write`], for bytes whose length is known but that take long to encode. A disk
+    /// that writes in the background also calls `encode` there.
     fn write_encoded(
         &mut self,
         file: &str,
@@ -71,28 +73,29 @@ pub trait Disk {
     /// The free bytes on the disk.
     fn free_bytes(&self) -> io::Result<u64>;
 
-    /// Removes a file. After a crash it may be there again, and then so may files that were removed
-    /// after it. So a missing file proves nothing.
+    /// Removes a file, but not durably. After a crash it may reappear, and so may files that were
+    /// removed after it. So recovery can conclude nothing from a missing file.
     fn remove(&mut self, file: &str) -> io::Result<()>;
 
-    /// Removes the snapshots of a kind that end before this mark.
+    /// Removes the snapshots of `kind` whose mark, the log position that they cover, is below
+    /// `before`.
     fn remove_snapshots(&mut self, kind: snapshot::Kind, before: u64) -> io::Result<()> {
         let is_older = |file: &&String| kind.mark_of(file).is_some_and(|mark| mark < before);
         self.files()?.iter().filter(is_older).try_for_each(|file| self.remove(file))
     }
 }
 
-/// Saves one kind of records.
+/// Durable storage for records of the type `R`.
 pub trait Save<R> {
     /// Makes the records of a commit durable, in order.
     ///
     /// # Errors
     ///
-    /// It is unknown what was saved. The node must not go on.
+    /// After an error, it is unknown which records were saved, and the node must stop.
     fn save(&mut self, records: &[R]) -> io::Result<()>;
 }
 
-/// The node that files belong to; each file names it.
+/// The cluster and the node that a data directory belongs to. Each file's header records them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Owner {
     pub cluster: ClusterId,
@@ -111,7 +114,7 @@ pub enum StorageError {
     /// The files belong to another node, or a later version. Nothing was changed.
     #[error("{file}: {what}")]
     Foreign { file: String, what: &'static str },
-    /// Data that may have been promised can't be read. Nothing was changed.
+    /// Data that the node may have acknowledged is unreadable. Nothing was changed.
     #[error("{file}: damaged at byte {offset}: {what}")]
     Damaged { file: String, offset: u64, what: &'static str },
 }
@@ -123,7 +126,7 @@ impl StorageError {
     }
 }
 
-/// What is wrong with some bytes.
+/// Why stored bytes can't be used. [`Self::at`] adds the file and the offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StorageCorruption {
     /// The bytes belong to another node, or a later version.
@@ -147,24 +150,25 @@ pub use FreeSpace as Room;
 #[doc(hidden)]
 pub use MAINTENANCE_BYTES as UPKEEP_BYTES;
 
-/// What a node may write.
+/// The state of a disk's free space, which decides what a node may write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FreeSpace {
-    /// Everything.
+    /// There is enough space for any write.
     Free,
-    /// The disk is full. This many bytes of the reserve are left for what must be written anyway.
+    /// The disk is full. This many bytes of the reserve are left for writes that can't be refused.
     /// Votes have an additional reserve.
     Reserve(u64),
-    /// Everything that does not store new data: the rest is for the next snapshots, without which
-    /// the log could never be cut.
+    /// Space is low, so only writes that store no new data are allowed. The rest is kept for the
+    /// next snapshots, without which the log could never be truncated.
     Tight,
 }
 
-/// The part of the reserve that clients can't use. It is for entries that expire remembered writes:
-/// without them, useless attempts to free space could block the cluster for good.
+/// The part of a full disk's reserve that clients can't use. It is kept for the entries that expire
+/// remembered writes. Without these, failed attempts to free space could block the cluster forever.
 pub const MAINTENANCE_BYTES: u64 = 8 * 1_024;
 
-// Half of the smallest segment is reserved, minus a header and the votes.
+// The reserve is half a segment, less a header and the votes. Even the smallest must leave space
+// for clients.
 const _: () = assert!(MAINTENANCE_BYTES * 3 < SEGMENT_BYTES_MIN / 2);
 
 impl FreeSpace {
@@ -173,7 +177,8 @@ impl FreeSpace {
         matches!(self, Self::Reserve(_))
     }
 
-    /// Whether there is space for so many bytes that do not store new data.
+    /// Whether there is space for a write of `bytes` bytes that stores no new data, such as a
+    /// delete.
     pub fn takes(self, bytes: u64) -> bool {
         match self {
             Self::Free | Self::Tight => true,
@@ -181,7 +186,7 @@ impl FreeSpace {
         }
     }
 
-    /// Counts bytes that were written.
+    /// Deducts a write of `bytes` bytes from the reserve, if the disk is full.
     pub fn take(&mut self, bytes: u64) {
         if let Self::Reserve(left) = self {
             *left = left.saturating_sub(bytes);
@@ -189,16 +194,16 @@ impl FreeSpace {
     }
 }
 
-/// The space for logs and snapshots, in bytes.
+/// The disk space that is available to logs and snapshots.
 #[derive(Debug, Clone, Copy)]
 pub struct Capacity {
-    /// In total.
+    /// The total space, in bytes.
     pub bytes: u64,
-    /// The size of the newest snapshots.
+    /// The size of the newest snapshots, in bytes.
     pub newest: u64,
 }
 
-/// Whether it means that the disk is full, or the user's quota.
+/// Whether `error` means that the disk is full, or that the user's disk quota is exceeded.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

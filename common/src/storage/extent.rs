@@ -1,19 +1,20 @@
-//! Tracks which parts of the Raft log and the causal log are in frames and in snapshots.
+//! Tracks which parts of the Raft log and the causal log are covered by WAL frames and by
+//! snapshots.
 
 use crate::storage::snapshot::Kind;
 
-/// The parts of the two logs in some frames.
+/// Which parts of the Raft log and the causal log a set of WAL frames holds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct WalIndexCoverage {
-    /// How far snapshots must go to replace the frames.
+    /// The log positions that snapshots must reach before these frames can be removed.
     pub(crate) marks: SnapshotCoverage,
-    /// The lowest index after which one of the frames has Raft's whole log. With a snapshot up to
-    /// there, Raft needs nothing from earlier frames, whatever their marks are.
+    /// The lowest index after which one of these frames holds the entire Raft log. With a snapshot
+    /// up to that index, Raft needs nothing from earlier frames, whatever their `marks` are.
     pub(crate) raft_behind: Option<u64>,
 }
 
 impl WalIndexCoverage {
-    /// Adds the extent of a later frame.
+    /// Extends the coverage by that of a later frame.
     pub(crate) fn add(&mut self, frame: Self) {
         self.marks.raise(frame.marks);
         let both = [self.raft_behind, frame.raft_behind];
@@ -21,17 +22,17 @@ impl WalIndexCoverage {
     }
 }
 
-/// How far snapshots go, or must go.
+/// The positions in the Raft log and the causal log that snapshots cover, or must cover.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct SnapshotCoverage {
-    /// An index of Raft's log.
+    /// An index in the Raft log.
     pub(crate) raft: u64,
-    /// A position of causal mode.
+    /// A position in the causal log.
     pub(crate) causal: u64,
 }
 
 impl SnapshotCoverage {
-    /// The mark of a snapshot.
+    /// Returns the coverage of one snapshot of `kind` that ends at the position `mark`.
     pub(crate) fn of(kind: Kind, mark: u64) -> Self {
         match kind {
             Kind::Raft => Self { raft: mark, causal: 0 },
@@ -39,7 +40,7 @@ impl SnapshotCoverage {
         }
     }
 
-    /// Takes the higher mark of each kind.
+    /// Raises each position to that of `other`, if that is higher.
     pub(crate) fn raise(&mut self, other: Self) {
         self.raft = self.raft.max(other.raft);
         self.causal = self.causal.max(other.causal);

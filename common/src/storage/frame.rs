@@ -1,34 +1,35 @@
-//! A frame of the log: the data of one commit, with everything needed to see whether it is
-//! complete.
+//! A frame of the write-ahead log: the data of one commit, behind a *head* that shows whether the
+//! frame was written completely.
 //!
 //! ```text
 //! u32 length · u32 crc of the payload · u64 sequence · u64 ones · u32 blank · u32 crc of the head
 //! · payload
 //! ```
 //!
-//! Frames begin at multiples of eight bytes; the payload is padded with zeros. The crc of the head
-//! also covers the frame's position: owner, segment and offset. So a copy of a frame inside a value
-//! is not mistaken for a frame. Rule 2 explains why the field `ones` is needed.
+//! Frames begin at multiples of eight bytes, and the payload is padded with zeros. The head's CRC
+//! also covers the frame's position: owner, segment and offset. So a copy of a frame inside a
+//! stored value is not mistaken for a frame. The field `ones` has all bits set, for rule 2 below.
 //!
 //! # Torn or damaged
 //!
-//! A frame is written over zeros, and the next one only after it was synced. If the power fails
-//! during the write, any of its sectors may be missing, and are still zeros. Nothing that depends
-//! on the frame was promised yet: it is *torn*, and is removed. In every other case, unreadable
-//! data was synced and perhaps promised: it is *damaged*, and the node must not start.
+//! A frame is written over zeros, and the next frame only after this one was synced. If the power
+//! fails during the write, any of the frame's sectors may still be zeros. Nothing that depends on
+//! the frame has been acknowledged yet, so it is *torn*, and recovery removes it. Any other
+//! unreadable data was synced, and may have been acknowledged. It is *damaged*, and the node must
+//! not start.
 //!
 //! These rules distinguish the two:
 //!
 //! 1. After a torn frame there are only zeros.
-//! 2. In a torn frame at least one sector is zeros that should not be. The head is never all zeros
-//!    in either sector that it may be in; `blank` is the number of sectors in the frame that should
-//!    be zeros. If there are more, the frame is torn. If there are exactly as many, all were
-//!    written, so it is damaged.
-//! 3. If the head itself is missing, the end of the frame is unknown. If there is a later frame
-//!    anywhere after it, it is damaged.
+//! 2. A torn frame has at least one sector of zeros that should hold data. The head is never all
+//!    zeros in either sector that it may span, and its field `blank` counts the frame's sectors
+//!    that should be zeros. If more are zeros, the frame is torn. If exactly that many are, all
+//!    sectors were written, so a wrong checksum means damage.
+//! 3. If the head itself is missing, the end of the frame is unknown. The frame then counts as
+//!    damaged if a later frame is found anywhere after it.
 //!
-//! One case looks like a torn frame but is not: a synced last frame, if the disk later replaces a
-//! whole sector with zeros. A flipped bit or any other content counts as damage.
+//! One kind of damage is mistaken for a torn frame: the disk later replaces a whole sector of the
+//! last synced frame with zeros. A flipped bit or any other content counts as damage.
 
 use std::io::{self, BufRead, Read};
 
@@ -39,7 +40,7 @@ pub(super) const ALIGNMENT: usize = 8;
 /// The unit that a disk writes completely or not at all.
 pub(super) const SECTOR_BYTES: usize = 512;
 
-/// The segment that a frame is in.
+/// Identifies the WAL segment that a frame is in. The checksum of the frame's head covers it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WalSegmentIdentity {
     pub(super) owner: Owner,
@@ -58,7 +59,8 @@ impl WalSegmentIdentity {
     }
 }
 
-/// Completes a frame: `frame` has space for the head, followed by the payload.
+/// Pads `frame` and fills in its head. It must hold [`HEAD_BYTES`] of space, followed by the
+/// payload.
 pub(super) fn seal(
     frame: &mut Vec<u8>,
     location: WalSegmentIdentity,
@@ -79,20 +81,20 @@ pub(super) fn seal(
     frame[28..32].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// What was found at an offset of a segment.
+/// The result of reading the next frame of a segment.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum WalFrameReadOutcome<'a> {
     /// A complete frame, with its payload.
     Frame(&'a [u8]),
-    /// Nothing: zeros up to the end of the segment.
+    /// There are no more frames: only zeros follow, up to the end of the segment.
     End,
-    /// The rest of a frame that was never synced.
+    /// The remains of a frame whose write was interrupted before it was synced.
     Torn,
     /// Synced data that can't be read.
     Damaged(&'static str),
 }
 
-/// The head of a frame with a correct checksum.
+/// The decoded head of a frame, whose checksum has been verified.
 struct WalFrameHeader {
     length: usize,
     crc: u32,
@@ -100,27 +102,28 @@ struct WalFrameHeader {
     blank: u32,
 }
 
-/// Reads the frames of a segment one at a time: a segment may be larger than the free memory.
+/// Reads the frames of a segment one at a time, because a segment may be larger than the free
+/// memory.
 pub(super) struct WalFrameReader<R> {
     input: R,
     location: WalSegmentIdentity,
-    /// The end of the last complete frame.
+    /// The offset in the segment at which the last complete frame ends.
     offset: usize,
-    /// The last complete frame.
+    /// The bytes of the last complete frame.
     last: Vec<u8>,
-    /// What was read after it, without the zeros that end the segment.
+    /// The bytes read after the last complete frame, without the zeros that end the segment.
     rest: Vec<u8>,
-    /// The number of those zeros.
+    /// The number of zeros that were read after `rest`, and are counted instead of stored.
     zeros: usize,
 }
 
 impl<R: BufRead> WalFrameReader<R> {
-    /// `input` is at `offset` of the segment.
+    /// Creates a reader of `input`, which must be positioned at `offset` in the segment.
     pub(super) fn new(input: R, location: WalSegmentIdentity, offset: usize) -> Self {
         Self { input, location, offset, last: Vec::new(), rest: Vec::new(), zeros: 0 }
     }
 
-    /// The end of the last complete frame.
+    /// Returns the offset at which the last complete frame ends.
     pub(super) fn offset(&self) -> usize {
         self.offset
     }
@@ -130,25 +133,27 @@ impl<R: BufRead> WalFrameReader<R> {
         self.offset + self.rest.len() + self.zeros
     }
 
-    /// The last complete frame, and the number of bytes after it up to the last that is not zero.
+    /// Returns the last complete frame, and the length of the data after it, up to its last
+    /// non-zero byte.
     pub(super) fn into_end(self) -> (Vec<u8>, usize) {
-        (self.last, written(&self.rest))
+        (self.last, trimmed_len(&self.rest))
     }
 
-    /// Reads the next frame, which must have the `expected` sequence. Only a complete frame has
-    /// anything after it.
+    /// Reads the next frame, which must have the sequence number `expected`. After any outcome but
+    /// a complete frame, the caller must not read on.
     pub(super) fn next(&mut self, expected: u64) -> io::Result<WalFrameReadOutcome<'_>> {
         self.rest.clear();
         if !self.read(HEAD_BYTES)? {
             return Ok(WalFrameReadOutcome::End);
         }
-        let found = head(&self.rest, self.location, self.offset).filter(|_| !is_blank(&self.rest));
-        let Some(head) = found else { return self.without_head(expected) };
+        let found =
+            decode_head(&self.rest, self.location, self.offset).filter(|_| !is_blank(&self.rest));
+        let Some(head) = found else { return self.classify_bad_head(expected) };
         if !self.read(head.length.next_multiple_of(ALIGNMENT))? {
             return Ok(WalFrameReadOutcome::Damaged("a frame extends past the end of the file"));
         }
         if crc32fast::hash(&self.rest[HEAD_BYTES..]) != head.crc {
-            return self.without_payload(&head);
+            return self.classify_bad_payload(&head);
         }
         if head.sequence != expected {
             return Ok(WalFrameReadOutcome::Damaged("a frame is out of sequence"));
@@ -158,8 +163,8 @@ impl<R: BufRead> WalFrameReader<R> {
         Ok(WalFrameReadOutcome::Frame(&self.last[HEAD_BYTES..][..head.length]))
     }
 
-    /// Decides what is here if the head is valid, but the payload is not.
-    fn without_payload(
+    /// Classifies a frame with a valid head but a wrong payload checksum as torn or damaged.
+    fn classify_bad_payload(
         &mut self,
         head: &WalFrameHeader,
     ) -> io::Result<WalFrameReadOutcome<'static>> {
@@ -176,8 +181,8 @@ impl<R: BufRead> WalFrameReader<R> {
         Ok(WalFrameReadOutcome::Damaged("the checksum of a frame is wrong"))
     }
 
-    /// Decides what is here if there is no valid head.
-    fn without_head(&mut self, expected: u64) -> io::Result<WalFrameReadOutcome<'static>> {
+    /// Classifies a position without a valid head as the end of the log, a torn frame, or damage.
+    fn classify_bad_head(&mut self, expected: u64) -> io::Result<WalFrameReadOutcome<'static>> {
         if self.read_rest()? {
             return Ok(WalFrameReadOutcome::End);
         }
@@ -192,7 +197,7 @@ impl<R: BufRead> WalFrameReader<R> {
         Ok(WalFrameReadOutcome::Torn)
     }
 
-    /// Reads so many bytes. Returns whether the segment has them.
+    /// Appends the next `bytes` bytes to `rest`. Returns `false` if the segment ends first.
     fn read(&mut self, bytes: usize) -> io::Result<bool> {
         Ok(self.input.by_ref().take(bytes as u64).read_to_end(&mut self.rest)? == bytes)
     }
@@ -208,7 +213,7 @@ impl<R: BufRead> WalFrameReader<R> {
                 Err(error) => return Err(error),
             };
             let bytes = chunk.len();
-            let written = written(chunk);
+            let written = trimmed_len(chunk);
             if written > 0 {
                 self.rest.resize(self.rest.len() + std::mem::take(&mut self.zeros), 0);
                 self.rest.extend(&chunk[..written]);
@@ -218,52 +223,57 @@ impl<R: BufRead> WalFrameReader<R> {
         }
     }
 
-    /// Whether a frame with at least this sequence begins anywhere in the rest, after `skipped`
-    /// bytes of it.
+    /// Whether a frame with at least this `sequence` number begins anywhere in the unparsed rest of
+    /// the segment, after its first `skipped` bytes.
     pub(super) fn has_frame(&self, skipped: usize, sequence: u64) -> bool {
-        // Random bytes have a correct checksum once in 2^32 cases, but then never a valid sequence
-        // as well.
+        // Also require a plausible sequence number, because random bytes match the checksum once in
+        // 2^32 cases.
         let sequences = sequence..sequence.saturating_add((self.length() / HEAD_BYTES) as u64);
         (skipped..self.rest.len()).step_by(ALIGNMENT).any(|at| {
-            // A head may end with some of the zeros.
+            // Pad with zeros: the head may extend into the trailing zeros, which `rest` omits.
             let mut found = [0; HEAD_BYTES];
             let kept = HEAD_BYTES.min(self.rest.len() - at);
             found[..kept].copy_from_slice(&self.rest[at..][..kept]);
-            sequences.contains(&long(&found, 8))
-                && head(&found, self.location, self.offset + at).is_some()
+            sequences.contains(&u64_at(&found, 8))
+                && decode_head(&found, self.location, self.offset + at).is_some()
         })
     }
 }
 
-/// The number of bytes up to the last that is not zero.
-fn written(bytes: &[u8]) -> usize {
+/// The length of `bytes` without its trailing zeros.
+fn trimmed_len(bytes: &[u8]) -> usize {
     if is_blank(bytes) {
-        return 0; // This is the usual case, and the comparison is much faster than the search.
+        // All zeros is the usual case, and this check is much faster than the search below.
+        return 0;
     }
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
-/// The head at the beginning of `bytes`, if it is valid at this position.
-fn head(bytes: &[u8], location: WalSegmentIdentity, offset: usize) -> Option<WalFrameHeader> {
+/// Decodes the head at the start of `bytes`; `None` unless its checksum is valid for this position.
+fn decode_head(
+    bytes: &[u8],
+    location: WalSegmentIdentity,
+    offset: usize,
+) -> Option<WalFrameHeader> {
     let bytes = bytes.first_chunk::<HEAD_BYTES>()?;
-    (short(bytes, 28) == location.crc(offset, bytes)).then(|| WalFrameHeader {
-        length: short(bytes, 0) as usize,
-        crc: short(bytes, 4),
-        sequence: long(bytes, 8),
-        blank: short(bytes, 24),
+    (u32_at(bytes, 28) == location.crc(offset, bytes)).then(|| WalFrameHeader {
+        length: u32_at(bytes, 0) as usize,
+        crc: u32_at(bytes, 4),
+        sequence: u64_at(bytes, 8),
+        blank: u32_at(bytes, 24),
     })
 }
 
-fn short(head: &[u8; HEAD_BYTES], at: usize) -> u32 {
+fn u32_at(head: &[u8; HEAD_BYTES], at: usize) -> u32 {
     u32::from_le_bytes(*head[at..].first_chunk().expect("in the head"))
 }
 
-fn long(head: &[u8; HEAD_BYTES], at: usize) -> u64 {
+fn u64_at(head: &[u8; HEAD_BYTES], at: usize) -> u64 {
     u64::from_le_bytes(*head[at..].first_chunk().expect("in the head"))
 }
 
-/// The number of sectors that are zeros, from `offset` on. The first and last one may be only
-/// partly covered.
+/// Counts the sectors of `bytes` that are all zeros. `offset` is the position of `bytes` in the
+/// segment, so the first and the last sector may be partial.
 fn blank_sectors(bytes: &[u8], offset: usize) -> u32 {
     let first = (SECTOR_BYTES - offset % SECTOR_BYTES).min(bytes.len());
     let (first, rest) = bytes.split_at(first);
@@ -271,7 +281,6 @@ fn blank_sectors(bytes: &[u8], offset: usize) -> u32 {
     u32::try_from(sectors.filter(|sector| is_blank(sector)).count()).expect("a record is bounded")
 }
 
-/// Whether all bytes are zeros.
 pub(super) fn is_blank(bytes: &[u8]) -> bool {
     const ZEROS: [u8; 4_096] = [0; 4_096];
     bytes.chunks(ZEROS.len()).all(|chunk| *chunk == ZEROS[..chunk.len()])

@@ -1,19 +1,18 @@
-//! The header of all files except the record: their kind, and their owner.
+//! The header that identifies the kind and the owner of a WAL segment or a snapshot file.
 
 use crate::storage::{Owner, StorageCorruption};
 
-/// The length of a header.
 pub(crate) const HEADER_BYTES: usize = 64;
 
-/// A kind of file: its magic, and its format.
+/// The magic bytes and the format version that identify a kind of file.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct StorageFileFormat {
     pub(crate) magic: [u8; 7],
     pub(crate) format: u8,
 }
 
-/// Encodes a header: magic, format, cluster, node, two numbers that depend on the kind, CRC-32, and
-/// zeros.
+/// Encodes a file header: magic, format version, cluster id, node id, two `numbers` whose meaning
+/// depends on the kind of file, a CRC-32, and zeros as padding.
 pub(crate) fn encode(
     kind: StorageFileFormat,
     owner: Owner,
@@ -31,7 +30,7 @@ pub(crate) fn encode(
     bytes
 }
 
-/// The two numbers of a header, if it has this `kind` and `owner`.
+/// Checks that a file header has this `kind` and `owner`, and returns its two numbers.
 pub(crate) fn decode(
     kind: StorageFileFormat,
     owner: Owner,
@@ -40,7 +39,7 @@ pub(crate) fn decode(
     if bytes[..7] != kind.magic {
         return Err(StorageCorruption::Damaged("it is not a distdb file"));
     }
-    // This comes before the checksum, which may be elsewhere in a later version.
+    // Check the format before the checksum, which a later format may store elsewhere.
     if bytes[7] != kind.format {
         return Err(StorageCorruption::Foreign("this version of distdbd can't read its format"));
     }

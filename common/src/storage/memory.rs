@@ -9,7 +9,6 @@ use crate::storage::{Disk, TEMPORARY};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MemoryDisk {
     files: BTreeMap<String, MemoryFile>,
-    /// The free bytes.
     free_bytes: u64,
     syncs: bool,
 }
@@ -17,10 +16,10 @@ pub(crate) struct MemoryDisk {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct MemoryFile {
     bytes: Vec<u8>,
-    /// The old content of sectors written since the last sync. A crash may restore it.
+    /// The old contents of the sectors written since the last sync. A crash may revert to them.
     before: BTreeMap<usize, Vec<u8>>,
-    /// The old content of sectors whose sync has failed. A crash restores it unless they are
-    /// written again.
+    /// The old contents of the sectors whose sync has failed. A crash always reverts to them,
+    /// unless the sectors are written again.
     dropped: BTreeMap<usize, Vec<u8>>,
 }
 
@@ -43,7 +42,8 @@ impl MemoryDisk {
         self.free_bytes = free_bytes;
     }
 
-    /// Whether syncs have any effect. Without it, the process seems to die before each sync.
+    /// Enables or disables syncs. Disabling them simulates a process that dies just before each
+    /// sync.
     pub(crate) fn set_syncs(&mut self, syncs: bool) {
         self.syncs = syncs;
     }
@@ -52,15 +52,15 @@ impl MemoryDisk {
         self.files.get_mut(file).expect("a file").bytes[byte] ^= 1 << bit;
     }
 
-    /// Makes a sync fail as in Linux: the lost data can still be read, and the next sync reports
-    /// success.
+    /// Simulates a failed sync as in Linux: the unsynced data can still be read, but never reaches
+    /// the disk, and the next sync reports success.
     pub(crate) fn fail_sync(&mut self) {
         for file in self.files.values_mut() {
             file.dropped.append(&mut file.before);
         }
     }
 
-    /// Loses each sector that is not synced, unless `keep` returns true.
+    /// Simulates a power failure: each unsynced sector is lost, unless `keep` returns true for it.
     pub(crate) fn crash(&mut self, mut keep: impl FnMut() -> bool) {
         for file in self.files.values_mut() {
             let mut lost = std::mem::take(&mut file.before);
@@ -88,7 +88,7 @@ impl Disk for MemoryDisk {
         let before = self.files.get(file).map_or(0, |file| file.bytes.len() as u64);
         let left = self.free_bytes.saturating_add(before).checked_sub(bytes.len() as u64);
         self.free_bytes = left.ok_or(io::ErrorKind::StorageFull)?;
-        // Like a file that is first written under another name.
+        // A real disk writes a temporary file and renames it, so no such file remains afterwards.
         self.files.remove(&format!("{file}{TEMPORARY}"));
         let content = MemoryFile { bytes: bytes.to_vec(), ..MemoryFile::default() };
         self.files.insert(file.to_owned(), content);

@@ -2,19 +2,23 @@
 
 use crate::storage::snapshot::Kind;
 
-/// The files that a restart would need at some moment. They can be looked for on another thread.
+/// The files that a restart of the node would need. It is a plain list, so that another thread can
+/// check that they still exist.
 #[derive(Debug, Clone, Default)]
 pub struct Needed {
     pub(crate) files: Vec<String>,
-    /// There must be a snapshot of each of these kinds that goes at least this far.
+    /// For each kind of snapshot, the log position that one of its files must reach; 0 if none is
+    /// needed.
     pub(crate) snapshots: Vec<(Kind, u64)>,
 }
 
 impl Needed {
-    /// The first one that is not among `files`.
+    /// Returns the name of a needed file that is not among `files`, or a pattern for a missing
+    /// snapshot. Returns `None` if all are present.
     pub fn missing_among(&self, files: &[String]) -> Option<String> {
         let lacks = |(kind, mark): &&(Kind, u64)| {
-            *mark > 0 && !files.iter().any(|file| kind.mark_of(file).is_some_and(|it| it >= *mark))
+            *mark > 0
+                && !files.iter().any(|file| kind.mark_of(file).is_some_and(|found| found >= *mark))
         };
         let snapshot =
             self.snapshots.iter().find(lacks).map(|(kind, _)| format!("{}*", kind.prefix()));

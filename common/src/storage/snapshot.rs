@@ -1,7 +1,8 @@
-//! Snapshot files: a header, then frames: the head, items in chunks, and an end with their number.
-//! Only the frames are sent to other nodes; the receiver writes its own header.
+//! The format of snapshot files. A file header is followed by frames: one with the snapshot's head,
+//! several with chunks of items, and an end marker with the number of items. Only the frames are
+//! sent to other nodes; the receiver writes its own file header.
 //!
-//! Snapshots are read and written in pieces: they may be larger than the free memory.
+//! Snapshots are read and written frame by frame, because they may be larger than the free memory.
 
 use std::io::{self, Read};
 
@@ -12,35 +13,39 @@ use crate::sizes::{ITEM_BYTES_MAX, LOG_KEPT_BYTES};
 use crate::storage::header;
 use crate::storage::{FreeSpace, Owner, StorageCorruption};
 
-/// The size of the items in a frame, in bytes; the item that exceeds it is its last.
+/// A frame ends once its items reach this size. The item that exceeds it is the frame's last.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// The longest frame: a chunk and the longest item.
+/// The largest frame: a nearly full chunk, plus the largest item.
 const FRAME_BYTES_MAX: usize = CHUNK_BYTES + ITEM_BYTES_MAX;
 
-/// After this many snapshots of one kind since the last of the other, the other protocol may keep
-/// old parts of the log on the disk with only a few records. Not after the first one: two busy
-/// protocols would then write twice as many snapshots as necessary.
+/// Raft and causal mode share the WAL, so a few records of an idle one can keep old segments on
+/// disk. The idle one therefore takes a snapshot once the other has taken this many since its last.
+/// With 1, two busy protocols would write twice as many snapshots as necessary.
 pub(crate) const PASSED_MAX: u32 = 2;
 
-/// Whether so many are enough. If the disk has little free space, one is.
+/// Whether a protocol should take a snapshot because the other one has taken `passed` since its
+/// last. If disk space is low, one is enough.
 pub(crate) fn is_passed(passed: u32, free_space: FreeSpace) -> bool {
     passed >= if free_space == FreeSpace::Free { PASSED_MAX } else { 1 }
 }
 
-/// Up to this size, or this size for each entry, a state is written after the configured number of
-/// entries.
+/// A state is *small* if it has at most this size, and at most [`SMALL_BYTES_PER_ENTRY`] for each
+/// entry of the snapshot interval. A small state is snapshotted at every interval.
 const SMALL_BYTES: u64 = 16 * 1024 * 1024;
 const SMALL_BYTES_PER_ENTRY: u64 = 16 * 1024;
 
-/// A larger state waits until the log has grown by the same size, or by this many times the
-/// configured number of entries, since a restart would otherwise take long. So snapshots write
-/// about as much as the log at most.
+/// A large state is snapshotted only once the log has grown by the state's size, so that snapshots
+/// write no more than the log does. But it waits at most this many snapshot intervals, because a
+/// restart would otherwise take long.
 const LARGE_STATE_FACTOR: u64 = 16;
 
-/// Whether to write a snapshot of a state with this size: because it is `behind` by the configured
-/// `after` entries, or because these take as much space as the state, or `log_bytes_max`. It is due
-/// earlier if the disk has little free space, and at once if the disk is full.
+/// Whether to write a snapshot of a state of `state_bytes`.
+///
+/// `behind` and `behind_bytes` are the number and the size of the entries since the last snapshot.
+/// One is due after the configured interval of `after` entries (later for a large state), or once
+/// the entries are as large as the state or `log_bytes_max`. It is due earlier if disk space is
+/// low, and at once if the disk is full.
 pub(crate) fn is_due(
     state_bytes: u64,
     (behind, after): (u64, u64),
@@ -83,12 +88,12 @@ impl From<io::Error> for SnapshotError {
     }
 }
 
-/// The protocol whose state is in a snapshot.
+/// Which protocol's state a snapshot holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Lab 3, up to an index of its log.
+    /// Raft mode (lab 3), up to an index in the Raft log.
     Raft,
-    /// Lab 2, up to a position of its steps.
+    /// Causal mode (lab 2), up to a position in the causal log.
     Causal,
 }
 
@@ -96,7 +101,7 @@ impl Kind {
     /// Both kinds.
     pub const ALL: [Self; 2] = [Self::Raft, Self::Causal];
 
-    /// The beginning of the names of its files.
+    /// The prefix of the file names of this kind of snapshot.
     pub(crate) fn prefix(self) -> &'static str {
         match self {
             Self::Raft => "snapshot-",
@@ -112,28 +117,28 @@ impl Kind {
         header::StorageFileFormat { magic, format }
     }
 
-    /// The name of the file for a snapshot up to `mark`.
+    /// Returns the file name for a snapshot up to the log position `mark`.
     pub fn name(self, mark: u64) -> String {
         format!("{}{mark:016x}", self.prefix())
     }
 
-    /// The mark in a file's name; `None` if it is not a snapshot of this kind.
+    /// Parses the log position from a file name; `None` if the file is not a snapshot of this kind.
     pub fn mark_of(self, file: &str) -> Option<u64> {
-        // Only names that we would write: other files are not ours.
+        // Accept only the exact spelling that `name` produces: any other file is not ours.
         let mark = u64::from_str_radix(file.strip_prefix(self.prefix())?, 16).ok()?;
         (self.name(mark) == file).then_some(mark)
     }
 
-    /// The header of a file that belongs to `owner`.
+    /// Returns the header for a snapshot file that belongs to `owner`.
     pub fn header(self, owner: Owner) -> [u8; HEADER_BYTES] {
         header::encode(self.of_file(), owner, [0, 0])
     }
 
-    /// Checks the header of a file that must belong to `owner`.
+    /// Reads the header of a snapshot file, and checks that it has this kind and `owner`.
     ///
     /// # Errors
     ///
-    /// [`SnapshotError`]
+    /// Fails if the header can't be read, is damaged, or is that of another node or version.
     pub fn check_header(self, input: &mut impl Read, owner: Owner) -> Result<(), SnapshotError> {
         let mut bytes = [0; HEADER_BYTES];
         input.read_exact(&mut bytes)?;
@@ -145,26 +150,26 @@ impl Kind {
     }
 }
 
-/// A state that can be in a snapshot file.
+/// A state that can be saved to a snapshot file, and read from one.
 pub trait Content: Sized {
-    /// The protocol that it belongs to.
+    /// The protocol that the state belongs to.
     const KIND: Kind;
 
-    /// How far the state goes.
+    /// The log position up to which the state includes all changes.
     fn mark(&self) -> u64;
 
-    /// The frames of its file, one at a time.
+    /// Encodes the state as the frames of a snapshot file, one at a time.
     fn frames(&self) -> impl Iterator<Item = Vec<u8>>;
 
-    /// Reads the frames of a file.
+    /// Decodes a state from the frames of a snapshot file.
     ///
     /// # Errors
     ///
-    /// [`SnapshotError`], also if its parts do not belong together.
+    /// Fails if the frames can't be read, are damaged, or are inconsistent with each other.
     fn read(input: &mut impl Read) -> Result<Self, SnapshotError>;
 }
 
-/// The frames of a snapshot, one at a time.
+/// Encodes `head` and `items` as the frames of a snapshot, one at a time.
 pub(crate) fn frames<H: Serialize, I: Serialize, S: Iterator<Item = I>>(
     head: H,
     items: S,
@@ -202,11 +207,12 @@ fn frame(payload: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// Reads the frames of a snapshot: the head, and each item in order.
+/// Reads the frames of a snapshot. Passes each item to `each`, in order, and returns the head.
 ///
 /// # Errors
 ///
-/// [`SnapshotError`]. Items that were already read must not be used then.
+/// Fails if the snapshot is unreadable or damaged. The caller must then discard the items that it
+/// has already received.
 pub(crate) fn read<H: DeserializeOwned, I: DeserializeOwned>(
     input: &mut impl Read,
     mut each: impl FnMut(I),
@@ -236,7 +242,8 @@ pub(crate) fn read<H: DeserializeOwned, I: DeserializeOwned>(
     Ok(head)
 }
 
-/// Returns whether there was another frame. The end has a length of zero.
+/// Reads the next frame into `payload`. Returns `false` at the end marker, which is a length of
+/// zero.
 fn read_frame(input: &mut impl Read, payload: &mut Vec<u8>) -> Result<bool, SnapshotError> {
     let mut word = [0; 4];
     input.read_exact(&mut word)?;
@@ -249,7 +256,7 @@ fn read_frame(input: &mut impl Read, payload: &mut Vec<u8>) -> Result<bool, Snap
     }
     input.read_exact(&mut word)?;
     payload.clear();
-    // Read step by step: a false length from a peer must not allocate memory.
+    // Grow the buffer as data arrives, so that a false length from a peer allocates no memory.
     if input.take(length as u64).read_to_end(payload)? < length {
         return Err(SnapshotError::Damaged("it is truncated"));
     }

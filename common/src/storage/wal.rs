@@ -1,14 +1,15 @@
-//! The write-ahead log: frames in preallocated segments. A commit is one frame and one sync; a long
-//! one needs several.
+//! The write-ahead log (WAL): frames in preallocated segment files. A commit takes one frame and
+//! one sync; a very large commit takes several.
 //!
 //! A segment is a file `wal-<number>`. It is allocated completely before its first frame, because a
 //! file that does not grow syncs up to twice as fast. It begins with a header, which has its number
-//! and the sequence of its first frame, followed by [frames](super::frame). The header is synced
-//! together with the first frame. Segments are never reused: unwritten parts are zeros.
+//! and the sequence number of its first frame, followed by [frames](super::frame). The header is
+//! synced together with the first frame. Segments are never reused, so unwritten parts are zeros.
 //!
 //! Opening the log repairs the effects of a crash: a torn frame is overwritten with zeros, and a
 //! segment without a header is removed. The last frame is then written again and synced, because it
-//! may only be in memory: its sync may have failed, or the process may have died before it.
+//! may exist only in the page cache: its sync may have failed, or the process may have died before
+//! the sync.
 
 #[cfg(test)]
 mod random_crashes;
@@ -32,24 +33,25 @@ use crate::storage::{Disk, FreeSpace, Needed, Owner, StorageError, is_full};
 
 const KIND: StorageFileFormat = StorageFileFormat { magic: *b"dist-wl", format: 1 };
 
-/// The longest record.
+/// The size limit of one frame.
 const RECORD_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 const _: () = assert!(RAFT_RECORD_BYTES_MAX + CAUSAL_RECORD_BYTES_MAX < RECORD_BYTES_MAX);
 
-/// One part in so many of a segment is reserved for votes.
+/// This fraction (one eighth) of a segment is reserved for Raft's votes, so that a node with a full
+/// disk can still vote.
 const VOTES_SHARE: u64 = 8;
 
-/// Writes that store new data are refused if the log has less free space than this many segments
-/// and twice the data under way. So there is still space for deletions. New data also makes the
-/// next snapshot longer.
+/// Writes of new data are refused once the log's free space falls below this many segments plus
+/// twice the pending write. That leaves space for deletions, and for the next snapshot, which new
+/// data would make larger.
 const TIGHT_SEGMENTS: u64 = 2;
 
-/// A longer frame is encoded by the disk's writer. On a slow disk, a frame has megabytes, and the page
-/// faults of so much fresh memory would delay every request.
+/// A larger frame is encoded by the disk's background writer. On a slow disk, frames reach
+/// megabytes, and the page faults of so much fresh memory would delay every request.
 const SHORT_BYTES_MAX: usize = 256 * 1024;
 
-/// The log of one data directory.
+/// The write-ahead log of one data directory.
 ///
 /// Invariants: there is at least one segment; the last one has the current format; a segment's
 /// `extent` covers its frames; the last segment is zeros from `offset` on.
@@ -58,21 +60,21 @@ pub(crate) struct Wal {
     owner: Owner,
     segment_bytes: u64,
     segments: VecDeque<WalSegment>,
-    /// The allocated bytes of the next segment: all or none.
+    /// The size of the preallocated next segment; 0 if there is none yet.
     spare_bytes: u64,
-    /// The bytes that did not fit at the last attempt.
-    lacking: u64,
-    /// The end of the last frame.
+    /// The space that the last `reserve` could not get, in bytes; 0 if the disk is not full.
+    refused_bytes: u64,
+    /// The offset in the last segment at which the next frame is written.
     offset: u64,
-    /// The sequence of the last frame.
+    /// The sequence number of the last frame.
     sequence: u64,
-    /// How far snapshots go.
+    /// The log positions that snapshots cover, so that frames up to them can be removed.
     released: SnapshotCoverage,
-    /// The short frame that is being made.
+    /// A reusable buffer for encoding short frames.
     buffer: Vec<u8>,
 }
 
-/// Where a frame goes.
+/// The segment, offset and sequence number of a frame that is about to be written.
 #[derive(Debug, Clone, Copy)]
 struct WalFramePosition {
     location: WalSegmentIdentity,
@@ -86,14 +88,15 @@ impl WalFramePosition {
     }
 }
 
-/// The length of a payload's frame, if that is for [`Wal::append_long`].
+/// Returns the length of the frame for `payload` if it is long enough for [`Wal::append_long`], or
+/// `None` for a short one.
 pub(crate) fn long_length(payload: &impl Serialize) -> Option<usize> {
     let size = postcard::serialize_with_flavor(payload, Size::default());
     let length = HEAD_BYTES + size.expect("a record has no unsized part");
     (length > SHORT_BYTES_MAX).then(|| length.next_multiple_of(ALIGNMENT))
 }
 
-/// Fills the buffer with space for a frame's head, and the payload.
+/// Overwrites `buffer` with an unsealed frame: zeros for the head, and then the encoded payload.
 fn encode(payload: &impl Serialize, mut buffer: Vec<u8>) -> Vec<u8> {
     buffer.clear();
     buffer.resize(HEAD_BYTES, 0);
@@ -107,24 +110,25 @@ struct WalSegment {
     extent: WalIndexCoverage,
 }
 
-/// Reads a payload, and returns its extent; `None` if it is invalid.
+/// A callback that gets each frame's payload during recovery. It returns the log positions that the
+/// payload holds, or `None` if the payload is invalid.
 type WalPayloadVisitor<'a> = dyn FnMut(&[u8]) -> Option<WalIndexCoverage> + 'a;
 
-/// The position of a frame that was removed because it was never synced.
+/// The position of a frame that recovery removed, because a crash had interrupted its write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TornWalFrame {
     pub(crate) file: String,
     pub(crate) offset: usize,
 }
 
-/// The name of a segment's file.
+/// The file name of the segment `number`.
 fn name(number: u64) -> String {
     format!("wal-{number:016x}")
 }
 
-/// The number in a segment's name.
+/// Parses the segment number from a file name; `None` if the file is not a segment.
 pub(crate) fn number_of(file: &str) -> Option<u64> {
-    // Only names that we would write: other files are not ours.
+    // Accept only the exact spelling that `name` produces: any other file is not ours.
     let number = u64::from_str_radix(file.strip_prefix("wal-")?, 16).ok()?;
     (name(number) == file).then_some(number)
 }
@@ -149,7 +153,7 @@ impl Wal {
             segment_bytes,
             segments: VecDeque::new(),
             spare_bytes: 0,
-            lacking: 0,
+            refused_bytes: 0,
             offset: 0,
             sequence: 0,
             released,
@@ -157,9 +161,11 @@ impl Wal {
         }
     }
 
-    /// Opens a log, and repairs the effects of a crash. Snapshots go up to `released`. `each` gets
-    /// the payloads in order, and returns their extents, or `None` for an invalid one. After an
-    /// error nothing was changed, unless it was an error of a write.
+    /// Opens an existing log, and repairs the effects of a crash. Also returns the torn frame that
+    /// it removed, if any.
+    ///
+    /// `released` is what the snapshots cover, and `each` gets the payloads in order. After an
+    /// error the files are unchanged, unless a write of the repair failed.
     pub(crate) fn open(
         disk: &mut impl Disk,
         owner: Owner,
@@ -177,17 +183,19 @@ impl Wal {
         recovery.finish(disk)
     }
 
-    /// The segments, including the reserved next one, and the snapshots that the log needs.
+    /// Returns the files that a restart needs: all segments, including the preallocated one, and
+    /// the snapshots that replace the removed segments.
     pub(crate) fn needed(&self) -> Needed {
         let SnapshotCoverage { raft, causal } = self.released;
         let snapshots = vec![(snapshot::Kind::Raft, raft), (snapshot::Kind::Causal, causal)];
-        let spare = self.segments.back().filter(|_| self.spare_bytes > 0).map(|it| it.number + 1);
-        let numbers = self.segments.iter().map(|it| it.number).chain(spare);
+        let spare =
+            self.segments.back().filter(|_| self.spare_bytes > 0).map(|segment| segment.number + 1);
+        let numbers = self.segments.iter().map(|segment| segment.number).chain(spare);
         Needed { files: numbers.map(name).collect(), snapshots }
     }
 
-    /// Appends a frame and syncs it. `extent` decides when it can be deleted; see
-    /// [`Self::release`]. After an error it is unknown what was written.
+    /// Appends a frame and syncs it. `extent` has the log positions in the payload, which decide
+    /// when [`Self::release`] can remove it. After an error, it is unknown what was written.
     pub(crate) fn append(
         &mut self,
         disk: &mut impl Disk,
@@ -204,7 +212,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Like [`Self::append`], for a payload whose frame has this [`long_length`].
+    /// Like [`Self::append`], but lets the disk encode the frame in the background. `length` must
+    /// come from [`long_length`].
     pub(crate) fn append_long(
         &mut self,
         disk: &mut impl Disk,
@@ -244,7 +253,7 @@ impl Wal {
         Ok(())
     }
 
-    /// Returns the segment for a frame of so many bytes: the last one, or a new one.
+    /// Returns the segment for the next frame: the last one if `frame_bytes` fit, else a new one.
     fn space_for(&mut self, disk: &mut impl Disk, frame_bytes: u64) -> io::Result<WalSegment> {
         let last = *self.segments.back().expect("there is a segment");
         if self.offset + frame_bytes <= last.bytes {
@@ -253,7 +262,7 @@ impl Wal {
         self.begin_next(disk, frame_bytes)
     }
 
-    /// Begins the next segment, large enough for a frame of so many bytes.
+    /// Starts the next segment, which is large enough for a frame of `frame_bytes`.
     fn begin_next(&mut self, disk: &mut impl Disk, frame_bytes: u64) -> io::Result<WalSegment> {
         let number = self.segments.back().expect("there is a segment").number + 1;
         let needed = HEADER_BYTES as u64 + frame_bytes;
@@ -263,7 +272,7 @@ impl Wal {
             disk.create(&name(number), bytes)?;
         }
         self.spare_bytes = 0;
-        self.lacking = 0;
+        self.refused_bytes = 0;
         self.begin(disk, number, bytes)
     }
 
@@ -276,9 +285,11 @@ impl Wal {
         Ok(segment)
     }
 
-    /// Reserves space for a frame of so many bytes, and for votes: allocates the next segment when
-    /// the last is half full, or too short. If the disk is full, or the log exceeds `bytes_max`,
-    /// the remaining space is only for what must be written anyway.
+    /// Reserves space for a frame of `frame_bytes` and for votes, and returns what may be written.
+    ///
+    /// The next segment is allocated once the last is half full, or has too little space. If the
+    /// disk is full, or the log exceeds `bytes_max`, the remaining space is only for writes that
+    /// can't be refused.
     pub(crate) fn reserve(
         &mut self,
         disk: &mut impl Disk,
@@ -289,16 +300,17 @@ impl Wal {
         let last = *self.segments.back().expect("there is a segment");
         let left = last.bytes - self.offset;
         let needed = HEADER_BYTES as u64 + frame_bytes + self.segment_bytes / VOTES_SHARE;
-        // The disk has free space again when the refused size would fit. That write may never come
-        // again, so the size is halved each time.
-        self.lacking /= 2;
-        let needed = needed.max(self.lacking);
+        // The disk counts as full until the size that was refused would fit. That write may never
+        // be retried, so halve the size on each call.
+        self.refused_bytes /= 2;
+        let needed = needed.max(self.refused_bytes);
         let fits = needed <= left;
         let has_next = self.spare_bytes >= if fits { 1 } else { needed };
         let reserve = FreeSpace::Reserve(self.free_bytes() / 2);
-        // Segments that snapshots cover go once there is a next one. So the log always gets a next
-        // segment for the last one, or a full log could never be cut. Beyond the bound
-        // it is only a reserve: writes of peers would use up the space for the next snapshot.
+        // Don't count the segments that snapshots cover: they are removed once a next segment
+        // exists. Otherwise a full log could never get that segment, and never be truncated. Beyond
+        // `bytes_max`, report only a reserve, or writes of peers would use up the space for the
+        // next snapshot.
         let kept = self.bytes() - self.covered_bytes();
         let free = bytes_max.max(self.segment_bytes).saturating_sub(kept);
         let free_space = match TIGHT_SEGMENTS * self.segment_bytes + 2 * frame_bytes {
@@ -307,7 +319,7 @@ impl Wal {
             _ => reserve,
         };
         if has_next || fits && self.offset + frame_bytes < last.bytes / 2 {
-            self.lacking = 0;
+            self.refused_bytes = 0;
             return Ok(free_space);
         }
         let file = name(last.number + 1);
@@ -324,24 +336,26 @@ impl Wal {
             Ok(0) => {}
             Ok(bytes) => {
                 self.spare_bytes = bytes;
-                self.lacking = 0;
+                self.refused_bytes = 0;
             }
-            Err(error) if is_full(&error) => self.lacking = needed,
+            Err(error) if is_full(&error) => self.refused_bytes = needed,
             Err(error) => return Err(error),
         }
-        Ok(if self.lacking > 0 { reserve } else { free_space })
+        Ok(if self.refused_bytes > 0 { reserve } else { free_space })
     }
 
-    /// How many bytes a commit may add even if the disk is full, without the reserve for votes. At
-    /// least what was passed to [`Self::reserve`], unless that reported a full disk.
+    /// Returns how many bytes a commit can add even if the disk is full, excluding the space for
+    /// votes. That is at least the size passed to [`Self::reserve`], unless it reported a full
+    /// disk.
     pub(crate) fn free_bytes(&self) -> u64 {
         let left = self.segments.back().map_or(0, |last| last.bytes - self.offset);
         let kept = HEADER_BYTES as u64 + self.segment_bytes / VOTES_SHARE;
         left.max(self.spare_bytes).saturating_sub(kept)
     }
 
-    /// There is a snapshot of this kind up to `mark`: removes the oldest segments if snapshots
-    /// cover all their frames, but never the last frame, which has term and vote.
+    /// Records that a snapshot of `kind` covers the log up to `mark`, and removes the oldest
+    /// segments whose frames are all covered. The last frame always stays, because it has Raft's
+    /// term and vote.
     pub(crate) fn release(
         &mut self,
         disk: &mut impl Disk,
@@ -371,7 +385,7 @@ impl Wal {
             && (is_raft_released || self.segments.iter().skip(1).any(has_all))
     }
 
-    /// The size of the segments with nothing that snapshots lack, in bytes.
+    /// The total size of the segments whose frames are all covered by snapshots, in bytes.
     fn covered_bytes(&self) -> u64 {
         let SnapshotCoverage { raft, causal } = self.released;
         let is_covered = |segment: &&WalSegment| {

@@ -160,8 +160,9 @@ impl WalModel {
         assert!(self.synced.is_empty() || !records.is_empty(), "the last frame tells the vote");
         let count = self.synced.len() - records.len();
         let (missing, rest) = self.synced.split_at(count);
-        let has_all =
-            |(_, _, behind, _): &WalTestRecord| behind.is_some_and(|it| it <= self.released.raft);
+        let has_all = |(_, _, behind, _): &WalTestRecord| {
+            behind.is_some_and(|index| index <= self.released.raft)
+        };
         let is_raft_anew = rest.iter().any(has_all);
         let is_needed = |(raft, causal, ..): &&WalTestRecord| {
             *causal > self.released.causal || *raft > self.released.raft && !is_raft_anew

@@ -8,19 +8,20 @@ use crate::storage::header::{self, HEADER_BYTES};
 use crate::storage::wal::{KIND, TornWalFrame, Wal, WalPayloadVisitor, WalSegment, name};
 use crate::storage::{Disk, StorageCorruption, StorageError};
 
-/// The bytes that are read at a time from a segment.
+/// The size of the buffer for reading a segment.
 const READ_BYTES: usize = 256 * 1024;
 
-/// A log that is being read, segment by segment.
+/// The state of reading a write-ahead log at startup, one segment after another.
 pub(super) struct WalRecovery {
     wal: Wal,
-    /// The last frame, if it is torn: then nothing may follow.
+    /// The torn frame, if one was found. Any data after it means that the log is damaged.
     torn: Option<TornWalFrame>,
-    /// A segment without a header: it must be the last file.
+    /// A segment without a header, if one was found. It is valid only as the last segment.
     headerless: Option<HeaderlessSegment>,
     /// The last complete frame of the last segment.
     last_frame: Vec<u8>,
-    /// The length of what was written after it.
+    /// The length of the data after the last complete frame, which the repair overwrites with
+    /// zeros.
     torn_bytes: usize,
 }
 
@@ -35,7 +36,7 @@ impl WalRecovery {
         Self { wal, torn: None, headerless: None, last_frame: Vec::new(), torn_bytes: 0 }
     }
 
-    /// Reads the next segment.
+    /// Reads and validates the segment `number`, and passes its payloads to `each`.
     pub(super) fn segment(
         &mut self,
         disk: &impl Disk,
@@ -60,7 +61,8 @@ impl WalRecovery {
         let mut reader = WalFrameReader::new(input, location, HEADER_BYTES);
         let has_header = !frame::is_blank(&head);
         let is_blank = !has_header && reader.read_rest().map_err(failed)?;
-        // A segment is begun only after everything before it was synced.
+        // A segment is started only after all earlier frames were synced. So if this one has data,
+        // the incomplete frame before it is damaged, and not torn.
         if let Some(TornWalFrame { file, offset }) = self.torn.as_ref().filter(|_| !is_blank) {
             let what = "a frame in the middle of the log is incomplete";
             return Err(StorageError::Damaged { file: file.clone(), offset: *offset as u64, what });
@@ -104,11 +106,11 @@ impl WalRecovery {
             let found = reader.next(self.wal.sequence + 1);
             match found.map_err(|error| StorageError::of(&name(number))(error))? {
                 WalFrameReadOutcome::Frame(payload) => {
-                    let Some(its) = each(payload) else {
+                    let Some(frame_extent) = each(payload) else {
                         return Err(damaged(number, offset, "a record can't be read"));
                     };
                     self.wal.sequence += 1;
-                    extent.add(its);
+                    extent.add(frame_extent);
                 }
                 WalFrameReadOutcome::End => break,
                 WalFrameReadOutcome::Torn => {
@@ -124,7 +126,7 @@ impl WalRecovery {
         Ok(())
     }
 
-    /// Repairs the effects of a crash, and makes durable what was read.
+    /// Repairs the effects of a crash, syncs the last frame, and returns the opened log.
     pub(super) fn finish(
         mut self,
         disk: &mut impl Disk,
@@ -133,7 +135,7 @@ impl WalRecovery {
             return Err(damaged(1, 0, "the log is missing"));
         };
         let file = name(last.number);
-        self.settle(disk, &file).map_err(StorageError::of(&file))?;
+        self.repair_tail(disk, &file).map_err(StorageError::of(&file))?;
         if let Some(HeaderlessSegment { number, bytes, is_blank }) = self.headerless {
             if is_blank && bytes >= self.wal.segment_bytes {
                 self.wal.spare_bytes = bytes;
@@ -147,8 +149,8 @@ impl WalRecovery {
         Ok((self.wal, self.torn))
     }
 
-    /// Removes a torn frame, and writes the last complete one again.
-    fn settle(&self, disk: &mut impl Disk, file: &str) -> io::Result<()> {
+    /// Overwrites a torn frame with zeros, and rewrites and syncs the last complete frame.
+    fn repair_tail(&self, disk: &mut impl Disk, file: &str) -> io::Result<()> {
         if self.torn.is_some() {
             disk.write(file, self.wal.offset, &vec![0; self.torn_bytes])?;
         }

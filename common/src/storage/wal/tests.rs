@@ -223,7 +223,9 @@ fn a_long_frame_has_the_same_bytes_whoever_encodes_it() {
             wal.append(&mut disk, &payload(3), raft(3)).expect("free space");
             let read = |file: &String| {
                 let mut bytes = Vec::new();
-                disk.reader(file).and_then(|mut it| it.read_to_end(&mut bytes)).map(|_| bytes)
+                disk.reader(file)
+                    .and_then(|mut reader| reader.read_to_end(&mut bytes))
+                    .map(|_| bytes)
             };
             let files = disk.files().expect("listed");
             files.iter().map(read).collect::<io::Result<Vec<_>>>().expect("read")
@@ -348,8 +350,8 @@ fn d5_the_log_does_not_pass_its_bound() {
     assert!((3 * SEGMENT_BYTES..=BYTES_MAX).contains(&wal.bytes()), "{} bytes", wal.bytes());
 }
 
-/// Where snapshots leave the log no free space for a next segment, this one was written to its end:
-/// nothing was left for what must be written even then.
+/// If snapshots leave no space for a next segment, the current one must not be written to its end:
+/// nothing would be left for the writes that can't be refused.
 #[test]
 fn d4_a_log_that_gets_no_next_segment_keeps_a_reserve() {
     let (mut disk, mut wal) = filled(1);
@@ -365,9 +367,8 @@ fn d4_a_log_that_gets_no_next_segment_keeps_a_reserve() {
     assert!(left > SEGMENT_BYTES / 8, "{left}");
 }
 
-/// The next snapshots were to take all of the disk, so the log got no next segment. Then nothing
-/// could be deleted, though half of the disk was free and the last snapshot had all that was in the
-/// log.
+/// A log that snapshots cover gets a next segment even if the next snapshots may need all of the
+/// disk. Otherwise nothing could be deleted, although half of the disk is free.
 #[test]
 fn d5_a_log_that_snapshots_cover_goes_on_whatever_its_bound() {
     let (mut disk, mut wal) = filled(1);
