@@ -1,24 +1,27 @@
 //! Backups: writes the contents of a node to a file, and restores them.
 //!
-//! A backup is a *section* ([`mod@format`]). A full section has all data. An incremental section
-//! has the changes since the previous one: the changes of raft mode one by one, from history and
-//! from the node's [`journal`], and only the net difference for keys in other modes. A continuous
-//! backup is a [`directory`] of full sections, each with a file of changes; [`follow`] writes it,
-//! and its [`timeline`] says what it can restore. The [`builder`] makes a backup from data that
-//! comes from elsewhere.
+//! A backup consists of *sections* (see [`mod@format`]). A full section has all data. An
+//! incremental section has the changes since the previous section. For raft mode, it lists them one
+//! by one, from history and from the node's [`journal`]; for keys in other modes, it has only the
+//! net difference.
+//!
+//! A continuous backup is a [`directory`] of *chains*: each is a full section, and a file of the
+//! incremental sections after it. [`follow`] writes that directory, and its [`timeline`] says which
+//! moments it can restore. The [`builder`] makes a backup from data of another program.
 //!
 //! A backup contains no private keys, members or invitations. Of the agents, it has only the names
 //! and the roles.
 //!
 //! # Invariants
 //!
-//! - A restore gives the state at the moment that was asked for, or an error, or a [`Doubt`].
+//! - A restore returns the exact state at the requested moment, or else an error or a warning (a
+//!   [`Doubt`]).
 //! - A chain has one history: each section begins with the state in which the previous one ends.
 //!
 //! # Not done
 //!
-//! - Keys in causal and broadcast mode have no history. Within a section, they keep their values
-//!   from the end of the previous one.
+//! - Keys in causal and broadcast mode have no history. A restore to a moment within a section
+//!   gives them their values from the end of the previous section.
 
 mod assembly;
 pub mod builder;
@@ -61,16 +64,18 @@ use crate::raft_mode::compacted;
 use crate::term::Stamp;
 use crate::{broadcast, causal};
 
-/// All that a node holds at one moment. It shares its data with the node.
+/// All data of a node at one moment. It shares memory with the node's stores instead of copying
+/// them.
 #[derive(Debug)]
 pub struct Contents {
     pub cluster: ClusterId,
     pub node: NodeName,
     /// The mode in which the cluster was created.
     pub mode: Mode,
-    /// The moment, by the leader's clock as far as the node knows it.
+    /// The time of these contents in milliseconds since 1970, by the leader's clock as far as the
+    /// node knows it.
     pub unix_ms: u64,
-    /// The last applied entry.
+    /// The index of the last applied log entry.
     pub index: u64,
     pub state: State,
     pub causal: causal::snapshot::Snapshot,
@@ -78,7 +83,8 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Equal for equal keys, values, leases, locks, modes and rules, in whichever cluster.
+    /// Returns a hash of the keys, values, leases, locks, modes and rules. It does not depend on
+    /// the cluster that holds them.
     pub fn hash(&self) -> u64 {
         hash_of(self.tables_hash(), self.state.store.hash(), self.other_hashes())
     }
@@ -95,15 +101,18 @@ impl Contents {
         [self.causal.store.hash(), self.broadcast.hash()]
     }
 
-    /// Checks that the changes which are asked for are known.
+    /// Checks that history has all changes since the revision that `options` requests.
     ///
     /// # Errors
     ///
-    /// `compacted` if only a full backup will do; `behind` if this node has yet to get there.
+    /// Fails with `compacted` if only a full backup is possible, and with `behind` if this node has
+    /// not reached that revision yet.
     pub fn check(&self, options: &Backup) -> Result<(), Failure> {
         let Some(since) = options.since else { return Ok(()) };
         let floor = self.state.history.floor();
-        if options.cluster.is_some_and(|it| it != self.cluster) || since.saturating_add(1) < floor {
+        if options.cluster.is_some_and(|cluster| cluster != self.cluster)
+            || since.saturating_add(1) < floor
+        {
             return Err(compacted(floor));
         }
         if since > self.state.revision {
@@ -115,11 +124,11 @@ impl Contents {
         Ok(())
     }
 
-    /// Writes a full section.
+    /// Writes a full section to `out`, including the history of keys if `has_history` is true.
     ///
     /// # Errors
     ///
-    /// Those of `out`.
+    /// Fails if writing to `out` fails.
     pub fn write(&self, has_history: bool, out: impl Write) -> io::Result<()> {
         self.write_full(has_history, &self.detail(), out)
     }
@@ -135,7 +144,7 @@ impl Contents {
             head.history.0 = head.revision + 1;
             head.counts.changes = 0;
         }
-        let agents = Some(self.agents()).filter(|it| !it.is_empty());
+        let agents = Some(self.agents()).filter(|agents| !agents.is_empty());
         let mut writer = BackupSectionWriter::begin(&head, detail, agents.as_deref(), out)?;
         let keys = self.state.store.iter().map(|(key, item)| Part::Key(key.clone(), item.clone()));
         let history = has_history.then(|| self.state.history.kept().map(Part::Change));
@@ -145,13 +154,16 @@ impl Contents {
         writer.end()
     }
 
-    /// Writes the changes after a revision that [`Self::check`] has accepted. If the contents at
-    /// that revision are not at hand, all but the keys in raft mode is written again. Unlike
-    /// [`Source::write`], it can't say when leases and locks have changed.
+    /// Writes an incremental section with the changes after the revision `since`, which
+    /// [`Self::check`] must have accepted.
+    ///
+    /// `then` is the contents at that revision. Without it, everything except the keys in raft mode
+    /// is written in full. Unlike [`Source::write`], this can't record when leases and locks
+    /// changed.
     ///
     /// # Errors
     ///
-    /// Those of `out`.
+    /// Fails if writing to `out` fails.
     pub fn write_changes(
         &self,
         since: u64,
@@ -178,7 +190,7 @@ impl Contents {
         writer.add(self.broadcast.changed_since(&then.broadcast).map(|key| self.entry(key)))
     }
 
-    /// The details of a full section.
+    /// Returns the metadata for a full section of these contents.
     fn detail(&self) -> BackupSectionMetadata {
         let State { store, history, revision, .. } = &self.state;
         let others = postcard::to_stdvec(&(self.other_hashes(), &self.causal.clock));
@@ -198,7 +210,7 @@ impl Contents {
             .store
             .get(key)
             .iter()
-            .map(|it| BackupSectionItem::Version(key.clone(), it.clone()))
+            .map(|version| BackupSectionItem::Version(key.clone(), version.clone()))
     }
 
     fn entry(&self, key: &Key) -> BackupSectionItem {
@@ -209,7 +221,9 @@ impl Contents {
         }
     }
 
-    /// What a section says of itself.
+    /// Returns the head of a section that ends with these contents. `since` is the revision after
+    /// which an incremental section begins; `is_whole` says that it has all tables and all keys of
+    /// other modes, and not only their differences.
     pub fn head(&self, since: Option<u64>, is_whole: bool) -> Head {
         let Self { state, causal, .. } = self;
         Head {
@@ -243,7 +257,7 @@ fn hash_of(tables: u64, raft: u64, [causal, broadcast]: [u64; 2]) -> u64 {
     xxh3_64([tables, raft, causal, broadcast].map(u64::to_le_bytes).as_flattened())
 }
 
-/// Identifies a row of a table by all that it holds.
+/// The id of a table row in a backup: a hash of its entire encoding.
 fn id_of(row: &Part) -> u64 {
     xxh3_64(&journal::encode(row))
 }

@@ -21,25 +21,26 @@ use crate::modes::{Mode, ModeTable};
 use crate::raft::message::NUMBER_MAX;
 use crate::{broadcast, causal};
 
-/// The time for a lease that the backup lacks: enough to act on [`Doubt::Leases`], which names it.
+/// The TTL of a lease that a restored key needs but the backup lacks. An hour is enough for the
+/// operator to act on the warning [`Doubt::Leases`], which states this time.
 const UNKNOWN_LEASE_MS: u64 = 3_600_000;
 
-const MISFIT: BackupError = BackupError::Damaged("its parts are inconsistent");
+const INCONSISTENT: BackupError = BackupError::Damaged("its parts are inconsistent");
 
-/// The contents so far.
+/// The contents of a restore, built up from a full section and the incremental ones after it.
 ///
-/// Invariant: unless `is_partial`, their hash is that of `summary`.
+/// Invariant: unless `is_partial`, the hash of the contents is the one in `summary`.
 pub(super) struct RestoreAssembler {
     summary: Summary,
     store: Store,
     history: History,
     kept: Vec<Kept>,
     tables: BTreeMap<u64, Part>,
-    /// The sum of their ids.
+    /// The wrapping sum of the ids of the rows in `tables`.
     tables_hash: u64,
-    /// Whether the last section was added only in part.
+    /// Whether the restore stops in the middle of the last section that was added.
     is_partial: bool,
-    /// The leases of the last section, if it does not say when they were granted.
+    /// The leases at the end of a partly added section that does not record when they were granted.
     later_leases: Vec<lease::Row>,
     causal: causal::store::Store,
     broadcast: broadcast::store::Store,
@@ -79,7 +80,8 @@ impl RestoreAssembler {
         &self.summary
     }
 
-    /// Adds the first `count` steps of a section; if that is more than it has, all of it.
+    /// Applies the first `count` steps of an incremental section. If `count` exceeds its number of
+    /// steps, applies the entire section, including the keys of other modes.
     pub(super) fn add_section(
         &mut self,
         section: IncrementalBackupSection,
@@ -98,12 +100,17 @@ impl RestoreAssembler {
         let changed = self.add_steps(steps.into_iter().take(count));
         if self.is_partial && self.are_in_raft_mode(&changed) {
             let lease = |item| {
-                if let BackupSectionItem::Part(Part::Lease(it)) = item { Some(it) } else { None }
+                if let BackupSectionItem::Part(Part::Lease(lease)) = item {
+                    Some(lease)
+                } else {
+                    None
+                }
             };
             self.later_leases = rest.into_iter().filter_map(lease).collect();
             return Ok(());
         }
-        // Keys of a partial section get here if they need the modes of its end.
+        // A partly added section gets here only if its keys need the mode table from the section's
+        // end.
         if !is_marked {
             self.clear_tables_for(&summary.head);
         }
@@ -131,7 +138,7 @@ impl RestoreAssembler {
         }
     }
 
-    /// Returns the keys that a partial section has changed.
+    /// Applies `steps`. If the section is added only in part, returns the keys that they changed.
     fn add_steps(&mut self, steps: impl Iterator<Item = RestoreStep>) -> Vec<Key> {
         let mut changed = Vec::new();
         for RestoreStep { revision, unix_ms, log_ms, items } in steps {
@@ -154,7 +161,7 @@ impl RestoreAssembler {
         if hash_of(self.tables_hash, self.store.hash(), others) != self.summary.head.hash {
             return Err(BackupError::Damaged("the hash of its contents is wrong"));
         }
-        self.is_sound.then_some(()).ok_or(MISFIT)
+        self.is_sound.then_some(()).ok_or(INCONSISTENT)
     }
 
     fn are_in_raft_mode(&self, keys: &[Key]) -> bool {
@@ -215,7 +222,7 @@ impl RestoreAssembler {
                 row => rows.push(row),
             }
         }
-        let warning = self.is_partial.then(|| self.complete(&mut leases)).flatten();
+        let warning = self.is_partial.then(|| self.add_later_leases(&mut leases)).flatten();
         rows.sort_by_key(|row| match row {
             Part::Lock(lock::Row::Valid(_, token)) => Some(*token),
             _ => None,
@@ -227,13 +234,14 @@ impl RestoreAssembler {
         let Self {
             summary: Summary { head, agents, .. }, store, history, causal, broadcast, ..
         } = self;
-        let mut state = assembly.around(store, history).filter(|_| self.is_sound).ok_or(MISFIT)?;
+        let mut state =
+            assembly.around(store, history).filter(|_| self.is_sound).ok_or(INCONSISTENT)?;
         state.revision = head.revision;
         state.log_ms = head.log_ms;
         state.agents = Arc::new(Agents::awaiting(&agents.unwrap_or_default(), head.log_ms));
         let Head { cluster, node, mode, unix_ms, index, causal: (clock, lamport, time), .. } = head;
         if state.revision.max(index) >= NUMBER_MAX / 2 {
-            return Err(MISFIT);
+            return Err(INCONSISTENT);
         }
         let causal = causal::snapshot::Snapshot {
             position: 1,
@@ -249,18 +257,19 @@ impl RestoreAssembler {
         if self.is_partial {
             drop_displaced(&mut contents);
         } else if contents.hash() != head.hash {
-            return Err(MISFIT);
+            return Err(INCONSISTENT);
         }
         Ok((contents, warning))
     }
 
-    /// Adds the leases that keys need, and those that were renewed, from later in the section.
-    fn complete(&mut self, leases: &mut BTreeMap<LeaseId, lease::Row>) -> Option<Doubt> {
+    /// For a partly added section, takes leases from the section's end: newer rows of known leases,
+    /// and the leases that keys need. Returns a warning if a key's lease is missing even there.
+    fn add_later_leases(&mut self, leases: &mut BTreeMap<LeaseId, lease::Row>) -> Option<Doubt> {
         let later = std::mem::take(&mut self.later_leases).into_iter();
         let mut later: BTreeMap<_, _> = later.map(|lease| (lease.id, lease)).collect();
         for (id, row) in leases.iter_mut() {
-            if let Some(it) = later.remove(id) {
-                *row = it;
+            if let Some(newer) = later.remove(id) {
+                *row = newer;
             }
         }
         let leased = || self.store.iter().filter_map(|(key, item)| Some((key, item.lease?)));
@@ -272,8 +281,8 @@ impl RestoreAssembler {
     }
 }
 
-/// Removes keys of an earlier copy whose prefix has another mode by now. They were deleted before
-/// the mode could be changed.
+/// Removes the causal and broadcast keys whose prefix has another mode in the restored state. They
+/// stem from an earlier section, and must have been deleted before the mode could change.
 fn drop_displaced(Contents { state, causal, broadcast, .. }: &mut Contents) {
     let is_in = |key: &Key, mode| state.modes.mode_of(key.as_str()) == mode;
     let displaced = causal.store.iter().filter(|(key, _)| !is_in(key, Mode::Causal));

@@ -1,8 +1,9 @@
 //! Builds a backup from plain items, for data that comes from another program or format.
 //!
-//! Items may come in any order. A key in raft mode is given as its versions: all of them from the
-//! start of history on, and the last one before that. Without history, that is one item for each
-//! key. The builder replays them by revision; those of one revision keep their order.
+//! Items may be added in any order. A key in raft mode is given as its versions: all of them from
+//! the start of history on, and the last one before that. Without history, that is one item for
+//! each key. The builder applies the versions in order of revision; those of one revision keep the
+//! order in which they were added.
 //!
 //! ```
 //! use common::backup::builder::{Builder, Entry, Item, Source};
@@ -40,27 +41,31 @@ use crate::raft::message::NUMBER_MAX;
 use crate::value::Value;
 use crate::{broadcast, causal};
 
-/// Stands for the unknown writer of a value in causal or broadcast mode.
+/// The node id that stands for the unknown writer of an imported causal or broadcast value.
 const NOBODY: NodeId = NodeId(0);
 
-/// Where the items come from, and as of when.
+/// Describes where a [`Builder`]'s items come from, and the time and revision at which they were
+/// copied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Source {
-    /// `backup show` prints the cluster and the node.
+    /// The id of the source cluster. `backup show` prints it, together with `node`.
     pub cluster: ClusterId,
     pub node: NodeName,
     /// The mode of keys that no [`Item::Mode`] covers.
     pub mode: Mode,
     /// The time of the copy, in milliseconds since 1970.
     pub unix_ms: u64,
-    /// The latest revision of raft mode. A restored cluster goes on far above it.
+    /// The latest revision in raft mode. A restored cluster continues far above it.
     pub revision: u64,
-    /// The revision from which on the items have every change; `None` keeps no history.
+    /// The oldest revision from which the items include every change; `None` for a backup without
+    /// history.
     pub floor: Option<u64>,
-    /// The last applied log entry. A restored cluster makes lease ids from numbers far above it.
+    /// The index of the last applied log entry. A restored cluster derives its lease ids from
+    /// indexes far above it.
     pub index: u64,
-    /// The owner of all leases. With access rules, only administrators can use a lease without one.
+    /// The owner of all leases. If the cluster has access rules, only administrators can use a
+    /// lease that has no owner.
     pub lease_owner: Option<Actor>,
 }
 
@@ -74,9 +79,10 @@ pub struct Entry {
     pub mod_revision: u64,
     /// The number of writes since the key was created.
     pub version: u64,
-    /// Only in raft mode. The lease of a key's latest version must be among the items.
+    /// The key's lease, which only a key in raft mode can have. For a key's latest version, the
+    /// lease must be among the items.
     pub lease: Option<LeaseId>,
-    /// Only for history; the default means that user and time are unknown.
+    /// Who wrote this version and when, for history. The default means that both are unknown.
     pub author: Author,
 }
 
@@ -84,13 +90,13 @@ pub struct Entry {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sibling {
     pub value: Value,
-    /// The write that made it.
+    /// Identifies the write that stored the value: its node, and that node's counter.
     pub dot: Dot,
-    /// The time of that write, in milliseconds since 1970.
+    /// The time of the write, in milliseconds since 1970.
     pub unix_ms: u64,
 }
 
-/// A piece of the data.
+/// One piece of the data for a [`Builder`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Item {
@@ -101,15 +107,16 @@ pub enum Item {
     Value(Entry),
     /// The removal of a key in raft mode, by a client or at the end of its lease.
     Removal { key: Key, revision: u64, is_expired: bool, author: Author },
-    /// A key in causal mode with its siblings, the winner first. They replace the entry's value.
+    /// A key in causal mode with its concurrent values, the winning one first. They replace the
+    /// value in the [`Entry`].
     Siblings(Entry, Vec<Sibling>),
-    /// A lease. After a restore it goes on with the time that it has left.
+    /// A lease. After a restore, it expires in `remaining_ms` unless it is renewed.
     Lease { id: LeaseId, ttl_ms: u64, remaining_ms: u64 },
     /// A claim to a lock. Claims are granted in the order of their tokens.
     Claim { name: Key, token: u64, claim: Claim },
 }
 
-/// Why the items make no backup.
+/// Why a [`Builder`] can't make a backup from its items.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BuildError {
@@ -148,14 +155,14 @@ struct ImportedChange {
 }
 
 impl Source {
-    /// A source at revision 1, without history.
+    /// Creates a source at revision 1, without history.
     pub fn new(cluster: ClusterId, node: NodeName, mode: Mode, unix_ms: u64) -> Self {
         Self { cluster, node, mode, unix_ms, revision: 1, floor: None, index: 0, lease_owner: None }
     }
 }
 
 impl Entry {
-    /// The first version of a key, without a lease.
+    /// Creates the first version of a key, written at `revision`, without a lease.
     pub fn new(key: Key, value: Value, revision: u64) -> Self {
         let create_revision = revision;
         let mod_revision = revision;
@@ -178,21 +185,21 @@ impl Entry {
 }
 
 impl Builder {
-    /// A builder without items.
+    /// Creates a builder without items.
     pub fn new(source: Source) -> Self {
         Self { source, items: Vec::new() }
     }
 
-    /// Adds an item. It is checked by [`Self::finish`].
+    /// Adds an item. Items are validated only by [`Self::finish`].
     pub fn add(&mut self, item: Item) {
         self.items.push(item);
     }
 
-    /// The contents, which [`Contents::write`] turns into a file.
+    /// Validates the items, and returns the contents, which [`Contents::write`] turns into a file.
     ///
     /// # Errors
     ///
-    /// [`BuildError`], if the items contradict each other or the source.
+    /// Fails if the items contradict each other or the source.
     pub fn finish(self) -> Result<Contents, BuildError> {
         let mut contents = self.empty()?;
         let mut changes = Vec::new();
@@ -222,7 +229,7 @@ impl Builder {
         Ok(contents)
     }
 
-    /// Contents that have only the mode table.
+    /// Creates contents that have only the mode table, built from the [`Item::Mode`] items.
     fn empty(&self) -> Result<Contents, BuildError> {
         let Source { cluster, node, mode, unix_ms, revision, index, .. } = self.source.clone();
         if revision.max(index) >= NUMBER_MAX / 2 {
@@ -237,7 +244,7 @@ impl Builder {
         }
         let rows_max = if mode.has_log() { MODES_MAX } else { 1 };
         let modes = ModeTable::from_rows(rows);
-        let modes = modes.filter(|it| it.len() <= rows_max && it.mode_of("") == mode);
+        let modes = modes.filter(|modes| modes.len() <= rows_max && modes.mode_of("") == mode);
         let modes = modes.ok_or(BuildError::Modes)?;
         let state = State { modes, revision: revision.max(1), ..State::new(mode) };
         Ok(Contents {
@@ -268,10 +275,10 @@ impl ImportedChange {
     }
 }
 
-/// Applies the changes to the keys, and records those from the floor on.
+/// Applies the changes to the store, and records in history those from the source's `floor` on.
 ///
-/// History ages by the log's clock. That clock starts at the oldest known time, so each change is
-/// as old after a restore as it was in the source.
+/// The age of history is measured by the log's clock. Here that clock starts at the oldest known
+/// time, so each change is as old after a restore as it was in the source.
 fn replay(
     state: &mut State,
     mut changes: Vec<ImportedChange>,
@@ -352,7 +359,7 @@ fn add_claims(state: &mut State, mut claims: Vec<(u64, Key, Claim)>) -> Result<(
     Ok(())
 }
 
-/// Without siblings, the entry's value is the only version.
+/// Adds a key in causal mode. If `siblings` is empty, the entry's value is its only version.
 fn add_causal(
     contents: &mut Contents,
     entry: Entry,

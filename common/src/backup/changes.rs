@@ -4,8 +4,8 @@
 //! the tables before the first step │ changes of keys and steps of tables, as they happened │ rest
 //! ```
 //!
-//! The marks in the head say which rows of tables belong to which entry. A reader that ignores them
-//! gets the same contents at the end of the section.
+//! The *marks* in the section's metadata say which table rows belong to which log entry. A reader
+//! that ignores them still gets the same contents at the end of the section.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -23,7 +23,7 @@ use crate::ops::backup::Backup;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::time::{Time, millis};
 
-/// The contents of a node with its journal of the same moment.
+/// What a node writes backup sections from: its contents, and its journal of the same moment.
 #[derive(Debug)]
 pub struct Source {
     pub contents: Contents,
@@ -33,13 +33,14 @@ pub struct Source {
 }
 
 impl Source {
-    /// Checks that the changes which are asked for are in history or in the journal.
+    /// Checks that history or the journal has all changes since the revision that `options`
+    /// requests.
     ///
     /// # Errors
     ///
-    /// Those of [`Contents::check`].
+    /// Fails as [`Contents::check`] does.
     pub fn check(&self, options: &Backup) -> Result<(), Failure> {
-        let is_kept = options.cluster.is_none_or(|it| it == self.contents.cluster)
+        let is_kept = options.cluster.is_none_or(|cluster| cluster == self.contents.cluster)
             && options.since.is_some_and(|since| self.journal.changes_after(since).is_some());
         match self.contents.check(options) {
             Err(failure) if failure.code == ErrorCode::Compacted && is_kept => Ok(()),
@@ -47,12 +48,12 @@ impl Source {
         }
     }
 
-    /// Writes the section that was asked for, which [`Self::check`] has accepted. `then` is what the
-    /// same client got last.
+    /// Writes the section that `options` requests, which [`Self::check`] must have accepted. `then`
+    /// is the source of the previous section that the same client received.
     ///
     /// # Errors
     ///
-    /// Those of `out`.
+    /// Fails if writing to `out` fails.
     pub fn write(&self, options: &Backup, then: Option<&Self>, out: impl Write) -> io::Result<()> {
         let Self { contents, journal, now } = self;
         let is_stale = contents.mode.has_log() && !options.is_linearizable();
@@ -60,14 +61,15 @@ impl Source {
         let detail = BackupSectionMetadata { is_stale, interval_ms, ..contents.detail() };
         match options.since {
             Some(since) => {
-                write(contents, Some(journal), since, then.map(|it| &it.contents), detail, out)
+                write(contents, Some(journal), since, then.map(|then| &then.contents), detail, out)
             }
             None => contents.write_full(!options.no_history, &detail, out),
         }
     }
 }
 
-/// Writes nothing if nothing has happened since `then`.
+/// Writes an incremental section with the changes after the revision `since`. Writes nothing if the
+/// contents have not changed since `then`.
 pub(super) fn write(
     now: &Contents,
     journal: Option<&Journal>,
@@ -78,14 +80,16 @@ pub(super) fn write(
 ) -> io::Result<()> {
     let looked = then.filter(|then| then.state.revision == since);
     let then = looked.filter(|then| now.broadcast.has_all_of(&then.broadcast));
-    let is_new =
-        |it: &JournalEntryPosition| then.map_or(it.revision >= since, |then| it.index > then.index);
+    let is_new = |position: &JournalEntryPosition| {
+        then.map_or(position.revision >= since, |then| position.index > then.index)
+    };
     let (origin, steps) = journal.map(|journal| journal.newest(is_new)).unzip();
     let steps = steps.unwrap_or_default();
     let head = now.head(Some(since), then.is_none());
-    let agents = Some(now.agents()).filter(|agents| then.is_none_or(|it| it.agents() != *agents));
+    let agents =
+        Some(now.agents()).filter(|agents| then.is_none_or(|then| then.agents() != *agents));
     let is_idle = head.revision == since && steps.is_empty() && agents.is_none();
-    if is_idle && then.is_some_and(|it| it.hash() == head.hash) {
+    if is_idle && then.is_some_and(|then| then.hash() == head.hash) {
         return Ok(());
     }
     let first = first_rows(now, &steps, then);
@@ -100,7 +104,8 @@ pub(super) fn write(
     writer.add(first.into_iter())?;
     let mut changes = changes_after(now, journal, since).peekable();
     for JournalRowDelta { mark, removed, added } in steps {
-        let earlier = std::iter::from_fn(|| changes.next_if(|it| it.revision <= mark.revision));
+        let earlier =
+            std::iter::from_fn(|| changes.next_if(|change| change.revision <= mark.revision));
         writer.add(earlier.map(BackupSectionItem::Change))?;
         writer.add(removed.iter().map(|row| BackupSectionItem::Gone(xxh3_64(row))))?;
         writer.add(added.iter().map(|row| BackupSectionItem::Part(decode(row))))?;
@@ -121,13 +126,15 @@ fn changes_after<'a>(
     }
 }
 
-/// The items that lead from the tables of `then`, or from none, to those before the first step.
+/// Returns the items that turn the tables of `then` (or empty tables) into the tables as they were
+/// before the first of `steps`.
 fn first_rows(
     now: &Contents,
     steps: &[&JournalRowDelta],
     then: Option<&Contents>,
 ) -> Vec<BackupSectionItem> {
-    // For each row that a step touches: its bytes if it existed before the first step.
+    // For the id of each row that a step adds or removes: its bytes, if it existed before the first
+    // step.
     let mut changed: BTreeMap<u64, Option<&[u8]>> = BTreeMap::new();
     for step in steps.iter().rev() {
         changed.extend(step.added.iter().map(|row| (xxh3_64(row), None)));
@@ -144,7 +151,8 @@ fn first_rows(
     items
 }
 
-/// The keys in raft mode as they were at a revision, if history has their old values.
+/// Computes the fingerprint of the keys in raft mode at `revision`, by undoing the later changes.
+/// Returns `None` if that revision is compacted.
 fn fingerprint_at(now: &Contents, revision: u64) -> Option<KeysFingerprint> {
     let history = Some(&now.state.history).filter(|history| revision >= history.floor())?;
     let mut store = now.state.store.clone();

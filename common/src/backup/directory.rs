@@ -1,4 +1,5 @@
-//! The directory of a continuous backup. It holds chains: a full section and the changes after it.
+//! The directory of a continuous backup. It holds *chains*, each of which is a full backup and a
+//! file of the changes after it.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};
@@ -14,7 +15,8 @@ use crate::backup::{RestoreError, Restored, restore_moment};
 use crate::ops::keys::Moment;
 use crate::time::{millis, show_unix_ms};
 
-/// A full backup and its changes. Ordered by revision: clocks may be wrong.
+/// Identifies a full backup and the changes after it, by the revision and time of that backup.
+/// Chains are ordered by revision first, because clocks may be wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Chain {
     pub revision: u64,
@@ -22,36 +24,43 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// The chains among the names of a directory's files, the oldest first. A copy of the directory
-    /// may still have chains that were moved to a subdirectory; they don't count if its files are
-    /// among the names, as `SUBDIRECTORY/FILE`.
+    /// Finds the chains in a directory from the names of its `files`, oldest first.
+    ///
+    /// A copy of the directory may still have chains that were since moved to a subdirectory. Such
+    /// a chain is omitted if `files` also lists it as `SUBDIRECTORY/FILE`.
     pub fn among(files: impl Iterator<Item = String>) -> Vec<Self> {
         Self::with_any(&["backup"], &files.collect::<Vec<_>>())
     }
 
-    /// Like [`Self::among`], plus chains that have lost their full backup, so that this is noticed.
+    /// Like [`Self::among`], but includes the chains whose full backup is missing, so that the loss
+    /// can be reported.
     pub fn traces_among(files: &[String]) -> Vec<Self> {
         Self::with_any(&["backup", "changes"], files)
     }
 
-    /// The chains that have a file with one of these endings.
+    /// Finds the chains that have a file with one of the extensions in `endings`.
     pub(super) fn with_any(endings: &[&str], files: &[String]) -> Vec<Self> {
-        let called = |file: &str| endings.iter().find_map(|ending| Self::called(file, ending));
-        let moved = files.iter().filter_map(|file| Self::called(file.split_once('/')?.1, "backup"));
+        let called =
+            |file: &str| endings.iter().find_map(|ending| Self::from_file_name(file, ending));
+        let moved =
+            files.iter().filter_map(|file| Self::from_file_name(file.split_once('/')?.1, "backup"));
         let moved: BTreeSet<_> = moved.collect();
         let all: BTreeSet<_> = files.iter().filter_map(|file| called(file)).collect();
         all.difference(&moved).copied().collect()
     }
 
-    /// The names of a directory's files, and of those that were moved out of the way. `read` lists
-    /// a subdirectory, or with an empty name the directory itself.
+    /// Lists the files of a directory for [`Self::among`], including those in its `.replaced`
+    /// subdirectories. `read` must list the named subdirectory, or the directory itself for an
+    /// empty name.
     ///
     /// # Errors
     ///
-    /// Those of `read`.
+    /// Fails if `read` fails.
     pub fn list(read: impl Fn(&str) -> io::Result<Vec<String>>) -> io::Result<Vec<String>> {
         let mut names = read("")?;
-        for aside in names.clone().iter().filter(|name| Self::called(name, "replaced").is_some()) {
+        for aside in
+            names.clone().iter().filter(|name| Self::from_file_name(name, "replaced").is_some())
+        {
             let files = read(aside)
                 .map_err(|error| io::Error::new(error.kind(), format!("{aside}: {error}")))?;
             names.extend(files.iter().map(|file| format!("{aside}/{file}")));
@@ -59,69 +68,73 @@ impl Chain {
         Ok(names)
     }
 
-    fn called(file: &str, ending: &str) -> Option<Self> {
+    fn from_file_name(file: &str, ending: &str) -> Option<Self> {
         let (time, revision) = file.rsplit_once('.')?.0.split_once('_')?;
         let (day, hour) = time.split_once('T')?;
         let time = humantime::parse_rfc3339(&format!("{day}T{}", hour.replace('-', ":"))).ok()?;
         let unix_ms = millis(time.duration_since(UNIX_EPOCH).ok()?);
         Some(Self { revision: revision.parse().ok()?, unix_ms })
-            .filter(|it| it.file(ending) == file)
+            .filter(|chain| chain.file(ending) == file)
     }
 
-    /// The name of the full backup.
+    /// The file name of the chain's full backup.
     pub fn full(self) -> String {
         self.file("backup")
     }
 
-    /// The name of the changes.
+    /// The file name of the chain's incremental changes.
     pub fn changes(self) -> String {
         self.file("changes")
     }
 
-    /// The name of the follower's [`BackupChainProgress`].
+    /// The file name of the chain's *note*, in which the follower stores its
+    /// [`BackupChainProgress`].
     pub(super) fn note(self) -> String {
         self.file("followed")
     }
 
-    /// All its files, in an order in which they can be removed without leaving damage.
+    /// The names of all the chain's files. If they are removed in this order, the chain never looks
+    /// damaged.
     pub(super) fn files(self) -> [String; 3] {
         [self.note(), self.changes(), self.full()]
     }
 
-    /// The name of the subdirectory for the chains that this one has replaced.
+    /// The name of the subdirectory to which the chains that this one replaces are moved.
     pub(super) fn replaced(self) -> String {
         self.file("replaced")
     }
 
-    /// Without colons, which some shares refuse.
+    /// Builds a file name from the chain's time and revision. It has no colons, which some network
+    /// shares refuse.
     fn file(self, ending: &str) -> String {
         format!("{}_{}.{ending}", show_unix_ms(self.unix_ms).replace(':', "-"), self.revision)
     }
 }
 
-/// What the follower knew of a chain when it last looked: a line of JSON. Version 0.2.0 wrote none.
+/// A chain's *note*: how far `backup --follow` had got when it last recorded its progress, stored
+/// as a line of JSON. Version 0.2.0 wrote no notes.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct BackupChainProgress {
-    /// The length of its changes.
+    /// The length of the chain's file of changes.
     pub(super) bytes: u64,
-    /// Nothing was changed from their end until this time.
+    /// The cluster had no further changes until this time, by the leader's clock.
     pub(super) until_ms: u64,
-    /// Whether the cluster was put back to an older copy after this chain.
+    /// Whether the cluster was rolled back to an older copy after this chain.
     pub(super) is_replaced: bool,
-    /// When the chain began by the follower's clock, if that was not the leader's time.
+    /// When the chain began by the follower's clock, if that differed much from the leader's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) own_ms: Option<u64>,
 }
 
-/// A longer file is not a note.
+/// The most that is read of a note file. A real note is far shorter.
 const NOTE_BYTES_MAX: u64 = 4_096;
 
 impl BackupChainProgress {
-    /// The note of a chain; an empty one if it has none that can be read.
+    /// Reads the note of `chain`. Returns the default if the note is missing or unreadable.
     pub(super) fn of<R: Read>(chain: Chain, open: &impl Fn(&str) -> io::Result<R>) -> Self {
         let mut bytes = Vec::new();
         let read =
-            open(&chain.note()).and_then(|it| it.take(NOTE_BYTES_MAX).read_to_end(&mut bytes));
+            open(&chain.note()).and_then(|file| file.take(NOTE_BYTES_MAX).read_to_end(&mut bytes));
         read.ok().and_then(|_| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
     }
 
@@ -130,11 +143,11 @@ impl BackupChainProgress {
     }
 }
 
-/// Like [`restore_moment`], without its warnings and the name of a damaged file.
+/// Like [`restore_moment`], but omits the warnings, and the name of a damaged file.
 ///
 /// # Errors
 ///
-/// [`BackupError`], also if `open` fails.
+/// Fails as [`restore_moment`] does, including when `open` fails.
 pub fn restore_from<R: Read>(
     chains: &[Chain],
     until: Option<Moment>,
@@ -146,18 +159,19 @@ pub fn restore_from<R: Read>(
     }
 }
 
-/// How long backups are kept: spans of age, the youngest first, each with a step. Of the first
-/// span every moment is kept, with a full backup for each step. Of the others, the state at each
-/// multiple of the step is kept.
+/// A retention policy for a continuous backup: pairs of an age and a step, youngest first.
 ///
-/// Invariant: there is a span; ages increase; no step is zero.
+/// Up to the first age, every moment is kept, and a full backup is taken at each step. Up to each
+/// later age, the state at each multiple of its step is kept.
+///
+/// Invariants: there is at least one pair; the ages increase; no step is zero.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Keep(Vec<(Duration, Duration)>);
 
-/// What is to be removed of a chain.
+/// Which files of a chain the retention policy no longer needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Surplus {
-    /// Never returned: the state at a step may be in the changes.
+    /// Only the changes. This is never returned, because a state that must be kept may be in them.
     Changes,
     All,
 }
@@ -168,7 +182,7 @@ impl FromStr for Keep {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let span = |text: &str| {
             let (age, step) = text.split_once(':')?;
-            let [age, step] = [age, step].map(|it| humantime::parse_duration(it).ok());
+            let [age, step] = [age, step].map(|duration| humantime::parse_duration(duration).ok());
             age.zip(step).filter(|(age, step)| (Duration::from_secs(1)..=*age).contains(step))
         };
         let spans: Option<Vec<_>> = text.split(',').map(span).collect();
@@ -183,9 +197,11 @@ impl Keep {
         self.0[0].1
     }
 
-    /// What is too much, the oldest first. A chain ends where the next begins, so the newest stays.
+    /// Returns the chains that the policy no longer needs, oldest first. A chain ends where the
+    /// next begins, so the newest one is always kept.
     pub fn surplus(&self, chains: &[Chain], now_ms: u64) -> Vec<(Chain, Surplus)> {
-        let starts: Vec<_> = chains.iter().map(|it| ClockReadings::new(it.unix_ms, None)).collect();
+        let starts: Vec<_> =
+            chains.iter().map(|chain| ClockReadings::new(chain.unix_ms, None)).collect();
         let surplus = retention::surplus(self, &starts, ClockReadings::new(now_ms, None));
         surplus.into_iter().map(|at| (chains[at], Surplus::All)).collect()
     }

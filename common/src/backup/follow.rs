@@ -1,7 +1,9 @@
-//! The logic of `backup --follow`, which keeps a directory up to date and is safe against crashes.
+//! The logic of `backup --follow`. This *follower* keeps the directory of a continuous backup up to
+//! date, and survives crashes.
 //!
-//! A full backup is renamed into place. Changes are appended and synced, and a torn tail is removed
-//! before the next append. So the directory can be copied or restored at any time.
+//! A full backup is renamed into place. Changes are appended and synced, and a partly written
+//! (*torn*) tail is removed before the next append. So the directory can be copied or restored at
+//! any time.
 //!
 //! Changes are appended only if they begin with the state at which the chain ends. The revision
 //! alone does not prove that: a node that was rolled back to an older copy reuses revisions.
@@ -19,25 +21,28 @@ use crate::ops::backup::{Backup, BackupMore, BackupPiece};
 use crate::ops::request::Request;
 use crate::time::{Time, millis};
 
-/// The names of a full backup and of a note until they are complete.
+/// The temporary names of a full backup and of a note while they are being written.
 const UNFINISHED: &str = "full.next.unfinished";
 const UNFINISHED_NOTE: &str = "full.note.unfinished";
 
-/// The most chains that are deleted for each new one. If both clocks jump ahead, all look old.
-const THINNED_MAX: usize = 3;
+/// The most old chains that are deleted for each new one. The limit prevents losing all of them at
+/// once if both clocks jump ahead, which makes every chain look old.
+const PRUNED_MAX: usize = 3;
 
-/// The files of a directory. All errors are those of the disk.
+/// The file operations that a [`Follower`] needs on its backup directory. Methods fail only with
+/// errors of the disk.
 pub trait Folder {
-    /// The names of all files, with those in subdirectories as [`Chain::among`] takes them.
+    /// Lists all files, including those in subdirectories, in the form that [`Chain::among`] takes.
     fn names(&self) -> io::Result<Vec<String>>;
 
     /// Opens a file to read it.
     fn open(&self, name: &str) -> io::Result<Box<dyn Read>>;
 
-    /// Cuts a file to a length that it has at least, and appends to it. At 0, it may be new.
+    /// Truncates a file to `offset`, which must not exceed its length, and appends `bytes`. If
+    /// `offset` is 0, a missing file is created.
     fn write(&mut self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Makes the file that was written last durable, with its name.
+    /// Makes the most recently written file durable, including its directory entry.
     fn sync(&mut self) -> io::Result<()>;
 
     /// Renames a file durably. The new name may be in a new subdirectory.
@@ -51,13 +56,14 @@ pub trait Folder {
 #[derive(Debug)]
 pub enum Answer {
     Piece(BackupPiece),
-    /// The failure `compacted`.
+    /// The node no longer has the requested changes: the error `compacted`.
     Compacted,
-    /// The failure `behind`, if the node has completed a linearizable read. A timeout is not.
+    /// The node has not reached the requested revision, even after a linearizable read: the error
+    /// `behind`. A timeout must not be reported as this.
     Behind,
 }
 
-/// What the operator should know.
+/// An event or a warning that a [`Follower`] reports to the operator.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Notice {
@@ -74,7 +80,7 @@ pub enum Notice {
     Replaced(u64),
     #[error("the backups of revisions that the cluster has lost were moved to {0}")]
     Moved(String),
-    /// By how many milliseconds.
+    /// The follower's and the leader's clock differ by this many milliseconds.
     #[error(
         "warning: the clocks of this machine and of the leader differ by {}; backups are kept \
          longer, and the times for --at are the leader's",
@@ -83,7 +89,7 @@ pub enum Notice {
     Clocks(u64),
 }
 
-/// Why a step has failed. It may be repeated, on a new connection.
+/// Why [`Follower::step`] failed. The step may be retried on a new connection.
 #[derive(Debug)]
 pub enum FollowError<E> {
     /// A request to the node has failed.
@@ -101,7 +107,7 @@ impl<E> From<io::Error> for FollowError<E> {
     }
 }
 
-/// Sends a request on the follower's connection.
+/// A callback that sends a request on the follower's connection, and returns the node's answer.
 pub type Ask<'a, E> = &'a mut dyn FnMut(Request) -> Result<Answer, E>;
 
 /// Writes the directory of a continuous backup.
@@ -110,16 +116,17 @@ pub struct Follower<F> {
     folder: F,
     options: Backup,
     keep: Keep,
-    /// The newest chain, if it can be continued.
+    /// The end of the newest chain; `None` if a new chain must be started.
     end: Option<BackupChainEnd>,
-    /// Whether the cluster has left the history of the newest chain.
+    /// Whether the cluster was rolled back, so that it no longer continues the newest chain.
     is_replaced: bool,
-    /// The cluster's time in the last section, and when that was asked for.
+    /// When the last section was requested, and the cluster's time in that section.
     clock: Option<(Time, u64)>,
-    /// This machine's time when it was last read, and when the next step was.
+    /// The last reading of this machine's wall clock, and the monotonic time of the first step
+    /// after that reading.
     own_clock: (u64, Option<Time>),
-    /// Whether old backups were deleted since the start.
-    has_thinned: bool,
+    /// Whether expired chains have been pruned since the follower started.
+    has_pruned: bool,
     notices: Vec<Notice>,
 }
 
@@ -127,20 +134,23 @@ pub struct Follower<F> {
 struct BackupChainEnd {
     chain: Chain,
     began_ms: u64,
-    /// As in its note.
+    /// When the chain began by the follower's clock, if that differed much from the leader's.
     own_ms: Option<u64>,
     last: Summary,
-    /// The length of its changes.
+    /// The length of the chain's file of changes.
     bytes: u64,
 }
 
 impl<F: Folder> Follower<F> {
-    /// Continues a directory, at a time of this machine's clock. A full disk may have ended the
-    /// last run, so old backups are deleted before the first write, once the leader's time is known.
+    /// Opens a backup directory, to continue its newest chain if that is intact. `unix_ms` is the
+    /// current time by this machine's clock.
+    ///
+    /// A full disk may have ended the last run. So expired chains are deleted before the first
+    /// write, as soon as the leader's time is known.
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// Fails if the directory can't be read.
     pub fn open(folder: F, options: Backup, keep: Keep, unix_ms: u64) -> io::Result<Self> {
         let mut follower = Self {
             folder,
@@ -150,7 +160,7 @@ impl<F: Folder> Follower<F> {
             is_replaced: false,
             clock: None,
             own_clock: (unix_ms, None),
-            has_thinned: false,
+            has_pruned: false,
             notices: Vec::new(),
         };
         match follower.scan_newest()? {
@@ -167,21 +177,24 @@ impl<F: Folder> Follower<F> {
         Ok(follower)
     }
 
-    /// Gives it the time of this machine for the next step. A clock may have been corrected.
+    /// Sets this machine's wall-clock time for the next step, since that clock may have been
+    /// corrected.
     pub fn set_clock(&mut self, unix_ms: u64) {
         self.own_clock = (unix_ms, None);
     }
 
-    /// Takes what has to be reported.
+    /// Removes and returns the notices that have accumulated for the operator.
     pub fn notices(&mut self) -> impl Iterator<Item = Notice> {
         self.notices.drain(..)
     }
 
-    /// Brings the directory up to date.
+    /// Brings the directory up to date: fetches the latest changes, and a full backup if one is
+    /// due.
     ///
     /// # Errors
     ///
-    /// [`FollowError`]
+    /// Fails if a request or the disk fails, if the node's data is unreadable, or if the directory
+    /// belongs to another cluster.
     pub fn step<E>(&mut self, now: Time, send: Ask<'_, E>) -> Result<(), FollowError<E>> {
         self.own_clock.1.get_or_insert(now);
         let is_gone = |end: &mut BackupChainEnd| self.folder.open(&end.chain.full()).is_err();
@@ -196,24 +209,27 @@ impl<F: Folder> Follower<F> {
         };
         let now_ms = self.clock.map_or(end.began_ms, |(at, ms)| ms + millis(now.since(at)));
         if end.bytes > 0 && now_ms.abs_diff(end.began_ms) >= millis(self.keep.step()) {
-            // Of the same moment as the last changes, so that no revision is missing.
+            // Request the full backup for the same moment as the last changes, so that no revision
+            // falls between the two chains.
             self.add_full(Request::BackupMore(BackupMore { full: true }), now, send)?;
         }
         Ok(())
     }
 
-    /// Records that the last step was at this time of the leader's clock. So a restore knows that
-    /// the time since the last change was idle, and not missed.
+    /// Records in the chain's note that the last step found everything up to `until_ms`, by the
+    /// leader's clock. A restore then knows that the time since the last change was idle, and not a
+    /// gap in the backup.
     ///
     /// # Errors
     ///
-    /// Those of the disk.
+    /// Fails if the note can't be written.
     pub fn confirm(&mut self, until_ms: u64) -> io::Result<()> {
         let Some(BackupChainEnd { chain, bytes, own_ms, .. }) = self.end else { return Ok(()) };
         self.write_note(chain, BackupChainProgress { bytes, until_ms, is_replaced: false, own_ms })
     }
 
-    /// Returns why the chain can't be continued, if so.
+    /// Fetches the latest changes, and appends them to the newest chain. Returns a notice if the
+    /// chain can't be continued.
     fn add_changes<E>(
         &mut self,
         now: Time,
@@ -230,13 +246,15 @@ impl<F: Folder> Follower<F> {
             Answer::Behind => return Ok(Some(Notice::Replaced(revision))),
         };
         let summary = pieces.summary()?;
-        self.thin_once(now, summary.head.unix_ms)?;
+        self.prune_once(now, summary.head.unix_ms)?;
         let Self { folder, end: Some(end), .. } = self else {
             unreachable!("the newest chain stays")
         };
         let is_continued = match summary.continues(&end.last) {
             Some(is_continued) => is_continued,
-            None => pieces.read_all().and_then(|()| Ok(restores(folder, end, &pieces.bytes)?))?,
+            None => pieces
+                .read_all()
+                .and_then(|()| Ok(can_restore_with(folder, end, &pieces.bytes)?))?,
         };
         if !is_continued {
             return pieces.drain(|_| Ok(())).map(|()| Some(Notice::Replaced(revision)));
@@ -255,17 +273,19 @@ impl<F: Folder> Follower<F> {
         send: Ask<'_, E>,
     ) -> Result<(), FollowError<E>> {
         let mut pieces = BackupSectionDownload::new(piece(send, request)?, send);
-        self.thin_once(now, pieces.summary()?.head.unix_ms)?;
+        self.prune_once(now, pieces.summary()?.head.unix_ms)?;
         let stored = pieces.store(&mut self.folder, UNFINISHED, 0);
-        // It must not keep a full disk full.
+        // Remove the partial file after an error, so that it does not keep a full disk full.
         stored.inspect_err(|_| drop(self.folder.remove(UNFINISHED)))?;
         let last = Reader::new(self.folder.open(UNFINISHED)?).only();
         let last = last.map_err(FollowError::Unreadable)?;
         let revision = last.head.revision;
         let began_ms = last.head.unix_ms;
-        // Among chains of one revision the time decides, and a clock may have been set back.
+        // Chains of the same revision are ordered by time. Make the new one sort last, even if a
+        // clock was set back.
         let equal = self.chains()?.into_iter().rfind(|chain| chain.revision == revision);
-        let chain = Chain { revision, unix_ms: began_ms.max(equal.map_or(0, |it| it.unix_ms + 1)) };
+        let chain =
+            Chain { revision, unix_ms: began_ms.max(equal.map_or(0, |other| other.unix_ms + 1)) };
         let moved = self.move_newer_chains_aside(chain, &last);
         moved.inspect_err(|_| drop(self.folder.remove(UNFINISHED)))?;
         let own_ms = self.own_ms_unless_near(now, began_ms);
@@ -279,8 +299,8 @@ impl<F: Folder> Follower<F> {
         self.end = Some(BackupChainEnd { chain, began_ms, own_ms, last, bytes: 0 });
         self.clock = Some((now, began_ms));
         self.is_replaced = false;
-        self.notices.extend(own_ms.map(|it| Notice::Clocks(it.abs_diff(began_ms))));
-        Ok(self.thin(now, began_ms)?)
+        self.notices.extend(own_ms.map(|own_ms| Notice::Clocks(own_ms.abs_diff(began_ms))));
+        Ok(self.prune(now, began_ms)?)
     }
 
     fn own_ms(&self, now: Time) -> u64 {
@@ -289,11 +309,12 @@ impl<F: Folder> Follower<F> {
     }
 
     fn own_ms_unless_near(&self, now: Time, leader_ms: u64) -> Option<u64> {
-        Some(self.own_ms(now)).filter(|it| it.abs_diff(leader_ms) > SET_BACK_MS_MAX)
+        Some(self.own_ms(now)).filter(|own_ms| own_ms.abs_diff(leader_ms) > SET_BACK_MS_MAX)
     }
 
-    /// Checks that the directory belongs to this cluster, and moves chains out of the way that
-    /// would count as newer than a new one. A torn tail must not outlast the newest chain.
+    /// Prepares the directory for the chain `new`. Checks that it belongs to this cluster, removes
+    /// the torn tail of the newest chain, and moves the chains that would sort after `new` into a
+    /// subdirectory.
     fn move_newer_chains_aside<E>(
         &mut self,
         new: Chain,
@@ -302,7 +323,7 @@ impl<F: Folder> Follower<F> {
         let Some(newest) = self.scan_newest()? else { return Ok(()) };
         let head = newest.ends.as_ref().map(|(_, last)| &last.head);
         let revision = head.map_or(newest.chain.revision, |head| head.revision);
-        let other = head.map(|head| head.cluster).filter(|it| *it != full.head.cluster);
+        let other = head.map(|head| head.cluster).filter(|cluster| *cluster != full.head.cluster);
         let is_back = revision > new.revision;
         let is_certain = self.options.is_linearizable();
         let is_foreign = match other {
@@ -320,7 +341,8 @@ impl<F: Folder> Follower<F> {
         let names = self.folder.names()?;
         let aside = new.replaced();
         let later = self.chains()?.into_iter().filter(|chain| *chain > new).rev();
-        let files: Vec<_> = later.flat_map(Chain::files).filter(|it| names.contains(it)).collect();
+        let files: Vec<_> =
+            later.flat_map(Chain::files).filter(|file| names.contains(file)).collect();
         for file in &files {
             self.folder.rename(file, &format!("{aside}/{file}"))?;
         }
@@ -329,7 +351,8 @@ impl<F: Folder> Follower<F> {
         Ok(newest.map_or(Ok(()), |newest| self.close(&newest, full))?)
     }
 
-    /// Records the length of a chain that has ended, so that a later cut is noticed.
+    /// Records the final length of an ended chain in its note, so that a later truncation is
+    /// detected.
     fn close(&mut self, scan: &Scan, next: &Summary) -> io::Result<()> {
         let is_replaced = self.is_replaced || scan.note.is_replaced;
         let until_ms = if scan.note.bytes == scan.bytes { scan.note.until_ms } else { 0 };
@@ -346,27 +369,30 @@ impl<F: Folder> Follower<F> {
         self.folder.rename(UNFINISHED_NOTE, &chain.note())
     }
 
-    fn thin_once(&mut self, now: Time, leader_ms: u64) -> io::Result<()> {
-        if self.has_thinned { Ok(()) } else { self.thin(now, leader_ms) }
+    fn prune_once(&mut self, now: Time, leader_ms: u64) -> io::Result<()> {
+        if self.has_pruned { Ok(()) } else { self.prune(now, leader_ms) }
     }
 
-    fn thin(&mut self, now: Time, leader_ms: u64) -> io::Result<()> {
-        self.has_thinned = true;
+    fn prune(&mut self, now: Time, leader_ms: u64) -> io::Result<()> {
+        self.has_pruned = true;
         let names = self.folder.names()?;
         let chains = Chain::traces_among(&names);
-        // Version 0.2.0 deletes chains without their notes.
-        let noted =
-            Chain::with_any(&["followed"], &names).into_iter().filter(|it| !chains.contains(it));
+        // Remove orphaned notes: version 0.2.0 deletes chains, but not their notes.
+        let noted = Chain::with_any(&["followed"], &names)
+            .into_iter()
+            .filter(|chain| !chains.contains(chain));
         for chain in noted {
             self.folder.remove(&chain.note())?;
         }
         let open = |name: &str| self.folder.open(name);
-        let start =
-            |it: &Chain| ClockReadings::new(it.unix_ms, BackupChainProgress::of(*it, &open).own_ms);
+        let start = |chain: &Chain| {
+            ClockReadings::new(chain.unix_ms, BackupChainProgress::of(*chain, &open).own_ms)
+        };
         let starts: Vec<_> = chains.iter().map(start).collect();
         let now = ClockReadings::new(leader_ms, Some(self.own_ms(now)));
-        let surplus = retention::surplus(&self.keep, &starts, now).into_iter().take(THINNED_MAX);
-        let mut files = surplus.flat_map(|at| chains[at].files()).filter(|it| names.contains(it));
+        let surplus = retention::surplus(&self.keep, &starts, now).into_iter().take(PRUNED_MAX);
+        let mut files =
+            surplus.flat_map(|at| chains[at].files()).filter(|file| names.contains(file));
         files.try_for_each(|file| self.folder.remove(&file))
     }
 
@@ -380,9 +406,14 @@ impl<F: Folder> Follower<F> {
     }
 }
 
-/// Whether a chain can be restored with one more section. That takes as much memory as a node, and
-/// is needed only if version 0.2.0 wrote one of them, or history has just been compacted.
-fn restores(folder: &impl Folder, end: &BackupChainEnd, section: &[u8]) -> io::Result<bool> {
+/// Whether the chain can still be restored with `section` appended. This trial restore takes as
+/// much memory as a node. It is needed only if version 0.2.0 wrote either of the adjoining
+/// sections, or history has just been compacted.
+fn can_restore_with(
+    folder: &impl Folder,
+    end: &BackupChainEnd,
+    section: &[u8],
+) -> io::Result<bool> {
     let changes = match end.bytes {
         0 => Box::new(io::empty()),
         _ => folder.open(&end.chain.changes())?,
@@ -400,9 +431,9 @@ fn piece<E>(send: Ask<'_, E>, request: Request) -> Result<BackupPiece, FollowErr
     }
 }
 
-/// A section that is being fetched.
+/// A section that is being fetched from the node, piece by piece.
 struct BackupSectionDownload<'a, E> {
-    /// What has arrived, and was not passed on.
+    /// The bytes that have arrived, and have not been written yet.
     bytes: Vec<u8>,
     has_more: bool,
     send: Ask<'a, E>,
@@ -452,7 +483,8 @@ impl<'a, E> BackupSectionDownload<'a, E> {
         Ok(())
     }
 
-    /// Writes it to a file durably, from an offset on. Returns the file's new length.
+    /// Fetches the rest of the section, writes it to the file `name` at `offset`, and syncs it.
+    /// Returns the file's new length.
     fn store(
         &mut self,
         folder: &mut impl Folder,

@@ -1,4 +1,4 @@
-//! The binary format of a section.
+//! The binary format of a backup's sections. A section is a full backup, or one increment.
 //!
 //! ```text
 //! section: "distdb-backup\n", u16 format, frame with the head, frames with items, empty frame
@@ -10,11 +10,12 @@
 //! The length has its own check, because a damaged length must not look like a file that is still
 //! growing.
 //!
-//! In its frame, the head is followed by details. Version 0.2.0 wrote none, and ignores them. The
-//! agents may follow, which versions before 0.6.0 ignore.
+//! The head's frame continues with metadata, which version 0.2.0 neither writes nor reads. The list
+//! of agents may follow, which versions before 0.6.0 ignore.
 //!
 //! In a file from `etcdctl snapshot save`, the section is followed by zeros up to a multiple of 512
-//! bytes, and the SHA-256 of all that. The hash is for etcd's tools; a reader relies on the CRCs.
+//! bytes, and then by the SHA-256 of everything before. The hash is for etcd's tools; distdb relies
+//! on the CRCs.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -41,23 +42,27 @@ pub const MAGIC: &[u8; 14] = b"distdb-backup\n";
 
 const FORMAT: u16 = 1;
 
-/// The size of the items in a frame; the item that exceeds it is its last.
+/// A frame ends once its uncompressed items reach this size. The item that exceeds it is the
+/// frame's last.
 const CHUNK_BYTES: usize = 64 * 1024;
 const PLAIN_BYTES_MAX: usize = CHUNK_BYTES + ITEM_BYTES_MAX;
 
-// The marks of a section, five numbers each, fit into the frame of its head.
+// The head's frame must hold a mark for each step of the journal: five numbers of up to 10 bytes.
 const _: () = assert!((STEPS_MAX + 1) * 5 * 10 + CHUNK_BYTES < PLAIN_BYTES_MAX);
 
-/// A tail of so many zeros was left by a power cut. Fewer may be the end of a damaged checksum.
+/// At least this many trailing zeros are attributed to a power cut during a write. Fewer may just
+/// be the end of a damaged checksum.
 const TORN_ZEROS_MIN: u64 = 4;
 
-/// What can't be compressed grows a little.
+/// The size limit of a compressed frame. It has a margin, because incompressible data grows a
+/// little.
 const FRAME_BYTES_MAX: usize = 2 * PLAIN_BYTES_MAX;
 
 const ETCD_BLOCK_BYTES: u16 = 512;
 const ETCD_HASH_BYTES: usize = 32;
 
-/// What stands between a section of this length and the hash, in a snapshot for etcd's clients.
+/// Returns the zeros between a section of `length` bytes and the SHA-256, in a snapshot for etcd's
+/// clients.
 #[doc(hidden)]
 pub fn etcd_padding(length: u64) -> &'static [u8] {
     let missing = length.next_multiple_of(ETCD_BLOCK_BYTES.into()) - length;
@@ -79,7 +84,7 @@ pub enum BackupError {
     Format(u16),
     #[error("{1}; it is intact up to revision {0}, which --at {0} restores")]
     After(u64, Box<Self>),
-    /// The backup is sound, but does not have the requested moment.
+    /// The backup is intact, but does not have the requested moment.
     #[error("{0}")]
     Missing(String),
 }
@@ -90,7 +95,7 @@ impl From<io::Error> for BackupError {
     }
 }
 
-/// What a section says of the contents at its end.
+/// The header of a section, which describes the contents at the section's end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     pub cluster: ClusterId,
@@ -100,51 +105,58 @@ pub struct Head {
     pub(super) index: u64,
     pub revision: u64,
     pub(super) log_ms: u64,
-    /// Floor and digest.
+    /// The compaction revision and the digest of history.
     pub(super) history: (u64, u64),
-    /// The clocks of causal mode: vector, Lamport's, hybrid.
+    /// The clocks of causal mode: the vector clock, the Lamport clock and the hybrid logical clock.
     pub(super) causal: (VectorClock, u64, Timestamp),
-    /// For changes: the revision at the end of the section before.
+    /// For an incremental section, the revision at which the previous section ends; `None` for a
+    /// full one.
     pub(super) since: Option<u64>,
-    /// Whether tables, causal keys and broadcast keys are all there, not only their differences.
+    /// Whether the section has all table rows, causal keys and broadcast keys, and not only the
+    /// differences to the previous section.
     pub(super) is_whole: bool,
-    /// See [`super::Contents::hash`].
+    /// The hash of the contents at the section's end; see [`super::Contents::hash`].
     pub hash: u64,
     pub counts: Counts,
 }
 
-/// All that a section says of itself.
+/// A section's head, with the metadata and the list of agents that follow it.
 #[derive(Debug, Clone)]
 pub struct Summary {
     pub head: Head,
     pub(super) detail: Option<BackupSectionMetadata>,
-    /// The agents at the end of the section; `None` if they are those of the section before.
+    /// The agents at the end of the section; `None` if they are the same as in the previous
+    /// section.
     pub(super) agents: Option<Arc<[BackedUpAgent]>>,
 }
 
-/// What follows a head. Add fields only behind it, in the same way.
+/// The metadata that follows a section's head. To extend the format, append a new structure after
+/// it, which older readers ignore, and don't add fields here.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct BackupSectionMetadata {
-    /// The keys in raft mode at the end of the section; for changes, also at their start.
+    /// The fingerprint of the keys in raft mode at the section's end. An incremental section also
+    /// has the one at its `start`, if known.
     pub(super) end: KeysFingerprint,
     pub(super) start: Option<KeysFingerprint>,
-    /// Hashes of the tables, and of the keys in causal and broadcast mode.
+    /// The hash of the tables; `others` is that of the keys in causal and broadcast mode.
     pub(super) tables: u64,
     pub(super) others: u64,
-    /// How long before, by a monotonic clock, the contents were last those of the section before.
+    /// The time since the node last found its contents equal to those of the previous section, by a
+    /// monotonic clock; `None` if unknown.
     pub(super) interval_ms: Option<u64>,
-    /// Whether the node may have lacked committed entries.
+    /// Whether the section was read without a quorum, so that it may lack committed entries.
     pub(super) is_stale: bool,
-    /// The entries that the rows of tables belong to, in order. The first has the rows that were
-    /// changed at an unknown time before it.
+    /// The log entries that changed the section's table rows, in order, each with its number of
+    /// rows. The first mark covers the rows that changed at an unknown earlier time.
     pub(super) marks: Vec<JournalEntryPosition>,
 }
 
-/// Identifies the keys in raft mode at a revision.
+/// Identifies the state of the keys in raft mode at a revision, to check that two sections fit
+/// together.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct KeysFingerprint {
     pub(super) keys: u64,
-    /// The time of their last change, if history has it.
+    /// The time of the last change of any key, if history still has it.
     pub(super) changed_ms: Option<u64>,
 }
 
@@ -153,7 +165,8 @@ impl Summary {
         self.detail.as_ref().is_some_and(|detail| detail.is_stale)
     }
 
-    /// Whether these changes begin where a section ends. `None` if only a restore can tell.
+    /// Whether this incremental section begins exactly where the section `before` ends. Returns
+    /// `None` if only a trial restore can tell.
     pub(super) fn continues(&self, before: &Self) -> Option<bool> {
         let Head { cluster, since, is_whole, .. } = self.head;
         if (cluster, since) != (before.head.cluster, Some(before.head.revision)) {
@@ -161,7 +174,8 @@ impl Summary {
         }
         let start = self.detail.as_ref().and_then(|detail| detail.start);
         let Some((start, end)) = start.zip(before.detail.as_ref().map(|detail| detail.end)) else {
-            // A difference comes from the same process as the section before.
+            // Without fingerprints, trust a section that has only differences: the same process
+            // must have written the previous one.
             return (!is_whole).then_some(true);
         };
         let times = start.changed_ms.zip(end.changed_ms);
@@ -169,34 +183,35 @@ impl Summary {
     }
 }
 
-/// How much there is of each kind.
+/// The numbers of keys, leases and other records at the end of a section.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     pub raft_keys: u64,
     pub causal_keys: u64,
     pub broadcast_keys: u64,
-    /// In history.
+    /// The number of changes in history.
     pub changes: u64,
     pub leases: u64,
-    /// To locks.
+    /// The number of claims to locks.
     pub claims: u64,
     pub modes: u64,
     pub rules: u64,
 }
 
-/// Add variants only at the end.
+/// One item in the body of a section. The encoding is stored, so add variants only at the end.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum BackupSectionItem {
     /// A key in raft mode, a change in history, or a row of a table.
     Part(Part),
-    /// The row with this id is gone.
+    /// Removes the table row with this id.
     Gone(u64),
     Change(BackedUpKeyChange),
-    /// The versions that a causal key had are gone.
+    /// Removes all versions of a causal key. Its current versions, if any, follow.
     Unset(Key),
     Version(Key, Version),
     Broadcast(broadcast::store::Write),
-    /// A key in broadcast mode was deleted, and its tombstone dropped. From cluster version 5 on.
+    /// A key in broadcast mode was deleted, and its tombstone was dropped. From cluster version 5
+    /// on.
     Dropped(Key),
 }
 
@@ -218,7 +233,7 @@ impl BackedUpKeyChange {
     }
 }
 
-/// Writes a section.
+/// Writes one section: its head, its items in compressed frames, and the end marker.
 pub(super) struct BackupSectionWriter<W> {
     out: W,
     chunk: Vec<u8>,
@@ -270,13 +285,14 @@ impl<W: Write> BackupSectionWriter<W> {
 
     fn frame(&mut self, payload: &[u8]) -> io::Result<()> {
         let length = u32::try_from(payload.len()).expect("a frame is bounded");
-        self.crc = continued(self.crc, payload);
+        self.crc = continue_crc(self.crc, payload);
         self.out.write_all([length, !length, self.crc].map(u32::to_le_bytes).as_flattened())?;
         self.out.write_all(payload)
     }
 }
 
-/// Adds as many as fit into the frame of a head. That is all, unless most names are very long.
+/// Appends as many agents to the head's frame as fit. All of them do, unless most names are very
+/// long.
 fn append_agents(mut agents: &[BackedUpAgent], chunk: &mut Vec<u8>) {
     loop {
         let bytes = postcard::to_stdvec(agents).expect("an agent has no unsized part");
@@ -287,33 +303,34 @@ fn append_agents(mut agents: &[BackedUpAgent], chunk: &mut Vec<u8>) {
     }
 }
 
-/// Reads sections, one after the other.
+/// Reads the sections of a backup file, one after another.
 #[derive(Debug)]
 pub struct Reader<R> {
     input: R,
     crc: u32,
-    /// The bytes that were read.
+    /// The number of bytes read so far.
     offset: u64,
-    /// How many of the last of them are zeros.
+    /// The number of consecutive zeros at the end of the bytes read so far.
     zeros: u64,
 }
 
 impl<R: Read> Reader<R> {
-    /// Begins with the first section.
+    /// Creates a reader of `input`, which must be at the start of a section.
     pub fn new(input: R) -> Self {
         Self { input, crc: 0, offset: 0, zeros: 0 }
     }
 
-    /// The number of bytes that were read.
+    /// Returns the number of bytes read so far.
     pub fn offset(&self) -> u64 {
         self.offset
     }
 
-    /// Checks the frames of the next section, and returns its head; `None` at the end of the file.
+    /// Verifies the checksums of the next section, and returns its head; `None` at the end of the
+    /// file.
     ///
     /// # Errors
     ///
-    /// [`BackupError`]
+    /// Fails if the section is unreadable, truncated or damaged.
     pub fn skim(&mut self) -> Result<Option<Head>, BackupError> {
         Ok(self.skim_summary()?.map(|summary| summary.head))
     }
@@ -322,17 +339,18 @@ impl<R: Read> Reader<R> {
     ///
     /// # Errors
     ///
-    /// [`BackupError`]
+    /// Fails if the head is unreadable, truncated or damaged.
     #[doc(hidden)]
     pub fn head(mut self) -> Result<Option<Head>, BackupError> {
         Ok(self.summary()?.map(|summary| summary.head))
     }
 
-    /// Checks the frames of a file with a single section.
+    /// Verifies the checksums of a file that must have exactly one section, and returns its
+    /// summary.
     ///
     /// # Errors
     ///
-    /// [`BackupError`]
+    /// Fails if the section is unreadable, truncated or damaged, or if other data follows it.
     pub fn only(&mut self) -> Result<Summary, BackupError> {
         let summary = self.skim_summary()?.ok_or(BackupError::Truncated)?;
         self.end().map(|()| summary)
@@ -344,8 +362,10 @@ impl<R: Read> Reader<R> {
         Ok(summary)
     }
 
-    /// Reads the next section of a file that is appended to. `None` at its end, and at a torn
-    /// tail: a part of a section, followed by nothing or by zeros. Its items must not be used.
+    /// Reads the next section of a file that may still be growing, and passes its items to `each`.
+    ///
+    /// Returns `None` at the end of the file, and at a torn tail: a partial section, followed by
+    /// nothing or by zeros. The items of a torn tail must be discarded.
     pub(super) fn appended(
         &mut self,
         each: impl FnMut(BackupSectionItem),
@@ -365,7 +385,8 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    /// Whether the last byte that was read is in a tail of zeros. Reads that tail.
+    /// After a read error in the section that starts at the offset `section`: whether the error
+    /// lies in zeros that continue to the end of the file. Consumes those zeros.
     fn ends_in_zeros(&mut self, section: u64) -> io::Result<bool> {
         let failed = self.offset;
         let is_in_tail = |reader: &Self| reader.offset - reader.zeros < failed;
@@ -373,26 +394,28 @@ impl<R: Read> Reader<R> {
         Ok(is_in_tail(self) && (self.zeros >= TORN_ZEROS_MIN || !self.has_data_after(section)))
     }
 
-    /// Whether anything but zeros was read after an offset.
+    /// Whether any non-zero byte was read after `offset`.
     pub(super) fn has_data_after(&self, offset: u64) -> bool {
         self.offset - self.zeros > offset
     }
 
-    /// Checks that nothing follows, except the end of a snapshot for etcd's clients.
+    /// Checks that the file ends here, apart from the padding and hash of a snapshot for etcd's
+    /// clients.
     ///
     /// # Errors
     ///
-    /// [`BackupError`]
+    /// Fails if other data follows, or if reading fails.
     pub fn end(&mut self) -> Result<(), BackupError> {
         let padding = etcd_padding(self.offset);
         let rest = self.read(padding.len() + ETCD_HASH_BYTES + 1)?;
-        let is_snapshot = rest.strip_prefix(padding).is_some_and(|it| it.len() == ETCD_HASH_BYTES);
+        let is_snapshot =
+            rest.strip_prefix(padding).is_some_and(|hash| hash.len() == ETCD_HASH_BYTES);
         (rest.is_empty() || is_snapshot)
             .then_some(())
             .ok_or(BackupError::Damaged("it has trailing data"))
     }
 
-    /// Begins the next section; `None` at the end of the file.
+    /// Reads the head of the next section, with its metadata; `None` at the end of the file.
     pub(super) fn summary(&mut self) -> Result<Option<Summary>, BackupError> {
         let magic = self.read(MAGIC.len())?;
         if magic.is_empty() {
@@ -409,11 +432,12 @@ impl<R: Read> Reader<R> {
         let (head, rest) = postcard::take_from_bytes(&chunk)
             .map_err(|_| BackupError::Damaged("its header can't be read"))?;
         let (detail, rest) = postcard::take_from_bytes(rest).ok().unzip();
-        let agents = rest.and_then(|it| postcard::from_bytes::<Vec<_>>(it).ok()).map(Arc::from);
+        let agents = rest.and_then(|rest| postcard::from_bytes::<Vec<_>>(rest).ok()).map(Arc::from);
         Ok(Some(Summary { head, detail, agents }))
     }
 
-    /// Reads the items after a head. After an error they must not be used.
+    /// Reads the items of the current section, and passes them to `each`. After an error, the
+    /// caller must discard them.
     pub(super) fn items(
         &mut self,
         mut each: impl FnMut(BackupSectionItem),
@@ -438,7 +462,7 @@ impl<R: Read> Reader<R> {
         plain.map(Some).ok_or(BackupError::Damaged("a frame can't be decompressed"))
     }
 
-    /// `None` for the empty frame.
+    /// Reads and verifies the next frame. Returns `None` for the empty frame that ends a section.
     fn frame(&mut self) -> Result<Option<Vec<u8>>, BackupError> {
         let [length, inverted, crc] =
             [self.word()?, self.word()?, self.word()?].map(u32::from_le_bytes);
@@ -449,7 +473,7 @@ impl<R: Read> Reader<R> {
         if payload.len() < length as usize {
             return Err(BackupError::Truncated);
         }
-        self.crc = continued(self.crc, &payload);
+        self.crc = continue_crc(self.crc, &payload);
         if self.crc != crc {
             return Err(BackupError::Damaged("a checksum is wrong"));
         }
@@ -460,7 +484,7 @@ impl<R: Read> Reader<R> {
         self.read(N)?.try_into().map_err(|_| BackupError::Truncated)
     }
 
-    /// Fewer bytes only at the end of the file.
+    /// Reads `count` bytes, or fewer only at the end of the file.
     fn read(&mut self, count: usize) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(count.min(CHUNK_BYTES));
         self.offset += self.input.by_ref().take(count as u64).read_to_end(&mut bytes)? as u64;
@@ -470,7 +494,7 @@ impl<R: Read> Reader<R> {
     }
 }
 
-fn continued(crc: u32, bytes: &[u8]) -> u32 {
+fn continue_crc(crc: u32, bytes: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(crc);
     hasher.update(bytes);
     hasher.finalize()

@@ -12,26 +12,29 @@ use crate::backup::timeline::{ABSENT, Cover, Damage, RestorePointWalk, Scan, is_
 use crate::identity::ClusterId;
 use crate::ops::keys::Moment;
 
-/// A restored cluster goes on so many revisions later, if the clock can't give it a revision. The
-/// old one may have gone on after the backup, and none of its fencing tokens may be given out again.
+/// How many revisions a restored cluster skips if it can't derive its revision from the clock. The
+/// old cluster may have continued after the backup, and none of its fencing tokens may be issued
+/// again.
 pub const REVISION_GAP: u64 = 1 << 32;
 
-/// The bits of its id that a restored cluster in broadcast mode inherits. It has no revisions by
-/// which a continuous backup could recognize it.
-const INHERITED: u64 = 0xffff_ffff;
+/// The bits of the old cluster's id that a restored cluster in broadcast mode inherits. Such a
+/// cluster has no revisions, so a continuous backup recognizes it by these bits.
+const INHERITED_ID_BITS: u64 = 0xffff_ffff;
 
-/// The contents of a backup.
+/// The result of restoring a backup.
 #[derive(Debug)]
 pub struct Restored {
     pub contents: Contents,
     /// The highest revision that the old cluster is known to have reached.
     pub reached: u64,
-    /// Whether changes between these contents and the moment that was asked for may be missing.
+    /// Whether the requested moment is in a gap of the backup, so that changes between these
+    /// contents and that moment may be missing.
     pub is_before_gap: bool,
 }
 
 impl Restored {
-    /// The warning for a time, if the history shows that a clock was wrong before the backup.
+    /// Returns a warning if `until` is a time, and the restored history shows that a clock was set
+    /// back.
     #[doc(hidden)]
     pub fn clock_doubt(&self, until: Option<Moment>) -> Option<Doubt> {
         let set_back = self.contents.state.history.set_back();
@@ -39,12 +42,12 @@ impl Restored {
     }
 }
 
-/// Reads a full section and its `changes`, up to a moment or to their end. A torn last section of
-/// changes does not count: it was being written.
+/// Restores a `full` section and the incremental `changes` after it, up to the moment `until` or to
+/// their end. An incomplete last section is ignored, because it was still being written.
 ///
 /// # Errors
 ///
-/// [`BackupError`]
+/// Fails if the backup is unreadable or damaged, or does not have the requested moment.
 pub fn restore(
     full: impl Read,
     mut changes: impl Read,
@@ -76,11 +79,12 @@ pub enum RestoreError {
     Other(#[from] BackupError),
 }
 
-/// Restores a moment, or the newest, from the chains of a directory.
+/// Restores the moment `until`, or the newest one, from the `chains` of a directory. `open` opens a
+/// file by name. Also returns warnings if the result may not be exact.
 ///
 /// # Errors
 ///
-/// [`RestoreError`], also if `open` fails.
+/// Fails if a needed file is damaged or can't be opened, or if no chain has the moment.
 pub fn restore_moment<R: Read>(
     chains: &[Chain],
     until: Option<Moment>,
@@ -92,7 +96,8 @@ pub fn restore_moment<R: Read>(
         None => replay_chain(newest, None, &open).map_err(Into::into),
     };
     match first_try {
-        // Another chain may have the moment, or the last one that can be restored.
+        // Retry with a search of all chains: another one may have the moment, or the newest intact
+        // state.
         Err(RestoreError::Damage(damage)) if !matches!(damage.error, BackupError::After(..)) => {
             let later = Moment::Revision(u64::MAX);
             match seek_and_replay(chains, until.unwrap_or(later), true, &open) {
@@ -127,7 +132,8 @@ fn seek_and_replay<R: Read>(
     }
     let (stop, mut warnings) = found?;
     let chain = scans[stop.chain].chain;
-    // Version 0.2.0 may have appended the section from another history. Only its end shows that.
+    // Version 0.2.0 may have appended a section from another history. Only the hash at the
+    // section's end reveals that, so verify the whole chain.
     if warnings.iter().any(|warning| matches!(warning, Doubt::Tables(_)))
         && let Err(damage) = verify_chain(chain, open)
         && matches!(damage.error, BackupError::After(good, _) if good < stop.point.revision)
@@ -143,7 +149,7 @@ fn seek_and_replay<R: Read>(
         warnings.push(Doubt::Replaced);
     }
     let ends = scans.iter().filter_map(|scan| Some(scan.ends.as_ref()?.1.head.revision));
-    restored.reached = ends.chain(chains.iter().map(|it| it.revision)).fold(0, u64::max);
+    restored.reached = ends.chain(chains.iter().map(|chain| chain.revision)).fold(0, u64::max);
     restored.is_before_gap = warnings.iter().any(|warning| matches!(warning, Doubt::Gap(_)));
     Ok((restored, warnings))
 }
@@ -152,17 +158,18 @@ fn is_replaced(scan: &Scan) -> bool {
     scan.note.is_replaced
 }
 
-/// The damage that ends a chain: in its own changes, or in the next full backup.
+/// Takes the damage that ends the chain at the index `chain`: in its own changes, or else in the
+/// next chain's full backup.
 fn take_damage(scans: &mut [Scan], chain: usize) -> Option<Damage> {
     let own = scans[chain].damage.take();
     own.or_else(|| scans.get_mut(chain + 1).filter(|next| next.ends.is_none())?.damage.take())
 }
 
-/// Restores a chain to its end, and compares the hash after each section.
+/// Restores a chain to its end, and verifies the hash of the contents after each section.
 ///
 /// # Errors
 ///
-/// [`Damage`], also if `open` fails.
+/// Fails if a file of the chain is damaged, or can't be opened.
 pub fn verify_chain<R: Read>(
     chain: Chain,
     open: impl Fn(&str) -> io::Result<R>,
@@ -175,7 +182,8 @@ fn replay_chain<R: Read>(
     stop: Option<(usize, Moment)>,
     open: &impl Fn(&str) -> io::Result<R>,
 ) -> Result<(Restored, Vec<Doubt>), Damage> {
-    let full = open(&chain.full()).map_err(|it| if is_absent(&it) { ABSENT } else { it.into() });
+    let full =
+        open(&chain.full()).map_err(|error| if is_absent(&error) { ABSENT } else { error.into() });
     let parts = full.and_then(|full| RestoreAssembler::read(Reader::new(full)));
     let parts = parts.map_err(|error| Damage { file: chain.full(), error })?;
     let written = BackupChainProgress::of(chain, open).bytes;
@@ -194,19 +202,20 @@ fn replay_chain<R: Read>(
     Ok((restored, warnings))
 }
 
-/// Adds all changes; or the steps and ends of sections up to the stop of a moment.
+/// Applies `changes` to `parts`. `stop` limits this to a number of restore points (steps and ends
+/// of sections), and names the moment that they lead to.
 fn replay(
     mut parts: RestoreAssembler,
     changes: impl Read,
     stop: Option<(usize, Moment)>,
 ) -> Result<(Restored, Vec<Doubt>), BackupError> {
     let mut changes = Reader::new(changes);
-    let mut left = stop.map_or(usize::MAX, |it| it.0);
+    let mut left = stop.map_or(usize::MAX, |stop| stop.0);
     while left > 0 {
         let good = parts.summary().head.revision;
         let section = IncrementalBackupSection::read(&mut changes, parts.summary());
         let Some(section) = section.map_err(|error| good_up_to(good, error))? else {
-            // The file was cut or deleted after the search.
+            // The search had found the stop, so the file was truncated or deleted since.
             stop.map_or(Ok(()), |_| Err(BackupError::Truncated))?;
             break;
         };
@@ -218,9 +227,10 @@ fn replay(
     let (mut contents, warning) = parts.assemble()?;
     let state = &mut contents.state;
     match stop {
-        // Not every revision changes a key.
+        // Set the revision explicitly, because not every revision has a change of a key.
         Some((_, Moment::Revision(revision))) => state.revision = revision,
-        // Version 0.2.0 dated a full backup by the node's clock, which may have been behind.
+        // Version 0.2.0 dated a full backup by the node's clock, which may have been behind. So
+        // check that the backup has no change after the requested time.
         Some((_, Moment::UnixMs(unix_ms))) if !has_leaders_time => {
             if let Some(later) = state.history.first_behind(unix_ms) {
                 let why =
@@ -239,13 +249,13 @@ fn good_up_to(revision: u64, error: BackupError) -> BackupError {
     if is_damage { BackupError::After(revision, Box::new(error)) } else { error }
 }
 
-/// The id of a cluster that is restored from these contents, from a random number.
+/// Returns the id for a cluster that is restored from `contents`. `draw` is a random number.
 pub fn successor(contents: &Contents, draw: u64) -> ClusterId {
-    let kept = if contents.mode.has_log() { 0 } else { INHERITED };
+    let kept = if contents.mode.has_log() { 0 } else { INHERITED_ID_BITS };
     ClusterId(contents.cluster.0 & kept | draw & !kept)
 }
 
-/// Whether a cluster at a revision may have been restored from a backup of another.
+/// Whether `cluster`, which is at `revision`, may have been restored from a backup of `other`.
 pub(super) fn may_succeed(cluster: ClusterId, revision: u64, other: ClusterId) -> bool {
-    revision >= REVISION_GAP || (cluster.0 ^ other.0) & INHERITED == 0
+    revision >= REVISION_GAP || (cluster.0 ^ other.0) & INHERITED_ID_BITS == 0
 }

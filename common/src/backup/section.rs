@@ -5,52 +5,55 @@ use std::io::Read;
 use crate::backup::format::{BackupError, BackupSectionItem, Reader, Summary};
 use crate::kv::journal::JournalEntryPosition;
 
-/// The longest time between two copies of the keys in causal and broadcast mode that still counts as
-/// continuous. A follower copies them twice a second.
+/// The longest time between two copies of the keys in causal and broadcast mode that still counts
+/// as continuous coverage. A follower copies them twice a second.
 const COPY_INTERVAL_MS_MAX: u64 = 2_000;
 
-/// What can be restored of a span of time.
+/// How much of the state a backup can restore for a span of time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cover {
-    /// Every moment. Keys in causal and broadcast mode are as of the last copy, at most two seconds
-    /// before it.
+    /// Every moment can be restored. Keys in causal and broadcast mode are as of their last copy,
+    /// which is at most two seconds older.
     Exact,
     /// Like `Exact`, but keys in causal and broadcast mode are as of an earlier time.
     Raft,
-    /// Only keys in raft mode are exact; leases, locks and all else are as of an earlier time.
+    /// Only keys in raft mode are exact; leases, locks and everything else are as of an earlier
+    /// time.
     RaftKeys,
-    /// As `Exact`, but the node may have been behind: times after its last change are not certain.
+    /// Like `Exact`, but the node may have lagged, so the times after its last change are
+    /// uncertain.
     Stale,
-    /// A single moment.
+    /// Only this single moment can be restored.
     Point,
-    /// Nothing: no backup ran, or it was deleted because of its age.
+    /// Nothing can be restored: no backup was running, or it was deleted because of its age.
     Gap,
-    /// Nothing: a file is damaged.
+    /// Nothing can be restored, because a file is damaged.
     Damaged,
-    /// A clock was set back, so these times came twice. Revisions can be restored.
+    /// A clock was set back, so these times occurred twice. A restore by revision still works.
     Ambiguous,
 }
 
 impl Cover {
-    /// Whether changes of keys may be missing.
+    /// Whether the backup may lack changes of keys in this span.
     pub(super) fn is_missing(self) -> bool {
         matches!(self, Self::Gap | Self::Damaged)
     }
 }
 
-/// A section of changes.
+/// An incremental section, decoded into the steps after which a restore can stop.
 #[derive(Debug)]
 pub(super) struct IncrementalBackupSection {
     pub(super) summary: Summary,
     pub(super) cover: Cover,
-    /// The rows of tables as they were at the start. `None` if the section does not say when its
-    /// tables changed; their rows are then in `rest`.
+    /// The items that give the tables their state at the section's start. `None` if the section
+    /// does not record when its tables changed; all their rows are then in `rest`.
     pub(super) first: Option<Vec<BackupSectionItem>>,
     pub(super) steps: Vec<RestoreStep>,
     pub(super) rest: Vec<BackupSectionItem>,
 }
 
-/// The change of a key, or the rows that an entry has changed.
+/// One step of an incremental section: a change of a key, or the table rows that one log entry
+/// changed.
 #[derive(Debug)]
 pub(super) struct RestoreStep {
     pub(super) revision: u64,
@@ -60,7 +63,8 @@ pub(super) struct RestoreStep {
 }
 
 impl IncrementalBackupSection {
-    /// Reads the section after `before`. `None` at the end of the file, and at a torn tail.
+    /// Reads the section that follows `before`. Returns `None` at the end of the file, and at a
+    /// partly written last section.
     pub(super) fn read(
         changes: &mut Reader<impl Read>,
         before: &Summary,
@@ -71,8 +75,8 @@ impl IncrementalBackupSection {
             return Err(BackupError::Damaged("its incremental changes are not consecutive"));
         }
         let marks = summary.detail.as_ref().map_or(&[][..], |detail| &detail.marks);
-        let is_past = |it: &JournalEntryPosition| {
-            it.index <= before.head.index && it.revision <= before.head.revision
+        let is_past = |mark: &JournalEntryPosition| {
+            mark.index <= before.head.index && mark.revision <= before.head.revision
         };
         let is_marked = marks.first().is_some_and(is_past);
         let mut marks = marks.iter().filter(|mark| is_marked && mark.items > 0).copied();
@@ -112,7 +116,8 @@ fn cover(before: &Summary, after: &Summary, is_marked: bool) -> Cover {
     let is_idle =
         (before.head.revision, before.head.hash) == (after.head.revision, after.head.hash);
     let details = before.detail.as_ref().zip(after.detail.as_ref());
-    // A lock can't be taken and released without a new revision.
+    // Equal table hashes are not enough: a lock may have been taken and released in between. That
+    // always takes a new revision, so compare the revisions too.
     let has_same_tables = before.head.revision == after.head.revision
         && details.map_or(is_idle, |(before, after)| before.tables == after.tables);
     let has_same_others = details.map_or(is_idle, |(before, after)| before.others == after.others);

@@ -1,8 +1,8 @@
 //! Finds a revision or a time among the restore points (stops) of a backup, and reports how
 //! reliable the result is.
 //!
-//! A revision means the last moment before the next revision. A time means the state after the last
-//! entry that is not later, as it does for `get --at`.
+//! A revision selects the last moment before the next revision. A time selects the state after the
+//! last log entry at or before that time, as it does for `get --at`.
 
 use crate::backup::format::BackupError;
 use crate::backup::time_spans::is_leap;
@@ -13,7 +13,7 @@ use crate::ops::keys::Moment;
 use crate::ops::status::ClockSetBack;
 use crate::time::show_unix_ms;
 
-/// Why restored contents may differ from those at the moment that was asked for. Times are in
+/// A warning that the restored contents may differ from those at the requested moment. Times are in
 /// milliseconds since 1970.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -33,14 +33,15 @@ pub enum Doubt {
         show_unix_ms(*.0)
     )]
     Tables(u64),
-    /// The number of such keys, and the first of them.
+    /// The backup lacks the leases of some keys. This has the number of these keys, and the first
+    /// one.
     #[error(
         "the backup lacks the TTL of {0} of the keys, such as {key:?}; they expire in an hour \
          unless you put them again",
         key = .1
     )]
     Leases(usize, Key),
-    /// The revision of the earlier reading.
+    /// The requested time occurred twice. This has the revision of the earlier occurrence.
     #[error(
         "a clock was set back, so that time occurred twice; using the later occurrence (the \
          earlier one was at revision {0})"
@@ -58,7 +59,7 @@ pub enum Doubt {
     Reused,
     #[error("the backup was made with --read stale; what was written after {} may be missing", show_unix_ms(*.0))]
     Stale(u64),
-    /// The name of the file.
+    /// The file with this name is shorter than the follower has recorded.
     #[error(
         "{0} is shorter than when backup --follow last wrote it; the newest changes are missing"
     )]
@@ -67,26 +68,29 @@ pub enum Doubt {
     Clock(ClockSetBack),
 }
 
-/// The search for a moment.
+/// Finds the restore point (*stop*) for a requested revision or time, while it is fed all stops of
+/// a backup in order.
 #[derive(Debug, Clone)]
 pub(super) struct RestorePointSearch {
     until: Moment,
     first: Option<Point>,
-    /// The last stop that is not after the moment, and the one after it.
+    /// The last stop at or before the requested moment; `next` is the stop after it.
     found: Option<RestorePoint>,
     next: Option<RestorePoint>,
-    /// An earlier stop that fits the moment, too: by the times of entries, and by the estimated
-    /// times since the last entry.
+    /// Earlier stops that also match the requested time, because a clock was set back. `rival` is
+    /// found by the exact times of log entries, `recent_rival` by the estimated times since the
+    /// last entry.
     rival: Option<RestorePoint>,
     recent_rival: Option<RestorePoint>,
     has_passed_entry: bool,
-    /// The time of the last complete section up to `found`.
+    /// The time of the last complete section up to `found`, when the other modes were last copied.
     copied_ms: u64,
     entry_ms: u64,
-    /// The time of the last stop, and the last time that a clock was set back far.
+    /// The time of the previous stop; `set_back` is the last large step back between two stops.
     last_ms: u64,
     set_back: Option<ClockSetBack>,
-    /// The result in a history that the cluster has left, if that has the revision.
+    /// The search as it stood when a rollback was found, if the history before that rollback has
+    /// the requested revision.
     abandoned: Option<Box<Self>>,
 }
 
@@ -118,9 +122,9 @@ impl RestorePointSearch {
             Moment::UnixMs(last) => stop.point.unix_ms <= last,
         };
         if !is_reached {
-            return self.pass(stop);
+            return self.on_later_stop(stop);
         }
-        let is_earlier = |it: RestorePoint| stop.point.revision < it.point.revision;
+        let is_earlier = |previous: RestorePoint| stop.point.revision < previous.point.revision;
         if matches!(self.until, Moment::Revision(_))
             && self.next.or(self.found).is_some_and(is_earlier)
             && self.found.is_some()
@@ -146,8 +150,8 @@ impl RestorePointSearch {
         self.has_passed_entry = false;
     }
 
-    /// Handles a stop after the moment.
-    fn pass(&mut self, stop: RestorePoint) {
+    /// Handles a stop that is after the requested moment.
+    fn on_later_stop(&mut self, stop: RestorePoint) {
         let next = self.next.get_or_insert(stop);
         let has_jumped = matches!(self.until, Moment::UnixMs(_))
             && self.found.is_some_and(|found| is_leap(found.point, next.point))
@@ -158,7 +162,8 @@ impl RestorePointSearch {
         self.has_passed_entry |= stop.is_entry;
     }
 
-    /// Ends the search. Returns a warning if there are two histories with the revision.
+    /// Chooses between the histories before and after a rollback, once all stops are added. The
+    /// later one wins if it has the revision; a warning is returned if both have it.
     pub(super) fn choose_history(&mut self) -> Option<Doubt> {
         let abandoned = self.abandoned.take()?;
         if self.open_end().is_none() {
@@ -168,7 +173,8 @@ impl RestorePointSearch {
         None
     }
 
-    /// The last stop before the moment, if the moment may lie beyond the end of its chain.
+    /// Returns the last stop before the requested moment, if that moment lies in a gap or beyond
+    /// the end of the backup.
     pub(super) fn open_end(&self) -> Option<RestorePoint> {
         let is_covered = |next: RestorePoint| !next.cover.is_missing();
         self.found.filter(|found| !self.next.is_some_and(is_covered) && !self.is_at(found.point))
@@ -178,7 +184,7 @@ impl RestorePointSearch {
         [Moment::Revision(point.revision), Moment::UnixMs(point.unix_ms)].contains(&self.until)
     }
 
-    /// The stop to restore.
+    /// Returns the stop to restore, with warnings if it may not match the requested moment exactly.
     pub(super) fn finish(&self) -> Result<(RestorePoint, Vec<Doubt>), BackupError> {
         let missing = |why| Err(BackupError::Missing(why));
         let Some(found) = self.found else {
@@ -193,7 +199,8 @@ impl RestorePointSearch {
         let mut warnings = Vec::new();
         let rival = self.recent_rival.or(self.rival);
         if let Some(RestorePoint { chain, point: Point { revision: first, .. }, .. }) = rival {
-            // Refusing more would make all later backups useless after one entry from the future.
+            // Refuse only an ambiguity within one chain. Otherwise a single entry dated in the
+            // future would make all later backups useless.
             if chain == found.chain && first != last {
                 return missing(format!(
                     "a clock was set back, so that time may mean revision {first} or {last}; give \
@@ -214,12 +221,13 @@ impl RestorePointSearch {
             (None, _, Some(Cover::RaftKeys)) => Some(Doubt::Tables(self.copied_ms)),
             (None, _, _) => None,
         });
-        // A later entry proves that the node had all before it.
+        // A later log entry in the backup proves that the node had all entries before it.
         let is_stale = self.next.unwrap_or(found).is_stale && !self.has_passed_entry;
         if is_stale && matches!(self.until, Moment::UnixMs(_)) {
             warnings.push(Doubt::Stale(self.entry_ms));
         }
-        // Nothing shows for how long the clock was wrong, before or after its step.
+        // Warn for any requested time, because nothing shows for how long the clock was wrong
+        // before or after it was set back.
         if matches!(self.until, Moment::UnixMs(_)) {
             warnings.extend(self.set_back.map(Doubt::Clock));
         }

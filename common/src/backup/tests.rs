@@ -257,13 +257,16 @@ fn old_backups_are_thinned_and_the_newest_stays() {
         chains.retain(|chain| !surplus.contains(&(*chain, Surplus::All)));
     }
     let (old, recent) = chains.split_at(chains.len() - 26);
-    assert!(recent.iter().map(|it| it.revision).eq(24 * 40 - 26..24 * 40));
+    assert!(recent.iter().map(|chain| chain.revision).eq(24 * 40 - 26..24 * 40));
     assert!(
-        old.iter().all(|it| it.revision % 24 == 0) && (29..=31).contains(&old.len()),
+        old.iter().all(|chain| chain.revision % 24 == 0) && (29..=31).contains(&old.len()),
         "{old:?}"
     );
     assert_eq!(keep.surplus(&chains, hours(99_999)).len(), chains.len() - 1);
-    assert_eq!(Chain::among(chains.iter().rev().flat_map(|it| [it.full(), it.changes()])), chains);
+    assert_eq!(
+        Chain::among(chains.iter().rev().flat_map(|chain| [chain.full(), chain.changes()])),
+        chains
+    );
     for wrong in ["", "1h", "1h:0s", "1h:2h", "2h:1h,1h:1h"] {
         assert!(wrong.parse::<Keep>().is_err(), "{wrong}");
     }

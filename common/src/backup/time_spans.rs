@@ -2,22 +2,23 @@
 
 use crate::backup::timeline::{Cover, Point, RestorePoint, Span};
 
-/// A longer time between two stops may have been idle, or the clock may have jumped ahead. If a
-/// later gap ends within it, the clock had jumped, and the gap begins with it.
+/// A longer time between two stops is a *leap*: the cluster was idle, or the clock jumped ahead. If
+/// a later gap ends at a time within the leap, the clock had jumped, and the gap begins at the
+/// leap.
 const LEAP_MS: u64 = 2_000;
 
-/// Whether the time leaps from one stop to the next.
+/// Whether more than [`LEAP_MS`] passed between two consecutive stops.
 pub(super) fn is_leap(from: Point, to: Point) -> bool {
     to.unix_ms.saturating_sub(from.unix_ms) > LEAP_MS
 }
 
-/// The spans so far.
+/// Collects the restore points of a backup, in order, into spans of time.
 #[derive(Default)]
 pub(super) struct RestorableSpans {
     all: Vec<Span>,
-    /// The time of the last entry, and the position of the span that has it.
+    /// The time of the last log entry, and the index in `all` of the span that contains it.
     entry: (u64, usize),
-    /// Each stop after which the time leaps, with the time of the next one.
+    /// Each stop that is followed by a leap in time, with the time of the next stop.
     leaps: Vec<(Point, u64)>,
     last: Option<Point>,
 }
@@ -30,14 +31,14 @@ impl RestorableSpans {
     pub(super) fn add(&mut self, RestorePoint { point, is_entry, cover, .. }: RestorePoint) {
         let leapt = |(from, to_ms): &&(Point, u64)| (from.unix_ms..*to_ms).contains(&point.unix_ms);
         let before =
-            cover.is_missing().then(|| self.leaps.iter().rfind(leapt)).flatten().map(|it| it.0);
+            cover.is_missing().then(|| self.leaps.iter().rfind(leapt)).flatten().map(|leap| leap.0);
         if let Some(last) = self.last.replace(point).filter(|last| is_leap(*last, point)) {
             self.leaps.push((last, point.unix_ms));
         }
         if is_entry {
-            // The estimated times since the last entry may be later than this one.
+            // Times since the previous entry are estimates. Cap them at this entry's exact time.
             let estimated = self.all[self.entry.1..].iter_mut();
-            for time in estimated.flat_map(|it| [&mut it.from.unix_ms, &mut it.to.unix_ms]) {
+            for time in estimated.flat_map(|span| [&mut span.from.unix_ms, &mut span.to.unix_ms]) {
                 *time = point.unix_ms.max(self.entry.0).min(*time);
             }
         }

@@ -1,10 +1,11 @@
 //! Determines which points in time the directory of a continuous backup can restore.
 //!
-//! A directory is read as one sequence of *stops*: the states to which it can be restored. `show`
-//! joins them into [`Span`]s, and a restore looks for one of them, so the two always agree.
+//! A directory is read as one sequence of *stops*: the states to which it can be restored.
+//! `backup show` merges them into [`Span`]s, and a restore searches them, so the two always agree.
 //!
-//! Times are those of the leader's clock, as in history. The time of an entry is certain. The time
-//! at the end of a section is the node's estimate, and counts only between two entries.
+//! Times are those of the leader's clock, as in history. The time of a log entry is exact. The time
+//! at the end of a section is the node's estimate, and counts only if it lies between the times of
+//! the surrounding entries.
 
 use std::io::{self, Read};
 
@@ -16,7 +17,7 @@ use crate::backup::section::IncrementalBackupSection;
 use crate::backup::time_spans::RestorableSpans;
 use crate::causal::hybrid::SKEW_MS_MAX;
 
-/// A file that can't be used, or not completely.
+/// A backup file that is wholly or partly unusable, and the reason.
 #[derive(Debug, thiserror::Error)]
 #[error("{file}: {error}")]
 pub struct Damage {
@@ -24,17 +25,17 @@ pub struct Damage {
     pub error: BackupError,
 }
 
-/// What was found of a chain.
+/// The result of reading the files of one chain.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Scan {
     pub chain: Chain,
-    /// The chain's first and last sound section; `None` if the full backup is damaged.
+    /// The chain's first and last intact section; `None` if the full backup is damaged.
     pub ends: Option<(Summary, Summary)>,
-    /// The length of its sound changes.
+    /// The length of the intact part of the chain's file of changes.
     pub bytes: u64,
     pub damage: Option<Damage>,
-    /// Whether a part of a section follows them.
+    /// Whether a partly written section follows the intact changes.
     pub(super) is_torn: bool,
     pub(super) note: BackupChainProgress,
 }
@@ -46,8 +47,8 @@ pub struct Point {
     pub unix_ms: u64,
 }
 
-/// The time from one point to just before another. Spans overlap only if a clock was set back; then
-/// the one that promises less counts.
+/// The time from one point to just before another, and what can be restored of it. Spans overlap
+/// only if a clock was set back; the one with the weaker [`Cover`] then applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
     pub cover: Cover,
@@ -55,23 +56,24 @@ pub struct Span {
     pub to: Point,
 }
 
-/// A state that can be restored.
+/// A state to which a backup can be restored, also called a *stop*.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RestorePoint {
     pub(super) point: Point,
-    /// The position of its chain.
+    /// The index of the stop's chain among the scanned chains.
     pub(super) chain: usize,
-    /// The number of steps and ends of sections after the full backup.
+    /// How many stops (steps and ends of sections) lead from the chain's full backup to this one.
     pub(super) count: usize,
-    /// Whether its time is certain.
+    /// Whether the stop's time is exact, like that of a log entry, and not an estimate.
     pub(super) is_entry: bool,
-    /// Whether the node may have lacked later entries.
+    /// Whether the node may have lagged, so that later entries may be missing.
     pub(super) is_stale: bool,
-    /// What is known of the time since the stop before.
+    /// What can be restored of the time since the previous stop.
     pub(super) cover: Cover,
 }
 
-/// Reads all files of a directory and compares their checksums.
+/// Reads all files of `chains`, and verifies their checksums. Returns what was found of each chain,
+/// and the spans of time that the directory covers.
 pub fn survey<R: Read>(
     chains: &[Chain],
     open: impl Fn(&str) -> io::Result<R>,
@@ -81,10 +83,10 @@ pub fn survey<R: Read>(
     (scans, spans.into_all())
 }
 
-/// A pass over the stops of a directory.
+/// Reads the chains of a directory in order, and calls `each` for every restore point (*stop*).
 pub(super) struct RestorePointWalk<F> {
     each: F,
-    /// The position of the current chain, and the number of its stops so far.
+    /// The index of the current chain; `count` is the number of its stops so far.
     chain: usize,
     count: usize,
     entry_ms: u64,
@@ -96,7 +98,8 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         Self { each, chain: 0, count: 0, entry_ms: 0, is_stale: false }
     }
 
-    /// Unless it `is_thorough`, it reads only the head of each full backup.
+    /// Reports the stops of all `chains`, and returns what was found of each. Unless `is_thorough`,
+    /// it reads only the head of each full backup.
     pub(super) fn all<R: Read>(
         mut self,
         chains: &[Chain],
@@ -107,14 +110,17 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         for &chain in chains {
             let mut scan = Scan::new(chain);
             let first = match read_full(open(&chain.full()), is_thorough) {
-                // A follower has just deleted it.
-                Err(BackupError::Io(it)) if is_absent(&it) && open(&chain.changes()).is_err() => {
+                // Both files are gone, so a running follower has just deleted this chain.
+                Err(BackupError::Io(error))
+                    if is_absent(&error) && open(&chain.changes()).is_err() =>
+                {
                     continue;
                 }
                 Err(BackupError::Io(error)) if is_absent(&error) => Err(ABSENT),
                 first => first,
             };
-            let cover = scans.last_mut().map_or(Cover::Gap, |it| it.close(first.as_ref().ok()));
+            let cover =
+                scans.last_mut().map_or(Cover::Gap, |previous| previous.close(first.as_ref().ok()));
             match first {
                 Ok(first) => {
                     self.chain = scans.len();
@@ -128,14 +134,15 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         scans
     }
 
-    /// Reports the stop of a full backup.
+    /// Reports the stop of a full backup. `cover` describes the time since the previous chain.
     pub(super) fn start(&mut self, full: &Summary, cover: Cover) {
         let changed_ms = full.detail.as_ref().and_then(|detail| detail.end.changed_ms);
         let Head { revision, unix_ms, .. } = full.head;
         self.count = 0;
         self.is_stale = full.is_stale();
         if cover != Cover::Exact {
-            // Changes that a stale node lacked may be older than its backup.
+            // A stale node's backup time does not count as exact: changes that it lacked may be
+            // older than its backup.
             let unix_ms = unix_ms.max(changed_ms.unwrap_or(0));
             let is_entry = !self.is_stale;
             self.entry_ms = if is_entry { self.entry_ms } else { 0 };
@@ -144,10 +151,12 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         self.end(full, if self.is_stale { Cover::Stale } else { Cover::Exact });
     }
 
-    /// Reports the end of a section. If it is far before the last entry, the leader's clock was set
-    /// back; but version 0.2.0 dated it by another clock.
+    /// Reports the stop at the end of a section. If its time is far before the last entry's, the
+    /// leader's clock was set back. That does not follow for sections of version 0.2.0, which used
+    /// another clock.
     fn end(&mut self, Summary { head, detail, .. }: &Summary, cover: Cover) {
-        let is_leaders = |it: &BackupSectionMetadata| head.since.is_none() || !it.marks.is_empty();
+        let is_leaders =
+            |detail: &BackupSectionMetadata| head.since.is_none() || !detail.marks.is_empty();
         let went_back = detail.as_ref().is_some_and(is_leaders)
             && head.unix_ms < self.entry_ms.saturating_sub(SKEW_MS_MAX);
         self.stop(head.revision, head.unix_ms, went_back, cover);
@@ -162,7 +171,8 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         let chain = scan.chain;
         let mut last = first.clone();
         let changes = open(&chain.changes()).map(|changes| self.changes(changes, &mut last, scan));
-        // The note comes last, as a follower deletes it first.
+        // Read the note last. A follower deletes it first, so a chain that is being deleted does
+        // not look truncated.
         scan.note = BackupChainProgress::of(chain, open);
         let outcome = match changes {
             Ok(outcome) => outcome,
@@ -178,7 +188,8 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         scan.ends = Some((first, last));
     }
 
-    /// Reports the stops of the sections after `last`, and moves it to the last sound one.
+    /// Reports the stops of the sections after `last`, and advances `last` to the last intact
+    /// section.
     pub(super) fn changes(
         &mut self,
         changes: impl Read,
@@ -236,20 +247,21 @@ impl Scan {
         }
     }
 
-    /// Whether it has fewer changes than the follower has written to it. For the newest chain that
-    /// is no damage: the directory may have been copied meanwhile.
+    /// Whether the file of changes is shorter than the follower has recorded. For the newest chain
+    /// that is not damage, because the directory may have been copied while it was written.
     pub fn is_short(&self) -> bool {
         self.bytes < self.note.bytes
     }
 
-    /// Whether it ends with the contents of a full backup.
+    /// Whether this chain ends with the same contents as the full backup `next`.
     pub(super) fn leads_to(&self, next: &Summary) -> bool {
-        let state = |it: &Summary| (it.head.cluster, it.head.revision, it.head.hash);
+        let state =
+            |summary: &Summary| (summary.head.cluster, summary.head.revision, summary.head.hash);
         self.ends.as_ref().is_some_and(|(_, last)| state(last) == state(next))
     }
 
-    /// Takes note that another chain follows, so this one is no longer being written. Returns what
-    /// is known of the time between them.
+    /// Records that another chain follows, so an incomplete file of this one counts as damage.
+    /// Returns what can be restored of the time between the two chains.
     fn close(&mut self, next: Option<&Summary>) -> Cover {
         let is_linked = next.is_some_and(|next| self.leads_to(next));
         if self.damage.is_none() && (self.is_short() || self.is_torn && !is_linked) {

@@ -45,11 +45,12 @@ fn versions_in_any_order_give_the_keys_and_the_history_of_their_source() {
         assert_eq!((&built.store, built.history.floor()), (&original.store, floor));
         let changes = |state: &State| -> Vec<_> {
             let all = state.history.since(floor).cloned();
-            all.map(|it| (it.revision, it.key, it.kind, it.author, it.after)).collect()
+            all.map(|event| (event.revision, event.key, event.kind, event.author, event.after))
+                .collect()
         };
         assert_eq!(changes(&built), changes(&original));
         for (revision, key) in
-            (floor..=original.revision).flat_map(|at| ["a", "short"].map(|it| (at, key(it))))
+            (floor..=original.revision).flat_map(|at| ["a", "short"].map(|name| (at, key(name))))
         {
             let at = |state: &State| state.history.at(&state.store, &key, revision).cloned();
             assert_eq!(at(&built), at(&original), "{key} at {revision}");
@@ -104,7 +105,10 @@ fn causal_and_broadcast_keys_look_as_they_did() {
     assert_eq!(view("c/one"), ("v".into(), false, 4, 70, 2));
     assert_eq!(view("c/two"), ("won".into(), true, 4, 70, 2));
     let mut versions = causal.store.iter().flat_map(|(_, versions)| versions);
-    assert!(versions.all(|it| causal.clock.contains(it.dot) && it.lamport <= causal.lamport));
+    assert!(
+        versions
+            .all(|version| causal.clock.contains(version.dot) && version.lamport <= causal.lamport)
+    );
     let (entry, _) = broadcast.live(&key("b/one")).unwrap();
     assert_eq!((entry.created, entry.version.clock, entry.writes), (4, 70, 2));
 }

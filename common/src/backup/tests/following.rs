@@ -67,7 +67,7 @@ fn a_node_that_was_put_back_is_followed_before_it_has_passed_the_backup() {
         .directory
         .files
         .borrow_mut()
-        .extend(before.into_iter().filter(|(it, _)| it.ends_with(".backup")));
+        .extend(before.into_iter().filter(|(name, _)| name.ends_with(".backup")));
     assert_eq!(value(&world.directory.restore(None).unwrap().0), "newest");
 }
 
@@ -82,7 +82,8 @@ fn a_revision_of_an_abandoned_history_is_restored_with_a_warning() {
     world.idle(1);
     world.put("k", "new");
     world.idle(1);
-    let restored = revisions.map(|it| world.directory.restore(Some(Moment::Revision(it))).unwrap());
+    let restored = revisions
+        .map(|revision| world.directory.restore(Some(Moment::Revision(revision))).unwrap());
     let [first, _, last] = restored.map(|(contents, warnings)| (value(&contents), warnings));
     assert_eq!(first, ("new".to_owned(), vec![Doubt::Reused]));
     assert_eq!(last, ("c".to_owned(), vec![Doubt::Replaced]));
@@ -106,8 +107,10 @@ fn a_clock_that_was_ahead_hides_no_gap_and_ages_no_backup() {
     world.idle(1);
     let (_, warnings) = world.directory.restore(Some(Moment::UnixMs(missed))).unwrap();
     assert!(matches!(*warnings, [Doubt::Gap(_), Doubt::Clock(_)]), "{warnings:?}");
-    let has_it = |it: &Span| (it.from.unix_ms..it.to.unix_ms).contains(&missed);
-    assert!(world.directory.survey().1.iter().any(|it| it.cover == Cover::Gap && has_it(it)));
+    let has_missed = |span: &Span| (span.from.unix_ms..span.to.unix_ms).contains(&missed);
+    assert!(
+        world.directory.survey().1.iter().any(|span| span.cover == Cover::Gap && has_missed(span))
+    );
     assert!(world.directory.removed.borrow().is_empty());
 }
 
@@ -148,7 +151,7 @@ fn a_lease_that_came_and_went_without_a_follower_keeps_its_time() {
     world.restart_node();
     world.idle(1);
     let leases = exact(&world, Moment::Revision(revision)).state.leases;
-    assert_eq!(leases.iter().map(|(_, it)| it.ttl_ms).collect::<Vec<_>>(), [86_400_000]);
+    assert_eq!(leases.iter().map(|(_, lease)| lease.ttl_ms).collect::<Vec<_>>(), [86_400_000]);
 }
 
 #[test]
@@ -168,7 +171,10 @@ fn a_connected_follower_gets_changes_that_were_compacted() {
     let revisions = ["a", "b", "c"].map(|value| world.put("k", value));
     world.compact();
     world.idle(1);
-    assert_eq!(revisions.map(|it| value(&exact(&world, Moment::Revision(it)))), ["a", "b", "c"]);
+    assert_eq!(
+        revisions.map(|revision| value(&exact(&world, Moment::Revision(revision)))),
+        ["a", "b", "c"]
+    );
     assert_eq!(world.directory.chains().len(), 1);
 }
 
@@ -201,7 +207,7 @@ fn each_cut_of_older_changes_is_damage_that_spares_the_other_chains() {
         let cut = length.map(|length| (name.clone(), sound[..length].to_vec()));
         world.directory.files.borrow_mut().extend(cut);
         let damaged: Vec<_> =
-            world.directory.survey().0.into_iter().filter_map(|it| it.damage).collect();
+            world.directory.survey().0.into_iter().filter_map(|scan| scan.damage).collect();
         assert!(matches!(&*damaged, [damage] if damage.file == name), "{length:?}: {damaged:?}");
     }
     assert_eq!(value(&exact(&world, Moment::Revision(revisions[3]))), "d");

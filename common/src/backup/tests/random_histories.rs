@@ -186,14 +186,14 @@ impl RandomBackupRun {
             let covers = covers(&all, *time);
             // A section has one cover, also for the idle time before a disturbance.
             let is_covered =
-                covers.iter().any(|it| *it != Cover::Gap) || self.is_idle_at(*time, &all);
+                covers.iter().any(|cover| *cover != Cover::Gap) || self.is_idle_at(*time, &all);
             assert!(is_covered, "seed {seed}: {time} was followed, but is {covers:?}");
         }
         // The follower's clock, and a later leader's, may be ahead.
         let now_ms = self.world.now_ms + 5_000;
         for (age_ms, step_ms) in OLDER_SPANS_MS {
             for time in
-                ((now_ms - age_ms).div_ceil(step_ms)..now_ms / step_ms).map(|it| it * step_ms)
+                ((now_ms - age_ms).div_ceil(step_ms)..now_ms / step_ms).map(|step| step * step_ms)
             {
                 let is_needed = covers(&all, time) == [Cover::Exact];
                 let is_kept = covers(spans, time).contains(&Cover::Exact);
@@ -204,7 +204,7 @@ impl RandomBackupRun {
 
     /// Whether nothing has changed between the start of the gap around a time, and that time.
     fn is_idle_at(&self, time: u64, spans: &[Span]) -> bool {
-        let gap = spans.iter().find(|it| (it.from.unix_ms..it.to.unix_ms).contains(&time));
+        let gap = spans.iter().find(|span| (span.from.unix_ms..span.to.unix_ms).contains(&time));
         let revision = self.state_at(self.readings(time)[0]).state.revision;
         gap.is_none_or(|gap| gap.from.revision == revision)
     }
@@ -212,28 +212,32 @@ impl RandomBackupRun {
     /// Returns whether it was restored without a warning.
     fn check_moment(&self, moment: Moment, spans: &[Span]) -> bool {
         let outcome = self.world.directory.restore(Some(moment));
-        let context =
-            format!("seed {}: {moment:?}: {:?}", self.seed, outcome.as_ref().map(|it| &it.1));
+        let context = format!(
+            "seed {}: {moment:?}: {:?}",
+            self.seed,
+            outcome.as_ref().map(|restored| &restored.1)
+        );
         let is_silent = outcome.as_ref().is_ok_and(|(_, warnings)| warnings.is_empty());
         if let Moment::UnixMs(time) = moment {
             let covers = covers(spans, time);
-            let is_exact = covers.iter().all(|it| matches!(it, Cover::Exact | Cover::Point));
-            let is_end = spans.iter().any(|it| [it.from.unix_ms, it.to.unix_ms].contains(&time));
+            let is_exact = covers.iter().all(|cover| matches!(cover, Cover::Exact | Cover::Point));
+            let is_end =
+                spans.iter().any(|span| [span.from.unix_ms, span.to.unix_ms].contains(&time));
             let is_promised = is_exact && !covers.is_empty();
             assert!(is_silent || !is_promised, "{context} in {covers:?}");
             assert!(is_promised || is_end || !is_silent, "{context} in {covers:?}");
         }
         let Ok((restored, warnings)) = outcome else { return false };
         let has = |is_it: fn(&Doubt) -> bool| warnings.iter().any(is_it);
-        if has(|it| matches!(it, Doubt::Gap(_) | Doubt::End(_) | Doubt::Twice(_))) {
+        if has(|doubt| matches!(doubt, Doubt::Gap(_) | Doubt::End(_) | Doubt::Twice(_))) {
             return false;
         }
         let fits = |true_ms: u64| {
             let model = &self.state_at(true_ms).state;
             let has_others = || self.had_others(&restored, true_ms);
             restored.state.store == model.store
-                && if has(|it| matches!(it, Doubt::Tables(_))) {
-                    has(|it| matches!(it, Doubt::Leases(..))) || has_ttls(&restored, model)
+                && if has(|doubt| matches!(doubt, Doubt::Tables(_))) {
+                    has(|doubt| matches!(doubt, Doubt::Leases(..))) || has_ttls(&restored, model)
                 } else {
                     has_tables(&restored.state, model) && (!is_silent || has_others())
                 }
@@ -254,10 +258,15 @@ impl RandomBackupRun {
             Moment::Revision(revision) => revision,
         };
         let ends = self.states.iter().skip(1).map(|(time, _)| time - 1).chain([self.world.now_ms]);
-        let its = self.states.iter().zip(ends).filter(|((_, it), _)| it.state.revision == revision);
+        let its = self
+            .states
+            .iter()
+            .zip(ends)
+            .filter(|((_, contents), _)| contents.state.revision == revision);
         let its: Vec<_> = its.flat_map(|((start, _), end)| [*start, end]).collect();
         // Before a gap, the backup may end before the revision does.
-        let is_cut = spans.iter().any(|it| it.cover == Cover::Gap && it.from.revision == revision);
+        let is_cut =
+            spans.iter().any(|span| span.cover == Cover::Gap && span.from.revision == revision);
         if is_cut { its } else { its.last().copied().into_iter().collect() }
     }
 
@@ -286,7 +295,7 @@ impl RandomBackupRun {
         let first = true_ms.saturating_sub(2_040);
         let last = true_ms + 40;
         let later = self.states.iter().filter(|(time, _)| (first..=last).contains(time));
-        let mut models = later.map(|(_, it)| it).chain([self.state_at(first)]);
+        let mut models = later.map(|(_, contents)| contents).chain([self.state_at(first)]);
         models.any(|model| model.other_hashes() == restored.other_hashes())
     }
 }
@@ -307,5 +316,11 @@ fn has_tables(one: &State, other: &State) -> bool {
 /// Whether each key with a lease of its own has its true TTL. Other ids are used again.
 fn has_ttls(restored: &Contents, model: &State) -> bool {
     let mut own = model.leases.iter().filter(|(id, lease)| lease.is_own && id.0 > 3);
-    own.all(|(id, lease)| restored.state.leases.get(id).is_some_and(|it| it.ttl_ms == lease.ttl_ms))
+    own.all(|(id, lease)| {
+        restored
+            .state
+            .leases
+            .get(id)
+            .is_some_and(|restored_lease| restored_lease.ttl_ms == lease.ttl_ms)
+    })
 }

@@ -37,7 +37,9 @@ fn one_right_clock_is_enough() {
 
 #[test]
 fn old_backups_are_deleted_again_after_a_wrong_time() {
-    for error_ms in ERRORS_MS.into_iter().filter(|it| *it < 0 || *it > 30 * HOUR_MS) {
+    for error_ms in
+        ERRORS_MS.into_iter().filter(|error_ms| *error_ms < 0 || *error_ms > 30 * HOUR_MS)
+    {
         let mut run = WrongClockRun::new(1);
         run.write_for(15);
         // A board that leads, and runs the backup.
@@ -91,7 +93,7 @@ impl WrongClockRun {
     }
 
     fn revision_at(&self, true_ms: u64) -> Option<u64> {
-        self.writes.iter().rev().find(|it| it.0 <= true_ms).map(|it| it.2)
+        self.writes.iter().rev().find(|write| write.0 <= true_ms).map(|write| write.2)
     }
 
     fn check_retention(&self) {
@@ -99,7 +101,7 @@ impl WrongClockRun {
         let recent = (now_ms - RECENT_MS..now_ms).step_by(2_000);
         let steps =
             ((now_ms - OLDEST_MS).next_multiple_of(STEP_MS)..now_ms).step_by(STEP_MS as usize);
-        for revision in recent.chain(steps).filter_map(|it| self.revision_at(it)) {
+        for revision in recent.chain(steps).filter_map(|true_ms| self.revision_at(true_ms)) {
             let restored = self.world.directory.restore(Some(Moment::Revision(revision)));
             let seed = self.seed;
             assert!(restored.is_ok(), "seed {seed}: revision {revision} was deleted");
@@ -109,9 +111,9 @@ impl WrongClockRun {
     fn check_times(&self) {
         let seed = self.seed;
         let history = &self.world.node.state.history;
-        let goes_back = !self.writes.is_sorted_by_key(|it| it.1);
+        let goes_back = !self.writes.is_sorted_by_key(|write| write.1);
         assert_eq!(history.set_back().is_some(), goes_back, "seed {seed}");
-        if self.world.directory.chains().is_sorted_by_key(|it| it.unix_ms) {
+        if self.world.directory.chains().is_sorted_by_key(|chain| chain.unix_ms) {
             return;
         }
         for (true_ms, _, revision) in self.writes.iter().step_by(7) {
@@ -119,7 +121,7 @@ impl WrongClockRun {
             let Ok((restored, warnings)) = self.world.directory.restore(Some(moment)) else {
                 continue;
             };
-            let has_warned = warnings.iter().any(|it| matches!(it, Doubt::Clock(_)));
+            let has_warned = warnings.iter().any(|warning| matches!(warning, Doubt::Clock(_)));
             assert!(has_warned || restored.state.revision == *revision, "seed {seed}: {moment:?}");
         }
     }
