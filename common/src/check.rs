@@ -1,7 +1,7 @@
-//! Checkers of histories: could a single store have given clients these answers?
+//! Consistency checkers for client histories: could a single store have given these answers?
 //!
-//! They see only requests and answers, so they work for simulated and real clusters, whatever is
-//! inside. `distdbctl check` uses them on a live cluster.
+//! The checkers see only requests and answers, so they work for simulated and real clusters alike.
+//! `distdbctl check` uses them on a live cluster.
 
 pub mod linearizability;
 mod operation_table;
@@ -11,11 +11,11 @@ mod test_histories;
 
 use std::fmt;
 
-/// A property that was violated.
+/// A violation of a consistency property, found by a checker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     pub property: &'static str,
-    /// What was observed.
+    /// A description of the operations that violate the property.
     pub what: String,
 }
 

@@ -1,6 +1,6 @@
-//! Linearizability: there is one order of all operations that took effect. In it each operation
-//! sees the result of the one before it, and no operation comes before another that had returned
-//! before it began.
+//! Checks linearizability: that all operations that took effect can be put in a single order. In
+//! that order, each operation sees the result of the one before it, and none comes before an
+//! operation that had returned before it began.
 //!
 //! Source: Herlihy and Wing 1990, "Linearizability: A Correctness Condition for Concurrent
 //! Objects". It is checked on a [`History`], so it works for simulated and real clusters. For
@@ -13,8 +13,8 @@
 //!    its invocation. `reduction.rs` decides which of these matter.
 //! 3. `search.rs` looks for an order, and `explain.rs` shows why there is none.
 //!
-//! Two operations count as concurrent if one returns at exactly the time when the other begins:
-//! virtual clocks stand still while nodes work.
+//! Two operations count as concurrent if one returns at exactly the time when the other begins,
+//! because the simulator's clock stands still while nodes work.
 //!
 //! # Not done
 //!
@@ -40,22 +40,22 @@ use explain::explain;
 use reduction::ReducedHistory;
 use search::{LinearizationResult, search};
 
-/// More than enough steps for a key: an order usually takes hardly more steps than there are
-/// operations, and a run has thousands.
+/// A generous limit on the search steps for one key. Finding an order usually takes about one step
+/// for each operation, and a run has thousands of operations.
 pub const STEPS_MAX: u64 = 1_000_000;
 
 /// The result of checking a history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is an order.
+    /// The operations of every key have a valid order.
     Linearizable,
-    /// A key has no order.
+    /// The operations of one key have no valid order.
     Violated(Box<Explanation>),
-    /// The search took too many steps for these keys; all others are fine.
+    /// The search ran out of steps for these keys. All other keys are linearizable.
     Inconclusive { keys: Vec<String> },
 }
 
-/// Checks a history, with at most `steps_max` steps for each key.
+/// Checks whether `history` is linearizable, with at most `steps_max` search steps for each key.
 pub fn check(history: &History, steps_max: u64) -> Verdict {
     let mut inconclusive = Vec::new();
     for (key, operations) in history.by_key() {
@@ -76,8 +76,8 @@ pub fn check(history: &History, steps_max: u64) -> Verdict {
     }
 }
 
-/// Looks for an order of one key's operations that fits the `believed` answers; see
-/// [`ReducedHistory::of`].
+/// Searches for an order of one key's operations that explains the answers marked in `believed`.
+/// See [`ReducedHistory::of`] for the arguments.
 fn judge(
     operations: &[&Operation],
     believed: &[bool],

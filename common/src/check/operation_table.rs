@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use crate::history::{Action, Observed, Operation, Outcome};
 
-/// The printed part of a value. Those of tests differ at their beginning.
+/// How many characters of a value are printed. The values that tests write differ in their first
+/// characters.
 const VALUE_CHARS: usize = 20;
 
-/// A row: the operation, and whether it is marked.
+/// A row of the table: an operation, and whether to mark it with `*`.
 pub(super) type HistoryTableRow<'a> = (&'a Operation, bool);
 
-/// The operations in the order of invocation. Times are in milliseconds.
+/// Formats operations as a table, in the order of invocation. Times are in milliseconds.
 pub(super) fn table(mut rows: Vec<HistoryTableRow<'_>>) -> String {
     rows.sort_by_key(|(operation, _)| (operation.invoked, operation.client));
     let head = ["", "client", "key", "operation", "from ms", "to ms", "result"].map(str::to_owned);

@@ -1,10 +1,10 @@
-//! Order of revisions: the revision of a write is its position in a single order of all writes. So
-//! revisions never contradict each other, the values, or real time, for all keys together.
+//! Checks the order of revisions. A write's revision is its position in a single order of all
+//! writes, across all keys. So revisions must not contradict each other, the values, or real time.
 //!
-//! Source: the data model of etcd, where each change of the store has its own revision;
-//! linearizability of the whole store. It is cheaper than [`super::linearizability`], and finds a
-//! wrong order of two keys, which that can't. But it says little about operations that found
-//! nothing, since these have no revision. So it does not replace the other check.
+//! Source: the data model of etcd, where each change of the store has its own revision, and the
+//! whole store is linearizable. This check is cheaper than [`super::linearizability`], and unlike
+//! that one, it finds a wrong order between two keys. But it says little about operations that
+//! found nothing, since these have no revision. So it does not replace the other check.
 //!
 //! 1. No two writes share a revision. All answers give a put the same revision. A get returns the
 //!    value of the put with its revision. A put without an answer gets its revision from the gets
@@ -24,15 +24,16 @@ use crate::check::Violation;
 use crate::check::operation_table::table;
 use crate::history::{History, Observed, Operation, Outcome};
 
-/// Checks a history whose answers have revisions.
+/// Checks that the revisions in the answers of `history` are consistent with one order of all
+/// writes.
 ///
 /// # Errors
 ///
-/// The first contradiction found.
+/// Returns the first contradiction that it finds.
 pub fn check(history: &History) -> Result<(), Violation> {
     let judge = || {
         let order = HistoryByRevision::of(history)?;
-        order.replay()?;
+        order.check_deletes()?;
         order.compare_with_real_time()
     };
     judge().map_err(|what| Violation { property: "revisions ordered", what })
@@ -52,12 +53,12 @@ struct PossiblePut<'a> {
     operation: &'a Operation,
 }
 
-/// What is known of the order.
+/// The operations of a history, arranged by the revisions that their answers show.
 #[derive(Debug, Default)]
 struct HistoryByRevision<'a> {
     writes: BTreeMap<u64, &'a Operation>,
     gets: Vec<OperationAtRevision<'a>>,
-    /// By key and value.
+    /// The puts that may have taken effect, by key and value.
     puts: BTreeMap<(&'a str, &'a str), PossiblePut<'a>>,
 }
 
@@ -68,12 +69,13 @@ impl<'a> HistoryByRevision<'a> {
             order.take(operation)?;
         }
         for get in order.gets.clone() {
-            order.meet(get)?;
+            order.match_get_to_put(get)?;
         }
         Ok(order)
     }
 
-    /// Places an operation by the revision in its own answer.
+    /// Records an operation under the revision in its own answer. Fails if two writes share a
+    /// revision.
     fn take(&mut self, operation: &'a Operation) -> Result<(), String> {
         let answer = operation.answer();
         let revision = answer.and_then(|answer| answer.revision);
@@ -97,8 +99,9 @@ impl<'a> HistoryByRevision<'a> {
         Ok(())
     }
 
-    /// Finds the put that a get saw. If that has no revision yet, it gets the get's.
-    fn meet(&mut self, get: OperationAtRevision<'a>) -> Result<(), String> {
+    /// Checks a get against the put whose value it saw. If that put has no known revision, it is
+    /// assigned the get's.
+    fn match_get_to_put(&mut self, get: OperationAtRevision<'a>) -> Result<(), String> {
         let Some(value) = get.operation.value_seen() else {
             return Ok(());
         };
@@ -121,9 +124,9 @@ impl<'a> HistoryByRevision<'a> {
         Ok(())
     }
 
-    /// Deletes that removed something must have found an existing key. A put without a known
-    /// revision may have created it.
-    fn replay(&self) -> Result<(), String> {
+    /// Checks, in the order of revisions, that each delete that removed something follows a put.
+    /// Keys that have a put of unknown revision are exempt, since that put may have created them.
+    fn check_deletes(&self) -> Result<(), String> {
         let undated = self.puts.values().filter(|put| put.revision.is_none());
         let undated: BTreeSet<&str> = undated.map(|put| put.operation.key.as_str()).collect();
         let mut latest: BTreeMap<&str, &Operation> = BTreeMap::new();
@@ -145,7 +148,7 @@ impl<'a> HistoryByRevision<'a> {
             .map(|(revision, operation)| OperationAtRevision { revision: *revision, operation });
         let writes: Vec<_> = writes.collect();
         let all = [writes.as_slice(), &self.gets].concat();
-        if let Some((one, other)) = overtaken(all.clone(), writes, |one, other| one < other) {
+        if let Some((one, other)) = find_inversion(all.clone(), writes, |one, other| one < other) {
             return Err(violation(
                 "a write's revision is not above one returned earlier",
                 &[one, other],
@@ -153,10 +156,10 @@ impl<'a> HistoryByRevision<'a> {
         }
         let keys: BTreeSet<&str> = self.gets.iter().map(|get| get.operation.key.as_str()).collect();
         for key in keys {
-            let of_it = |stamped: &&OperationAtRevision<'_>| stamped.operation.key == key;
-            let all = all.iter().filter(of_it).copied().collect();
-            let gets = self.gets.iter().filter(of_it).copied().collect();
-            if let Some((one, other)) = overtaken(all, gets, |one, other| one <= other) {
+            let is_of_key = |stamped: &&OperationAtRevision<'_>| stamped.operation.key == key;
+            let all = all.iter().filter(is_of_key).copied().collect();
+            let gets = self.gets.iter().filter(is_of_key).copied().collect();
+            if let Some((one, other)) = find_inversion(all, gets, |one, other| one <= other) {
                 return Err(violation(
                     "a get's revision is below one returned earlier",
                     &[one, other],
@@ -167,9 +170,9 @@ impl<'a> HistoryByRevision<'a> {
     }
 }
 
-/// Finds one of `earlier`, and one of `later` that began after the first had returned, whose
-/// revisions are in the wrong order.
-fn overtaken<'a>(
+/// Finds an operation in `earlier`, and one in `later` that began after it had returned, whose
+/// revisions fail `is_in_order`.
+fn find_inversion<'a>(
     mut earlier: Vec<OperationAtRevision<'a>>,
     mut later: Vec<OperationAtRevision<'a>>,
     is_in_order: impl Fn(u64, u64) -> bool,

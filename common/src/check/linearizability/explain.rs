@@ -1,11 +1,12 @@
-//! Explains why there is no order, in a form that a person can follow.
+//! Explains why a key's operations are not linearizable, in a form that a person can follow.
 //!
-//! The fewer answers must fit, the easier it is to find an order. So answers are dropped as long as
-//! there is still no order, and the remaining ones contradict each other. It drops:
+//! The fewer answers an order must explain, the easier it is to find one. So answers are dropped
+//! for as long as there is still no order; those that remain contradict each other. In turn, this
+//! drops:
 //!
-//! 1. the latest answers, as if the clients had gone before these arrived. This leaves the shortest
+//! 1. the latest answers, as if the clients had left before these arrived. This leaves the shortest
 //!    prefix;
-//! 2. everything that had ended at a time without active operations, as if the history began there
+//! 2. everything before a moment at which no operation was active, as if the history began there
 //!    with any value in the key. This leaves the shortest suffix of that prefix;
 //! 3. every other answer that the contradiction does not need.
 
@@ -19,13 +20,15 @@ use crate::history::{Action, Operation, Outcome};
 use super::judge;
 use super::search::LinearizationResult;
 
-/// The most rows that are shown. The contradiction is in the last ones.
+/// The most rows that an explanation shows. The last ones are kept, since they have the
+/// contradiction.
 const ROWS_MAX: usize = 40;
 
-/// The steps for the third part, which searches most often: a few seconds in a debug build.
+/// The limit on search steps for dropping single answers, the phase that searches most often. It
+/// takes a few seconds in a debug build.
 const CORE_STEPS_MAX: u64 = 100_000;
 
-/// Explains why one key's operations have no order.
+/// Explains why one key's operations are not linearizable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Explanation {
     pub key: String,
@@ -33,20 +36,19 @@ pub struct Explanation {
     pub last: (usize, Duration),
     /// Values that were read although no write can have stored them.
     pub invented: Vec<String>,
-    /// In the order of invocation: the contradicting operations, and others that help to understand
-    /// them.
+    /// The contradicting operations, and others that give context, in the order of invocation.
     pub rows: Vec<Row>,
     /// The number of earlier rows that are not shown.
     pub left_out: usize,
 }
 
-/// An operation that is shown.
+/// An operation that an [`Explanation`] shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Row {
     pub operation: Operation,
-    /// Whether its answer is part of the contradiction.
+    /// Whether the operation's answer is part of the contradiction.
     pub is_core: bool,
-    /// Whether it wrote the value that such an answer has seen.
+    /// Whether the operation wrote a value that one of the contradicting answers has seen.
     pub is_origin: bool,
 }
 
@@ -70,7 +72,7 @@ impl fmt::Display for Explanation {
     }
 }
 
-/// Finds the answers that contradict each other.
+/// Reduces the non-linearizable `operations` of `key` to a small set of contradicting answers.
 pub(super) fn explain(key: &str, operations: &[&Operation], steps_max: u64) -> Explanation {
     let case = Counterexample { operations, steps_max };
     let prefix = case.shortest_prefix();
@@ -103,7 +105,7 @@ pub(super) fn explain(key: &str, operations: &[&Operation], steps_max: u64) -> E
     }
 }
 
-/// The value that it saw in the key.
+/// The value that `operation` observed in the key, if any.
 fn seen(operation: &Operation) -> Option<&str> {
     match &operation.action {
         Action::Swap { from, .. } if operation.answer().is_some() => Some(from),
@@ -113,12 +115,13 @@ fn seen(operation: &Operation) -> Option<&str> {
     }
 }
 
-/// The value that it stored, or may have stored.
+/// The value that `operation` stored, or may have stored.
 fn written(operation: &Operation) -> Option<&str> {
     operation.action.value().filter(|_| operation.outcome != Outcome::Failed)
 }
 
-/// The operations of a key that have no order. Answers are named by their positions.
+/// The operations of a key that are not linearizable. Its methods refer to an answer by the index
+/// of its operation.
 #[derive(Debug, Clone, Copy)]
 struct Counterexample<'a> {
     operations: &'a [&'a Operation],
@@ -126,7 +129,7 @@ struct Counterexample<'a> {
 }
 
 impl Counterexample<'_> {
-    /// The answers in the order of their arrival, up to the first one that leaves no order.
+    /// Returns the answers in order of arrival, up to the first one that makes an order impossible.
     fn shortest_prefix(&self) -> Vec<usize> {
         let positions = 0..self.operations.len();
         let mut answers: Vec<_> =
@@ -146,8 +149,8 @@ impl Counterexample<'_> {
         answers
     }
 
-    /// The latest starting point from which the answers still contradict each other, with these
-    /// answers.
+    /// Finds the latest start time from which `answers` still contradict each other. Returns the
+    /// answers from then on, and that time.
     fn shortest_suffix(&self, mut answers: Vec<usize>) -> (Vec<usize>, Duration) {
         let operation = |position: &usize| self.operations[*position];
         answers.sort_by_key(|position| operation(position).invoked);
@@ -173,8 +176,8 @@ impl Counterexample<'_> {
         (answers, beginnings[wrong])
     }
 
-    /// The answers without which there would be an order; more of them if the steps run out. Large
-    /// parts are tried first, since nearly all answers can be removed.
+    /// Removes every answer that the contradiction does not need, or fewer if the steps run out.
+    /// Large chunks are tried first, since nearly all answers can be removed.
     fn core(&self, mut answers: Vec<usize>, from: Duration) -> Vec<usize> {
         let mut steps_left = CORE_STEPS_MAX.min(self.steps_max);
         let mut part = answers.len().div_ceil(2);

@@ -188,6 +188,7 @@ fn ten_thousand_operations_are_judged_in_time() {
     let took = began.elapsed();
     assert!(matches!(check(&refused, STEPS_MAX), Verdict::Violated(_)));
     let bound = Duration::from_secs(if cfg!(debug_assertions) { 5 } else { 1 });
-    let bound = bound * std::env::var("TEST_SLOWNESS").map_or(1_u32, |it| it.parse().unwrap());
+    let bound =
+        bound * std::env::var("TEST_SLOWNESS").map_or(1_u32, |slowness| slowness.parse().unwrap());
     assert!(took < bound && began.elapsed() < 2 * bound, "{took:?}, {:?}", began.elapsed());
 }

@@ -1,7 +1,7 @@
 //! Reduces the operations of one key to the part that needs a search.
 //!
-//! Each value is put only once, which leaves less to order than there are operations (Gibbons and
-//! Korach 1997, "Testing Shared Memories", §4, with known reads):
+//! Each value is put only once, so far fewer things need ordering than there are operations
+//! (Gibbons and Korach 1997, "Testing Shared Memories", §4, with known reads):
 //!
 //! - **A put and the gets that saw its value are one block.** Another write between them would
 //!   remove the value for good, and any other operation between them would have seen it. So they
@@ -10,9 +10,9 @@
 //! - **A put without an answer whose value was seen did happen**, before the first of those gets
 //!   returned. It is part of a normal block.
 //! - **A put without an answer whose value nobody saw is optional.** Without it, the state after
-//!   the next write is the same, and no get before that can have seen it. Only a delete can: one
-//!   that found something directly after the put, when the key did not exist before. So the put is
-//!   placed before such a delete, or left out.
+//!   the next write is the same, and no get before that can have seen it. Only a delete can depend
+//!   on it: one that found a value when the key should not have existed. So the put is placed
+//!   directly before such a delete, or left out.
 //! - **A swap joins two blocks.** It is the last to see the old value, and the first to see the new
 //!   one; nothing can be between. So values that replaced each other are one block with a known
 //!   order. A swap without an answer whose value nobody saw is left out: the key exists before and
@@ -20,42 +20,45 @@
 //! - **A delete without an answer is optional** as well: it is placed directly before an operation
 //!   that found nothing, when the key existed before, or left out.
 //!
-//! An optional operation with an earlier invocation can be placed wherever a later one of its kind
-//! can. So an order always uses the earliest ones, and only their number matters.
+//! An optional operation can be placed wherever one of the same kind that was invoked later can. So
+//! an order always uses the earliest ones, and only the number that it has used matters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::history::{Action, Answer, Observed, Operation, Outcome};
 
-/// The blocks and optional operations of a key.
+/// The operations of one key, reduced to the blocks that the search must order, and the optional
+/// operations that it may use.
 ///
-/// Invariants: `blocks` are in the order of their deadlines; `release_min[i]` is the smallest
-/// release of block `i` and all later ones; the optional ones are in the order of their
-/// invocations.
+/// Invariants: `blocks` are sorted by deadline; `release_min[i]` is the earliest release of block
+/// `i` and all later ones; the optional operations are sorted by invocation.
 #[derive(Debug)]
 pub(super) struct ReducedHistory {
-    /// Whether the key may exist at the beginning.
-    pub(super) begins_anyhow: bool,
+    /// Whether the key's initial state is unknown, so that it may exist at the start.
+    pub(super) may_exist_at_start: bool,
     pub(super) blocks: Vec<LinearizationBlock>,
     pub(super) release_min: Vec<Duration>,
     pub(super) optional_puts: Vec<Duration>,
     pub(super) optional_deletes: Vec<Duration>,
 }
 
-/// Operations that belong together. Block A can be before block B unless B's deadline is before A's
-/// release. For a single operation, these are its return and its invocation. If the value of a put
-/// was seen for long, the deadline is before the release, which is harmless.
+/// Operations that are adjacent in every valid order, such as a put and the gets that saw its
+/// value.
+///
+/// Block A can precede block B unless B's `deadline` is before A's `release`. For a single
+/// operation, these are its return and its invocation. If a put's value was seen for a long time,
+/// the block's deadline is before its own release, which is harmless.
 #[derive(Debug)]
 pub(super) struct LinearizationBlock {
     pub(super) kind: LinearizationBlockKind,
-    /// The last invocation.
+    /// The latest invocation time of the block's operations.
     pub(super) release: Duration,
-    /// The first return.
+    /// The earliest return time of the block's operations.
     pub(super) deadline: Duration,
 }
 
-/// What a block requires of the key, and how it leaves it.
+/// Whether a block needs the key to exist, and whether the key exists after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LinearizationBlockKind {
     /// A put and its gets: afterwards the key exists.
@@ -66,15 +69,16 @@ pub(super) enum LinearizationBlockKind {
     Void,
 }
 
-/// The block of a value, while it is being collected.
+/// The write of one value and the reads that saw it, collected to form a block.
 #[derive(Debug, Default)]
 struct OperationsOnValue<'a> {
-    /// The invocation of the write.
+    /// When the write of this value was invoked; `None` if no such write has been found.
     put: Option<Duration>,
     release: Duration,
-    /// `None` until something shows that the write took effect.
+    /// The earliest return of these operations; `None` until an answer shows that the write took
+    /// effect.
     deadline: Option<Duration>,
-    /// For a swap: the value that it replaces.
+    /// If the write is a swap, the value that it replaces.
     from: Option<&'a str>,
 }
 
@@ -86,12 +90,14 @@ impl OperationsOnValue<'_> {
 }
 
 impl ReducedHistory {
-    /// Reduces one key's operations. Answers that are not `believed` are ignored. With a
-    /// `from` above zero, operations answered before that are left out, and the key may have any
-    /// value at first. `None` if there is obviously no order: a get saw a value that was put only
-    /// after the get returned, or two blocks exclude each other.
+    /// Reduces one key's operations to blocks. An operation whose entry in `believed` is false
+    /// counts as unanswered. If `from` is above zero, operations answered before that time are left
+    /// out, and the key may start with any value.
+    ///
+    /// Returns `None` if there is obviously no order: a get saw a value that was put only after the
+    /// get returned, or two blocks must each precede the other.
     pub(super) fn of(operations: &[&Operation], believed: &[bool], from: Duration) -> Option<Self> {
-        let begins_anyhow = from > Duration::ZERO;
+        let may_exist_at_start = from > Duration::ZERO;
         let mut pieces = KeyOperationsByOutcome::default();
         for (operation, is_believed) in operations.iter().zip(believed) {
             let is_left_out = operation.outcome == Outcome::Failed || operation.returned() < from;
@@ -105,12 +111,12 @@ impl ReducedHistory {
             mut optional_puts,
             mut optional_deletes,
         } = pieces;
-        // This comes before the optional puts are chosen: a put that a swap has seen did happen.
+        // Do this before choosing the optional puts: a put whose value a swap has seen did happen.
         for value in clusters.keys().copied().collect::<Vec<_>>() {
-            show_origins(value, &mut clusters, begins_anyhow)?;
+            confirm_swapped_values(value, &mut clusters, may_exist_at_start)?;
         }
         for cluster in clusters.values() {
-            let put = cluster.put.or(begins_anyhow.then_some(Duration::ZERO))?;
+            let put = cluster.put.or(may_exist_at_start.then_some(Duration::ZERO))?;
             match cluster.deadline {
                 None if cluster.from.is_none() => optional_puts.push(put),
                 Some(deadline) if deadline < put => return None,
@@ -125,7 +131,7 @@ impl ReducedHistory {
         optional_puts.sort();
         optional_deletes.sort();
         let release_min = release_min(&blocks);
-        Some(Self { begins_anyhow, blocks, release_min, optional_puts, optional_deletes })
+        Some(Self { may_exist_at_start, blocks, release_min, optional_puts, optional_deletes })
     }
 }
 
@@ -133,7 +139,7 @@ impl ReducedHistory {
 #[derive(Debug, Default)]
 struct KeyOperationsByOutcome<'a> {
     clusters: BTreeMap<&'a str, OperationsOnValue<'a>>,
-    /// The blocks without a value.
+    /// The blocks that involve no value: deletes, and gets that found nothing.
     blocks: Vec<LinearizationBlock>,
     optional_puts: Vec<Duration>,
     optional_deletes: Vec<Duration>,
@@ -173,8 +179,8 @@ impl<'a> KeyOperationsByOutcome<'a> {
     }
 }
 
-/// The blocks of the values that were stored. Blocks are joined if a swap replaced one value by the
-/// other. `None` if that is contradictory.
+/// Builds the blocks of the values that were stored, joining two if a swap replaced one value with
+/// the other. Returns `None` if the swaps contradict each other.
 fn join(clusters: &BTreeMap<&str, OperationsOnValue<'_>>) -> Option<Vec<LinearizationBlock>> {
     let is_there = |cluster: &OperationsOnValue<'_>| cluster.deadline.is_some();
     let mut next = BTreeMap::new();
@@ -201,23 +207,24 @@ fn join(clusters: &BTreeMap<&str, OperationsOnValue<'_>>) -> Option<Vec<Lineariz
         }
         blocks.push(LinearizationBlock { kind: LinearizationBlockKind::Write, release, deadline });
     }
-    // Values that replace each other in a circle have no beginning.
+    // A swap that no chain has reached is part of a cycle of swaps, which can't have a first value.
     (joined == next.len()).then_some(blocks)
 }
 
-/// A swap that took effect has seen the previous value, so that was stored as well. `None` if no
-/// operation wrote that value, unless it may be from before the beginning.
-fn show_origins<'a>(
+/// If a swap to `value` took effect, it saw the previous value, so marks that value as stored too,
+/// and so on back. Returns `None` if no operation wrote such a value, unless the key may start with
+/// any value.
+fn confirm_swapped_values<'a>(
     value: &str,
     clusters: &mut BTreeMap<&'a str, OperationsOnValue<'a>>,
-    begins_anyhow: bool,
+    may_exist_at_start: bool,
 ) -> Option<()> {
     let mut cluster = &clusters[value];
     while let OperationsOnValue {
         put: Some(put), deadline: Some(deadline), from: Some(from), ..
     } = *cluster
     {
-        if begins_anyhow {
+        if may_exist_at_start {
             clusters.entry(from).or_default();
         }
         let origin = clusters.get_mut(from)?;
@@ -231,8 +238,9 @@ fn show_origins<'a>(
     Some(())
 }
 
-/// Whether each of two blocks must be before the other. This finds stale reads: a put and a get
-/// around another put. It needs no search, which could take long after many correct operations.
+/// Whether there are two blocks that must each precede the other. This finds stale reads, where
+/// another put lies between a put and its get. It avoids the search, which could take long after
+/// many correct operations.
 fn is_circular(blocks: &[LinearizationBlock]) -> bool {
     let mut release_max = Duration::ZERO;
     let releases = blocks.iter().map(|block| {
@@ -241,7 +249,8 @@ fn is_circular(blocks: &[LinearizationBlock]) -> bool {
     });
     let releases: Vec<_> = releases.collect();
     blocks.iter().enumerate().any(|(position, block)| {
-        // The blocks that must be before `block` and have no later deadline.
+        // Count the earlier blocks that must precede `block`, because their deadline is before its
+        // release.
         let before = blocks[..position].partition_point(|other| other.deadline < block.release);
         before > 0 && releases[before - 1] > block.deadline
     })

@@ -1,14 +1,15 @@
-//! The search for an order. Wing and Gong's algorithm places one operation after another, and
-//! backtracks when it is stuck. Lowe's improvement remembers what was tried (Wing and Gong 1993,
-//! "Testing and Verifying Concurrent Objects"; Lowe 2017, "Testing for Linearizability").
+//! Searches for a linearization of a key's blocks. Wing and Gong's algorithm places one operation
+//! after another, and backtracks when it is stuck. Lowe's improvement remembers the states that
+//! were tried (Wing and Gong 1993, "Testing and Verifying Concurrent Objects"; Lowe 2017, "Testing
+//! for Linearizability").
 //!
-//! The next block can be any that no other block must precede. Only a few of these are tried:
+//! The next block can be any that no unplaced block must precede. Only a few of these are tried:
 //!
 //! - Of two possible blocks of the same kind, the one with the earlier deadline. If an order begins
 //!   with the other one, the two can be exchanged: everything between them may follow the first,
 //!   and may precede the second just as it could precede the first, whose deadline is not later.
-//! - A block that needs the key to be absent, when it is. It changes nothing, so it can be moved to
-//!   the front of any order.
+//! - If the key is absent, only a block that needs it to be absent, if there is one. That block
+//!   changes nothing, so it can be moved to the front of any order.
 //!
 //! That leaves at most three choices at each step, and few sets of placed blocks to remember,
 //! however many operations are concurrent.
@@ -22,19 +23,19 @@ use super::reduction::{LinearizationBlockKind, ReducedHistory};
 /// The result of a search.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LinearizationResult {
-    /// There is an order.
+    /// The operations have a valid order.
     Order,
-    /// There is none.
+    /// No valid order exists.
     NoOrder,
     /// Unknown: the search took too many steps.
     OutOfSteps,
 }
 
-/// The blocks that have been placed.
+/// The set of blocks that a partial order has placed, by index.
 ///
-/// Invariant: `all_before` is not placed; all blocks before it are, and `beyond` has the placed
-/// ones after it. This is Lowe's set of linearized operations. It is short, because only blocks
-/// concurrent with `all_before` can be in `beyond`.
+/// Invariant: the block `all_before` is not placed, but all blocks before it are; `beyond` has the
+/// placed ones after it. This is Lowe's set of linearized operations. It is small, because only
+/// blocks that are concurrent with `all_before` can be in `beyond`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct LinearizedBlocks {
     all_before: usize,
@@ -50,35 +51,38 @@ impl LinearizedBlocks {
     }
 }
 
-/// An order that is not complete yet.
+/// A prefix of an order, which the search tries to extend.
 #[derive(Debug, Clone, Default)]
 struct PartialLinearization {
     state: LinearizationSearchState,
     used: OptionalOpsUsed,
 }
 
-/// Everything that determines how an order can continue.
+/// The placed blocks, and whether the key exists after them. These decide which blocks can follow.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct LinearizationSearchState {
     linearized: LinearizedBlocks,
     is_present: bool,
 }
 
-/// How many optional operations an order has used. Fewer are never worse.
+/// How many unanswered puts and deletes a partial order has placed. Having used fewer is never
+/// worse.
 #[derive(Debug, Clone, Copy, Default)]
 struct OptionalOpsUsed {
     puts: usize,
     deletes: usize,
 }
 
-/// The states that were reached, each with the fewest optional operations used.
+/// The states that the search has reached, each with the lowest counts of optional operations that
+/// led to it.
 #[derive(Debug, Default)]
 struct VisitedStates {
     reached: BTreeMap<LinearizationSearchState, Vec<OptionalOpsUsed>>,
 }
 
 impl VisitedStates {
-    /// Whether `progress` is better than what was tried in the same state.
+    /// Records `progress`, and returns whether it is worth exploring. It is not if its state was
+    /// already reached with no more optional puts and no more optional deletes.
     fn is_new(&mut self, progress: &PartialLinearization) -> bool {
         let used = progress.used;
         if let Some(reached) = self.reached.get_mut(&progress.state) {
@@ -97,10 +101,11 @@ impl VisitedStates {
     }
 }
 
-/// Looks for an order of all blocks. Each attempt takes one of the steps.
+/// Searches for an order of all blocks. Each partial order that it expands uses one of
+/// `steps_left`.
 pub(super) fn search(reduced: &ReducedHistory, steps_left: &mut u64) -> LinearizationResult {
     let mut stack = vec![PartialLinearization::default()];
-    if reduced.begins_anyhow {
+    if reduced.may_exist_at_start {
         let state =
             LinearizationSearchState { is_present: true, ..LinearizationSearchState::default() };
         stack.push(PartialLinearization { state, ..PartialLinearization::default() });
@@ -120,7 +125,8 @@ pub(super) fn search(reduced: &ReducedHistory, steps_left: &mut u64) -> Lineariz
     LinearizationResult::NoOrder
 }
 
-/// The blocks to try next, and the time before which the next operation must have been invoked.
+/// The blocks to try next, at most one of each kind, and the time by which the next operation must
+/// have been invoked.
 #[derive(Debug, Default)]
 struct LinearizationCandidates {
     write: Option<usize>,
@@ -134,23 +140,25 @@ impl LinearizationCandidates {
         let first = linearized.all_before;
         let others = first + 1..reduced.blocks.len();
         let mut others = others.filter(|block| !linearized.beyond.contains(block)).peekable();
-        // A block must wait for others whose deadline is before its release, but not for itself.
+        // A block can be next only if its release is not after any other unplaced block's deadline.
+        // So the first block is compared with the second deadline, and all others with the first.
         let deadline = reduced.blocks[first].deadline;
         let second_deadline =
             others.peek().map_or(Duration::MAX, |block| reduced.blocks[*block].deadline);
         let mut candidates = Self { deadline, ..Self::default() };
-        candidates.meet(reduced, first, second_deadline);
+        candidates.consider(reduced, first, second_deadline);
         for block in others {
             if reduced.release_min[block] > deadline {
                 break;
             }
-            candidates.meet(reduced, block, deadline);
+            candidates.consider(reduced, block, deadline);
         }
         candidates
     }
 
-    /// Considers a block that can be placed. Blocks come in the order of their deadlines.
-    fn meet(&mut self, reduced: &ReducedHistory, block: usize, release_max: Duration) {
+    /// Makes `block` the candidate of its kind, if there is none yet and its release is at most
+    /// `release_max`. Blocks must be passed in the order of their deadlines.
+    fn consider(&mut self, reduced: &ReducedHistory, block: usize, release_max: Duration) {
         let candidate = match reduced.blocks[block].kind {
             LinearizationBlockKind::Write => &mut self.write,
             LinearizationBlockKind::Remove => &mut self.remove,
@@ -163,14 +171,14 @@ impl LinearizationCandidates {
 }
 
 impl PartialLinearization {
-    /// All continuations that are worth trying, the most promising last.
+    /// Returns the extensions of this order that are worth trying, the most promising last.
     fn next(&self, reduced: &ReducedHistory) -> Vec<Self> {
         let Self { state: LinearizationSearchState { linearized, is_present }, used } = self;
         let candidates = LinearizationCandidates::of(reduced, linearized);
         if let (Some(void), false) = (candidates.void, is_present) {
             return vec![self.append(void, false, *used)];
         }
-        let can_stand = |optional: &[Duration], used: usize| {
+        let can_place = |optional: &[Duration], used: usize| {
             optional.get(used).is_some_and(|invoked| *invoked <= candidates.deadline)
         };
         let mut next = Vec::new();
@@ -180,19 +188,19 @@ impl PartialLinearization {
         if let Some(block) = candidates.remove {
             if *is_present {
                 next.push((block, self.append(block, false, *used)));
-            } else if can_stand(&reduced.optional_puts, used.puts) {
+            } else if can_place(&reduced.optional_puts, used.puts) {
                 let used = OptionalOpsUsed { puts: used.puts + 1, ..*used };
                 next.push((block, self.append(block, false, used)));
             }
         }
         if let Some(block) = candidates.void
-            && can_stand(&reduced.optional_deletes, used.deletes)
+            && can_place(&reduced.optional_deletes, used.deletes)
         {
             let used = OptionalOpsUsed { deletes: used.deletes + 1, ..*used };
             next.push((block, self.append(block, false, used)));
         }
-        // This order only affects the time: first the blocks with early deadlines, without optional
-        // operations.
+        // This sorting affects only speed: prefer few optional operations, and then early
+        // deadlines.
         next.sort_by_key(|(block, after)| Reverse((after.used.puts + after.used.deletes, *block)));
         next.into_iter().map(|(_, after)| after).collect()
     }
