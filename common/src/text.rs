@@ -1,9 +1,9 @@
-//! Decodes text as editors and shells save it. Every file or stream that people write is read
-//! through this module.
+//! Decodes text in the encodings that editors and shells save it in. Every file or stream that
+//! people write is read through this module.
 //!
-//! A byte order mark is dropped, and UTF-16 and UTF-32 become UTF-8. All other bytes pass
-//! unchanged, so each format decides about line ends and about bytes that are not UTF-8. Values are
-//! data, not text, and do not pass through it.
+//! A byte order mark is dropped, and UTF-16 and UTF-32 are converted to UTF-8. All other bytes pass
+//! unchanged, so each file format decides how to treat line ends and invalid UTF-8. Stored values
+//! are data, not text, and are never decoded.
 
 mod encoding;
 
@@ -14,27 +14,28 @@ use crate::text::encoding::TextEncoding;
 /// The byte order mark, as UTF-8.
 pub const MARK: &str = "\u{feff}";
 
-/// What one read asks for.
+/// The size of one read from the input.
 const READ_BYTES: usize = 64 * 1024;
 
-/// Reads a stream of text as UTF-8. It never waits for more than a line, so it can serve a dialogue.
+/// A reader that converts a stream of text to UTF-8. It never waits for more input than one line,
+/// so it also works for interactive input.
 #[derive(Debug)]
 pub struct Decoder<R> {
     input: R,
-    /// `None` until the first bytes have shown it.
+    /// The input's encoding; `None` until enough bytes have arrived to detect it.
     encoding: Option<TextEncoding>,
-    /// The buffer of a read.
+    /// A reusable buffer for reads from `input`.
     received: Vec<u8>,
-    /// Read, but not decoded yet.
+    /// The bytes that have been read, but not decoded yet.
     raw: Vec<u8>,
     text: Vec<u8>,
-    /// How much of `text` was consumed.
+    /// How many bytes of the decoded `text` the caller has consumed.
     taken: usize,
     is_over: bool,
 }
 
 impl<R: Read> Decoder<R> {
-    /// Reads nothing yet.
+    /// Creates a decoder of `input`, without reading from it yet.
     pub fn new(input: R) -> Self {
         let received = vec![0; READ_BYTES];
         Self {
@@ -48,7 +49,7 @@ impl<R: Read> Decoder<R> {
         }
     }
 
-    /// The text that can be had without waiting for the input.
+    /// Returns the decoded text that is buffered, and so available without blocking.
     pub fn buffer(&self) -> &[u8] {
         &self.text[self.taken..]
     }
@@ -64,7 +65,7 @@ impl<R: Read> Decoder<R> {
         self.taken = 0;
         let Some(encoding) = self.encoding else { return Ok(()) };
         let is_valid = encoding.decode(&mut self.raw, &mut self.text);
-        // The text before a fault is delivered first.
+        // Report invalid input only after the valid text before it has been returned.
         if self.text.is_empty() && (!is_valid || (self.is_over && !self.raw.is_empty())) {
             let name = encoding.name();
             return Err(invalid(format!(
@@ -110,11 +111,12 @@ impl<R: Read> Read for Decoder<R> {
     }
 }
 
-/// All of a text. Bytes that are not UTF-8 are kept.
+/// Reads all of `input` as text. Bytes that are not valid UTF-8 are kept as they are.
 ///
 /// # Errors
 ///
-/// Those of `input`; `InvalidData` if its UTF-16 is damaged, or the text is longer than `bytes_max`.
+/// Fails if reading fails, and with `InvalidData` if the input is damaged UTF-16 or UTF-32, or if
+/// the text is longer than `bytes_max`.
 pub fn read(input: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
     let mut text = Vec::new();
     Decoder::new(input).take(bytes_max.saturating_add(1)).read_to_end(&mut text)?;
@@ -124,11 +126,12 @@ pub fn read(input: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
     Ok(text)
 }
 
-/// All of a text that must be Unicode.
+/// Reads all of `input` as text, which must be valid Unicode.
 ///
 /// # Errors
 ///
-/// As for [`read`]; and `InvalidData` with the first line that is not UTF-8.
+/// Fails as [`read`] does, and with `InvalidData` if the text is not valid UTF-8. That error names
+/// the first invalid line.
 pub fn read_to_string(input: impl Read, bytes_max: u64) -> io::Result<String> {
     String::from_utf8(read(input, bytes_max)?).map_err(|error| {
         let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
@@ -137,10 +140,11 @@ pub fn read_to_string(input: impl Read, bytes_max: u64) -> io::Result<String> {
     })
 }
 
-/// What to do about a text that is not UTF-8.
+/// The advice for error messages about text that is not UTF-8.
 pub const CONVERT_HINT: &str = "save it as UTF-8, or convert it: iconv -f WINDOWS-1252 -t UTF-8";
 
-/// A line without the byte order marks before it. `cat` leaves one where each file began.
+/// Strips the byte order marks from the start of a line. Concatenating files with `cat` leaves one
+/// where each file began.
 pub fn unmarked(mut line: &[u8]) -> &[u8] {
     while let Some(rest) = line.strip_prefix(MARK.as_bytes()) {
         line = rest;
@@ -148,7 +152,7 @@ pub fn unmarked(mut line: &[u8]) -> &[u8] {
     line
 }
 
-/// A pasted word, such as a token, without the quotes, marks and white space around it.
+/// Strips quotes, byte order marks and white space from around a pasted word, such as a token.
 pub fn unquoted(word: &str) -> &str {
     word.trim_matches(|c: char| c.is_whitespace() || "\"'`“”„‘’\u{feff}\u{200b}".contains(c))
 }

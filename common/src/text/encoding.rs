@@ -1,9 +1,9 @@
 //! The encodings of Unicode, and how the first bytes of a text tell them apart.
 
-/// How a text is saved.
+/// The encoding of a text file or stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TextEncoding {
-    /// Or any other that has ASCII as it is.
+    /// UTF-8, or any other encoding that is compatible with ASCII.
     Utf8,
     Utf16 {
         is_big_endian: bool,
@@ -14,9 +14,12 @@ pub(super) enum TextEncoding {
 }
 
 impl TextEncoding {
-    /// The encoding, and the length of its byte order mark; `None` if it takes more bytes to tell.
+    /// Detects the encoding from the first bytes of a text, and returns it with the length of its
+    /// byte order mark. Returns `None` if more bytes are needed; `is_all` says that no more will
+    /// come.
     ///
-    /// Without a mark, the zeros around an ASCII character at the start tell (RFC 4627 §3).
+    /// Without a mark, the zeros around a leading ASCII character reveal the encoding (RFC 4627
+    /// §3).
     pub(super) fn detect(start: &[u8], is_all: bool) -> Option<(Self, usize)> {
         let utf16 = |is_big_endian| Self::Utf16 { is_big_endian };
         let utf32 = |is_big_endian| Self::Utf32 { is_big_endian };
@@ -49,8 +52,8 @@ impl TextEncoding {
         }
     }
 
-    /// Moves the complete characters of `raw` to the empty `text`. Stops with `false` before an
-    /// invalid one.
+    /// Converts the complete characters in `raw` to UTF-8, and moves them to `text`, which must be
+    /// empty. Stops at an invalid character, and then returns `false`.
     pub(super) fn decode(self, raw: &mut Vec<u8>, text: &mut Vec<u8>) -> bool {
         let (unit_bytes, is_big_endian) = match self {
             Self::Utf8 => {
@@ -85,7 +88,8 @@ impl TextEncoding {
     }
 }
 
-/// Whether the first line ends as in the UTF-16 of Windows. No line of UTF-8 begins with a zero.
+/// Whether the first newline is followed by a zero byte, as in the little-endian UTF-16 of Windows.
+/// No line of UTF-8 text begins with a zero.
 fn has_wide_line_end(start: &[u8]) -> bool {
     let end = start.iter().position(|byte| *byte == b'\n');
     end.is_some_and(|end| end % 2 == 0 && start.get(end + 1) == Some(&0))
