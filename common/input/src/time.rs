@@ -84,7 +84,7 @@ impl Clock {
     }
 
     /// Parses a bare Unix time in milliseconds, as in the JSON field `unix_ms`. It must have 13
-    /// digits, which no revision reaches, and be at most a year in the future.
+    /// digits, which no revision has, and be at most a year in the future.
     pub fn bare_milliseconds(&self, text: &str) -> Option<u64> {
         let plausible = 10_u64.pow(12)..self.now_ms() + 366 * DAY_MS;
         text.trim().parse().ok().filter(|ms| plausible.contains(ms))

@@ -33,15 +33,15 @@ pub enum Doubt {
         show_unix_ms(*.0)
     )]
     Tables(u64),
-    /// The backup lacks the leases of some keys. This has the number of these keys, and the first
-    /// one.
+    /// The backup lacks the leases of some keys. The fields are the number of these keys, and the
+    /// first of them.
     #[error(
         "the backup lacks the TTL of {0} of the keys, such as {key:?}; they expire in an hour \
          unless you put them again",
         key = .1
     )]
     Leases(usize, Key),
-    /// The requested time occurred twice. This has the revision of the earlier occurrence.
+    /// The requested time occurred twice. The field is the revision of the earlier occurrence.
     #[error(
         "a clock was set back, so that time occurred twice; using the later occurrence (the \
          earlier one was at revision {0})"
@@ -68,8 +68,8 @@ pub enum Doubt {
     Clock(ClockSetBack),
 }
 
-/// Finds the restore point (*stop*) for a requested revision or time, while it is fed all stops of
-/// a backup in order.
+/// Finds the restore point (*stop*) for a requested revision or time. The caller passes all stops
+/// of a backup to `add`, in order.
 #[derive(Debug, Clone)]
 pub(super) struct RestorePointSearch {
     until: Moment,

@@ -260,8 +260,9 @@ impl Scan {
         self.ends.as_ref().is_some_and(|(_, last)| state(last) == state(next))
     }
 
-    /// Records that another chain follows, so an incomplete file of this one counts as damage.
-    /// Returns what can be restored of the time between the two chains.
+    /// Records that another chain follows, so that this one is no longer being written. A short
+    /// file of changes then counts as damage. So does a partly written last section, unless this
+    /// chain leads to `next`. Returns what can be restored of the time between the two chains.
     fn close(&mut self, next: Option<&Summary>) -> Cover {
         let is_linked = next.is_some_and(|next| self.leads_to(next));
         if self.damage.is_none() && (self.is_short() || self.is_torn && !is_linked) {

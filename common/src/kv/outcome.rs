@@ -139,8 +139,8 @@ pub enum Outcome {
     UrlsSet(bool),
     /// The ids of the secrets that the cluster accepts, and whether the command changed them.
     Secrets(Vec<InvitationId>, bool),
-    /// An agent was revoked. It has whether the agent existed, and its invitation if that is still
-    /// open.
+    /// An agent was revoked. The fields say whether the agent existed, and name its invitation if
+    /// that is still open.
     AgentRevoked(bool, Option<InvitationId>),
     /// The users or roles of etcd's clients were changed. The number is the new auth revision.
     #[doc(hidden)]

@@ -35,17 +35,17 @@ pub(crate) fn is_passed(passed: u32, free_space: FreeSpace) -> bool {
 const SMALL_BYTES: u64 = 16 * 1024 * 1024;
 const SMALL_BYTES_PER_ENTRY: u64 = 16 * 1024;
 
-/// A large state is snapshotted only once the log has grown by the state's size, so that snapshots
-/// write no more than the log does. But it waits at most this many snapshot intervals, because a
-/// restart would otherwise take long.
+/// A large state's snapshot waits until the log has grown by the state's size, or to its size
+/// limit. So snapshots usually write no more than the log does. But the snapshot waits at most this
+/// many snapshot intervals, because a restart would otherwise take long.
 const LARGE_STATE_FACTOR: u64 = 16;
 
 /// Whether to write a snapshot of a state of `state_bytes`.
 ///
 /// `behind` and `behind_bytes` are the number and the size of the entries since the last snapshot.
-/// One is due after the configured interval of `after` entries (later for a large state), or once
-/// the entries are as large as the state or `log_bytes_max`. It is due earlier if disk space is
-/// low, and at once if the disk is full.
+/// A snapshot is due after the configured interval of `after` entries, or later for a large state.
+/// It is also due once the entries reach `log_bytes_max`, or reach both the state's size and
+/// `LOG_KEPT_BYTES`. It is due earlier if disk space is low, and at once if the disk is full.
 pub(crate) fn is_due(
     state_bytes: u64,
     (behind, after): (u64, u64),

@@ -308,9 +308,9 @@ impl Wal {
         let has_next = self.spare_bytes >= if fits { 1 } else { needed };
         let reserve = FreeSpace::Reserve(self.free_bytes() / 2);
         // Don't count the segments that snapshots cover: they are removed once a next segment
-        // exists. Otherwise a full log could never get that segment, and never be truncated. Beyond
-        // `bytes_max`, report only a reserve, or writes of peers would use up the space for the
-        // next snapshot.
+        // exists. If they counted, a full log could never get that segment, and so could never be
+        // truncated. If the log exceeds `bytes_max`, report only a reserve, because writes of peers
+        // would otherwise use up the space for the next snapshot.
         let kept = self.bytes() - self.covered_bytes();
         let free = bytes_max.max(self.segment_bytes).saturating_sub(kept);
         let free_space = match TIGHT_SEGMENTS * self.segment_bytes + 2 * frame_bytes {

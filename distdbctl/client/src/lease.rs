@@ -20,8 +20,8 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The name and options of a lock to acquire with [`Client::lock`](crate::Client::lock).
 ///
-/// A string converts into an exclusive lock of that name. Locks are shared with the commands
-/// `distdbctl lock` and `distdbctl elect`: the same name means the same lock.
+/// A string converts into an exclusive lock of that name. A name means the same lock here as in the
+/// commands `distdbctl lock` and `distdbctl elect`.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Lock {

@@ -16,7 +16,7 @@ macro_rules! methods {
         ///
         /// In raft mode, the read sees every write that was confirmed before it began, unless the
         /// client has a [session](crate::Config::session). In causal mode, check
-        /// [`Entry::conflict`](crate::Entry::conflict) for concurrent values.
+        /// the entry's [`conflict`](crate::Entry::conflict) for concurrent values.
         pub $($async)? fn get(&self, key: &str) -> Result<Option<crate::Entry>, Error> {
             let request = Request::get(crate::key_value::to_key(key)?, None);
             Ok(crate::Entry::of_get(self.request_result(request)$($await)*?))

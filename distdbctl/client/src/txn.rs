@@ -335,7 +335,8 @@ pub enum OpResult {
 }
 
 impl TxnResult {
-    /// Parses `line`, the answer to the `sent` and `request` that [`Txn::into_request`] returned.
+    /// Parses `line`, the node's answer to a transaction. `sent` and `request` must come from
+    /// [`Txn::into_request`].
     pub(crate) fn of(sent: &Transaction, request: &Request, line: &[u8]) -> Result<Self, Error> {
         let done = txn::result(request, line).map_err(|error| {
             error.with_applied(if request.may_change() { Applied::Unknown } else { Applied::No })

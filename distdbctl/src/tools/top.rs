@@ -144,7 +144,7 @@ fn live(
 }
 
 /// Renders one screen, scrolled to line `first`, with the status line `last` at the bottom. Each
-/// line overwrites the previous one, because clearing the screen would flicker.
+/// line of the screen is overwritten in place, because clearing the screen would flicker.
 fn frame(cluster: &ClusterSample, first: &mut usize, last: &str) -> String {
     let size = terminal_size::terminal_size().map(|(width, height)| (width.0, height.0));
     let (width, height) = size.map_or((80, 24), |(width, height)| (width.into(), height.into()));

@@ -7,7 +7,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 const THREADS_MAX: usize = 8;
 
 /// A first-come, first-served queue for CPU-heavy work. It has half as many permits as there are
-/// cores.
+/// cores, but at least 1 and at most `THREADS_MAX`.
 #[derive(Debug)]
 pub(crate) struct CpuQueue(Semaphore);
 

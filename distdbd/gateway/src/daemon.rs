@@ -36,8 +36,9 @@ pub(crate) const POLL_EAGER: Duration = Duration::from_millis(50);
 /// before it reports its status.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-/// After a partition heals, a node that is catching up counts as merely leaderless for this long.
-/// If it is only slightly behind, the gateway's port then stays open.
+/// For this long, a node that is catching up with a leader, as after a partition, counts as
+/// leaderless instead of not ready. So the gateway's port stays open if the node is only slightly
+/// behind.
 const RETURN_GRACE: Duration = Duration::from_millis(500);
 
 /// The delay before another attempt to publish the gateway's client URLs.

@@ -172,8 +172,8 @@ async fn serve_node(
     connections.shutdown().await;
 }
 
-/// Logs the daemon's error because of which the port closes. Returns how long calls in progress get
-/// to finish.
+/// Logs that the port closes because of the daemon's `error`. Returns how long calls in progress
+/// get to finish.
 fn report_loss(error: &Error) -> Duration {
     metrics::DAEMON_LOSSES.add(1);
     if error.code() == Some(ErrorCode::ShuttingDown) {

@@ -3,8 +3,8 @@
 //!
 //! The members of a protobuf `oneof` are separate optional fields, as they are in JSON.
 
-/// Defines message structs with their protobuf and JSON encodings. A field is written `NUMBER name:
-/// Type`, or `NUMBER name as "jsonName": Type` if its name differs in JSON.
+/// Defines message structs with their protobuf and JSON encodings. A field is written
+/// `NUMBER name: Type`, or `NUMBER name as "jsonName": Type` if its name differs in JSON.
 macro_rules! messages {
     ($($(#[$about:meta])* $name:ident {
         $($(#[$of:meta])* $tag:literal $field:ident $(as $json:literal)?: $type:ty,)*
@@ -75,7 +75,8 @@ macro_rules! messages {
                     (length > chunked::PIECE_BYTES).then_some(length)
                 }
 
-                // An inline function is compiled only if it is used, which is only for responses.
+                // An inline function is compiled only if it is used, and only responses use this
+                // one.
                 #[inline]
                 fn split(self, to: &mut chunked::ChunkedProtobufEncoder) -> chunked::ProtobufEncodeFuture<'_> {
                     Box::pin(async move {

@@ -31,7 +31,7 @@ pub(super) enum LinearizationResult {
     OutOfSteps,
 }
 
-/// The set of blocks that a partial order has placed, by index.
+/// The set of blocks that an incomplete order has placed, by index.
 ///
 /// Invariant: the block `all_before` is not placed, but all blocks before it are; `beyond` has the
 /// placed ones after it. This is Lowe's set of linearized operations. It is small, because only
@@ -65,7 +65,7 @@ struct LinearizationSearchState {
     is_present: bool,
 }
 
-/// How many unanswered puts and deletes a partial order has placed. Having used fewer is never
+/// How many unanswered puts and deletes an incomplete order has placed. Having used fewer is never
 /// worse.
 #[derive(Debug, Clone, Copy, Default)]
 struct OptionalOpsUsed {
@@ -101,7 +101,7 @@ impl VisitedStates {
     }
 }
 
-/// Searches for an order of all blocks. Each partial order that it expands uses one of
+/// Searches for an order of all blocks. Each incomplete order that it expands uses one of
 /// `steps_left`.
 pub(super) fn search(reduced: &ReducedHistory, steps_left: &mut u64) -> LinearizationResult {
     let mut stack = vec![PartialLinearization::default()];

@@ -23,7 +23,8 @@ pub enum StepOutcome {
     Scanned(Rows),
     /// The new value of a counter.
     Counted(i64),
-    /// A nested transaction. The outcomes of its `steps` steps follow it in the list.
+    /// A nested transaction. The outcomes of its steps follow it in the list; `steps` is their
+    /// number.
     Branch {
         succeeded: bool,
         steps: usize,

@@ -53,8 +53,8 @@ impl State {
         if moves { Err(Refused::HasKeys) } else { Ok(()) }
     }
 
-    /// Whether any key would be governed by a mode rule for `prefix`: it has that prefix, and no
-    /// longer prefix in the mode table matches it.
+    /// Whether any key would be governed by a mode rule for `prefix`: the key has that prefix, and
+    /// matches none of the longer prefixes in the mode table.
     fn has_keys_of_row(&self, prefix: &str) -> bool {
         let count = |prefix: &str| self.count(&Span::bytes(prefix.as_bytes(), None, None), None);
         let is_longer = |row: &&String| row.starts_with(prefix) && *row != prefix;

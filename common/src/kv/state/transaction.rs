@@ -39,7 +39,8 @@ const LOOKS_MIN: u64 = 1_000_000;
 /// One element of a transaction's path, the flat list of steps that its conditions have chosen.
 #[derive(Debug, Clone, Copy)]
 enum TransactionPathItem<'a> {
-    /// Starts the chosen branch of a nested transaction. Its `steps` steps follow in the path.
+    /// Starts the chosen branch of a nested transaction. The branch's steps follow in the path;
+    /// `steps` is their number.
     Branch {
         succeeded: bool,
         steps: usize,

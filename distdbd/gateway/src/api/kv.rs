@@ -81,7 +81,8 @@ async fn first_page(context: &CallContext, request: &RangeRequest) -> Result<(Pa
 }
 
 /// Reads from this node's own state, without a majority. If the node is behind the writes that this
-/// gateway has answered, the read waits up to `LAG_MAX` for them, since etcd's reads see them.
+/// gateway has answered, the read waits up to `LAG_MAX` for them, because in etcd a read sees the
+/// writes that its member has answered. If that wait fails, the older result is returned.
 pub(super) async fn read_locally(
     context: &CallContext,
     mut scan: Scan,

@@ -52,7 +52,8 @@ pub(super) struct EtcdContents {
     pub(super) refused: UnmigratableKeys,
 }
 
-/// The keys of etcd that distdb can't store, with a line of explanation for the first of them.
+/// The keys of etcd that distdb can't store, with a line of explanation for each of the first
+/// `NAMED_MAX`.
 #[derive(Default)]
 pub(super) struct UnmigratableKeys {
     lines: Vec<String>,

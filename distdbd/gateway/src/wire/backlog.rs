@@ -176,7 +176,8 @@ pub(crate) struct ResponseBacklogShare {
     id: u64,
     unsent: AtomicMetric,
     sent: AtomicMetric,
-    /// Set when the client has read nothing for `STALL_TIMEOUT`, and cleared when it reads again.
+    /// Set when a wait for capacity has lasted `STALL_TIMEOUT` without the client reading anything.
+    /// Cleared when the client reads again.
     is_stalled: AtomicBool,
     freed: Notify,
     evicted: Arc<CancellationToken>,

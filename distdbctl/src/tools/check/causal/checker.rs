@@ -21,7 +21,8 @@ use crate::tools::check::report::ConsistencyViolation;
 
 use super::{CausalHistoryEvent, CausalSessionOperation};
 
-/// A causal past, as a vector clock: for each client, how many of its first events are in the past.
+/// A causal past, as a vector clock: for each client, the number of its events that this past
+/// includes. These are always the client's earliest events.
 type CausalPast = Vec<usize>;
 
 /// Checks the recorded history of causal sessions. Events are identified by their index in
@@ -189,8 +190,9 @@ impl<'a> CausalChecker<'a> {
     ) -> Option<usize> {
         let of_key = self.acknowledged.get(key)?;
         let mut due = of_key.iter().enumerate().flat_map(|(client, writes)| {
-            // Within a past, check only each client's latest write. That write followed a read of
-            // the key, which already accounted for the client's earlier writes.
+            // Within a past, check only each client's latest acknowledged write of the key. The
+            // client read the key before that write, and the check of that read has covered the
+            // client's earlier writes.
             let end = past.map_or(writes.len(), |past| {
                 writes.partition_point(|write| self.number_of(*write) <= past[client])
             });
