@@ -3,8 +3,8 @@
 //! Rules can only grant permissions. They name a machine's local users and groups, so only the node
 //! that owns the socket can evaluate them. Without any rule, every user may do everything.
 //!
-//! A rule may also name the role of agents. A role has only what its rules grant, and these mean
-//! nothing for local users.
+//! A rule may also name a role, which applies to the clients of agents. A role has only the
+//! permissions that its rules grant. Rules for roles have no effect on local users.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,32 +16,32 @@ use smol_str::SmolStr;
 use crate::identity::{NAME_BYTES_MAX, NodeName};
 use crate::sizes::{CONTENTS_BYTES_MAX, KEY_BYTES_MAX};
 
-/// The longest name of a user or a group.
+/// The maximum length of a user or group name in an access rule, in bytes.
 pub const WHO_BYTES_MAX: usize = 128;
 
-/// The most rules. All of them fit into one answer, escaped.
+/// The maximum number of access rules. That many rules still fit into one answer after escaping.
 pub const RULES_MAX: usize = 1_024;
 
 const _: () = assert!(RULES_MAX * 2 * (WHO_BYTES_MAX + KEY_BYTES_MAX + 64) < CONTENTS_BYTES_MAX);
 
-/// What a rule has before the name of a role. No Unix user has a colon.
+/// The prefix that marks a rule's subject as a role. No Unix user name contains a colon.
 #[doc(hidden)]
 pub const ROLE: &str = "role:";
 
-/// Whether it can name a user, or with `@` a group.
+/// Returns whether `text` is a valid subject of an access rule, such as a user name or `@group`.
 pub fn is_who(text: &str) -> bool {
     let is_named = !text.trim_start_matches('@').trim().is_empty();
     is_named && text.len() <= WHO_BYTES_MAX && !text.contains(char::is_control)
 }
 
-/// What a rule allows.
+/// A permission that an access rule grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Right {
     Read,
     Write,
     Lock,
-    /// Includes the others, for all keys.
+    /// Includes all other permissions, for all keys.
     Admin,
 }
 
@@ -51,21 +51,23 @@ impl fmt::Display for Right {
     }
 }
 
-/// Who made a change: `UID USER@NODE`. It is one text, since each change in history has one.
+/// The user who made a change, as `UID USER@NODE`. It is stored as a single string to save memory,
+/// because every change in the history has an actor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Actor(SmolStr);
 
 impl Actor {
-    /// The most bytes that one takes.
+    /// The maximum size of an actor, in bytes.
     pub const BYTES_MAX: usize = 12 + WHO_BYTES_MAX + NAME_BYTES_MAX;
 
-    /// A user of this node.
+    /// Creates the actor for a local user of `node`.
     pub fn new(uid: u32, user: &str, node: &NodeName) -> Self {
         Self(format!("{uid} {user}@{node}").into())
     }
 
-    /// An actor with this uid and node, acting for somebody else. The name is made to fit into one
-    /// word.
+    /// Returns an actor with the same uid and node but the user name `name`, for a change made on
+    /// somebody else's behalf. `name` is truncated, and its whitespace is replaced by `_`. Returns
+    /// `None` if this actor is malformed.
     #[doc(hidden)]
     pub fn renamed(&self, name: &str) -> Option<Self> {
         let (uid, _, node) = self.parts()?;
@@ -74,14 +76,15 @@ impl Actor {
         Some(Self(format!("{uid} {name}@{node}").into()))
     }
 
-    /// Uid, user and node.
+    /// Splits the actor into uid, user name and node name. Returns `None` if it is malformed.
     pub fn parts(&self) -> Option<(u32, &str, &str)> {
         let (uid, rest) = self.0.split_once(' ').filter(|_| self.bytes() <= Self::BYTES_MAX)?;
         let (user, node) = rest.rsplit_once('@')?;
         Some((uid.parse().ok()?, user, node))
     }
 
-    /// The user's name, or uid if there is none. Unlike a uid, it means the same on all machines.
+    /// Returns the user's name, or the uid if the user has no name. Unlike a uid, a name means the
+    /// same on all machines.
     pub fn user(&self) -> &str {
         self.parts().map_or("", |(_, user, _)| user)
     }
@@ -92,18 +95,20 @@ impl Actor {
     }
 }
 
-/// A client, as the kernel and the machine's user database know it.
+/// The identity of a client, as reported by the kernel and the machine's user database.
 #[derive(Debug, PartialEq, Eq)]
 pub struct User {
     pub actor: Actor,
-    /// All that a rule may call it: its name, its uid, and `@name` and `@gid` of each group.
+    /// Every name by which an access rule can refer to this user: the user name, the uid, and
+    /// `@name` and `@gid` for each of the user's groups.
     pub names: Vec<String>,
-    /// Root, or the daemon's own user. They could read its files anyway.
+    /// Whether this is root or the daemon's own user. Access rules don't restrict these two,
+    /// because they could read the daemon's files anyway.
     pub is_privileged: bool,
 }
 
 impl User {
-    /// Whether it is a client of an agent.
+    /// Returns whether this user is a role, which stands for the clients of an agent.
     #[doc(hidden)]
     pub fn is_role(&self) -> bool {
         self.names.first().is_some_and(|name| name.starts_with(ROLE))
@@ -116,29 +121,32 @@ pub struct AccessRule {
     /// A user's name or uid, `@` and a group's name or gid, or `role:` and a role of agents.
     pub who: String,
     pub rights: Vec<Right>,
-    /// Empty for all keys.
+    /// The key prefix that the rule covers; empty for all keys.
     pub prefix: String,
 }
 
-/// All rules: by whom they are for, then by prefix. Invariant: no inner map or set is empty.
+/// A set of access rules, indexed by subject (user, group or role) and then by key prefix.
+///
+/// Invariant: no inner map or set is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rules(BTreeMap<String, BTreeMap<String, BTreeSet<Right>>>);
 
 impl Rules {
-    /// Whether there are none.
+    /// Returns whether there are no rules.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether any is for local users or groups.
+    /// Returns whether any rule names a local user or group, rather than a role.
     #[doc(hidden)]
     pub fn has_local(&self) -> bool {
-        // Those for roles are adjacent.
+        // Roles share a prefix and so sort next to each other. If the first and the last subject
+        // are roles, all subjects are.
         let ends = [self.0.first_key_value(), self.0.last_key_value()];
         ends.into_iter().flatten().any(|(who, _)| !who.starts_with(ROLE))
     }
 
-    /// Equal for equal rules, on all members.
+    /// Returns a hash of the rules. Members with equal rules compute the same hash.
     #[doc(hidden)]
     pub fn digest(&self) -> u64 {
         let bytes = postcard::to_stdvec(&self.0).expect("maps of texts have no unsized part");
@@ -150,7 +158,7 @@ impl Rules {
         self.0.values().map(BTreeMap::len).sum()
     }
 
-    /// All of them, in order.
+    /// Iterates over all rules, sorted by subject and then by prefix.
     pub fn rows(&self) -> impl Iterator<Item = AccessRule> {
         self.0.iter().flat_map(|(who, rules)| {
             rules.iter().map(|(prefix, rights)| AccessRule {
@@ -161,7 +169,7 @@ impl Rules {
         })
     }
 
-    /// Adds rights.
+    /// Grants `rights` to `who` for the keys that start with `prefix`.
     pub fn allow(&mut self, who: &str, rights: &[Right], prefix: &str) {
         for right in rights {
             let rules = self.0.entry(who.to_owned()).or_default();
@@ -169,11 +177,12 @@ impl Rules {
         }
     }
 
-    /// Takes rights out of the rules for `who`. `None` stands for all.
+    /// Revokes `rights` from the rule for `who` and `prefix`. `None` stands for all permissions or
+    /// all prefixes, respectively.
     pub fn remove(&mut self, who: &str, rights: Option<&[Right]>, prefix: Option<&str>) {
         let Some(rules) = self.0.get_mut(who) else { return };
-        rules.retain(|its, held| {
-            if prefix.is_none_or(|prefix| prefix == its) {
+        rules.retain(|rule_prefix, held| {
+            if prefix.is_none_or(|prefix| prefix == rule_prefix) {
                 held.retain(|right| rights.is_some_and(|rights| !rights.contains(right)));
             }
             !held.is_empty()
@@ -181,7 +190,7 @@ impl Rules {
         self.0.retain(|_, rules| !rules.is_empty());
     }
 
-    /// The rules that give a user this right: whom each is for, and its prefix.
+    /// Iterates over the rules that grant `right` to `user`, as pairs of subject and key prefix.
     pub fn giving<'a>(
         &'a self,
         user: &'a User,
@@ -189,52 +198,55 @@ impl Rules {
     ) -> impl Iterator<Item = (&'a str, &'a str)> {
         let own = user.names.iter().filter_map(|name| self.0.get_key_value(name));
         own.flat_map(move |(who, rules)| {
-            let giving = rules
-                .iter()
-                .filter(move |(_, it)| it.contains(&right) || it.contains(&Right::Admin));
+            let giving = rules.iter().filter(move |(_, rights)| {
+                rights.contains(&right) || rights.contains(&Right::Admin)
+            });
             giving.map(|(prefix, _)| (who.as_str(), prefix.as_str()))
         })
     }
 
-    /// Whether there is anything that this user may not do.
+    /// Returns whether the rules restrict `user`, that is, whether there is anything that the user
+    /// may not do.
     pub fn limit(&self, user: &User) -> bool {
         !user.is_privileged
             && (self.has_local() || user.is_role())
             && self.giving(user, Right::Admin).next().is_none()
     }
 
-    /// Whether a rule gives a user this right for a key, or for all keys with a prefix.
+    /// Returns whether a rule grants `right` to `user` for `keys`, which is a key or a key prefix.
     pub fn give(&self, user: &User, right: Right, keys: &str) -> bool {
         self.giving(user, right).any(|(_, prefix)| keys.starts_with(prefix))
     }
 
-    /// The keys with a prefix that a limited user may read; `None` if there can't be any.
+    /// Returns which of the keys with `prefix` a restricted user may read, or `None` if the rules
+    /// allow none of them.
     pub fn visible(&self, user: &User, prefix: &str) -> Option<Visible> {
         if self.give(user, Right::Read, prefix) {
             return Some(Visible::default());
         }
-        let below = self.giving(user, Right::Read).filter(|(_, its)| its.starts_with(prefix));
-        let below: Vec<String> = below.map(|(_, its)| its.to_owned()).collect();
+        let below =
+            self.giving(user, Right::Read).filter(|(_, granted)| granted.starts_with(prefix));
+        let below: Vec<String> = below.map(|(_, granted)| granted.to_owned()).collect();
         (!below.is_empty()).then(|| Visible(Some(Arc::new(below))))
     }
 }
 
-/// The prefixes of the keys that an answer may show; by default all.
+/// The key prefixes that an answer may show to a user. The default value shows all keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Visible(Option<Arc<Vec<String>>>);
 
 impl Visible {
-    /// No key before this one is shown.
+    /// Returns a lower bound of the visible keys, or `None` if all keys are visible.
     pub fn first(&self) -> Option<&String> {
         self.0.as_ref()?.iter().min()
     }
 
-    /// Whether this key or a later one may be shown.
+    /// Returns whether `key`, or any key that sorts after it, is visible.
     pub fn reaches(&self, key: &str) -> bool {
         self.shows(key) || self.0.iter().any(|all| all.iter().any(|prefix| key < prefix.as_str()))
     }
 
-    /// Whether the key is one of them.
+    /// Returns whether `key` is visible.
     pub fn shows(&self, key: &str) -> bool {
         self.0.as_ref().is_none_or(|all| all.iter().any(|prefix| key.starts_with(prefix)))
     }

@@ -1,10 +1,10 @@
 //! The logic of a client, without IO. The crate `distdb-client` adds sockets and clocks, and the
 //! simulator drives the same code.
 //!
-//! - [`retry`] repeats a request where that is safe, and knows whether a failed write was applied.
+//! - [`retry`] repeats a request where that is safe, and tracks whether a failed write was applied.
 //! - [`session`] remembers what a client has seen, so that no node shows it an older state.
 //! - [`pages`] continues a list at the revision of its first page.
-//! - [`txn`] chooses the operation for a transaction, and reads any answer in one form.
+//! - [`txn`] chooses the operation for a transaction, and converts its answer to one common form.
 //! - [`pipeline`] keeps many requests in flight on one connection.
 //! - [`watch`], [`lease`] and [`lock`] survive the loss of a connection. Each is a [`Machine`],
 //!   which takes protocol lines and the time, and returns requests and events.
@@ -14,8 +14,8 @@
 //! - A write whose outcome is unknown is only ever repeated under the same request id.
 //! - [`Error::applied`] is `No` only if no attempt can have taken effect.
 //! - In raft mode a watch delivers each change once, in order, or fails.
-//! - A lease's remaining time is counted from the time when a confirmed keep-alive was sent, not
-//!   from its answer.
+//! - A lease's remaining time counts from when the last confirmed keep-alive was sent, not from
+//!   when its answer arrived.
 
 pub mod decode;
 mod error;
@@ -40,39 +40,41 @@ use std::time::Duration;
 use crate::ops::request::Call;
 use crate::time::Time;
 
-/// A conversation with one node at a time, on a connection of its own.
+/// A client-side state machine that talks to one node at a time, on a connection of its own.
 ///
-/// A driver carries out each [`Machine::output`], then passes on a line that has arrived, and so
-/// forth. With neither left it calls [`Machine::on_idle`], and then waits for a line or for
-/// [`Machine::wake_at`]. So a process that was stopped reads its answers before it misses them.
+/// The driver, which owns the socket and the clock, runs a loop: it carries out every
+/// [`Machine::output`], and passes each received line to [`Machine::on_line`]. When neither outputs
+/// nor lines are left, it calls [`Machine::on_idle`], and then waits for the next line or until
+/// [`Machine::wake_at`]. Because of this order, a process that was suspended reads the answers that
+/// have arrived before it checks for timeouts.
 ///
-/// An error of any method ends the conversation.
+/// If any method returns an error, the state machine has failed and must not be used further.
 pub trait Machine {
-    /// What it reports to its user.
+    /// The type of the events that the state machine reports to the application.
     type Event;
 
-    /// A line has arrived.
+    /// Handles a line received from the node.
     fn on_line(&mut self, now: Time, line: &[u8]) -> Result<(), Error>;
 
-    /// The connection has failed, or could not be opened.
+    /// Handles a connection that has failed or could not be opened.
     fn on_error(&mut self, now: Time, error: Error) -> Result<(), Error>;
 
-    /// No line is waiting.
+    /// Handles timers. The driver calls this when no received line is waiting.
     fn on_idle(&mut self, now: Time) -> Result<(), Error>;
 
-    /// The next thing to do.
+    /// Takes the next action for the driver to carry out, if there is one.
     fn output(&mut self) -> Option<Output<Self::Event>>;
 
-    /// When `on_idle` has something to do.
+    /// Returns when `on_idle` must be called next, or `None` if no timer is running.
     fn wake_at(&self) -> Option<Time>;
 }
 
-/// What a [`Machine`] wants from its driver.
+/// An action that a [`Machine`] asks its driver to carry out.
 #[derive(Debug, PartialEq)]
 pub enum Output<E> {
-    /// Send this call within this time, and connect first if necessary.
+    /// Send the call within the given time, connecting first if necessary.
     Send(Box<Call>, Duration),
-    /// Close the connection. The next one goes to the next node.
+    /// Close the connection, and open the next connection to the next node.
     Disconnect,
     /// An event to report to the user.
     Event(E),

@@ -10,20 +10,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::NodeId;
 
-/// The largest counter of a dot that is accepted from a peer or a client: no node writes this
-/// often.
+/// The upper limit for a dot's counter in input from a peer or a client. No node makes this many
+/// writes.
 pub const COUNTER_MAX: u64 = 1 << 52;
 
-/// The most nodes that a clock counts. Each data directory that ever took a write is one.
+/// The maximum number of entries in a vector clock. Every data directory that ever accepted a write
+/// has an entry.
 pub const NODES_MAX: usize = 4_096;
 
-/// Names a write: the writer, and the number of the write. A node id is fresh with each data
-/// directory, and the number is durable before it is sent to anybody, so a dot is never given out
-/// twice.
+/// Identifies a write by the node that made it and that node's write counter.
+///
+/// No dot is ever used twice: each data directory gets a new node id, and a counter value is
+/// durable before it is sent to anybody.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Dot {
     pub node: NodeId,
-    /// From 1, without a gap.
+    /// The number of the write at its node. Writes are numbered from 1, without gaps.
     pub counter: u64,
 }
 
@@ -33,7 +35,7 @@ impl fmt::Display for Dot {
     }
 }
 
-/// What was seen of every node's writes: all up to a counter, and none after it.
+/// A vector clock: for each node, the counter up to which all of that node's writes were seen.
 ///
 /// Invariants: no entry is zero (an absent entry means zero), so equal clocks are `==`; entries
 /// only grow. Lamport's happens-before is `<` (Fidge 1988; Mattern 1989).
@@ -54,12 +56,12 @@ impl VectorClock {
         dot.counter <= self.get(dot.node)
     }
 
-    /// Whether it has seen everything that `other` has.
+    /// Returns whether this clock includes every write that `other` includes.
     pub fn covers(&self, other: &Self) -> bool {
         other.iter().all(|dot| self.contains(dot))
     }
 
-    /// Marks all writes of a node up to this one as seen.
+    /// Marks all writes of `dot.node` up to and including `dot` as seen.
     pub fn advance(&mut self, dot: Dot) {
         if dot.counter > 0 {
             let entry = self.entries.entry(dot.node).or_default();
@@ -67,29 +69,29 @@ impl VectorClock {
         }
     }
 
-    /// Adds all that `other` has seen: the least upper bound of both.
+    /// Adds all writes that `other` includes. The result is the least upper bound of both clocks.
     pub fn merge(&mut self, other: &Self) {
         for dot in other.iter() {
             self.advance(dot);
         }
     }
 
-    /// The last write that was seen of each node, in the order of their ids.
+    /// Iterates over the last seen write of each node, in the order of node ids.
     pub fn iter(&self) -> impl Iterator<Item = Dot> + '_ {
         self.entries.iter().map(|(node, counter)| Dot { node: *node, counter: *counter })
     }
 
-    /// The number of nodes of which a write was seen.
+    /// Returns the number of nodes from which at least one write was seen.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether nothing was seen.
+    /// Returns whether the clock includes no writes.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Whether it is within bounds.
+    /// Returns whether the clock respects [`NODES_MAX`] and [`COUNTER_MAX`].
     pub fn is_plausible(&self) -> bool {
         self.len() <= NODES_MAX && self.entries.values().all(|counter| *counter < COUNTER_MAX)
     }
@@ -117,7 +119,8 @@ impl From<VectorClock> for Vec<Dot> {
     }
 }
 
-/// `NODE:COUNTER,NODE:COUNTER`, in the order of the ids; empty for a clock that has seen nothing.
+/// Formats the clock as `NODE:COUNTER,NODE:COUNTER`, in the order of node ids. An empty clock gives
+/// an empty string.
 impl fmt::Display for VectorClock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (position, dot) in self.iter().enumerate() {

@@ -13,9 +13,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// The longest node name, so that `RUNTIME/NAME/control.sock` fits in a socket address.
 pub const NAME_BYTES_MAX: usize = 63;
 
-/// What operators call a node: `[A-Za-z0-9][A-Za-z0-9._-]{0,62}`.
+/// A node's name, as chosen by the operator: `[A-Za-z0-9][A-Za-z0-9._-]{0,62}`.
 ///
-/// Invariant: matches that pattern, so a path can be built from it without a check.
+/// Invariant: the name matches that pattern, so it is safe to use in a file path without a check.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Arc<str>")]
 pub struct NodeName(Arc<str>);
@@ -69,15 +69,16 @@ impl fmt::Debug for NodeName {
     }
 }
 
-/// Writes 16 hexadecimal digits, faster than `{:016x}`: each causal answer has several ids.
+/// Writes `number` as 16 hexadecimal digits. This is faster than `{:016x}`, which matters because
+/// every answer in causal mode contains several ids.
 fn write_hex(number: u64, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let digits = number.to_be_bytes().map(|byte| [byte >> 4, byte & 15]);
     let digits = digits.map(|pair| pair.map(|digit| b"0123456789abcdef"[usize::from(digit)]));
     f.write_str(str::from_utf8(digits.as_flattened()).expect("digits are ASCII"))
 }
 
-/// A 64-bit random id. People and scripts see it as 16 hexadecimal digits, because `jq` rounds
-/// integers above 2^53.
+/// Defines a type for a random 64-bit id. In text and JSON, the id is a string of 16 hexadecimal
+/// digits, because `jq` rounds integers above 2^53.
 macro_rules! random_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
@@ -119,26 +120,27 @@ macro_rules! random_id {
 }
 
 random_id! {
-    /// One node with one data directory. A wiped node gets a new id; an id is never used again.
+    /// The id of a node's data directory. A wiped node gets a new id, and an id is never reused.
     NodeId
 }
 
 random_id! {
-    /// One cluster; drawn at bootstrap. Nodes of different clusters refuse each other.
+    /// The id of a cluster, chosen at random at bootstrap. Nodes of different clusters refuse each
+    /// other's connections.
     ClusterId
 }
 
 random_id! {
-    /// A lease. When it ends, its keys are removed.
+    /// The id of a lease. When a lease ends, the keys attached to it are deleted.
     LeaseId
 }
 
 random_id! {
-    /// An invitation. Knowing it lets nobody in.
+    /// The id of an invitation. It is not secret: the id alone does not let a node join.
     InvitationId
 }
 
-/// The public half of a node's Ed25519 key. The daemon checks that a peer has the other half.
+/// A node's Ed25519 public key. The daemon verifies that a peer holds the matching private key.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PublicKey(pub [u8; 32]);
 
@@ -154,21 +156,21 @@ impl fmt::Debug for PublicKey {
     }
 }
 
-/// The keys by which a member is known.
+/// The public keys that authenticate a member: its current key, and the next one during a rotation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Keys {
     pub current: PublicKey,
-    /// The key that it uses as soon as all members have heard of it.
+    /// The key that the member switches to as soon as all members know it.
     pub next: Option<PublicKey>,
 }
 
 impl Keys {
-    /// A single key.
+    /// Creates the keys of a member that is not rotating its key.
     pub fn of(current: PublicKey) -> Self {
         Self { current, next: None }
     }
 
-    /// Whether `key` is one of them.
+    /// Returns whether `key` is the current or the next key.
     pub fn contains(&self, key: PublicKey) -> bool {
         self.current == key || self.next == Some(key)
     }
@@ -189,15 +191,15 @@ impl FromStr for LeaseId {
     }
 }
 
-/// How often a node has started with its data directory. It separates a restarted node's writes
-/// from its earlier ones, whose count is lost.
+/// The number of times that a node has started with its data directory. It distinguishes a
+/// restarted node's writes from its earlier writes, whose counter was lost in the restart.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Incarnation(pub u64);
 
 impl Incarnation {
-    /// The one after this.
+    /// Returns the incarnation of the node's next start.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)

@@ -17,11 +17,11 @@ use serde::{Deserialize, Serialize};
 use crate::identity::{InvitationId, NAME_BYTES_MAX, NodeId, NodeName, PublicKey};
 use crate::term::Stamp;
 
-/// The most invitations that are kept. Closed ones stay until their space is needed, so that a
-/// refusal can say why.
+/// The maximum number of invitations that a cluster stores. Closed (used, expired or withdrawn)
+/// invitations stay until their slot is needed, so that a refusal can give the reason.
 pub const INVITATIONS_MAX: usize = 256;
 
-/// The most bytes that an invitation takes in a record, without the nodes that have used it.
+/// The maximum encoded size of an invitation in bytes, not counting the nodes that have used it.
 pub const INVITATION_BYTES_MAX: usize = 32 + NAME_BYTES_MAX + 5 + 5 * 10;
 
 /// The SHA-256 of a token's secret.
@@ -29,49 +29,54 @@ pub const INVITATION_BYTES_MAX: usize = 32 + NAME_BYTES_MAX + 5 + 5 * 10;
 pub struct Verifier(pub [u8; 32]);
 
 impl Verifier {
-    /// The id of its invitation.
+    /// Returns the id of the invitation, which is the first eight bytes of the verifier.
     pub fn id(&self) -> InvitationId {
         InvitationId(u64::from_be_bytes(*self.0.first_chunk().expect("it has more")))
     }
 }
 
-/// Logs must not have all of it: members prove with it that they are the cluster.
+/// Prints only the invitation id. The full verifier must stay out of logs, because members use it
+/// to prove to a joining node that they are the cluster.
 impl fmt::Debug for Verifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.id().fmt(f)
     }
 }
 
-/// The invitation that a newcomer has named.
+/// The invitation that a joining node has presented, as checked by the daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
     pub invitation: InvitationId,
-    /// The log entry that made it; 0 without a log.
+    /// The index of the log entry that created the invitation; 0 in a cluster without a Raft log.
     pub index: u64,
-    /// Whether it has proven the secret. It can't if the member hasn't heard of the invitation.
+    /// Whether the joining node has proven that it knows the secret. The proof can't be checked by
+    /// a member that does not know the invitation yet.
     pub is_proven: bool,
 }
 
-/// Lets nodes join.
+/// An invitation, which permits new nodes to join the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
     pub verifier: Verifier,
     /// Later invitations have higher numbers.
     pub number: u64,
-    /// Only a node of this name may use it, and may replace the member of this name.
+    /// If set, only a node with this name may use the invitation, and that node may replace an
+    /// existing member with the same name.
     pub name: Option<NodeName>,
-    /// The invitation expires when either clock gets here: the log's stands still while the cluster
-    /// is down, and the wall clock may be set back.
+    /// The invitation expires when either the log's clock or the wall clock reaches this time. Both
+    /// are needed: the log's clock stops while the cluster is down, and the wall clock may be set
+    /// back.
     pub expires: Stamp,
     pub uses: u32,
-    /// Always empty without a log: nobody could count.
+    /// The nodes that have used the invitation. Always empty in a cluster without a Raft log, which
+    /// can't count uses.
     pub used_by: Vec<(NodeId, PublicKey)>,
     pub is_withdrawn: bool,
-    /// Whether its nodes never take a seat.
+    /// Whether nodes that join with this invitation are observers, which never become voters.
     pub is_observer: bool,
 }
 
-/// Why an invitation does not let a node in.
+/// The reason why an invitation does not let a node join.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denial {
     #[error("the invitation is unknown to this cluster; get one with distdbctl member invite")]
@@ -95,7 +100,8 @@ pub enum Denial {
 }
 
 impl Invitation {
-    /// Why it lets nobody in any more, if so. A node that has used it may do so `again`.
+    /// Returns why the invitation can no longer be used, or `None` if it is still open. An earlier
+    /// use by the node `again` is not counted, so that this node can repeat its join.
     pub fn closed(&self, now: Stamp, again: Option<(NodeId, PublicKey)>) -> Option<Denial> {
         let others = self.used_by.iter().filter(|user| Some(**user) != again).count();
         if self.is_withdrawn {
@@ -109,11 +115,12 @@ impl Invitation {
         }
     }
 
-    /// Checks that it lets this node in. `replaces` says whether another member has its name.
+    /// Checks that the invitation lets `node` join as `name`. `replaces` says whether another
+    /// member already has that name.
     ///
     /// # Errors
     ///
-    /// The reason why not.
+    /// Returns the reason why the node may not join.
     pub fn check(
         &self,
         now: Stamp,
@@ -135,28 +142,29 @@ impl Invitation {
 pub struct Invitations(Arc<BTreeMap<InvitationId, Invitation>>);
 
 impl Invitations {
-    /// The one with this id.
+    /// Returns the invitation with this id.
     pub fn get(&self, id: InvitationId) -> Option<&Invitation> {
         self.0.get(&id)
     }
 
-    /// All, in the order of their ids.
+    /// Iterates over all invitations, in the order of their ids.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Invitation> {
         self.0.values()
     }
 
-    /// The one that the next [`Self::merge`] of a new one would drop.
+    /// Returns the invitation that [`Self::merge`] would drop to store a new one, or `None` if the
+    /// table is not full.
     pub fn next_dropped(&self) -> Option<&Invitation> {
-        self.iter().min_by_key(|it| it.number).filter(|_| self.0.len() >= INVITATIONS_MAX)
+        self.iter().min_by_key(|entry| entry.number).filter(|_| self.0.len() >= INVITATIONS_MAX)
     }
 
-    /// Drops the oldest closed one if the table is full. Returns whether a slot is free.
+    /// Drops the oldest closed invitation if the table is full. Returns whether a slot is free.
     pub fn free_slot(&mut self, now: Stamp) -> bool {
         if self.0.len() < INVITATIONS_MAX {
             return true;
         }
-        let closed = self.iter().filter(|it| it.closed(now, None).is_some());
-        let oldest = closed.min_by_key(|it| it.number).map(|it| it.verifier.id());
+        let closed = self.iter().filter(|entry| entry.closed(now, None).is_some());
+        let oldest = closed.min_by_key(|entry| entry.number).map(|entry| entry.verifier.id());
         oldest.and_then(|id| Arc::make_mut(&mut self.0).remove(&id)).is_some()
     }
 
@@ -166,14 +174,14 @@ impl Invitations {
         self.free_slot(now)
     }
 
-    /// Adds an invitation, or its withdrawal. The newest are kept, in whatever order they come.
-    /// Returns whether that changed anything.
+    /// Adds an invitation, or records its withdrawal. A full table keeps the newest invitations,
+    /// regardless of the order in which they arrive. Returns whether the table changed.
     pub fn merge(&mut self, invitation: Invitation) -> bool {
         let id = invitation.verifier.id();
         if let Some(known) = self.get(id) {
             return invitation.is_withdrawn && !known.is_withdrawn && self.withdraw(id);
         }
-        if let Some(oldest) = self.next_dropped().map(|it| (it.number, it.verifier.id())) {
+        if let Some(oldest) = self.next_dropped().map(|entry| (entry.number, entry.verifier.id())) {
             if (invitation.number, id) < oldest {
                 return false;
             }
@@ -182,15 +190,15 @@ impl Invitations {
         Arc::make_mut(&mut self.0).insert(id, invitation).is_none()
     }
 
-    /// Closes an invitation. Returns whether there is one with this id.
+    /// Withdraws an invitation. Returns `false` if there is no invitation with this id.
     pub fn withdraw(&mut self, id: InvitationId) -> bool {
-        Arc::make_mut(&mut self.0).get_mut(&id).map(|it| it.is_withdrawn = true).is_some()
+        Arc::make_mut(&mut self.0).get_mut(&id).map(|entry| entry.is_withdrawn = true).is_some()
     }
 
-    /// Counts a use, once for each node.
+    /// Records that `node` has used the invitation. Repeated uses by the same node count once.
     pub fn redeem(&mut self, id: InvitationId, node: (NodeId, PublicKey)) {
         if let Some(invitation) =
-            Arc::make_mut(&mut self.0).get_mut(&id).filter(|it| !it.used_by.contains(&node))
+            Arc::make_mut(&mut self.0).get_mut(&id).filter(|entry| !entry.used_by.contains(&node))
         {
             if invitation.is_secret() {
                 invitation.used_by.clear();
@@ -214,7 +222,10 @@ mod tests {
     #[test]
     fn either_clock_ends_an_invitation() {
         let at = |log_ms, unix_ms| invitation(1).closed(Stamp { log_ms, unix_ms }, None);
-        assert_eq!([at(9, 9), at(10, 0), at(0, 10)].map(|it| it.is_some()), [false, true, true]);
+        assert_eq!(
+            [at(9, 9), at(10, 0), at(0, 10)].map(|denial| denial.is_some()),
+            [false, true, true]
+        );
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Keys. A *text key* is one line of text, so it fits into one cell of a table or one line of a
 //! list. Any other key is a *binary key*, as etcd's clients store them.
 //!
-//! Binary keys exist only in raft mode, from cluster version 3 on. Released clients can't parse
-//! them, so an answer has one only if its request names it, or gives a range in bytes.
+//! Binary keys exist only in raft mode, from cluster version 3 on. Older clients can't parse them,
+//! so an answer contains a binary key only if the request names that key or gives a range in bytes.
 
 mod encoding;
 
@@ -18,15 +18,17 @@ use smol_str::SmolStr;
 
 use crate::sizes::{BINARY_KEY_BYTES_MAX, KEY_BYTES_MAX};
 
-/// What `hello` lists among the features if the daemon knows binary keys.
+/// The feature name that a daemon lists in its `hello` answer if it supports binary keys.
 #[doc(hidden)]
 pub const FEATURE: &str = "binary_keys";
 
-/// The name of a value: UTF-8, 1 to 1,024 bytes, no control characters; or else a binary key, from
-/// [`Key::from_bytes`]. Ordered by its bytes.
+/// A key of the store. Keys are ordered by their bytes.
 ///
-/// Invariant: bytes that can be a text key are one. A short text is stored in place; clones share
-/// all other keys.
+/// A text key has 1 to 1,024 bytes of UTF-8 without control characters. Any other key is a binary
+/// key, which [`Key::from_bytes`] creates.
+///
+/// Invariant: bytes that form a valid text key are never stored as a binary key. Short text keys
+/// are stored inline; other keys are reference-counted, so clones are cheap.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Key(KeyRepr);
 
@@ -36,13 +38,13 @@ enum KeyRepr {
     Binary(Arc<BinaryKey>),
 }
 
-// A store has millions.
+// A store holds millions of keys, so support for binary keys must not make `Key` larger.
 const _: () = assert!(size_of::<Key>() == size_of::<SmolStr>());
 
 #[derive(PartialEq, Eq)]
 struct BinaryKey {
     text: Box<str>,
-    /// `None` if they are UTF-8, and so those of `text`.
+    /// The key's bytes; `None` if the key is valid UTF-8, in which case `text` holds all of it.
     bytes: Option<Box<[u8]>>,
 }
 
@@ -54,7 +56,8 @@ pub enum KeyError {
     /// Longer than [`KEY_BYTES_MAX`].
     #[error("key is {0} bytes long; the limit is 1,024")]
     TooLong(usize),
-    /// A tab or a newline, for example: it would break a line of `list` in two.
+    /// The key contains a control character, such as a tab or a newline, which would break the
+    /// output of `list`.
     #[error("key contains the control character {0:?}")]
     Control(char),
     /// Longer than [`BINARY_KEY_BYTES_MAX`].
@@ -63,11 +66,11 @@ pub enum KeyError {
 }
 
 impl Key {
-    /// A text key if the bytes can be one, or else a binary key.
+    /// Creates a text key if `bytes` form a valid one, and a binary key otherwise.
     ///
     /// # Errors
     ///
-    /// There are no bytes, or more than [`BINARY_KEY_BYTES_MAX`].
+    /// Fails if `bytes` is empty or longer than [`BINARY_KEY_BYTES_MAX`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, KeyError> {
         let binary = match str::from_utf8(bytes) {
             Ok("") => return Err(KeyError::Empty),
@@ -93,9 +96,11 @@ impl Key {
         }
     }
 
-    /// The key as text. A binary key that is not UTF-8 is cut, and ends in a control character. So
-    /// the text has the same valid prefixes as the key, which decide its mode and its permissions,
-    /// and equals no text key. To compare or to sort, use [`Self::as_bytes`].
+    /// Returns the key as text. To compare or sort keys, use [`Self::as_bytes`] instead.
+    ///
+    /// A binary key that is not UTF-8 is truncated, and a control character is appended. The result
+    /// never equals a text key, but has the same valid prefixes as the key, and these decide its
+    /// mode and its permissions.
     #[inline]
     pub fn as_str(&self) -> &str {
         match &self.0 {
@@ -104,7 +109,8 @@ impl Key {
         }
     }
 
-    /// Whether it is not UTF-8, has control characters, or is longer than [`KEY_BYTES_MAX`].
+    /// Returns whether this is a binary key: one that is not UTF-8, has control characters, or is
+    /// longer than [`KEY_BYTES_MAX`].
     #[inline]
     pub fn is_binary(&self) -> bool {
         matches!(self.0, KeyRepr::Binary(_))
@@ -112,7 +118,7 @@ impl Key {
 }
 
 impl BinaryKey {
-    #[cold] // It stays out of the loops that compare keys.
+    #[cold] // Keeps this rare case out of the hot loops that compare keys.
     fn as_bytes(&self) -> &[u8] {
         self.bytes.as_deref().unwrap_or(self.text.as_bytes())
     }
@@ -138,11 +144,11 @@ impl TryFrom<&str> for Key {
     }
 }
 
-/// Whether `text` is a valid prefix; the empty one is.
+/// Checks that `text` is a valid key prefix. The empty prefix is valid.
 ///
 /// # Errors
 ///
-/// [`KeyError`] says what is wrong with it.
+/// Fails if `text` is too long or contains a control character.
 pub fn check_prefix(text: &str) -> Result<(), KeyError> {
     if text.len() > KEY_BYTES_MAX {
         return Err(KeyError::TooLong(text.len()));
@@ -156,7 +162,7 @@ pub fn check_prefix(text: &str) -> Result<(), KeyError> {
     }
 }
 
-/// The longest valid prefix with which these bytes begin.
+/// Returns the longest leading part of `bytes` that is a valid text prefix.
 #[doc(hidden)]
 pub fn text_prefix(bytes: &[u8]) -> &str {
     let mut chunks = bytes[..bytes.len().min(KEY_BYTES_MAX)].utf8_chunks();
@@ -189,14 +195,14 @@ impl Hash for Key {
     }
 }
 
-/// Only for collections in which all keys are UTF-8.
+/// Allows lookups by `&str`. They are correct only in collections where all keys are UTF-8.
 impl Borrow<str> for Key {
     fn borrow(&self) -> &str {
         self.as_str()
     }
 }
 
-/// A binary key is one line, too: it has escapes such as `\x00`, `\n` and `\\`.
+/// Formats the key on one line. A binary key is written with escapes such as `\x00`, `\n` and `\\`.
 impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.is_binary() {
@@ -238,7 +244,7 @@ mod tests {
     proptest! {
         #[test]
         fn any_key_keeps_its_bytes_and_their_order(one in any_bytes(), other in any_bytes()) {
-            let [key, other_key] = [&one, &other].map(|it| Key::from_bytes(it).unwrap());
+            let [key, other_key] = [&one, &other].map(|bytes| Key::from_bytes(bytes).unwrap());
             prop_assert_eq!((key.cmp(&other_key), key == other_key), (one.cmp(&other), one == other));
             let (json, log) = (serde_json::to_vec(&key).unwrap(), postcard::to_stdvec(&key).unwrap());
             prop_assert_eq!(&serde_json::from_slice::<Key>(&json).unwrap(), &key);

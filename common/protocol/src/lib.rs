@@ -6,7 +6,7 @@
 //!
 //! # The modules, from the top down
 //!
-//! Each imports only from those below it; a test compares this table with the code.
+//! Each module imports only from the modules below it. A test compares this table with the code.
 //!
 //! ```text
 //! client: the logic of a client: retries, sessions, paging, pipelines, watches, leases, locks

@@ -20,12 +20,12 @@ pub enum Mode {
     Broadcast,
     /// Lab 3: durable on a majority, then applied.
     Raft,
-    /// Lab 2: durable on this node, and sent to every member until all have it.
+    /// Lab 2: durable on this node, and resent until every member has the write.
     Causal,
 }
 
 impl Mode {
-    /// The mode as the protocol spells it.
+    /// Returns the mode's name in the protocol.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Broadcast => "broadcast",
@@ -34,35 +34,37 @@ impl Mode {
         }
     }
 
-    /// Whether a cluster founded in this mode has a Raft log.
+    /// Returns whether a cluster bootstrapped in this mode has a Raft log.
     pub fn has_log(self) -> bool {
         self != Self::Broadcast
     }
 }
 
-/// What readers see of concurrent writes of a key in causal mode. All of the writes are kept.
+/// Decides what readers see when a key in causal mode has concurrent writes. All of the writes stay
+/// stored.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Resolver {
-    /// The latest wins, and the others are shown beside it until a client resolves them.
+    /// The latest write wins, and the other values are shown beside it until a client resolves
+    /// them.
     #[default]
     Siblings,
-    /// The latest wins.
+    /// The latest write wins.
     Lww,
     /// The largest number wins.
     Max,
     /// The smallest number wins.
     Min,
-    /// The sum of all.
+    /// The value is the sum of all writes.
     Counter,
-    /// All of them, as the elements of a set.
+    /// The value is a set with the elements of all writes.
     Set,
 }
 
 impl Resolver {
-    /// The resolver as the protocol spells it.
+    /// Returns the resolver's name in the protocol.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Siblings => "siblings",
@@ -74,7 +76,8 @@ impl Resolver {
         }
     }
 
-    /// Whether a version is a complete value, not a part of one.
+    /// Returns whether each stored write is a complete value, rather than a part of a counter or
+    /// set.
     pub fn shows_values(self) -> bool {
         match self {
             Self::Siblings | Self::Lww | Self::Max | Self::Min => true,
@@ -83,8 +86,9 @@ impl Resolver {
     }
 }
 
-/// The rule in a row of the mode table: a mode, and a resolver for causal mode. Add variants only
-/// at the end: disk and wire store their position.
+/// The setting of one row of the mode table: a mode, plus a resolver for causal mode.
+///
+/// Add variants only at the end, because the disk and wire formats store a variant's index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Rule {
     Broadcast,
@@ -93,7 +97,7 @@ pub enum Rule {
 }
 
 impl Rule {
-    /// `resolver` counts only in causal mode.
+    /// Combines a mode and a resolver. Returns `None` if a resolver is given outside causal mode.
     pub fn new(mode: Mode, resolver: Option<Resolver>) -> Option<Self> {
         match (mode, resolver) {
             (Mode::Broadcast, None) => Some(Self::Broadcast),
@@ -112,7 +116,7 @@ impl Rule {
         }
     }
 
-    /// `None` outside causal mode.
+    /// Returns the resolver, or `None` if the mode is not causal.
     pub fn resolver(self) -> Option<Resolver> {
         match self {
             Self::Broadcast | Self::Raft => None,
@@ -120,8 +124,8 @@ impl Rule {
         }
     }
 
-    /// Whether keys under this rule may change to another one: only the resolver may change, and
-    /// only between resolvers that keep whole values.
+    /// Returns whether existing keys under this rule may switch to the rule `other`. Only the
+    /// resolver may change, and only between resolvers that store complete values.
     pub fn may_become(self, other: Self) -> bool {
         match (self, other) {
             (Self::Causal(one), Self::Causal(other)) => {
@@ -142,13 +146,14 @@ impl From<Mode> for Rule {
     }
 }
 
-/// The most rows in a table: it is searched for each request.
+/// The maximum number of rows in the mode table, which is searched for every request.
 pub const MODES_MAX: usize = 1_024;
 
-// An answer contains the whole table.
+// The whole mode table must fit into one answer.
 const _: () = assert!(MODES_MAX * (2 * KEY_BYTES_MAX + 128) < CONTENTS_BYTES_MAX);
 
-/// The mode of each key: the row with the longest matching prefix decides.
+/// The mode table, which assigns a mode to each key. The row with the longest matching prefix
+/// decides.
 ///
 /// Invariant: there is a row for the empty prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -156,39 +161,39 @@ pub struct ModeTable {
     rows: BTreeMap<String, Rule>,
     change: Option<ModeChange>,
     digest: u64,
-    /// The rows as answers have them; all answers share them.
+    /// The rows in the form that answers use, cached so that all answers share one copy.
     reply_rows: Arc<[ModeRow]>,
 }
 
 impl ModeTable {
-    /// One mode for all keys.
+    /// Creates a table in which all keys have `mode`.
     pub fn new(mode: Mode) -> Self {
-        Self::digested(BTreeMap::from([(String::new(), mode.into())]), None)
+        Self::with_digest(BTreeMap::from([(String::new(), mode.into())]), None)
     }
 
     /// The table with these rows; `None` if the empty prefix has no row.
     pub fn from_rows(rows: BTreeMap<String, Rule>) -> Option<Self> {
-        rows.contains_key("").then(|| Self::digested(rows, None))
+        rows.contains_key("").then(|| Self::with_digest(rows, None))
     }
 
-    fn digested(rows: BTreeMap<String, Rule>, change: Option<ModeChange>) -> Self {
+    fn with_digest(rows: BTreeMap<String, Rule>, change: Option<ModeChange>) -> Self {
         let bytes = postcard::to_stdvec(&(&rows, &change)).expect("rows have no unsized part");
         let reply_rows =
             rows.iter().map(|(prefix, rule)| ModeRow::new(prefix.clone(), *rule)).collect();
         Self { rows, change, digest: xxhash_rust::xxh3::xxh3_64(&bytes), reply_rows }
     }
 
-    /// A hash: equal for equal tables.
+    /// Returns a hash of the table. Equal tables have equal hashes.
     pub fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// All rows.
+    /// Returns the rule of each prefix.
     pub fn rows(&self) -> &BTreeMap<String, Rule> {
         &self.rows
     }
 
-    /// All rows, as answers have them.
+    /// Returns all rows in the form that answers use.
     pub fn to_rows(&self) -> Arc<[ModeRow]> {
         Arc::clone(&self.reply_rows)
     }
@@ -209,12 +214,14 @@ impl ModeTable {
         self.rows.len()
     }
 
-    /// The mode of a key, or of all keys of a prefix that has no row below it.
+    /// Returns the mode of `key`. Given a prefix with no longer row below it, returns the mode of
+    /// all keys with that prefix.
     pub fn mode_of(&self, key: &str) -> Mode {
         self.rule_of(key).mode()
     }
 
-    /// The rule of a key, or of all keys of a prefix that has no row below it.
+    /// Returns the rule of `key`. Given a prefix with no longer row below it, returns the rule of
+    /// all keys with that prefix.
     pub fn rule_of(&self, key: &str) -> Rule {
         if self.rows.len() == 1 {
             return self.rows[""];
@@ -223,14 +230,15 @@ impl ModeTable {
     }
 
     fn row_of(&self, key: &str) -> (&String, &Rule) {
-        // Of the prefixes of `key` the longest is the greatest.
+        // Search backwards: among the prefixes of `key`, the longest one sorts last.
         let mut rows = self.rows.range::<str, _>((Bound::Unbounded, Bound::Included(key))).rev();
         let row = rows.find(|(prefix, _)| key.starts_with(prefix.as_str()));
         row.expect("the empty prefix begins every key")
     }
 
-    /// Whether a key exists that begins with `prefix` and uses the same row. `next` finds the first
-    /// key at or after a text. Longer rows are skipped as a whole.
+    /// Returns whether a stored key starts with `prefix` and falls under the same row as `prefix`.
+    /// `next` must return the first such stored key at or after the given text. The keys under a
+    /// longer row are skipped in one step.
     pub fn has_key_in_row<'a>(&self, prefix: &str, next: impl Fn(&str) -> Option<&'a Key>) -> bool {
         let mut from = Some(prefix.to_owned());
         while let Some(key) = from.and_then(|from| next(&from)) {
@@ -242,7 +250,8 @@ impl ModeTable {
         false
     }
 
-    /// Where the run of keys ends that use the same row as `key`; `None` if it has no end.
+    /// Returns the exclusive end of the contiguous key range, starting at `key`, that falls under
+    /// the same row as `key`. Returns `None` if that range is unbounded.
     pub fn end_of_row(&self, key: &str) -> Option<String> {
         let next = self.rows.range::<str, _>((Bound::Excluded(key), Bound::Unbounded)).next();
         let end = end_of(self.row_of(key).0);
@@ -252,34 +261,34 @@ impl ModeTable {
     /// Sets the rule of a prefix.
     pub fn set(&mut self, prefix: String, rule: Rule) {
         self.rows.insert(prefix, rule);
-        *self = Self::digested(std::mem::take(&mut self.rows), self.change.take());
+        *self = Self::with_digest(std::mem::take(&mut self.rows), self.change.take());
     }
 
-    /// Stores the state of the last change that needs the members' consent.
+    /// Stores the state of the latest mode change that needs the consent of all members.
     #[doc(hidden)]
     pub fn put(&mut self, change: ModeChange) {
-        *self = Self::digested(std::mem::take(&mut self.rows), Some(change));
+        *self = Self::with_digest(std::mem::take(&mut self.rows), Some(change));
     }
 
-    /// Whether every key that begins with `prefix` has one mode.
+    /// Returns whether all keys that begin with `prefix` have the same mode.
     pub fn is_uniform(&self, prefix: &str) -> bool {
         let mode = self.mode_of(prefix);
-        self.below(prefix).all(|rule| rule.mode() == mode)
+        self.rules_below(prefix).all(|rule| rule.mode() == mode)
     }
 
-    /// Whether a key that begins with `prefix` may have that mode.
+    /// Returns whether any key that begins with `prefix` could have `mode`.
     pub fn may_have(&self, prefix: &str, mode: Mode) -> bool {
-        self.mode_of(prefix) == mode || self.below(prefix).any(|rule| rule.mode() == mode)
+        self.mode_of(prefix) == mode || self.rules_below(prefix).any(|rule| rule.mode() == mode)
     }
 
     /// The rules of the rows that begin with `prefix`.
-    fn below(&self, prefix: &str) -> impl Iterator<Item = Rule> {
+    fn rules_below(&self, prefix: &str) -> impl Iterator<Item = Rule> {
         let rows = self.rows.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         rows.take_while(move |(row, _)| row.starts_with(prefix)).map(|(_, rule)| *rule)
     }
 }
 
-/// The first text after all that begin with `prefix`.
+/// Returns the smallest text that sorts after all texts that begin with `prefix`, if there is one.
 #[doc(hidden)]
 pub fn end_of(prefix: &str) -> Option<String> {
     let mut text = prefix.to_owned();
@@ -299,18 +308,18 @@ pub struct ModeRow {
     /// The empty prefix matches every key.
     pub prefix: String,
     pub mode: Mode,
-    /// Only in causal mode.
+    /// The resolver for concurrent writes; only in causal mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resolver: Option<Resolver>,
 }
 
 impl ModeRow {
-    /// The row for a rule.
+    /// Creates the row that applies `rule` to `prefix`.
     pub fn new(prefix: String, rule: Rule) -> Self {
         Self { prefix, mode: rule.mode(), resolver: rule.resolver() }
     }
 
-    /// The rule; `None` if mode and resolver do not fit.
+    /// Returns the row's rule, or `None` if the row has a resolver but is not in causal mode.
     pub fn rule(&self) -> Option<Rule> {
         Rule::new(self.mode, self.resolver)
     }
@@ -335,7 +344,7 @@ mod tests {
         assert_eq!(ends, [Some("a/"), Some("a/b/"), Some("a/b0"), Some("a0"), None]);
     }
 
-    /// Setting a mode once looked at all keys of the longer rows: 400,000 of them.
+    /// Setting a mode must not visit every key of the longer rows: there may be very many.
     #[test]
     fn rows_below_a_prefix_are_passed_over_as_a_whole() {
         let keys: Vec<_> =

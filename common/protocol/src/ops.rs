@@ -21,9 +21,9 @@
 //! - A client may send a [`frame`] instead of a line. It then gets long values in frames, too.
 //! - After a half-close, the node answers the outstanding requests and then closes the connection.
 //!
-//! [`request`] has what clients send. [`reply`], [`status`], [`conflict`] and [`watching`] have
-//! what nodes answer, and [`failure`] what goes wrong. [`mod@line`] has the parsing rules.
-//! `distdbd` and `distdbctl` both use these types; neither builds JSON by hand.
+//! [`request`] defines what clients send. [`reply`], [`status`], [`conflict`] and [`watching`]
+//! define what nodes answer, and [`failure`] defines the errors. [`mod@line`] has the parsing
+//! rules. `distdbd` and `distdbctl` both use these types; neither builds JSON by hand.
 
 pub mod access;
 pub mod acks;
@@ -89,11 +89,13 @@ use crate::sizes::ID_BYTES_MAX;
 /// The version of this protocol, as `hello` reports it.
 pub const PROTOCOL: u32 = 1;
 
-/// The most unanswered requests of one connection. Further lines are read only after one of these
-/// is answered, which also limits a client that never reads.
+/// The maximum number of unanswered requests on one connection. At this limit, the node reads no
+/// further line until it has answered a request. That also bounds the memory used by a client that
+/// never reads.
 pub const OUTSTANDING_MAX: usize = 1_024;
 
-/// How long a client is remembered, at least. A later retry may be executed again.
+/// The minimum time for which nodes remember a client's request ids to deduplicate its writes. A
+/// write that is retried later may be executed again.
 pub const REMEMBERED: Duration = Duration::from_mins(5);
 
 /// A request's id, chosen by the client and echoed in the reply.
@@ -106,13 +108,14 @@ pub enum Id {
 }
 
 impl Id {
-    /// Whether it is too long to be repeated in each answer.
+    /// Returns whether the id exceeds [`ID_BYTES_MAX`], and so is too long to echo in each answer.
     pub fn is_long(&self) -> bool {
         matches!(self, Self::Text(text) if text.len() > ID_BYTES_MAX)
     }
 }
 
-// A derived reader would try the numbers first, and quote the whole text in an error for each.
+// Written by hand, because a derived implementation would try the numeric variants first, and build
+// an error that quotes the whole text for each of them.
 impl<'de> Deserialize<'de> for Id {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(RequestIdVisitor)

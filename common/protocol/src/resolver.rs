@@ -12,13 +12,13 @@ use bytes::Bytes;
 use crate::clock::Dot;
 use crate::modes::Resolver;
 
-/// What readers see of the versions of a key.
+/// What readers see of a key's concurrent versions, as computed by a [`Resolver`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct View<'a> {
-    /// Shares the bytes of a version where possible. A large set may exceed the size limit of a
-    /// value.
+    /// The value that readers see. It shares the bytes of a version where possible. For a large
+    /// set, it may exceed the size limit of a value.
     pub value: Bytes,
-    /// Whether to tell readers that there are other values.
+    /// Whether the key has other, differing values that readers must be shown.
     pub conflict: bool,
     /// The Lamport clock of the write that created the key.
     pub created: u64,
@@ -30,25 +30,27 @@ pub struct View<'a> {
     pub elements: Vec<&'a [u8]>,
 }
 
-/// What a resolver needs of a version. The server's type for it is in a crate above this one.
+/// A stored version of a key, as far as a resolver needs it. This is a trait because the server's
+/// type for versions is in a crate that depends on this one.
 #[doc(hidden)]
 pub trait Resolvable {
-    /// The value.
+    /// Returns the version's value.
     fn bytes(&self) -> &Arc<[u8]>;
 
-    /// The time of its write, and the write.
+    /// Returns the time and the dot of the write. The greater pair is the later write.
     fn order(&self) -> (u64, Dot);
 
-    /// As `created`, `modified` and `writes` of a [`View`].
+    /// Returns the version's `created`, `modified` and `writes`, as defined in [`View`].
     fn counters(&self) -> (u64, u64, u64);
 }
 
 impl Resolver {
-    /// What readers see of these versions: at least one, in any order, each dot once.
+    /// Computes what readers see of `versions`. They may be in any order, but each dot must occur
+    /// only once.
     ///
     /// # Panics
     ///
-    /// If there are no versions: the key does not exist then.
+    /// Panics if `versions` is empty, which would mean that the key does not exist.
     pub fn view(self, versions: &[impl Resolvable]) -> View<'_> {
         let winner = self.winner(versions);
         let elements = if self == Self::Set { elements(versions) } else { Vec::new() };
@@ -59,7 +61,7 @@ impl Resolver {
         };
         View {
             value,
-            // Equal values are no conflict, even from different writers (L9).
+            // Equal values are not a conflict, even if different writers stored them (L9).
             conflict: self == Self::Siblings
                 && versions.iter().any(|version| version.bytes() != winner.bytes()),
             created: versions.iter().map(|version| version.counters().0).min().unwrap_or(0),
@@ -69,11 +71,11 @@ impl Resolver {
         }
     }
 
-    /// Whether a client may store this value with a put.
+    /// Checks that a put may store `value` in a key with this resolver.
     ///
     /// # Errors
     ///
-    /// What is wrong with it, for the client.
+    /// Returns a message for the client that says what is wrong with the value.
     pub fn check_put(self, value: &[u8]) -> Result<(), &'static str> {
         match self {
             Self::Max | Self::Min if number(value).is_none() => {
@@ -87,13 +89,13 @@ impl Resolver {
         }
     }
 
-    /// Whether readers see exactly the value of this version.
+    /// Returns whether readers see exactly the value of the version that the write `dot` created.
     pub fn shows(self, versions: &[impl Resolvable], dot: Dot) -> bool {
         self.shows_values() && !versions.is_empty() && self.winner(versions).order().1 == dot
     }
 
-    /// The version whose value wins. Versions that are not numbers lose against numbers; equal
-    /// numbers, such as `1` and `1.0`, are ordered by rank.
+    /// Returns the version whose value readers see. For `Max` and `Min`, numbers win against other
+    /// values, and among equal numbers, such as `1` and `1.0`, the later write wins.
     fn winner<V: Resolvable>(self, versions: &[V]) -> &V {
         let versions = versions.iter();
         let winner = match self {
@@ -113,8 +115,8 @@ fn shared(version: &impl Resolvable) -> Bytes {
     Bytes::from_owner(Arc::clone(version.bytes()))
 }
 
-/// The sum of all nodes' shares, limited to 64 bits. Versions that are not integers, from before
-/// the key was a counter, count as 0.
+/// Returns a counter's value: the sum of all nodes' shares, clamped to 64 bits. Versions that are
+/// not integers, written before the key was a counter, count as 0.
 fn sum(versions: &[impl Resolvable]) -> i64 {
     let counts = versions.iter().filter_map(|version| integer(version.bytes()));
     let sum: i128 = counts.map(i128::from).sum();
@@ -129,7 +131,7 @@ fn elements(versions: &[impl Resolvable]) -> Vec<&[u8]> {
     elements
 }
 
-/// The number that a value counts: decimal digits, with or without a sign.
+/// Parses a counter's value: decimal digits, with or without a sign.
 pub fn integer(value: &[u8]) -> Option<i64> {
     str::from_utf8(value).ok()?.parse().ok()
 }
@@ -139,14 +141,16 @@ pub fn integer(value: &[u8]) -> Option<i64> {
 struct ExactNumber {
     /// The integer part, rounded towards zero.
     whole: i128,
-    /// The bits of the rest, and its sign. Floats compare like their bits (IEEE 754).
+    /// The fractional part, or the whole float if it does not fit into `whole`, as the float's bits
+    /// with its sign applied. Positive floats compare like their bits (IEEE 754).
     rest: i64,
 }
 
-/// The smallest number that fits into `whole`. The first one that is too large is as far from zero.
+/// The smallest float that fits into `ExactNumber::whole`. Its negation is the first float that is
+/// too large.
 const WHOLE_MIN: f64 = i128::MIN as f64;
 
-/// Parses a value: a decimal integer, or a finite decimal fraction.
+/// Parses a value as a decimal integer or a finite decimal fraction.
 fn number(value: &[u8]) -> Option<ExactNumber> {
     let text = str::from_utf8(value).ok()?;
     if let Ok(whole) = text.parse() {

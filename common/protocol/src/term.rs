@@ -2,26 +2,26 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A term: Raft's logical clock (§5.1). 0 is before the first election.
+/// A Raft term, which acts as a logical clock (Raft §5.1). Term 0 precedes the first election.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Term(pub u64);
 
-/// A position in the log. The first entry has 1; 0 is before it.
+/// A position in the Raft log. The first entry has index 1, and 0 is the position before it.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Index(pub u64);
 
 impl Index {
-    /// The following position.
+    /// Returns the following index.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)
     }
 
-    /// The preceding position, or 0.
+    /// Returns the preceding index, saturating at 0.
     #[must_use]
     pub fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))
@@ -40,44 +40,47 @@ pub struct EntryId {
 /// The leader's clocks when it proposed an entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
-    /// The log's clock.
+    /// The log's clock in milliseconds. It stops while the cluster is down.
     pub log_ms: u64,
-    /// Milliseconds since 1970.
+    /// The wall clock, in milliseconds since the Unix epoch.
     pub unix_ms: u64,
 }
 
 /// The purpose of a request for votes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Ballot {
-    /// To learn whether an election could be won, without starting one (thesis §9.6).
+    /// A pre-vote, which finds out whether an election could be won without starting one (Raft
+    /// thesis §9.6).
     Pre,
-    /// To win an election.
+    /// A vote in a regular election.
     Real,
-    /// To win an election that the leader asked for; voters must not refuse because it is alive.
+    /// A vote in an election that the leader requested to transfer leadership. Voters must not
+    /// refuse it because they still hear from that leader.
     Transfer,
 }
 
-/// A follower's answer to a leader's entries.
+/// A follower's answer to `AppendEntries`: how far its log matches the leader's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Match {
-    /// The follower's log equals the leader's up to here.
+    /// The follower's log equals the leader's up to this index.
     Up(Index),
-    /// The entry before the new ones was missing or different.
+    /// The entry before the new entries was missing or different in the follower's log.
     Conflict {
-        /// The entry that was refused.
+        /// The index of that preceding entry, from the refused request.
         prev: Index,
-        /// The last entry that both may have. It lets the leader skip a whole conflicting term at
-        /// once (§5.3).
+        /// The last entry that both logs may have in common. It lets the leader skip a whole
+        /// conflicting term at once (Raft §5.3).
         hint: EntryId,
     },
 }
 
-/// The largest credible difference between two terms. Elections never get this far apart; a faulty
-/// peer could use up all terms (R25).
+/// How far a peer's term may be ahead of this node's. Real elections never get this far apart, and
+/// without a limit a faulty peer could exhaust all terms (R25).
 const TERM_JUMP_MAX: u64 = 1 << 32;
 
 impl Term {
-    /// Whether a peer may be in this term, if this node is in `known`.
+    /// Returns whether a peer's term `self` is plausible, given that this node is in the term
+    /// `known`.
     pub fn is_believable(self, known: Self) -> bool {
         self.0 <= known.0 + TERM_JUMP_MAX
     }

@@ -10,13 +10,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub struct Time(pub Duration);
 
 impl Time {
-    /// The time since `earlier`; zero if that is in the future.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is in the future.
     pub fn since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// When the next heartbeat is due: at multiples of the interval. So those of all modes leave
-    /// together, with one wake-up and one packet for each peer.
+    /// Returns when the next heartbeat is due: at the next multiple of `interval`. This alignment
+    /// makes the heartbeats of all modes leave together, with one wake-up and one packet for each
+    /// peer.
     pub fn next_beat(self, interval: Duration) -> Self {
         let interval = interval.max(Duration::from_nanos(1));
         let beats = self.0.as_nanos() / interval.as_nanos() + 1;
@@ -33,12 +34,13 @@ impl Add<Duration> for Time {
     }
 }
 
-/// Reads an age, seconds since 1970, or a time of RFC 3339, which is in UTC unless it has an offset.
-/// Returns milliseconds since 1970. The crate `distdb-input` knows time zones and many more forms.
+/// Parses a point in time, and returns it in Unix milliseconds. It accepts an age (`10 min ago`),
+/// Unix seconds (`@SECONDS`), or an RFC 3339 time, which is in UTC unless it has an offset. The
+/// crate `distdb-input` supports time zones and many more forms.
 ///
 /// # Errors
 ///
-/// What is expected instead.
+/// Returns a message that lists the accepted forms.
 pub fn read_unix_ms(text: &str, now: SystemTime) -> Result<u64, String> {
     let wrong =
         || "expected a time such as '10 min ago', 2026-01-31T12:00:00Z or @SECONDS".to_owned();
@@ -61,7 +63,8 @@ pub fn read_unix_ms(text: &str, now: SystemTime) -> Result<u64, String> {
     u64::try_from(since_epoch.as_millis()).map_err(|_| wrong())
 }
 
-/// `humantime` refuses an offset, or drops it after a fraction of a second.
+/// Parses an RFC 3339 time. The UTC offset is handled here because `humantime` refuses it, or
+/// silently drops it after fractional seconds.
 fn read_rfc3339(text: &str) -> Option<SystemTime> {
     let read = |text: &str| humantime::parse_rfc3339_weak(text).ok();
     let Some(at) = text.rfind(['+', '-']).filter(|at| *at > "2026-01-31".len()) else {
@@ -73,23 +76,25 @@ fn read_rfc3339(text: &str) -> Option<SystemTime> {
     if text[at..].starts_with('+') { time.checked_sub(offset) } else { time.checked_add(offset) }
 }
 
-/// Milliseconds since 1970, for people. Times after the year 9999 are shown as its end.
+/// Formats Unix milliseconds as an RFC 3339 time. Later times are clamped to the end of the year
+/// 9999.
 pub fn show_unix_ms(unix_ms: u64) -> String {
     let time = UNIX_EPOCH + Duration::from_millis(unix_ms.min(253_402_300_799_999));
     humantime::format_rfc3339_millis(time).to_string()
 }
 
-/// A duration in whole milliseconds, or the most that 64 bits hold.
+/// Converts a duration to whole milliseconds, saturating at `u64::MAX`.
 pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A duration in whole microseconds, or the most that 64 bits hold.
+/// Converts a duration to whole microseconds, saturating at `u64::MAX`.
 pub fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Named timers, at most one of each name. Finding the next one is fast, however many there are.
+/// A set of timers, each identified by a value of `T`. Finding the next timer to fire is fast,
+/// however many there are.
 ///
 /// Invariant: `order` and `due` hold the same timers.
 #[derive(Debug, Clone)]
@@ -105,7 +110,7 @@ impl<T: Ord + Copy> Default for Timers<T> {
 }
 
 impl<T: Ord + Copy> Timers<T> {
-    /// Sets `timer` to `at`, whatever it was set to.
+    /// Sets `timer` to fire at `at`, replacing any earlier setting.
     pub fn set(&mut self, timer: T, at: Time) {
         self.cancel(timer);
         self.due.insert(timer, at);
@@ -133,12 +138,12 @@ impl<T: Ord + Copy> Timers<T> {
         }
     }
 
-    /// When the next timer is due.
+    /// Returns when the earliest timer is due, or `None` if no timer is set.
     pub fn next(&self) -> Option<Time> {
         self.order.first().map(|(at, _)| *at)
     }
 
-    /// Removes a timer that is due, the earliest first.
+    /// Removes and returns the earliest timer, if it is due at `now`.
     pub fn take_due(&mut self, now: Time) -> Option<T> {
         let (at, timer) = *self.order.first()?;
         (at <= now).then(|| {

@@ -12,13 +12,13 @@ use crate::sizes::RAFT_VALUE_BYTES_MAX;
 #[serde(try_from = "Bytes")]
 pub struct Value(Bytes);
 
-/// A value longer than [`RAFT_VALUE_BYTES_MAX`].
+/// The error for a value longer than [`RAFT_VALUE_BYTES_MAX`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("value is {0} bytes long; the limit is 1,572,864")]
 pub struct ValueTooLong(usize);
 
 impl Value {
-    /// The bytes themselves.
+    /// Returns the value's bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }

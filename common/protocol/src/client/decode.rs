@@ -6,7 +6,8 @@ use crate::client::error::{Error, ErrorKind};
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::reply::{Header, ReplyLine};
 
-/// Parses a successful reply with its header; a failure becomes an error.
+/// Parses a successful reply, including its header. A reply that reports a failure becomes an
+/// `Err`.
 pub fn reply<R: DeserializeOwned>(line: &[u8]) -> Result<ReplyLine<R>, Error> {
     let reply = parse(line)?;
     let Some(failure) = reply.error else { return Ok(reply) };
@@ -14,7 +15,8 @@ pub fn reply<R: DeserializeOwned>(line: &[u8]) -> Result<ReplyLine<R>, Error> {
     Err(Error::from_parts(ErrorKind::Node(failure.code), revision, failure))
 }
 
-/// Parses a reply as the node gave it. Only a line that is no reply is an error.
+/// Parses a reply into its header and its result or failure. The outer `Err` is only for a line
+/// that is not a valid reply.
 pub fn outcome<R: DeserializeOwned>(line: &[u8]) -> Result<(Header, Result<R, Failure>), Error> {
     let ReplyLine { header, result, error, .. } = parse(line)?;
     match (result, error) {
@@ -25,42 +27,48 @@ pub fn outcome<R: DeserializeOwned>(line: &[u8]) -> Result<(Header, Result<R, Fa
 }
 
 fn parse<R: DeserializeOwned>(line: &[u8]) -> Result<ReplyLine<R>, Error> {
-    // One check of the whole line is faster than serde's check of each string.
+    // Validating UTF-8 once for the whole line is faster than letting serde validate each string.
     let text = str::from_utf8(line).map_err(serde_json::Error::custom);
-    let reply: ReplyLine<R> = text.and_then(serde_json::from_str).map_err(|it| unreadable(&it))?;
+    let reply: ReplyLine<R> =
+        text.and_then(serde_json::from_str).map_err(|error| unreadable(&error))?;
     let is_reply = reply.error.is_some() || reply.ok && reply.result.is_some();
     if is_reply { Ok(reply) } else { Err(contradictory()) }
 }
 
-/// The result of such a line.
+/// Parses a successful reply, and returns only its result. A reported failure becomes an `Err`.
 pub fn result<R: DeserializeOwned>(line: &[u8]) -> Result<R, Error> {
     reply(line).map(|reply| reply.result.expect("a success has a result"))
 }
 
-/// A line that has neither a result nor an error, or both.
+/// Returns the error for a reply that has neither a result nor an error, or has both.
 pub fn contradictory() -> Error {
     Error::new(ErrorKind::Protocol, "the node's reply is neither a success nor a failure")
 }
 
-/// A line that is not what the protocol says.
+/// Returns the error for a line from the node that can't be parsed.
 pub fn unreadable(error: &serde_json::Error) -> Error {
     let message = format!("can't parse the node's reply: {error}");
     Error::new(ErrorKind::Protocol, message)
         .with_hint("check that the client and distdbd are the same version")
 }
 
-/// The raft revision in a reply. Only raft mode has terms; in other modes revisions are per node,
-/// so we use the raft revision by which the node knows the key's mode.
+/// Returns the Raft revision that a reply reflects, or 0 if it has none. `of_write` is the revision
+/// in the result of a write.
+///
+/// A header without a term comes from another mode, where each node counts its own revisions. In
+/// that case, this returns the Raft revision at which the node looked up the key's mode.
 pub(super) fn revision(header: &Header, of_write: Option<u64>) -> u64 {
     if header.term.is_none() {
         return header.modes_revision.unwrap_or(0);
     }
-    // A follower answers a write when the leader has it, and may not have it itself yet.
+    // A follower may answer a write before it has applied the write itself, so the revision of the
+    // write can be newer than the header's.
     header.revision.max(of_write).unwrap_or(0)
 }
 
-/// The raft revision in a failure: a client that learns that a key exists must then find it. The
-/// revision of a corrupt node is ignored, since no other node may ever reach it.
+/// Returns the Raft revision that a failure reflects. A session needs it: a client that was told
+/// that a key exists must find the key afterwards. The revision of a corrupt node is ignored,
+/// because other nodes may never reach it.
 pub(super) fn revision_refused(header: &Header, failure: &Failure) -> u64 {
     if failure.code == ErrorCode::Corrupt { 0 } else { revision(header, None) }
 }

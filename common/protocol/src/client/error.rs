@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 
-/// A request that failed. [`Error::applied`] says whether a write took effect.
+/// The error of a failed request. [`Error::applied`] says whether a write took effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
     kind: ErrorKind,
     /// The revision at which a node refused the request; 0 if unknown.
     revision: u64,
-    /// The `code` in here counts only for [`ErrorKind::Node`].
+    /// The message, hint and other details. Their `code` is meaningful only if `kind` is
+    /// [`ErrorKind::Node`].
     details: Box<Failure>,
 }
 
@@ -19,27 +20,27 @@ pub struct Error {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// An error of the protocol, as a node reports it. The client uses the same codes for what it
-    /// finds itself, such as a timeout or a key that is too long.
+    /// An error code of the protocol, usually reported by a node. The client uses the same codes
+    /// for errors that it detects itself, such as a timeout or a key that is too long.
     Node(ErrorCode),
-    /// No daemon answers at the socket; one may later.
+    /// No daemon is listening on the socket. A later attempt may succeed.
     NoDaemon,
-    /// There are other nodes, but no trace of the named one.
+    /// The named node does not exist on this machine, although other nodes do.
     UnknownNode,
     /// No daemon can be reached, and waiting would not help.
     Unreachable,
-    /// The connection ended before the answer came.
+    /// The connection was closed before the answer arrived.
     Disconnected,
     /// The node sent something that this client does not understand.
     Protocol,
-    /// A path or a limit of the system is in the way.
+    /// The request can't be made because of an unusable path or an operating system limit.
     Configuration,
-    /// The caller has stopped the wait.
+    /// The caller interrupted the wait for the answer.
     Interrupted,
 }
 
 impl Error {
-    /// An error of a request that had no effect.
+    /// Creates an error for a request that had no effect.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         if let ErrorKind::Node(code) = kind {
             return Failure::new(code, message).into();
@@ -48,32 +49,32 @@ impl Error {
         Self::from_parts(kind, 0, Failure { applied: None, ..details })
     }
 
-    /// The cause.
+    /// Returns the cause of the error.
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }
 
-    /// The protocol's error code, unless the error is one of the connection.
+    /// Returns the protocol's error code, or `None` if the kind is not [`ErrorKind::Node`].
     pub fn code(&self) -> Option<ErrorCode> {
         if let ErrorKind::Node(code) = self.kind { Some(code) } else { None }
     }
 
-    /// Whether the write took effect, counting all attempts. It is `No` for a read.
+    /// Returns whether any attempt of the write took effect. For a read, this is `No`.
     pub fn applied(&self) -> Applied {
         self.details.applied.unwrap_or(Applied::No)
     }
 
-    /// One line for people.
+    /// Returns a one-line, human-readable description of the error.
     pub fn message(&self) -> &str {
         &self.details.message
     }
 
-    /// What a person can do about it.
+    /// Returns advice on how the user can fix the error, if there is any.
     pub fn hint(&self) -> Option<&str> {
         self.details.hint.as_deref()
     }
 
-    /// For `compacted`: the oldest revision that is kept.
+    /// Returns the oldest revision that the node still keeps, if the error is `compacted`.
     pub fn compact_revision(&self) -> Option<u64> {
         self.details.floor.map(Into::into)
     }
@@ -92,13 +93,14 @@ impl Error {
         self
     }
 
-    /// For a program with an error type of its own: the reverse of [`Error::into_parts`].
+    /// Builds an error from the values that [`Error::into_parts`] returns. Programs use the two to
+    /// convert to and from their own error type.
     #[doc(hidden)]
     pub fn from_parts(kind: ErrorKind, revision: u64, details: Failure) -> Self {
         Self { kind, revision, details: Box::new(details) }
     }
 
-    /// The kind, the revision of the refusal, and all other fields.
+    /// Splits the error into its kind, the revision at which the node refused, and its details.
     #[doc(hidden)]
     pub fn into_parts(self) -> (ErrorKind, u64, Failure) {
         (self.kind, self.revision, *self.details)
@@ -120,12 +122,12 @@ impl Error {
         self.applied() != Applied::No
     }
 
-    /// Whether it says that the lease of the request has ended.
+    /// Returns whether the error means that the request's lease has ended.
     pub fn is_lease_over(&self) -> bool {
         matches!(self.code(), Some(ErrorCode::LeaseLost | ErrorCode::NotFound))
     }
 
-    /// Notes that the outcome of an earlier attempt is unknown.
+    /// Marks the write's outcome as unknown, because an earlier attempt may have been applied.
     pub(super) fn after_unconfirmed(mut self) -> Self {
         self.details.message += "; an earlier attempt was not confirmed";
         self.details.hint = None;

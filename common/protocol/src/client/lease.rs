@@ -1,11 +1,11 @@
 //! Keeps a lease alive, and tracks how long it is known to be valid.
 //!
-//! The leader expires a lease one TTL after it received the last keep-alive, which was no earlier
-//! than the client sent it. So however late the answers are, the lease is valid for one TTL after a
-//! confirmed keep-alive was sent. The client uses nine tenths of that time, to allow for clock
-//! drift and for the time that it takes to stop working.
+//! The leader expires a lease one TTL after it received the last keep-alive, and it can't have
+//! received a keep-alive before the client sent it. So however late the answers are, the lease is
+//! valid for one TTL after a confirmed keep-alive was sent. The client relies on only nine tenths
+//! of that time, to allow for clock drift and for the time that it needs to stop its work.
 //!
-//! The driver's clock must keep running while the machine is suspended.
+//! The driver's clock must keep running while the computer is suspended.
 //!
 //! *Not done*: a leader whose clock runs more than 10% faster than the client's is not tolerated.
 
@@ -21,30 +21,32 @@ use crate::ops::reply::Lease;
 use crate::ops::request::{Call, Request};
 use crate::time::Time;
 
-/// Renews a lease three times in each TTL. It fails when a node says that the lease has ended.
+/// A [`Machine`] that renews a lease three times per TTL. It fails when a node reports that the
+/// lease has ended.
 #[derive(Debug)]
 pub struct KeepAlive {
     lease: LeaseId,
     ttl: Duration,
     policy: Policy,
-    /// When the last keep-alive that was confirmed was sent.
+    /// The send time of the latest keep-alive that a node has confirmed.
     confirmed: Time,
-    /// The keep-alive whose answer has not come: its number, and when it was sent.
+    /// The request id and send time of the keep-alive that is still unanswered.
     pending: Option<(u64, Time)>,
-    /// When the next is due.
+    /// When to send the next keep-alive.
     next_at: Time,
-    count: u64,
+    last_request_id: u64,
     reconnects: u64,
     denial: Option<Error>,
     outputs: VecDeque<Output<Renewed>>,
 }
 
-/// A keep-alive was confirmed.
+/// The event that [`KeepAlive`] reports when a node has confirmed a keep-alive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Renewed;
 
 impl KeepAlive {
-    /// For a lease that was `granted` in answer to a request whose first attempt was `sent` then.
+    /// Starts renewing the lease `granted`. `sent` is when the first attempt of the request that
+    /// granted the lease was sent.
     pub fn new(sent: Time, granted: &Lease, policy: Policy) -> Self {
         let lease = granted.lease;
         let ttl = Duration::from_millis(granted.ttl_ms);
@@ -57,7 +59,7 @@ impl KeepAlive {
             confirmed,
             pending: None,
             next_at,
-            count: 0,
+            last_request_id: 0,
             reconnects: 0,
             denial: None,
             outputs: VecDeque::new(),
@@ -74,40 +76,42 @@ impl KeepAlive {
         self.ttl
     }
 
-    /// Until when the lease is certainly ours.
+    /// Returns the time until which the lease is certain to be valid.
     pub fn deadline(&self) -> Time {
         self.confirmed + self.ttl.mul_f64(0.9)
     }
 
-    /// When to ask the work to stop, so that it has stopped by the deadline.
+    /// Returns when to ask the work that depends on the lease to stop, so that it has stopped by
+    /// [`Self::deadline`].
     pub fn warn_at(&self) -> Time {
         self.confirmed + self.ttl.mul_f64(0.75)
     }
 
-    /// Whether enough of the lease is left to begin something.
+    /// Returns whether more than half of the TTL is left, which is enough to start new work.
     pub fn is_fresh(&self, now: Time) -> bool {
         now.since(self.confirmed) < self.ttl / 2
     }
 
-    /// How often a connection was given up because its node seemed to have failed.
+    /// Returns how often the connection was closed because its node seemed to have failed.
     pub fn reconnects(&self) -> u64 {
         self.reconnects
     }
 
-    /// Why a keep-alive was denied since the last confirmed one. They go on until the deadline,
-    /// because the permission may be granted again.
+    /// Returns the latest `denied` error since the last confirmed keep-alive, if any. Keep-alives
+    /// continue after a denial until the deadline, because the permission may be granted again.
     #[doc(hidden)]
     pub fn denial(&self) -> Option<&Error> {
         self.denial.as_ref()
     }
 
-    /// How long a keep-alive may take. If none was confirmed for a whole TTL, haste saves nothing,
-    /// and the cluster may only be slow.
+    /// Returns the timeout for a keep-alive sent at `sent`. It is normally a third of the TTL. Once
+    /// a whole TTL has passed without a confirmation, failing over quickly no longer helps and the
+    /// cluster may just be slow, so the timeout is a whole TTL.
     fn timeout_of(&self, sent: Time) -> Duration {
         if sent >= self.confirmed + self.ttl { self.ttl } else { self.ttl / 3 }
     }
 
-    fn leave(&mut self, next_at: Time) {
+    fn reconnect_at(&mut self, next_at: Time) {
         self.outputs.push_back(Output::Disconnect);
         self.reconnects += 1;
         self.pending = None;
@@ -123,7 +127,8 @@ impl Machine for KeepAlive {
             Ok(reply) => reply,
             Err(error) => return self.on_error(now, error),
         };
-        if let Some((_, sent)) = self.pending.take_if(|it| reply.id == Some(Id::Unsigned(it.0))) {
+        if let Some((_, sent)) = self.pending.take_if(|(id, _)| reply.id == Some(Id::Unsigned(*id)))
+        {
             self.confirmed = self.confirmed.max(sent);
             self.next_at = sent + self.ttl / 3;
             self.denial = None;
@@ -144,22 +149,23 @@ impl Machine for KeepAlive {
             }
             self.denial = Some(error);
         }
-        self.leave(now + pause);
+        self.reconnect_at(now + pause);
         Ok(())
     }
 
     fn on_idle(&mut self, now: Time) -> Result<(), Error> {
         if self.pending.is_some_and(|(_, sent)| now.since(sent) >= self.timeout_of(sent)) {
-            // The connection is in doubt; the lease may be intact.
-            self.leave(now);
+            // The connection may be broken while the lease is still intact, so reconnect.
+            self.reconnect_at(now);
         }
         if self.pending.is_none() && now >= self.next_at {
-            self.count += 1;
-            self.pending = Some((self.count, now));
-            let id = Some(Id::Unsigned(self.count));
+            self.last_request_id += 1;
+            self.pending = Some((self.last_request_id, now));
+            let id = Some(Id::Unsigned(self.last_request_id));
             let timeout = Some(self.timeout_of(now));
             let call = Call::new(Request::LeaseKeepAlive(NamedLease::new(self.lease)));
-            // Nothing else is done meanwhile, and a live node accepts a connection at once.
+            // Allow no time for connecting: the driver does nothing else meanwhile, and a live node
+            // accepts a connection at once.
             let call = Box::new(Call { id, timeout, ..call });
             self.outputs.push_back(Output::Send(call, Duration::ZERO));
         }
@@ -175,30 +181,33 @@ impl Machine for KeepAlive {
     }
 }
 
-/// What the holder of a lease may believe. Invariant: once the lease is lost, it stays lost.
+/// Tracks how long the holder of a lease may still rely on the lease.
+///
+/// Invariant: once the lease is lost, it stays lost.
 #[derive(Debug, Clone)]
 pub struct Validity(Result<Time, Error>);
 
 impl Validity {
-    /// Lasts until the present deadline of `keep_alive`.
+    /// Creates a validity that lasts until the current deadline of `keep_alive`.
     pub fn of(keep_alive: &KeepAlive) -> Self {
         Self(Ok(keep_alive.deadline()))
     }
 
-    /// How long the lease is certainly ours.
+    /// Returns how much longer the lease is certain to be valid, or the reason why it is lost.
     pub fn remaining(&self, now: Time) -> Result<Duration, Error> {
         let remaining = self.0.clone()?.since(now);
         if remaining.is_zero() { Err(not_renewed()) } else { Ok(remaining) }
     }
 
-    /// Takes the new deadline, or the reason why there is none. Returns whether the lease lasts.
+    /// Records a new deadline, or the error that ended the lease. Returns `false` if the lease is
+    /// lost, now or from before.
     pub fn update(&mut self, now: Time, deadline: Result<Time, Error>) -> bool {
         self.0 = self.remaining(now).and(deadline);
         self.0.is_ok()
     }
 }
 
-/// The error of a lease whose deadline has passed.
+/// Returns the error for a lease whose deadline has passed without a renewal.
 pub fn not_renewed() -> Error {
     Failure::new(ErrorCode::LeaseLost, "the lease could not be renewed in time").into()
 }

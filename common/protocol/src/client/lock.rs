@@ -1,7 +1,7 @@
 //! Waits for a lock, and moves to another node if one fails.
 //!
-//! A claim belongs to its lease, not to a connection. Repeating it under the same lease returns the
-//! state of the first claim, and keeps its position in the queue.
+//! A claim (a request for a lock) belongs to its lease, not to a connection. Repeating the request
+//! under the same lease returns the state of the first claim, and keeps its position in the queue.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,34 +13,35 @@ use crate::ops::reply::Claimed;
 use crate::ops::request::{Call, Request};
 use crate::time::Time;
 
-/// How late a node's refusal may arrive.
-const GRACE: Duration = Duration::from_secs(1);
+/// How long to wait past the deadline for the node's refusal of a `no_wait` request.
+const REFUSAL_GRACE: Duration = Duration::from_secs(1);
 
-/// A claim to a lock that was not granted yet. Its one event is the grant.
+/// A [`Machine`] that waits for a lock. Its only event is the grant of the lock.
 #[derive(Debug)]
 pub struct Claim {
     request: Request,
     policy: Policy,
-    /// When to send the request; `None` while a node has it.
+    /// When to send the request; `None` while a node is processing it.
     send_at: Option<Time>,
     give_up_at: Option<Time>,
     outputs: VecDeque<Output<Claimed>>,
 }
 
 impl Claim {
-    /// `request` is a `lock` or an `elect`. Without `give_up_at`, it waits as long as it takes.
+    /// Creates a claim for `request`, which must be a `lock` or an `elect`. If `give_up_at` is
+    /// `None`, the claim waits indefinitely.
     pub fn new(now: Time, request: Request, give_up_at: Option<Time>, policy: Policy) -> Self {
         Self { request, policy, send_at: Some(now), give_up_at, outputs: VecDeque::new() }
     }
 
-    /// The driver has moved to the node that the lease has moved to: a node that does not answer
-    /// keep-alives would not report the grant either.
+    /// Schedules the request again after the driver has followed the lease to another node. A node
+    /// that stopped answering keep-alives would not report the grant either.
     pub fn on_moved(&mut self, now: Time) {
         self.send_at.get_or_insert(now);
     }
 
-    /// Whether it is to fail at once if the lock is taken.
-    fn is_try(&self) -> bool {
+    /// Returns whether the request must fail at once if the lock is taken.
+    fn is_no_wait(&self) -> bool {
         use Request::{Elect, Lock as Locking};
         matches!(
             self.request,
@@ -48,14 +49,16 @@ impl Claim {
         )
     }
 
-    /// For a try the node enforces the timeout, so it gets extra time.
+    /// Returns when the client stops waiting. The node itself enforces the timeout of a `no_wait`
+    /// request, so the client waits a little longer for the node's answer.
     fn deadline(&self) -> Option<Time> {
-        self.give_up_at.map(|at| at + if self.is_try() { GRACE } else { Duration::ZERO })
+        self.give_up_at
+            .map(|at| at + if self.is_no_wait() { REFUSAL_GRACE } else { Duration::ZERO })
     }
 
     fn timed_out(&self) -> Error {
         let name = self.request.key().map_or("the lock", |name| name.as_str());
-        let (code, message) = if self.send_at.is_none() && !self.is_try() {
+        let (code, message) = if self.send_at.is_none() && !self.is_no_wait() {
             (ErrorCode::Busy, format!("timed out waiting for {name}"))
         } else {
             (ErrorCode::NotReady, format!("timed out before learning whether {name} is free"))
@@ -88,9 +91,10 @@ impl Machine for Claim {
 
     fn on_idle(&mut self, now: Time) -> Result<(), Error> {
         if self.send_at.take_if(|at| now >= *at).is_some() {
-            // A node that is told how long to wait withdraws the claim after that time, even if it
-            // was stopped meanwhile and we have got the lock through another node.
-            let timeout = self.give_up_at.filter(|_| self.is_try());
+            // Only a `no_wait` request carries a timeout. A node withdraws a claim when its timeout
+            // expires, even if that node was suspended and the client has meanwhile got the lock
+            // through another node.
+            let timeout = self.give_up_at.filter(|_| self.is_no_wait());
             let timeout = timeout.map(|at| at.since(now).max(Duration::from_millis(1)));
             let call = Call { timeout, ..Call::new(self.request.clone()) };
             self.outputs.push_back(Output::Send(Box::new(call), self.policy.timeout));

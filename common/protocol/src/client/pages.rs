@@ -13,9 +13,10 @@ use crate::ops::request::Request;
 #[derive(Deserialize)]
 struct PageCursor {
     next: Option<NextPageKey>,
-    /// How many items this one has.
+    /// The number of items on the current page.
     count: Option<u64>,
-    /// The newer state of a `diff`: the latest is to be the same one on all pages.
+    /// The newer of the two revisions that a `diff` compares. Later pages request it explicitly, so
+    /// that "latest" means the same revision on all pages.
     to: Option<u64>,
 }
 
@@ -26,8 +27,8 @@ enum NextPageKey {
     Start(String),
 }
 
-/// Advances a request to the next page; `false` if there is none. In raft mode all pages are read
-/// at the revision of the first.
+/// Updates `request` to ask for the page after the reply in `line`. Returns `false` if there is no
+/// further page. In raft mode, all pages are read at the revision of the first page.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others have one answer")]
 pub fn go_on(request: &mut Request, line: &[u8]) -> Result<bool, Error> {
     if !request.lists() {
@@ -55,7 +56,7 @@ pub fn go_on(request: &mut Request, line: &[u8]) -> Result<bool, Error> {
             if reply.header.mode == Some(Mode::Raft) {
                 range.at = range.at.or(reply.header.revision.map(Moment::Revision));
             }
-            // To ask for 0 would be to ask for all.
+            // Stop when the limit is used up: in a request, a limit of 0 means no limit.
             return Ok(range.limit != Some(0));
         }
         Request::Conflicts(conflicts) => conflicts.start = start,

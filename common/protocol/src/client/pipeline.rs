@@ -1,5 +1,6 @@
-//! Many requests in flight on one connection. A node serves requests that have ids in any order:
-//! [`Answers`] matches its lines to them, and [`Order`] says which must not overlap.
+//! Pipelining: many requests in flight on one connection. A node may serve requests that have ids
+//! in any order. [`Answers`] matches the answers to their requests, and [`Order`] decides which
+//! requests must not be in flight together.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +14,16 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::frame;
 use crate::ops::request::{Call, Request};
 
-/// The answers that have come and were not taken yet: at most one for each request in flight.
+/// A buffer of the answers that have arrived and were not taken yet, by request id. It holds at
+/// most one answer for each request in flight.
 #[derive(Debug, Default)]
 pub struct Answers {
     lines: BTreeMap<u64, Vec<u8>>,
 }
 
 impl Answers {
-    /// A line has arrived. It fails if the node refuses the whole connection.
+    /// Stores a received answer under its request id. Fails if the line can't be parsed, or if the
+    /// node refuses the whole connection.
     pub fn on_line(&mut self, line: Vec<u8>) -> Result<(), Error> {
         let ReplyEnvelope { id, error } =
             serde_json::from_slice(&line).map_err(|error| decode::unreadable(&error))?;
@@ -31,7 +34,7 @@ impl Answers {
         error.map_or(Ok(()), |failure| Err(failure.into()))
     }
 
-    /// The answer to a request, success or failure, if it has come.
+    /// Removes and returns the answer to request `id`, success or failure, if it has arrived.
     pub fn take(&mut self, id: u64) -> Option<Vec<u8>> {
         self.lines.remove(&id)
     }
@@ -44,7 +47,8 @@ struct ReplyEnvelope {
     error: Option<Failure>,
 }
 
-/// The id of an answer. Nodes write it first, so the rest need not be parsed twice.
+/// Returns the numeric request id of an answer. Nodes write the id first, so it can usually be read
+/// without parsing the whole line.
 pub fn id_of(line: &[u8]) -> Option<u64> {
     let line = frame::json_of(line);
     let leading = || {
@@ -58,26 +62,27 @@ pub fn id_of(line: &[u8]) -> Option<u64> {
     })
 }
 
-/// A refusal of the whole connection. After `shutting_down`, no unanswered request was carried
-/// out. The others do not say which requests were read before.
+/// Returns the failure in `line` if its code is one with which a node refuses a whole connection.
+/// After `shutting_down`, none of the unanswered requests was carried out. After `overloaded` or
+/// `denied`, it is unknown which requests the node had already read.
 pub fn refusal_in(line: &[u8]) -> Option<Failure> {
     let failure = serde_json::from_slice::<ReplyEnvelope>(line).ok()?.error;
-    failure.filter(|it| {
-        matches!(it.code, ErrorCode::Overloaded | ErrorCode::Denied | ErrorCode::ShuttingDown)
+    failure.filter(|failure| {
+        matches!(failure.code, ErrorCode::Overloaded | ErrorCode::Denied | ErrorCode::ShuttingDown)
     })
 }
 
 /// A request in a pipeline.
 #[derive(Debug)]
 pub enum Asked {
-    /// A request of ours.
+    /// A request that the client has built or parsed.
     Command(Box<Call>),
-    /// A line of the protocol as it came, but for its id.
+    /// An unparsed protocol line, which is forwarded unchanged except for its id.
     Line { line: Vec<u8>, may_change: bool },
 }
 
 impl Asked {
-    /// Whether it may have an effect.
+    /// Returns whether the request may change any state.
     pub fn may_change(&self) -> bool {
         match self {
             Self::Command(call) => call.request.may_change(),
@@ -85,7 +90,7 @@ impl Asked {
         }
     }
 
-    /// The one key that it is about, as far as is known.
+    /// Returns the key of the request, if the request is known to concern a single key.
     fn key(&self) -> Option<&Key> {
         match self {
             Self::Command(call) => call.request.key(),
@@ -93,20 +98,20 @@ impl Asked {
         }
     }
 
-    /// Whether it adds to the current value instead of replacing it.
+    /// Returns whether the request adds to the current value instead of replacing it.
     fn adds(&self) -> bool {
         let Self::Command(call) = self else { return false };
         matches!(call.request, Request::Incr(_) | Request::Add(_))
     }
 }
 
-/// Lets each request see what those before it did.
+/// Decides when a pipelined request must wait, so that it sees the effects of earlier requests.
 ///
-/// The node may do reads before writes that were sent earlier, and the other way round. So neither
-/// is sent while the other is unanswered.
+/// A node may reorder reads and writes that are in flight together. So a read is not sent while a
+/// write is unanswered, nor a write while a read is unanswered.
 ///
-/// In a session, a write replaces the values that the session has seen. So a second write to a key
-/// must wait for the answer to the first, or they would become siblings.
+/// In a session, a write replaces only the values that the session has seen. So a second write to a
+/// key must wait for the answer to the first, or the two would become siblings (concurrent values).
 #[derive(Debug)]
 pub struct Order {
     has_session: bool,
@@ -116,12 +121,13 @@ pub struct Order {
 }
 
 impl Order {
-    /// For a connection without requests in flight.
+    /// Creates the state for a connection that has no requests in flight.
     pub fn new(has_session: bool) -> Self {
         Self { has_session, may_change: false, written: UnansweredWriteKeys::default() }
     }
 
-    /// Adds the next request. Returns whether all earlier ones must be answered before it is sent.
+    /// Registers the next request. Returns whether all earlier requests must be answered before
+    /// this one is sent.
     #[must_use]
     pub fn add(&mut self, request: &Asked) -> bool {
         let must_wait = request.may_change() != self.may_change || self.written.overlaps(request);
@@ -140,19 +146,19 @@ impl Order {
 #[derive(Debug, Default)]
 struct UnansweredWriteKeys {
     keys: BTreeSet<Key>,
-    /// Whether a write to unknown keys is among them.
-    is_open: bool,
+    /// Whether one of the unanswered writes affects keys that are not known.
+    has_unknown_keys: bool,
 }
 
 impl UnansweredWriteKeys {
-    /// Whether the request may overwrite one of these writes.
+    /// Returns whether `request` may overwrite one of the unanswered writes.
     fn overlaps(&self, request: &Asked) -> bool {
         if !request.may_change() || request.adds() {
             return false;
         }
         match request.key() {
-            Some(key) => self.is_open || self.keys.contains(key),
-            None => self.is_open || !self.keys.is_empty(),
+            Some(key) => self.has_unknown_keys || self.keys.contains(key),
+            None => self.has_unknown_keys || !self.keys.is_empty(),
         }
     }
 
@@ -162,7 +168,7 @@ impl UnansweredWriteKeys {
         }
         match request.key() {
             Some(key) => drop(self.keys.insert(key.clone())),
-            None => self.is_open = true,
+            None => self.has_unknown_keys = true,
         }
     }
 }
@@ -171,7 +177,7 @@ impl UnansweredWriteKeys {
 mod tests {
     use super::*;
 
-    /// A command is a line of the protocol that was understood.
+    /// Returns a `Command` if the line can be parsed, and a raw `Line` otherwise.
     fn request(line: &str) -> Asked {
         let line = line.as_bytes();
         match Call::parse(line) {
@@ -207,7 +213,7 @@ mod tests {
         }
     }
 
-    /// L8: a put that has not seen the put before it would stand beside it.
+    /// L8: in a session, a put that has not seen the previous put would become its sibling.
     #[test]
     fn what_replaces_what_is_being_written_overlaps_it() {
         let overlaps = |first: &str, second: &str| {

@@ -1,10 +1,11 @@
 //! Retries a request until its deadline, if that is safe and may help.
 //!
 //! A request that was certainly not applied is simply sent again. A write of unknown outcome is
-//! sent again with the same request id, so that the node executes it once (Raft §8). Raft mode
-//! guarantees that on every node, causal mode only on the node that got the write. In broadcast
-//! mode a repeated write could undo a later one. Without that guarantee, the outcome stays unknown.
-//! An agent counts as several nodes, since it may have moved to another member.
+//! sent again with the same request id, so that the node executes it only once (Raft §8). Raft mode
+//! deduplicates writes on every node, causal mode only on the node that received the write, and
+//! broadcast mode not at all: there, a repeated write could undo a later one. Where deduplication
+//! is not guaranteed, the write is not repeated, and its outcome stays unknown. An agent counts as
+//! several nodes, because it may have reconnected to another member.
 
 use std::time::Duration;
 
@@ -23,16 +24,18 @@ use crate::ops::status::Status;
 use crate::ops::{Id, REMEMBERED};
 use crate::time::Time;
 
-/// The pause after the first attempt, where the node names none. It doubles after each.
+/// The back-off after the first attempt, unless the node suggests a delay. The back-off doubles
+/// after each attempt.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// About the length of an election; a longer pause would only add to the outage.
+/// The longest back-off, about the length of an election. A longer one would only extend the
+/// outage.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// The shortest time that the first of several nodes gets for its answer.
+/// The minimum timeout of the first attempt, when the client has other nodes to fail over to.
 const FIRST_ATTEMPT_MIN: Duration = Duration::from_secs(1);
 
-/// The request ids of one client.
+/// Generates the request ids by which nodes recognize a client's repeated writes.
 #[derive(Debug, Clone)]
 pub struct RequestIds {
     client: String,
@@ -40,7 +43,8 @@ pub struct RequestIds {
 }
 
 impl RequestIds {
-    /// `client` must be random: a process id or a time may not be unique.
+    /// Creates a generator for the client id `client`. The id must be random: a process id or a
+    /// timestamp may not be unique.
     pub fn new(client: u128) -> Self {
         Self { client: format!("{client:032x}"), seq: 0 }
     }
@@ -51,20 +55,21 @@ impl RequestIds {
     }
 }
 
-/// Whether to wait if no daemon answers. That is safe for any request: nothing has been sent.
+/// Whether a client waits when no daemon is listening. Waiting is safe for any request, because
+/// nothing has been sent yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Awaits {
-    /// Don't wait: a missing daemon is an answer, too.
+    /// Don't wait: the caller wants to know that the daemon is missing.
     Nobody,
-    /// Wait for a restarting node, or the machine's first. If other nodes exist but there is no
-    /// trace of this one, its name is probably mistyped, so don't wait.
+    /// Wait for a node that is restarting, or for the first node on this machine. If other nodes
+    /// exist but the named one does not, its name is probably mistyped, so don't wait.
     Known,
     /// Always wait.
     Anyone,
 }
 
 impl Awaits {
-    /// Whether waiting may end the error.
+    /// Returns whether the client should wait for the daemon after `error`.
     pub fn is_worth_it(self, error: &Error) -> bool {
         match self {
             Self::Nobody => false,
@@ -74,7 +79,7 @@ impl Awaits {
     }
 }
 
-/// What to do after a line or an error.
+/// What the driver of [`Attempts`] must do after an answer or an error.
 #[derive(Debug, PartialEq)]
 pub enum Step<R> {
     /// The request has succeeded.
@@ -87,7 +92,7 @@ pub enum Step<R> {
     Failed(Error),
 }
 
-/// All attempts at one request.
+/// The retry state of one request, across all of its attempts.
 #[derive(Debug)]
 pub struct Attempts {
     call: Call,
@@ -95,17 +100,19 @@ pub struct Attempts {
     patience: Patience,
     deadline: Time,
     pause: Duration,
-    is_first: bool,
-    /// The last attempt that may have been applied, if there was one.
-    unknown: Option<Error>,
-    /// Whether the node executes the call once, however often it gets it.
-    is_once: Option<bool>,
-    /// The question that finds this out, while it is open.
-    inquiry: Option<Box<Call>>,
+    is_first_attempt: bool,
+    /// The error of the latest attempt that may have been applied, if there was such an attempt.
+    unconfirmed_error: Option<Error>,
+    /// Whether nodes execute the call only once, however often they receive it. `None` if that
+    /// depends on the modes of its keys, which a `status` request has yet to report.
+    is_deduplicated: Option<bool>,
+    /// The `status` request that is in flight to find out whether the call is deduplicated.
+    status_call: Option<Box<Call>>,
 }
 
 impl Attempts {
-    /// Begins a request that may take until `deadline`. A write gets its id from `ids`.
+    /// Starts a request that may be retried until `deadline`. A write takes its request id from
+    /// `ids`.
     pub fn new(
         now: Time,
         call: Call,
@@ -119,28 +126,29 @@ impl Attempts {
         let may_be_causal =
             is_for_all_modes || !request.takes_consensus() && request.key().is_some();
         let depends_on_mode = if policy.is_lasting { is_for_all_modes } else { may_be_causal };
-        // Nodes remember an id no longer. To claim a lock, or its lease, again does no harm.
+        // Nodes remember a request id only for `REMEMBERED`, so retries must end by then. Requests
+        // for a lock or its lease are exempt, because repeating them does no harm.
         let is_remembered = tag.is_some() && !request.is_long() && !policy.is_lasting;
         Self {
             policy,
             patience: if policy.is_lasting { Patience::Lasting } else { default_patience(request) },
             deadline: if is_remembered { deadline.min(now + REMEMBERED) } else { deadline },
             pause: PAUSE_MIN,
-            is_first: true,
-            unknown: None,
-            is_once: (tag.is_none() || !depends_on_mode).then_some(tag.is_some()),
-            inquiry: None,
+            is_first_attempt: true,
+            unconfirmed_error: None,
+            is_deduplicated: (tag.is_none() || !depends_on_mode).then_some(tag.is_some()),
+            status_call: None,
             call: Call { tag, ..call },
         }
     }
 
-    /// Retries on the errors of this `patience`, whatever the request is.
+    /// Sets which errors are retried, replacing the default for this kind of request.
     #[must_use]
     pub fn with_patience(self, patience: Patience) -> Self {
         Self { patience, ..self }
     }
 
-    /// When the last attempt must be over.
+    /// Returns the time by which the last attempt must have finished.
     pub fn deadline(&self) -> Time {
         self.deadline
     }
@@ -150,7 +158,8 @@ impl Attempts {
         &self.call
     }
 
-    /// Whether to wait for a missing daemon. Status requests don't: its absence is their answer.
+    /// Returns whether to wait if no daemon is listening. Status requests don't wait, because their
+    /// caller wants to know that the daemon is missing.
     pub fn awaits(&self) -> Awaits {
         match self.patience {
             _ if matches!(self.call.request, Request::Wait(_)) => Awaits::Anyone,
@@ -159,29 +168,31 @@ impl Attempts {
         }
     }
 
-    /// What to send now under `id`, and when the node should have answered.
+    /// Returns the call to send next, with `id` as its id, and the time by which the node should
+    /// answer.
     pub fn next_call(&mut self, now: Time, id: Option<Id>) -> (&Call, Time) {
         let remaining = self.deadline.since(now);
-        // A node that hangs must leave time for another. That one gets the rest: all may be slow.
-        let is_short = std::mem::take(&mut self.is_first) && self.policy.has_others;
+        // Shorten the first attempt, so that a hung node leaves time to try another. Later attempts
+        // get all the remaining time, because every node may be slow.
+        let is_short = std::mem::take(&mut self.is_first_attempt) && self.policy.has_others;
         let share = FIRST_ATTEMPT_MIN.max(remaining / 3).min(remaining);
         let timeout = if is_short { share } else { remaining };
-        let must_inquire = self.unknown.is_some() && self.is_once.is_none();
-        self.inquiry = must_inquire.then(|| Box::new(Call::new(Request::Status)));
-        let call = self.inquiry.as_deref_mut().unwrap_or(&mut self.call);
+        let must_inquire = self.unconfirmed_error.is_some() && self.is_deduplicated.is_none();
+        self.status_call = must_inquire.then(|| Box::new(Call::new(Request::Status)));
+        let call = self.status_call.as_deref_mut().unwrap_or(&mut self.call);
         call.id = id;
         call.timeout = Some(timeout);
         (call, now + timeout)
     }
 
-    /// The node has answered the last call.
+    /// Handles the node's answer to the last call.
     pub fn on_line<R: DeserializeOwned>(
         &mut self,
         now: Time,
         line: &[u8],
         ids: &mut RequestIds,
     ) -> Step<R> {
-        if self.inquiry.take().is_some() {
+        if self.status_call.take().is_some() {
             return match decode::result(line).and_then(|status| self.on_status(&status)) {
                 Ok(()) => Step::Continue,
                 Err(error) => self.on_error(now, error, ids),
@@ -196,69 +207,74 @@ impl Attempts {
         }
     }
 
-    /// Learns whether all keys of the write are in modes that will recognize its request id.
+    /// Decides from the node's `status` whether the modes of all keys of the write deduplicate it.
+    /// If they don't, returns the error of the unconfirmed attempt, which ends the retries.
     fn on_status(&mut self, status: &Status) -> Result<(), Error> {
-        // Whether a write that must not be repeated may go on at another node.
-        let moves = (self.policy.has_others || status.role == AGENT) && !self.policy.is_lasting;
-        if !moves && !is_for_all_modes(&self.call.request) {
-            self.is_once = Some(true);
+        // Whether a write that must be executed only once may be retried at another node.
+        let may_change_node =
+            (self.policy.has_others || status.role == AGENT) && !self.policy.is_lasting;
+        if !may_change_node && !is_for_all_modes(&self.call.request) {
+            self.is_deduplicated = Some(true);
             return Ok(());
         }
         if !status.ready {
-            // Nor does it know for sure which modes there are.
+            // A node that is not ready may not know the current mode table.
             return Err(Failure::new(ErrorCode::NotReady, status.reason.clone()).into());
         }
-        let forgetful = [Mode::Broadcast, Mode::Causal];
-        let forgetful = &forgetful[..if moves { 2 } else { 1 }];
+        let modes_without_dedup = [Mode::Broadcast, Mode::Causal];
+        let modes_without_dedup = &modes_without_dedup[..if may_change_node { 2 } else { 1 }];
         let remembers = |modes: ModeTable| {
             self.call.request.selections().iter().all(|selection| match selection {
-                Selection::Key(key) => !forgetful.contains(&modes.mode_of(key.as_str())),
+                Selection::Key(key) => !modes_without_dedup.contains(&modes.mode_of(key.as_str())),
                 Selection::Prefix(prefix) => {
-                    !forgetful.iter().any(|it| modes.may_have(prefix, *it))
+                    !modes_without_dedup.iter().any(|mode| modes.may_have(prefix, *mode))
                 }
             })
         };
-        let is_once = modes_of(status).is_some_and(remembers);
-        self.is_once = Some(is_once);
-        self.unknown.clone().filter(|_| !is_once).map_or(Ok(()), Err)
+        let is_deduplicated = modes_of(status).is_some_and(remembers);
+        self.is_deduplicated = Some(is_deduplicated);
+        self.unconfirmed_error.clone().filter(|_| !is_deduplicated).map_or(Ok(()), Err)
     }
 
-    /// The last call has failed, or could not be sent.
+    /// Handles a call that has failed or could not be sent, and decides whether to retry.
     pub fn on_error<R>(&mut self, now: Time, error: Error, ids: &mut RequestIds) -> Step<R> {
-        // A lasting client is not told that a request without an answer may have been applied.
+        // For an `is_lasting` client, the error of an unanswered request does not say that the
+        // request may have been applied, so check the kind of the error.
         let is_unanswered =
             matches!(error.kind(), ErrorKind::Disconnected | ErrorKind::Node(ErrorCode::Timeout));
         let is_tagged = self.call.tag.is_some();
         if error.may_be_applied() || is_unanswered && self.policy.is_lasting && is_tagged {
-            self.unknown = Some(error.clone());
-        } else if self.unknown.is_none() && is_tagged {
-            // A refusal is remembered, too: the next attempt is to be judged anew.
+            self.unconfirmed_error = Some(error.clone());
+        } else if self.unconfirmed_error.is_none() && is_tagged {
+            // Nodes also remember refusals by request id. Take a new id, so that the next attempt
+            // is evaluated again.
             self.call.tag = Some(ids.next());
         }
         let pause = self.policy.jitter(now, self.pause);
         let pause = error.retry_after().unwrap_or(pause);
         self.pause = PAUSE_MAX.min(self.pause * 2);
-        if self.is_worth_another(&error) && pause < self.deadline.since(now) {
+        if self.should_retry(&error) && pause < self.deadline.since(now) {
             Step::Retry(pause)
         } else {
             Step::Failed(self.conclusion(error))
         }
     }
 
-    fn is_worth_another(&self, error: &Error) -> bool {
-        let is_unknown = self.unknown.is_some() && self.is_once == Some(false);
-        // A missing daemon was waited for already.
+    fn should_retry(&self, error: &Error) -> bool {
+        let is_unknown = self.unconfirmed_error.is_some() && self.is_deduplicated == Some(false);
+        // The driver has already waited for a missing daemon, so a retry would not help.
         let is_absent = Awaits::Anyone.is_worth_it(error);
-        // The connection to another machine may break, and come back.
+        // A network connection to another machine may break and then recover.
         let is_cut_off = matches!(self.call.request, Request::Wait(_))
             && error.kind() == ErrorKind::Disconnected
             && self.policy.is_relayed;
         is_cut_off || !is_unknown && !is_absent && self.policy.may_pass(error, self.patience)
     }
 
-    /// The final error: `last`, with an unknown outcome if an earlier attempt may have been applied.
+    /// Returns the error to report when retries end. That is `last`, marked as of unknown outcome
+    /// if an earlier attempt may have been applied.
     pub fn conclusion(&self, last: Error) -> Error {
-        if self.unknown.is_none() || last.may_be_applied() || self.policy.is_lasting {
+        if self.unconfirmed_error.is_none() || last.may_be_applied() || self.policy.is_lasting {
             return last;
         }
         last.after_unconfirmed()
@@ -277,7 +293,7 @@ fn default_patience(request: &Request) -> Patience {
     }
 }
 
-/// The mode table that a node knows, if it can be understood.
+/// Extracts the mode table from a node's status. Returns `None` if the rows are not a valid table.
 pub fn modes_of(status: &Status) -> Option<ModeTable> {
     let rows = status.modes.iter().map(|row| row.rule().map(|rule| (row.prefix.clone(), rule)));
     rows.collect::<Option<_>>().and_then(ModeTable::from_rows)

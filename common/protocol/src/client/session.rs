@@ -16,22 +16,22 @@ use crate::ops::reply::ReplyLine;
 use crate::ops::request::Request;
 use crate::ops::status::Hello;
 
-/// What a session has seen.
+/// The newest state that a session has seen. Nodes must not show the session an older state.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Seen {
-    /// In which cluster; none where nothing was seen yet.
+    /// The cluster that the session belongs to; `None` if the session has seen nothing yet.
     pub cluster: Option<ClusterId>,
-    /// In causal mode: these writes.
+    /// The writes that the session has seen in causal mode.
     pub context: Context,
-    /// In raft mode: the state up to this revision.
+    /// The newest revision that the session has seen in raft mode.
     pub revision: u64,
-    /// Whether the node that is asked lacks the read `seen`.
+    /// Whether the session's node is too old to support the read level `seen`.
     pub is_for_old_node: bool,
 }
 
 impl Seen {
-    /// A session that was stored.
+    /// Restores a session from its stored fields.
     pub fn new(cluster: Option<ClusterId>, context: Context, revision: u64) -> Self {
         Self { cluster, context, revision, is_for_old_node: false }
     }
@@ -41,7 +41,7 @@ impl Seen {
         Self { is_for_old_node: lacks_seen(hello), ..self }
     }
 
-    /// What the node that gave this answer has seen.
+    /// Extracts the state that a node has shown to the client in the answer `line`.
     pub fn of(line: &[u8]) -> Result<Self, Error> {
         let reply: ReplyLine<SessionReplyFields> =
             serde_json::from_slice(line).map_err(|error| decode::unreadable(&error))?;
@@ -56,8 +56,8 @@ impl Seen {
         Ok(Self { context, revision, ..Self::default() })
     }
 
-    /// What was seen by a request that failed: a write that took effect all the same, or the reason
-    /// why it was refused.
+    /// Extracts the state that a failed request has shown to the client: a write that took effect
+    /// despite the error, or the state that made the node refuse.
     pub fn by(error: &Error) -> Result<Self, Error> {
         let revision = error.revision();
         let context = context(error.context())?;
@@ -69,7 +69,7 @@ impl Seen {
         Self { cluster: other.cluster, ..self }
     }
 
-    /// Whether nothing was seen.
+    /// Returns whether the session has seen nothing yet.
     pub fn is_empty(&self) -> bool {
         self.context.is_empty() && self.revision == 0
     }
@@ -83,16 +83,18 @@ impl Seen {
         *self != before
     }
 
-    /// Adds the session's position to a request, unless the request has its own.
+    /// Adds the session's revision and context to `request`, unless the request sets its own.
     pub fn tell(&self, request: &mut Request) {
-        // What only raft mode has is linearizable by default; what it sees counts all the same.
+        // Requests that exist only in raft mode are linearizable by default, and keep that default.
+        // Their answers are still merged into the session.
         let is_fresh = request.takes_consensus();
         let options = request.options_mut();
         if let Some(read) = options.read {
             if !read.map_or(!is_fresh, |read| read == Read::Session) {
-                return; // So it is wanted, whatever was seen.
+                return; // The request's read level overrides the session.
             }
-            // A read that can't name a revision is only as new as the session if it is linearizable.
+            // Default to a linearizable read: if the request can't carry a minimum revision, only
+            // that level is sure to be as new as the session.
             *read = None;
             if let Some(min_revision) = options.min_revision {
                 *read = Some(if self.is_for_old_node { Read::Session } else { Read::Seen });
@@ -106,13 +108,13 @@ impl Seen {
     }
 }
 
-/// Whether a node refuses the read `seen`, as version 0.1 does. `session` is as fresh, but waits
-/// for a revision that the cluster never had.
+/// Returns whether a node refuses the read level `seen`, as version 0.1 does. The fallback
+/// `session` is just as fresh, but waits instead of failing if the cluster never had the revision.
 pub fn lacks_seen(hello: &Hello) -> bool {
     hello.version.starts_with("0.1.")
 }
 
-/// Whether sessions apply to this request.
+/// Returns whether a session applies to `request`.
 pub fn concerns(request: &mut Request) -> bool {
     let is_wait = matches!(request, Request::Wait(_));
     let is_requested = request.read() == Some(Read::Session);

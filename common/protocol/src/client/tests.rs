@@ -86,7 +86,7 @@ fn a_write_whose_answer_is_unreadable_may_have_been_applied() {
     assert_eq!((error.kind(), error.applied()), (ErrorKind::Protocol, Applied::Unknown));
 }
 
-/// However late an answer comes, it says nothing of the time since the question.
+/// A late answer proves that the lease was valid when the keep-alive was sent, and no more.
 #[test]
 fn a_lease_lasts_from_when_its_keep_alive_was_sent() {
     let mut lease = keep_alive();
@@ -119,7 +119,7 @@ fn a_lease_whose_renewals_are_denied_ends_with_that_reason() {
     assert_eq!(error.message(), "the lease could not be renewed: denied");
 }
 
-/// A node that is cut off may say nothing at all, and one in an election says so.
+/// A partitioned node may not answer at all, and a node in an election answers `no_leader`.
 #[test]
 fn a_keep_alive_that_fails_is_repeated_on_a_new_connection() {
     for trouble in [None, Some(refusal("no_leader"))] {
@@ -127,7 +127,7 @@ fn a_keep_alive_that_fails_is_repeated_on_a_new_connection() {
         sent(&mut lease, 300);
         feed(&mut lease, 301, trouble).unwrap();
         assert_eq!((sent(&mut lease, 600).len(), lease.reconnects()), (1, 1));
-        // The answer to the first says less than it seems to.
+        // The late answer to the first keep-alive does not count as a renewal.
         assert_eq!(feed(&mut lease, 601, [renewed(1)]), Ok(vec![]));
         assert_eq!(feed(&mut lease, 602, [renewed(2)]), Ok(vec![Renewed]));
     }
@@ -257,7 +257,7 @@ fn a_replay_learns_its_positions_by_cancelling() {
     assert!(watches.is_running() && watches.has_delivered(6) && !watches.has_delivered(7));
 }
 
-/// On a thin link, a reply comes long after its request.
+/// On a slow link, a reply arrives long after its request.
 #[test]
 fn a_replay_times_out_only_if_no_lines_come() {
     let mut watches = replay();
@@ -270,7 +270,7 @@ fn a_replay_times_out_only_if_no_lines_come() {
     }
 }
 
-/// W6: history that is not kept is never skipped in silence.
+/// W6: a watch never silently skips history that was compacted.
 #[test]
 fn a_compacted_revision_ends_the_watch() {
     let end = json!({ "end": true, "resume": 4, "error": refusal("compacted")["error"] });
@@ -281,7 +281,7 @@ fn a_compacted_revision_ends_the_watch() {
     }
 }
 
-/// W8: a node that is cut off shows it by its silence alone.
+/// W8: silence is the only sign that a node is partitioned.
 #[test]
 fn silence_is_reported_once_and_leads_to_another_node() {
     for has_others in [false, true] {
@@ -368,7 +368,7 @@ fn sent(machine: &mut impl Machine, ms: u64) -> Vec<Call> {
     std::iter::from_fn(|| machine.output()).filter_map(call).collect()
 }
 
-/// The events that come of these lines.
+/// Feeds the lines to the machine, and returns the events that it reports.
 fn feed<M: Machine>(
     machine: &mut M,
     ms: u64,
@@ -382,7 +382,8 @@ fn feed<M: Machine>(
 }
 
 fn from_of(calls: &[Call]) -> Vec<Option<u64>> {
-    let from = |call: &Call| if let Request::Watch(it) = &call.request { it.from } else { None };
+    let from =
+        |call: &Call| if let Request::Watch(watch) = &call.request { watch.from } else { None };
     calls.iter().map(from).collect()
 }
 

@@ -1,5 +1,6 @@
-//! Clients build each transaction in the general form, and read its answer in that form. In between
-//! it is a `txn` where possible: all daemons know that, and scripts rely on its JSON and its limits.
+//! Converts transactions between their general form, which clients build and read, and the
+//! operation that is sent. The older operation `txn` is sent where possible, because all daemons
+//! support it, and scripts rely on its JSON and its limits.
 
 use crate::client::{Error, decode};
 use crate::ops::compare::Compare;
@@ -13,8 +14,9 @@ use crate::ops::span::Span;
 use crate::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
 use crate::ops::txn::Txn;
 
-/// The oldest operation that does `transaction`. `has_bounds` says that the user has named a range
-/// by its bounds, which is free of the limits of `txn` even if it equals a prefix.
+/// Builds the request for `transaction`, using the oldest operation that can express it.
+/// `has_bounds` means that the user gave a range by its start and end. The limits of `txn` don't
+/// apply to such a range, even if it equals a prefix.
 ///
 /// # Errors
 ///
@@ -26,7 +28,7 @@ pub fn request(
 ) -> Result<Request, Failure> {
     if !has_bounds
         && fence.is_none()
-        && let Some(txn) = narrowed(transaction)
+        && let Some(txn) = to_txn(transaction)
     {
         return txn.check().map(|()| Request::Txn(txn));
     }
@@ -40,7 +42,8 @@ pub fn request(
     })
 }
 
-/// The general form of a request, if it is a valid transaction.
+/// Converts a request to the general form of a transaction. Returns `None` if it is not a valid
+/// transaction.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are no transactions")]
 pub fn general(request: &Request) -> Option<Transaction> {
     match request {
@@ -51,7 +54,7 @@ pub fn general(request: &Request) -> Option<Transaction> {
     }
 }
 
-/// The result in `line`, which answers a transaction of any form.
+/// Parses `line`, the answer to the transaction `request`, into the general form of a result.
 ///
 /// # Errors
 ///
@@ -60,11 +63,12 @@ pub fn result(request: &Request, line: &[u8]) -> Result<Transacted, Error> {
     let Request::Txn(txn) = request else { return decode::result(line) };
     let TxnDone { succeeded, results, revision, duplicate } = decode::result(line)?;
     let ops = if succeeded { &txn.then } else { &txn.otherwise };
-    let results = ops.iter().zip(results).map(|(op, done)| widened(op, done)).collect();
+    let results = ops.iter().zip(results).map(|(op, done)| to_step_done(op, done)).collect();
     Ok(Transacted { succeeded, results, revision, duplicate })
 }
 
-fn narrowed(Transaction { compares, then, otherwise }: &Transaction) -> Option<Txn> {
+///  Converts a general transaction to a `txn`. Returns `None` if a `txn` can't express it.
+fn to_txn(Transaction { compares, then, otherwise }: &Transaction) -> Option<Txn> {
     let compare = |Comparison { span, relation, target }: &Comparison| {
         Some(Compare { key: span.key()?.clone(), relation: *relation, target: target.clone() })
     };
@@ -97,8 +101,9 @@ fn op_of(step: &Step) -> Option<Request> {
     (Step::try_from(op.clone()).as_ref() == Ok(step)).then_some(op)
 }
 
-/// A previous value comes without its revisions, and a cut list without a `revision` to go on at.
-fn widened(op: &Request, done: OpDone) -> StepDone {
+/// Converts the result of one operation of a `txn` to the general form. A `txn` reports less: a
+/// previous value has no revisions, and a truncated list has no `revision` to continue at.
+fn to_step_done(op: &Request, done: OpDone) -> StepDone {
     let page = |item: Option<Item>| Page { items: item.into_iter().collect(), ..Page::default() };
     let previous = |Written { previous: value, previous_b64: value_b64, .. }| {
         let key = op.key().filter(|_| value.is_some() || value_b64.is_some())?;
@@ -106,8 +111,8 @@ fn widened(op: &Request, done: OpDone) -> StepDone {
     };
     match done {
         OpDone::Put(written) => StepDone::Put { previous: previous(written) },
-        OpDone::Delete(it) => {
-            StepDone::DeleteRange { deleted: it.deleted, previous: previous(it.written) }
+        OpDone::Delete(delete) => {
+            StepDone::DeleteRange { deleted: delete.deleted, previous: previous(delete.written) }
         }
         OpDone::Get(get) => StepDone::Scan(page(get.item)),
         OpDone::List(list) => {

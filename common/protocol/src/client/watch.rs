@@ -1,9 +1,10 @@
 //! Watches that survive the loss of their connection or their node.
 //!
-//! All watches of a [`Watches`] share one connection. Once the node has taken the first, the others
-//! are requested together. When the connection fails, each is resumed from the first revision that
-//! it has not completely delivered. In modes without history the node sends all current keys
-//! instead, and only those that differ from what was delivered are passed on.
+//! All watches of a [`Watches`] share one connection. Once the node has accepted the first watch,
+//! the others are requested together. When the connection fails, each watch resumes from the first
+//! revision that it has not completely delivered. In modes without history, the node sends all
+//! current keys instead, and the client passes on only those that differ from what it has
+//! delivered.
 //!
 //! Spec: NoGap, Unique, Ordered and Atomic of `spec/Watch.tla`.
 
@@ -29,61 +30,66 @@ use crate::ops::request::{Call, Request};
 use crate::ops::watching::{WatchBegun, WatchLine};
 use crate::time::Time;
 
-/// How often a quiet node should be asked to report its revision.
+/// The interval at which a node should be asked to report its revision while no changes occur.
 pub const PROGRESS: Duration = Duration::from_secs(1);
 
-/// Silence this long means that the node hangs or, in raft mode, has no leader.
+/// How long a node may send nothing before it counts as hung or, in raft mode, as leaderless.
 pub const SILENCE_MAX: Duration = PROGRESS.saturating_mul(3);
 
-/// A live node accepts a connection at once. Nothing else is done meanwhile.
+/// The timeout for connecting to a node. It is short because a live node accepts a connection at
+/// once, and the driver does nothing else meanwhile.
 pub const CONNECT_MAX: Duration = Duration::from_secs(1);
 
-/// What happens to watches. A watch is named by its position in the list of requests.
+/// An event that [`Watches`] reports. A watch is identified by its index in the list of requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A node has taken the watch, for the first time or again.
+    /// A node has accepted the watch, for the first time or after a reconnection.
     Begun(usize, WatchBegun),
     Changes(usize, Changes),
     /// All changes up to this revision were delivered.
     Progress(usize, u64),
-    /// The node is behind this revision, which another node has shown. If the cluster was restored
-    /// from an older copy, its next revisions don't continue ours. [`has_reached`] finds out.
+    /// The node has not reached this revision, which the watch has seen on another node. The node
+    /// may be lagging, or the cluster may have been restored from an older backup, so that its new
+    /// revisions don't continue those already delivered. [`has_reached`] tells the two apart.
     Behind(usize, u64),
     /// The connection is lost for a transient reason; the watches will resume.
     Interrupted(Error),
-    /// There was no sign of life for [`SILENCE_MAX`]: the node may be cut off, and miss changes.
+    /// The node has sent nothing for [`SILENCE_MAX`]. It may be partitioned and missing changes.
     Silent,
-    /// There is a sign of life again.
+    /// A node is sending again after [`Event::Silent`].
     Responding,
 }
 
-/// The watches of one connection. It fails if one of them can't go on.
+/// A [`Machine`] that runs several watches on one connection. It fails if any of them can't
+/// continue.
 #[derive(Debug)]
 pub struct Watches {
     all: Vec<(Request, WatchPosition)>,
     policy: Policy,
-    /// See [`Self::replay`].
+    /// Whether the watches read past history and skip compacted changes; see [`Self::replay`].
     is_replay: bool,
-    /// See [`Self::skipped_to`].
+    /// The highest compaction revision that a watch of a replay had to skip to.
     skipped_to: u64,
     phase: WatchPhase,
-    heard_at: Time,
+    last_heard_at: Time,
     is_silent: bool,
     outputs: VecDeque<Output<Event>>,
 }
 
 #[derive(Debug, Clone, Copy)]
 enum WatchPhase {
-    /// There is no connection until then.
-    Resting(Time),
-    /// So many watches have begun, and the next reply is awaited since then.
+    /// There is no connection; reconnect at the given time.
+    Disconnected(Time),
+    /// The node has confirmed the given number of watches. The client has been waiting for the next
+    /// confirmation since the given time.
     Requested(usize, Time),
     Running,
-    /// A replay waits for so many replies, and has heard nothing since then.
-    Awaiting(usize, Time),
+    /// A replay is waiting for the given number of replies, and has received nothing since the
+    /// given time.
+    AwaitingReplies(usize, Time),
 }
 
-/// What tells the lines of several watches apart.
+/// The fields that say which watch a line belongs to, and whether the line is a reply (`ok`).
 #[derive(Deserialize)]
 struct WatchLineEnvelope {
     id: Option<Id>,
@@ -91,18 +97,18 @@ struct WatchLineEnvelope {
 }
 
 impl Watches {
-    /// Begins these `watch` requests. One of them should ask for [`PROGRESS`], or a quiet node
-    /// counts as silent.
+    /// Starts the given `watch` requests. One of them should ask for progress reports every
+    /// [`PROGRESS`], or a node without changes counts as silent.
     pub fn new(now: Time, requests: Vec<Request>, policy: Policy) -> Self {
         let all = requests.into_iter().map(|request| (request, WatchPosition::default())).collect();
-        let phase = WatchPhase::Resting(now);
+        let phase = WatchPhase::Disconnected(now);
         Self {
             all,
             policy,
             is_replay: false,
             skipped_to: 0,
             phase,
-            heard_at: now,
+            last_heard_at: now,
             is_silent: false,
             outputs: VecDeque::new(),
         }
@@ -114,25 +120,27 @@ impl Watches {
             Self { phase: WatchPhase::Running, ..Self::new(now, vec![request], policy) };
         let position = &mut watches.all[0].1;
         position.on_begun(begun).expect("it has seen no other cluster");
-        position.on_shown(begun.revision.unwrap_or(0));
+        position.on_node_revision(begun.revision.unwrap_or(0));
         watches
     }
 
-    /// Watches that read as much of one node's history as it keeps: they skip compacted changes.
+    /// Starts a replay: watches that read all the history that one node still keeps, and skip
+    /// compacted changes instead of failing.
     ///
-    /// The watches race against compaction, so they begin together, and one that is compacted, too
-    /// slow or cancelled resumes alone, on the same connection.
+    /// The watches race against compaction, so they all start at once. A watch that is compacted,
+    /// too slow or cancelled resumes on its own, on the same connection.
     pub fn replay(now: Time, requests: Vec<Request>, mut policy: Policy) -> Self {
         policy.has_others = false;
         Self { is_replay: true, ..Self::new(now, requests, policy) }
     }
 
-    /// The revision from which a watch would resume; `None` before it has begun.
+    /// Returns the revision from which `watch` would resume, or `None` if it has not begun.
     pub fn resume(&self, watch: usize) -> Option<u64> {
         self.all[watch].1.resume()
     }
 
-    /// Skips the first revision of a watch up to this key, which was handled before.
+    /// Skips the changes in the first revision of `watch` up to and including the key `last`,
+    /// because the caller has already handled them.
     pub fn pass_over(&mut self, watch: usize, last: Key) {
         self.all[watch].1.pass_over(last);
     }
@@ -142,33 +150,37 @@ impl Watches {
         matches!(self.phase, WatchPhase::Running)
     }
 
-    /// Forgets how far the watches have come, and begins them anew `at` that time.
+    /// Forgets the positions of all watches, and restarts the watches at the time `at`.
     pub fn start_over(&mut self, at: Time) {
         for (_, position) in &mut self.all {
             *position = WatchPosition::default();
         }
-        let is_connected = !matches!(self.phase, WatchPhase::Resting(_));
+        let is_connected = !matches!(self.phase, WatchPhase::Disconnected(_));
         self.outputs.retain(|output| matches!(output, Output::Disconnect));
         self.outputs.extend(is_connected.then_some(Output::Disconnect));
-        self.phase = WatchPhase::Resting(at);
-        self.heard_at = at;
+        self.phase = WatchPhase::Disconnected(at);
+        self.last_heard_at = at;
         self.is_silent = false;
     }
 
-    /// Whether all changes of raft mode up to this revision have been output.
+    /// Returns whether the driver has taken all raft-mode changes up to `revision` from the
+    /// outputs.
     pub fn has_delivered(&self, revision: u64) -> bool {
         self.all.iter().all(|(_, position)| position.resume() > Some(revision))
-            && !self.outputs.iter().any(|it| matches!(it, Output::Event(Event::Changes(..))))
+            && !self
+                .outputs
+                .iter()
+                .any(|output| matches!(output, Output::Event(Event::Changes(..))))
     }
 
-    /// A replay has skipped no change from this revision on.
+    /// Returns the revision from which a replay is complete: no change from there on was skipped.
     pub fn skipped_to(&self) -> u64 {
         self.skipped_to
     }
 
-    /// Brings [`Self::resume`] of a replay up to date at a node that reports no progress, such as
-    /// one without a leader. The last line of a watch says how far it has come, so running watches
-    /// are cancelled and resumed.
+    /// Updates [`Self::resume`] for a replay at a node that reports no progress, such as a node
+    /// without a leader. It cancels and resumes the running watches, because the last line of a
+    /// cancelled watch reports the position that the watch has reached.
     pub fn ask_for_positions(&mut self, now: Time) {
         if !self.is_replay || !self.is_running() {
             return;
@@ -199,7 +211,7 @@ impl Watches {
             return;
         };
         let mut request = request.clone();
-        if let Some(from) = start_of(&mut request) {
+        if let Some(from) = start_revision_mut(&mut request) {
             *from = position.resume().or(*from);
         }
         self.send(now, watch, request);
@@ -209,16 +221,18 @@ impl Watches {
         let call = Call { id: Some(Id::Unsigned(id as u64)), ..Call::new(request) };
         if self.is_replay {
             self.outputs.push_back(Output::Send(Box::new(call), self.policy.timeout));
-            self.await_replies(now, self.awaited() + 1);
+            self.await_replies(now, self.awaited_replies() + 1);
         } else {
-            // Only the first one has to connect. The others may wait for space in the socket.
+            // Only the first request has to connect. The others may have to wait for space in the
+            // socket's buffer.
             let within = if id == 0 { CONNECT_MAX } else { self.policy.timeout };
             self.outputs.push_back(Output::Send(Box::new(call), within));
             self.phase = WatchPhase::Requested(0, now);
         }
     }
 
-    /// The node has taken a watch, after `earlier` others.
+    /// Handles the node's confirmation of a watch. `earlier` counts the watches confirmed before
+    /// it.
     fn on_confirmed(
         &mut self,
         now: Time,
@@ -229,7 +243,8 @@ impl Watches {
             Some(Id::Unsigned(id)) => usize::try_from(id).ok(),
             Some(Id::Signed(_) | Id::Text(_)) | None => Some(earlier),
         };
-        let watch = watch.filter(|it| *it < self.all.len()).ok_or_else(decode::contradictory)?;
+        let watch =
+            watch.filter(|index| *index < self.all.len()).ok_or_else(decode::contradictory)?;
         self.on_begun(now, watch, reply.result.expect("a success has a result"))?;
         if earlier == 0 {
             self.request_others(now);
@@ -242,13 +257,13 @@ impl Watches {
         Ok(())
     }
 
-    fn awaited(&self) -> usize {
-        if let WatchPhase::Awaiting(count, _) = self.phase { count } else { 0 }
+    fn awaited_replies(&self) -> usize {
+        if let WatchPhase::AwaitingReplies(count, _) = self.phase { count } else { 0 }
     }
 
     fn await_replies(&mut self, now: Time, count: usize) {
         self.phase =
-            if count == 0 { WatchPhase::Running } else { WatchPhase::Awaiting(count, now) };
+            if count == 0 { WatchPhase::Running } else { WatchPhase::AwaitingReplies(count, now) };
     }
 
     fn on_replay_reply(&mut self, now: Time, id: Option<&Id>, line: &[u8]) -> Result<(), Error> {
@@ -256,8 +271,8 @@ impl Watches {
             let refusal = decode::result::<WatchBegun>(line).err();
             return self.on_error(now, refusal.unwrap_or_else(decode::contradictory));
         };
-        // The reply to a cancellation says nothing that the last line of its watch does not.
-        let Some(watch) = usize::try_from(*id).ok().filter(|it| *it < self.all.len()) else {
+        // Ignore the reply to a cancellation: the last line of the cancelled watch says the same.
+        let Some(watch) = usize::try_from(*id).ok().filter(|index| *index < self.all.len()) else {
             return Ok(());
         };
         match decode::result(line) {
@@ -266,9 +281,10 @@ impl Watches {
         }
     }
 
-    /// A watch of a replay was refused, or has ended.
+    /// Requests a watch of a replay again after the node has refused or ended it, skipping any
+    /// compacted changes. An error other than compaction or a slow consumer goes to `on_error`.
     fn on_replay_end(&mut self, now: Time, watch: usize, why: Option<Error>) -> Result<(), Error> {
-        if let Some(error) = why.filter(|it| it.code() != Some(ErrorCode::SlowConsumer)) {
+        if let Some(error) = why.filter(|error| error.code() != Some(ErrorCode::SlowConsumer)) {
             let Some(floor) = error.compact_revision() else { return self.on_error(now, error) };
             self.skipped_to = self.skipped_to.max(floor);
             self.all[watch].1.skip_to(floor);
@@ -277,11 +293,11 @@ impl Watches {
         Ok(())
     }
 
-    fn leave(&mut self, until: Time) {
-        // Each of these would open a new connection.
+    fn reconnect_at(&mut self, until: Time) {
+        // Drop the queued calls, because sending one would open a new connection.
         self.outputs.retain(|output| !matches!(output, Output::Send(..)));
         self.outputs.push_back(Output::Disconnect);
-        self.phase = WatchPhase::Resting(until);
+        self.phase = WatchPhase::Disconnected(until);
     }
 
     fn emit(&mut self, event: Event) {
@@ -290,19 +306,19 @@ impl Watches {
 
     fn on_begun(&mut self, now: Time, watch: usize, begun: WatchBegun) -> Result<(), Error> {
         if self.resume(watch).is_none() {
-            self.heard_at = now;
+            self.last_heard_at = now;
             self.is_silent = false;
         }
         self.all[watch].1.on_begun(&begun)?;
         if let Some(revision) = begun.revision {
-            self.on_shown(watch, revision);
+            self.on_node_revision(watch, revision);
         }
         self.emit(Event::Begun(watch, begun));
         Ok(())
     }
 
-    fn on_shown(&mut self, watch: usize, revision: u64) {
-        if let Some(seen) = self.all[watch].1.on_shown(revision) {
+    fn on_node_revision(&mut self, watch: usize, revision: u64) {
+        if let Some(seen) = self.all[watch].1.on_node_revision(revision) {
             self.emit(Event::Behind(watch, seen));
         }
     }
@@ -313,7 +329,8 @@ impl Watches {
         | WatchLine::End { id, .. }) = &line;
         let watch =
             if let Some(Id::Unsigned(id)) = id { usize::try_from(*id).ok() } else { Some(0) };
-        let watch = watch.filter(|it| *it < self.all.len()).ok_or_else(decode::contradictory)?;
+        let watch =
+            watch.filter(|index| *index < self.all.len()).ok_or_else(decode::contradictory)?;
         let position = &mut self.all[watch].1;
         match line {
             WatchLine::Events { events, revision, more, mode, .. } => {
@@ -329,12 +346,12 @@ impl Watches {
             }
             WatchLine::Progress { progress, .. } => {
                 position.advance(progress + 1);
-                self.on_shown(watch, progress);
+                self.on_node_revision(watch, progress);
                 self.emit(Event::Progress(watch, progress));
             }
             WatchLine::End { resume, error, .. } => {
                 if position.on_end(resume, error.as_ref()) {
-                    self.leave(now);
+                    self.reconnect_at(now);
                     return Ok(());
                 }
                 if self.is_replay {
@@ -347,10 +364,12 @@ impl Watches {
         Ok(())
     }
 
-    /// Silence is the only sign that a node is cut off.
+    /// Returns when the node will count as silent, which is the only sign that it is partitioned.
+    /// Returns `None` if there are no watches, or if silence was reported and there is no other
+    /// node.
     fn silent_at(&self) -> Option<Time> {
         let matters = !self.all.is_empty() && (!self.is_silent || self.policy.has_others);
-        matters.then(|| self.heard_at + SILENCE_MAX)
+        matters.then(|| self.last_heard_at + SILENCE_MAX)
     }
 }
 
@@ -359,24 +378,28 @@ impl Machine for Watches {
 
     fn on_line(&mut self, now: Time, line: &[u8]) -> Result<(), Error> {
         let unreadable = |error| decode::unreadable(&error);
-        let outline = || serde_json::from_slice::<WatchLineEnvelope>(line).map_err(unreadable);
+        let parse_envelope =
+            || serde_json::from_slice::<WatchLineEnvelope>(line).map_err(unreadable);
         if self.is_replay {
-            let WatchLineEnvelope { id, ok } = outline()?;
+            let WatchLineEnvelope { id, ok } = parse_envelope()?;
             // Each line restarts the timeout: a reply may be queued behind megabytes of history.
-            self.await_replies(now, self.awaited().saturating_sub(usize::from(ok.is_some())));
+            self.await_replies(
+                now,
+                self.awaited_replies().saturating_sub(usize::from(ok.is_some())),
+            );
             if ok.is_some() {
                 return self.on_replay_reply(now, id.as_ref(), line);
             }
         }
         if let WatchPhase::Requested(earlier, _) = self.phase
-            && (earlier == 0 || outline()?.ok.is_some())
+            && (earlier == 0 || parse_envelope()?.ok.is_some())
         {
             return match decode::reply(line) {
                 Ok(reply) => self.on_confirmed(now, earlier, reply),
                 Err(error) => self.on_error(now, error),
             };
         }
-        self.heard_at = now;
+        self.last_heard_at = now;
         if std::mem::take(&mut self.is_silent) {
             self.emit(Event::Responding);
         }
@@ -388,10 +411,10 @@ impl Machine for Watches {
             return Err(error);
         }
         if error.code() == Some(ErrorCode::SlowConsumer) {
-            self.leave(now); // The node is well.
+            self.reconnect_at(now); // The node is healthy, so reconnect without a pause.
         } else {
             let pause = self.policy.pause_after(now, &error);
-            self.leave(now + pause);
+            self.reconnect_at(now + pause);
             self.emit(Event::Interrupted(error));
         }
         Ok(())
@@ -399,8 +422,8 @@ impl Machine for Watches {
 
     fn on_idle(&mut self, now: Time) -> Result<(), Error> {
         match self.phase {
-            WatchPhase::Resting(until) if now >= until => self.begin(now),
-            WatchPhase::Requested(_, at) | WatchPhase::Awaiting(_, at)
+            WatchPhase::Disconnected(until) if now >= until => self.begin(now),
+            WatchPhase::Requested(_, at) | WatchPhase::AwaitingReplies(_, at)
                 if now.since(at) >= self.policy.timeout =>
             {
                 let message = "the node did not confirm the start of the watch";
@@ -408,17 +431,17 @@ impl Machine for Watches {
             }
             _ if self.silent_at().is_some_and(|at| now >= at) => {
                 if self.policy.has_others {
-                    self.leave(now);
-                    self.heard_at = now;
+                    self.reconnect_at(now);
+                    self.last_heard_at = now;
                 }
                 if !std::mem::replace(&mut self.is_silent, true) {
                     self.emit(Event::Silent);
                 }
             }
-            WatchPhase::Resting(_)
+            WatchPhase::Disconnected(_)
             | WatchPhase::Requested(..)
             | WatchPhase::Running
-            | WatchPhase::Awaiting(..) => {}
+            | WatchPhase::AwaitingReplies(..) => {}
         }
         Ok(())
     }
@@ -429,8 +452,8 @@ impl Machine for Watches {
 
     fn wake_at(&self) -> Option<Time> {
         let next = match self.phase {
-            WatchPhase::Resting(until) => Some(until),
-            WatchPhase::Requested(_, at) | WatchPhase::Awaiting(_, at) => {
+            WatchPhase::Disconnected(until) => Some(until),
+            WatchPhase::Requested(_, at) | WatchPhase::AwaitingReplies(_, at) => {
                 Some(at + self.policy.timeout)
             }
             WatchPhase::Running => None,
@@ -439,9 +462,9 @@ impl Machine for Watches {
     }
 }
 
-/// The `from` of a watch.
+/// Returns the `from` field of a watch request, or `None` for other requests.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are no watches")]
-fn start_of(request: &mut Request) -> Option<&mut Option<u64>> {
+fn start_revision_mut(request: &mut Request) -> Option<&mut Option<u64>> {
     match request {
         Request::Watch(watch) | Request::FilteredWatch(FilteredWatch { watch, .. }) => {
             Some(&mut watch.from)
@@ -451,8 +474,8 @@ fn start_of(request: &mut Request) -> Option<&mut Option<u64>> {
     }
 }
 
-/// A read that fails with `bad_request` if the cluster never had `revision`. Any other failure
-/// means that the node is behind or cut off, which a watch waits for.
+/// Builds a read that fails with `bad_request` if the cluster never had `revision`. Any other
+/// failure means that the node is lagging or partitioned, and the watch should keep waiting.
 pub fn has_reached(selection: &Selection, revision: u64) -> Request {
     let prefix = match selection {
         Selection::Key(key) => text_prefix(key.as_bytes()).to_owned(),

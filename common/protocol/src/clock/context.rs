@@ -1,5 +1,5 @@
-//! Contexts: what a client has seen. The client gets one with each answer and sends it back in
-//! `context`.
+//! Causal contexts, which record the writes that a client has seen. The client receives a context
+//! with each answer, and sends it back in the `context` field of later requests.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,14 +11,14 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::clock::{COUNTER_MAX, Dot, VectorClock};
 use crate::identity::NodeId;
 
-/// The most single writes that a context names beside its clock. Any further ones are only waited
-/// for: a later put or delete leaves them, rather than replace something that the client never
-/// saw.
+/// The maximum number of individual writes (dots) that a context lists in addition to its clock.
+/// Excess dots move to `awaited`: nodes still wait for those writes, but a later put or delete does
+/// not replace them. That is safer than replacing a value that the client never saw.
 const DOTS_MAX: usize = 64;
 
-/// What a client has read and written: a clock, and single dots beside it (a dotted version vector:
-/// Preguiça et al. 2012). A client that writes has seen its own write, but not what others have
-/// written just before at the same node.
+/// The writes that a client has read or made, as a vector clock plus individual dots (a dotted
+/// version vector: Preguiça et al. 2012). The dots are needed because a client has seen its own
+/// write, but not what other clients wrote just before it at the same node.
 ///
 /// Invariants: `clock` covers none of `dots`, and there are at most `DOTS_MAX`; `awaited` has no
 /// node that `clock` or `dots` already cover as far.
@@ -32,44 +32,45 @@ pub struct Context {
 }
 
 impl Context {
-    /// What the node with this clock has seen.
+    /// Creates a context that has seen exactly the writes in `clock`.
     pub fn of(clock: VectorClock) -> Self {
         Self { clock, ..Self::default() }
     }
 
-    /// Whether the write was seen.
+    /// Returns whether the client has seen the write `dot`.
     pub fn contains(&self, dot: Dot) -> bool {
         self.clock.contains(dot) || self.dots.contains(&dot)
     }
 
-    /// The writes that a node must have to serve this client; each implies those before it.
+    /// Iterates over the writes that a node must have before it serves this client. Each dot
+    /// implies the earlier writes of its node.
     pub fn iter(&self) -> impl Iterator<Item = Dot> + '_ {
         self.clock.iter().chain(self.dots.iter().copied()).chain(self.awaited.iter())
     }
 
-    /// Whether a node with this clock may serve the client.
+    /// Returns whether a node with `clock` has all the writes that it needs to serve this client.
     pub fn is_covered_by(&self, clock: &VectorClock) -> bool {
         self.iter().all(|dot| clock.contains(dot))
     }
 
-    /// Whether nothing was seen.
+    /// Returns whether the context refers to no writes.
     pub fn is_empty(&self) -> bool {
         self.clock.is_empty() && self.dots.is_empty() && self.awaited.is_empty()
     }
 
-    /// Adds one write.
+    /// Marks the write `dot` as seen.
     pub fn add(&mut self, dot: Dot) {
         if !self.clock.contains(dot) {
             self.dots.insert(dot);
         }
-        self.tidy();
+        self.normalize();
     }
 
-    /// Makes nodes wait for the writes of `clock`, which do not count as seen.
+    /// Makes nodes wait for the writes in `clock`, without marking those writes as seen.
     #[doc(hidden)]
     pub fn wait_for(&mut self, clock: &VectorClock) {
         self.awaited.merge(clock);
-        self.tidy();
+        self.normalize();
     }
 
     /// Adds all that `other` has seen.
@@ -77,20 +78,21 @@ impl Context {
         self.clock.merge(&other.clock);
         self.dots.extend(&other.dots);
         self.awaited.merge(&other.awaited);
-        self.tidy();
+        self.normalize();
     }
 
-    /// The dot to forget. Dots of different nodes have no order in time, and a node's only dot may
-    /// be the client's latest write.
+    /// Chooses the dot to drop when there are too many: the oldest dot of the node with the most
+    /// dots. Dots of different nodes can't be ordered in time, and a node's only dot may be the
+    /// client's latest write.
     fn first_of_busiest_node(&self) -> Option<Dot> {
         let dots: Vec<Dot> = self.dots.iter().copied().collect();
         let of_nodes = dots.chunk_by(|dot, next| dot.node == next.node);
         of_nodes.max_by_key(|dots| dots.len()).map(|dots| dots[0])
     }
 
-    fn tidy(&mut self) {
+    fn normalize(&mut self) {
         self.dots.retain(|dot| !self.clock.contains(*dot));
-        // The next of a node is no gap.
+        // Move each dot that directly follows its node's clock entry into the clock.
         while let Some(next) =
             self.dots.iter().find(|dot| self.clock.get(dot.node) + 1 == dot.counter).copied()
         {
@@ -114,9 +116,9 @@ impl Context {
     }
 }
 
-/// The text that clients carry, separated by commas: `NODE:COUNTER` for all writes of a node up to
-/// one, `NODE=COUNTER` for a single one, `NODE>COUNTER` for one to wait for. Empty for an empty
-/// context.
+/// Formats the context as the comma-separated text that clients carry: `NODE:COUNTER` for all
+/// writes of a node up to that counter, `NODE=COUNTER` for a single write, and `NODE>COUNTER` for a
+/// write that nodes only wait for. An empty context gives an empty string.
 impl fmt::Display for Context {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.clock.fmt(f)?;
@@ -131,7 +133,7 @@ impl fmt::Display for Context {
     }
 }
 
-/// An invalid context.
+/// The error for a text that is not a valid context.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a valid context; use the `context` of an earlier reply")]
 pub struct ContextError(String);
@@ -159,7 +161,7 @@ impl FromStr for Context {
             return Err(wrong());
         }
         let mut context = Self { clock, dots: single.into_iter().collect(), awaited };
-        context.tidy();
+        context.normalize();
         Ok(context)
     }
 }
@@ -239,7 +241,8 @@ mod tests {
         assert_eq!(context.to_string(), "0000000000000001:7");
     }
 
-    /// However many writes a session has made between those of others, it has seen none of these.
+    /// A session never counts other clients' writes as seen, however many of its own lie between
+    /// them.
     #[test]
     fn a_long_session_waits_for_what_it_wrote_and_replaces_nothing_unseen() {
         let dot = |counter| Dot { node: NodeId(1), counter };

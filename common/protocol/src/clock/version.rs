@@ -4,20 +4,22 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::{Incarnation, NodeId};
 
-/// The largest clock, so that a revision is exact in JSON readers that know only doubles.
+/// The largest value of a Lamport clock. Up to this value, a revision stays exact in JSON parsers
+/// that use doubles for all numbers.
 pub const CLOCK_MAX: u64 = (1 << 53) - 1;
 
-/// The largest clock that is accepted from a peer. The range above it allows more writes than a
-/// node will ever make.
+/// The largest Lamport clock value that is accepted from a peer. The gap up to [`CLOCK_MAX`] leaves
+/// room for more writes than a node will ever make.
 pub const CLOCK_PEER_MAX: u64 = 1 << 52;
 
-/// A write's position in logical time: Lamport's clock, ties broken by the node (Lamport 1978).
+/// A write's position in logical time: a Lamport clock, with ties broken by node id (Lamport 1978).
 ///
-/// Ordered by the fields from the top. The incarnation keeps versions unique: a node that restarts
-/// has forgotten the clock of writes that no peer got, and could give it out again.
+/// Versions compare by `clock`, then `node`, then `incarnation`. The incarnation keeps versions
+/// unique: a restarted node has forgotten the clock values of writes that reached no peer, and
+/// could use those values again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version {
-    /// Lamport's: above every clock that the writer had seen.
+    /// The Lamport timestamp, which is higher than every timestamp that the writer had seen.
     pub clock: u64,
     pub node: NodeId,
     pub incarnation: Incarnation,

@@ -1,5 +1,6 @@
-//! Cluster secrets. A secret is made offline, and a cluster stores it as an [`Invitation`] that
-//! never expires and counts no uses. From cluster version 3 on.
+//! Cluster secrets, which let any number of nodes join. A secret is generated offline, and a
+//! cluster stores it as an [`Invitation`] that never expires and has no limit on uses. Secrets need
+//! cluster version 3.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,26 +11,28 @@ use crate::invitation::token::{decode, encode};
 use crate::invitation::{Invitation, Invitations, Verifier};
 use crate::term::Stamp;
 
-/// A secret begins like a token, so the same scanners find it.
+/// The prefix of a cluster secret. It begins like a token's prefix, so that the same scanners for
+/// leaked secrets find both.
 pub const PREFIX: &str = "distdb1_secret_";
 
 /// The most secrets that a cluster accepts at a time. A rotation needs two.
 pub const SECRETS_MAX: usize = 8;
 
-/// Far more than a secret with comments.
+/// The size limit for a file with a cluster secret. It is far more than a secret with comments
+/// needs.
 pub const FILE_BYTES_MAX: u64 = 64 * 1024;
 
-/// Marks an invitation as a secret: a token has fewer uses.
-const UNCOUNTED: u32 = u32::MAX;
+/// The value of `Invitation::uses` that marks a cluster secret. A token always has fewer uses.
+const UNLIMITED_USES: u32 = u32::MAX;
 
-/// The characters after the prefix: 32 bytes and a checksum, in base64.
-const CHARACTERS: usize = 48;
+/// The length of a secret after its prefix: 32 bytes and a checksum, in base64.
+const ENCODED_CHARS: usize = 48;
 
-/// A cluster secret. It has no `Debug`, so that it gets into no log.
+/// A cluster secret. It does not implement `Debug`, so that it can't be logged by accident.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ClusterSecret(pub [u8; 32]);
 
-/// Why a text is not a secret. No message repeats the text.
+/// The reason why a text is not a valid cluster secret. No message quotes the text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SecretError {
     #[error("it is empty; distdbctl secret prints a new secret")]
@@ -50,7 +53,7 @@ impl fmt::Display for ClusterSecret {
     }
 }
 
-/// Reads the text of a file, which may have blank lines, comments and quotes.
+/// Parses the contents of a secret file, ignoring blank lines, comments and quotes.
 impl FromStr for ClusterSecret {
     type Err = SecretError;
 
@@ -61,7 +64,7 @@ impl FromStr for ClusterSecret {
         let word = lines.next().ok_or(SecretError::Empty)?;
         match word.strip_prefix(PREFIX) {
             _ if lines.next().is_some() => Err(SecretError::Several),
-            Some(rest) if rest.len() < CHARACTERS => Err(SecretError::Short),
+            Some(rest) if rest.len() < ENCODED_CHARS => Err(SecretError::Short),
             Some(rest) => decode(rest).map(Self).ok_or(SecretError::Damaged),
             None if word.len() < size_of::<Self>() => Err(SecretError::Short),
             None => Err(SecretError::Other),
@@ -70,8 +73,8 @@ impl FromStr for ClusterSecret {
 }
 
 impl Invitation {
-    /// The form in which a cluster stores a secret. With the highest number, it is dropped last, so
-    /// its removal is remembered however many tokens follow.
+    /// Creates the invitation that represents a cluster secret. It gets the highest `number`, so a
+    /// full table drops it last, and its withdrawal is remembered however many tokens follow.
     #[doc(hidden)]
     pub fn of_secret(verifier: Verifier) -> Self {
         Self {
@@ -79,51 +82,52 @@ impl Invitation {
             number: u64::MAX,
             name: None,
             expires: Stamp { log_ms: u64::MAX, unix_ms: u64::MAX },
-            uses: UNCOUNTED,
+            uses: UNLIMITED_USES,
             used_by: Vec::new(),
             is_withdrawn: false,
             is_observer: false,
         }
     }
 
-    /// Whether it is a cluster secret, and not a token.
+    /// Returns whether this invitation represents a cluster secret rather than a token.
     #[doc(hidden)]
     pub fn is_secret(&self) -> bool {
-        self.uses == UNCOUNTED
+        self.uses == UNLIMITED_USES
     }
 }
 
 impl Invitations {
-    /// The secrets that the cluster accepts.
+    /// Returns the ids of the secrets that the cluster accepts.
     #[doc(hidden)]
     pub fn secrets(&self) -> Vec<InvitationId> {
-        let accepted = self.iter().filter(|it| it.is_secret() && !it.is_withdrawn);
-        accepted.map(|it| it.verifier.id()).collect()
+        let accepted = self.iter().filter(|entry| entry.is_secret() && !entry.is_withdrawn);
+        accepted.map(|entry| entry.verifier.id()).collect()
     }
 
-    /// Whether the cluster takes over this secret from a member's settings: it has none, and has
-    /// never removed this one.
+    /// Returns whether the cluster should adopt `secret` from a member's configuration. It does so
+    /// if it accepts no secret at present, and has never removed this one.
     #[doc(hidden)]
     pub fn would_adopt(&self, secret: InvitationId) -> bool {
         self.get(secret).is_none() && self.secrets().is_empty()
     }
 
-    /// A secret remembers its user only until the members change, or it would grow without end.
+    /// Clears the record of which nodes have joined with a secret. Call this when the membership
+    /// changes: a secret has unlimited uses, so the record must not accumulate.
     #[doc(hidden)]
     pub fn forget_users_of_secrets(&mut self) {
-        let is_used = |it: &Invitation| it.is_secret() && !it.used_by.is_empty();
+        let is_used = |entry: &Invitation| entry.is_secret() && !entry.used_by.is_empty();
         if self.iter().any(is_used) {
             let all = Arc::make_mut(&mut self.0).values_mut();
-            for it in all.filter(|it| is_used(it)) {
-                it.used_by.clear();
+            for entry in all.filter(|entry| is_used(entry)) {
+                entry.used_by.clear();
             }
         }
     }
 
-    /// Forgets everything but the removal of secrets.
+    /// Drops all invitations except withdrawn secrets, which must not be adopted again.
     #[doc(hidden)]
     pub fn keep_only_removed_secrets(&mut self) {
-        Arc::make_mut(&mut self.0).retain(|_, it| it.is_secret() && it.is_withdrawn);
+        Arc::make_mut(&mut self.0).retain(|_, entry| entry.is_secret() && entry.is_withdrawn);
     }
 }
 

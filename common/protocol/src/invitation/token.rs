@@ -10,22 +10,24 @@ use serde::{Deserialize, Serialize};
 
 use crate::identity::{ClusterId, InvitationId};
 
-/// Names the format, and lets scanners for leaked secrets find a token.
+/// The prefix of every token. It names the format, and lets scanners for leaked secrets find
+/// tokens.
 const PREFIX: &str = "distdb1_";
 
-/// All that a new node needs. It has no `Debug`, so that it gets into no log.
+/// Everything that a new node needs to join a cluster. It does not implement `Debug`, so that it
+/// can't be logged by accident.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
     pub secret: [u8; 32],
     pub cluster: ClusterId,
     pub invitation: InvitationId,
-    /// See [`super::Ticket::index`].
+    /// The index of the log entry that created the invitation; see [`super::Ticket::index`].
     pub index: u64,
-    /// Where members were when it was made.
+    /// The addresses of members at the time when the token was created.
     pub addresses: Vec<String>,
 }
 
-/// A word that is no token.
+/// The error for a text that is not a valid token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the token is mistyped or incomplete; copy the whole word that distdbctl member invite \
@@ -47,7 +49,7 @@ impl FromStr for Token {
     }
 }
 
-/// A value and its checksum, as one word.
+/// Encodes `value` and its CRC-32 checksum as URL-safe base64.
 pub(super) fn encode(value: &impl Serialize) -> String {
     let mut bytes = postcard::to_stdvec(value).expect("it has no unsized part");
     bytes.extend(crc32fast::hash(&bytes).to_le_bytes());

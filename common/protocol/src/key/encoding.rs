@@ -1,5 +1,6 @@
-//! In JSON, a text key is a string, and a binary key is `{"b64":"..."}`. Logs, snapshots and
-//! backups have the bytes of both, since postcard writes a text like its bytes.
+//! The serialization of keys. In JSON, a text key is a string, and a binary key is `{"b64":"..."}`.
+//! Logs, snapshots and backups store both kinds as plain bytes, because postcard encodes a string
+//! and a byte array alike.
 
 use std::fmt;
 
@@ -11,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Key;
 
-/// A key, a prefix or a bound of any bytes, in JSON.
+/// The JSON form of a key, prefix or range bound that consists of arbitrary bytes.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Base64Key {

@@ -1,8 +1,8 @@
 //! Changes the mode of keys that are not in the Raft log.
 //!
-//! Each member stores such keys independently, and one that was cut off may have writes that no
-//! other node knows. So the log first announces the change. From then on members refuse writes to
-//! these keys, and each one reports through the log whether it holds any.
+//! Each member stores such keys independently, and a member that was partitioned may have writes
+//! that no other node knows. So the log first announces the change. From then on, members refuse
+//! writes to these keys, and each member reports through the log whether it holds any of them.
 //!
 //! ```text
 //!  mode_set ──▶ Open ──┬── all members say "none", as the leader sees ──▶ Done: the row is set
@@ -17,39 +17,39 @@ use serde::{Deserialize, Serialize};
 use crate::identity::NodeId;
 use crate::modes::{Mode, ModeTable, Rule};
 
-/// How long the members have to answer, in ticks of the leader's clock: one each quarter of a
-/// second or each heartbeat. Writes to these keys are refused meanwhile.
-const TICKS: u8 = 8;
+/// How long the members have to answer a mode change, in ticks of the leader's clock. A tick occurs
+/// each quarter of a second or each heartbeat. Writes to the affected keys are refused meanwhile.
+const CONSENT_TICKS: u8 = 8;
 
 /// A change of the mode table that needs the consent of all members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModeChange {
-    /// The log entry that asked for it.
+    /// The index of the log entry that requested the change.
     pub index: u64,
     pub prefix: String,
     pub rule: Rule,
-    /// At 0 the change is given up.
+    /// The ticks until the change times out.
     ticks_left: u8,
-    /// Members that reported no keys.
+    /// The members that have reported that they hold no affected keys.
     pub agreed: BTreeSet<NodeId>,
     pub stage: Stage,
 }
 
-/// The progress of a change.
+/// The state of a [`ModeChange`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
     /// Some members have not agreed yet.
     Open,
-    /// No member holds any keys: the row is in the table.
+    /// No member holds any affected keys, so the new row was added to the table.
     Done,
-    /// This member holds some, so nothing was changed.
+    /// This member holds affected keys, so the table was not changed.
     HasKeys(NodeId),
-    /// Not all agreed in time, so nothing was changed.
+    /// Not all members agreed in time, so the table was not changed.
     Late,
 }
 
 impl ModeTable {
-    /// The last change that needed the members' consent, whatever became of it.
+    /// Returns the latest change that needed the members' consent, whether open, done or failed.
     pub fn change(&self) -> Option<&ModeChange> {
         self.change.as_ref()
     }
@@ -59,27 +59,28 @@ impl ModeTable {
         self.change().filter(|change| change.stage == Stage::Open)
     }
 
-    /// Whether a prefix may go by `rule` only once all members have agreed.
+    /// Returns whether switching `prefix` to `rule` needs the consent of all members.
     pub fn needs_consent(&self, prefix: &str, rule: Rule) -> bool {
         let before = self.rule_of(prefix);
         before.mode() != Mode::Raft && !before.may_become(rule)
     }
 
-    /// Starts to ask the members for their consent.
+    /// Opens a change of `prefix` to `rule`, requested by the log entry at `index`. The change then
+    /// waits for the members' consent.
     pub fn begin(&mut self, index: u64, prefix: String, rule: Rule) {
         self.put(ModeChange {
             index,
             prefix,
             rule,
-            ticks_left: TICKS,
+            ticks_left: CONSENT_TICKS,
             agreed: BTreeSet::new(),
             stage: Stage::Open,
         });
     }
 
-    /// Records whether a member holds keys.
+    /// Records a member's report on whether it holds keys affected by the change at `index`.
     pub fn hear(&mut self, index: u64, node: NodeId, has_keys: bool) {
-        self.go_on(index, |change| {
+        self.update_open_change(index, |change| {
             if has_keys {
                 change.stage = Stage::HasKeys(node);
             } else {
@@ -88,7 +89,8 @@ impl ModeTable {
         });
     }
 
-    /// The leader has seen that all members agree. Returns whether the change was open.
+    /// Applies the change at `index`, after the leader has seen that all members agree. Returns
+    /// `false`, and does nothing, if that change is not open.
     pub fn finish(&mut self, index: u64) -> bool {
         let open = self.open_change().filter(|change| change.index == index);
         let Some(change) = open.cloned() else { return false };
@@ -97,11 +99,11 @@ impl ModeTable {
         true
     }
 
-    /// Counts a tick: a change that takes too long is given up.
+    /// Counts one tick against the open change, and abandons the change when its time is up.
     pub fn tick(&mut self) {
         let Some(index) = self.open_change().map(|change| change.index) else { return };
-        self.go_on(index, |change| {
-            // A peer's snapshot may contain anything.
+        self.update_open_change(index, |change| {
+            // Saturate, because a snapshot from a peer may already hold 0 here.
             change.ticks_left = change.ticks_left.saturating_sub(1);
             if change.ticks_left == 0 {
                 change.stage = Stage::Late;
@@ -109,7 +111,7 @@ impl ModeTable {
         });
     }
 
-    fn go_on(&mut self, index: u64, step: impl FnOnce(&mut ModeChange)) {
+    fn update_open_change(&mut self, index: u64, step: impl FnOnce(&mut ModeChange)) {
         let open = self.open_change().filter(|change| change.index == index);
         if let Some(mut change) = open.cloned() {
             step(&mut change);
@@ -143,7 +145,7 @@ mod tests {
         assert!(table.check_read("c/a").is_err() && table.check_read("d/a").is_ok());
         table.finish(7);
         assert_eq!((table.mode_of("c/a"), table.check_open("c/a").is_ok()), (Mode::Raft, true));
-        // Another leader may say it again, when the prefix has already got another mode.
+        // A new leader may finish the change again, after the prefix has moved on to another mode.
         table.set("c/".into(), Rule::Broadcast);
         table.finish(7);
         assert_eq!(table.mode_of("c/a"), Mode::Broadcast);
@@ -154,7 +156,7 @@ mod tests {
         let mut held = changing();
         let mut late = changing();
         held.hear(7, NodeId(2), true);
-        for _ in 0..TICKS {
+        for _ in 0..CONSENT_TICKS {
             late.tick();
         }
         for (mut table, stage) in [(held, Stage::HasKeys(NodeId(2))), (late, Stage::Late)] {

@@ -12,9 +12,9 @@ use crate::ops::failure::Failure;
 request_struct! {
     /// Grants permissions to a user or a group.
     Allow(who: String, rights: Vec<Right>) {
-        /// Empty for all keys.
+        /// The key prefix that the permissions cover; empty for all keys.
         prefix: String = String::new(),
-        /// Confirms the first rule, which locks out all other users.
+        /// Confirms adding the first rule, which locks out all other users.
         yes: bool = false,
     }
 }
@@ -43,11 +43,11 @@ pub(super) fn check_who(who: &str) -> Result<(), Failure> {
 }
 
 request_struct! {
-    /// Takes rights out of the rules for a user or a group.
+    /// Revokes permissions from a user or a group.
     Disallow(who: String) {
-        /// Default: all.
+        /// The permissions to revoke; default: all.
         rights: Option<Vec<Right>> = None,
-        /// Only from the rule with exactly this prefix; default: all rules.
+        /// Changes only the rule with exactly this prefix; default: all rules of `who`.
         prefix: Option<String> = None,
         /// Confirms removing the last rule, which lets everybody do everything.
         yes: bool = false,
@@ -55,7 +55,7 @@ request_struct! {
 }
 
 request_struct! {
-    /// Tells whether a user or a group has a right on this node.
+    /// Asks whether a user or a group has a permission on this node.
     Inquiry(who: String, right: Right) {
         /// A key or a prefix; empty for all keys.
         key: String = String::new(),
@@ -71,13 +71,13 @@ pub struct AccessRules {
     pub rules: Vec<AccessRule>,
 }
 
-/// Whether somebody has a right.
+/// The answer to `access_check`: whether a user or group has a permission.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
     pub allowed: bool,
-    /// The rule that allows it, if one is needed.
+    /// The rule that grants the permission, if a rule is needed.
     pub rule: Option<AccessRule>,
-    /// A human-readable line.
+    /// A human-readable explanation of the result.
     pub reason: String,
 }
 
@@ -93,7 +93,7 @@ pub struct By {
 }
 
 impl By {
-    /// The form of `actor` in answers.
+    /// Converts `actor` to the form that answers use. Returns `None` if it is missing or malformed.
     pub fn of(actor: Option<&Actor>) -> Option<Self> {
         let (uid, user, node) = actor?.parts()?;
         Some(Self { node: node.to_owned(), user: user.to_owned(), uid })

@@ -3,11 +3,11 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// How many members must have a write on their disks before it is acknowledged: the `acks` member,
-/// a number from 1 on, `"majority"` or `"all"`.
+/// How many members must have a write on disk before it is acknowledged. In a request, this is the
+/// `acks` field: a positive number, `"majority"` or `"all"`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Acks {
-    /// This many, this node included. Never 0.
+    /// This many members, including the one that receives the write. Never 0.
     Nodes(u32),
     /// More than half of the members.
     Majority,
@@ -20,7 +20,7 @@ impl Default for Acks {
     }
 }
 
-/// The valid values, in words.
+/// Describes the valid values of `acks`, for error messages.
 const EXPECTED: &str = "a positive number, majority or all";
 
 impl fmt::Display for Acks {
@@ -33,7 +33,7 @@ impl fmt::Display for Acks {
     }
 }
 
-/// An invalid `acks`.
+/// The error for a text that is not a valid value of `acks`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("expected {EXPECTED}, found {0:?}")]
 pub struct AcksError(String);

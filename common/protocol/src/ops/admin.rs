@@ -16,16 +16,18 @@ use crate::ops::fault::{Direction, Fault, FaultKind};
 use crate::ops::keys::Selection;
 use crate::ops::watch_event::{EventKind, EventKinds};
 
-/// A longer delay is better simulated by a partition, or a failed disk.
+/// The longest delay that a fault may inject. A longer delay is better simulated by a partition or
+/// a failed disk.
 const DELAY_MS_MAX: f64 = 60_000.0;
 
-/// A century either way: years have four digits, and JSON numbers are exact.
+/// The largest offset of a `clock` fault: a century in either direction. Within that range, years
+/// keep four digits and JSON numbers stay exact.
 const OFFSET_MS_MAX: f64 = 100.0 * 365.25 * 86_400_000.0;
 
 request_struct! {
-    /// Watches changes.
+    /// Watches a key or a prefix for changes.
     Watch(selection: Selection) {
-        /// The first revision; default: the next change.
+        /// The first revision to report; default: the next change.
         from: Option<u64> = None,
         /// Adds the previous value to events.
         previous: bool = false,
@@ -34,7 +36,7 @@ request_struct! {
     }
 }
 
-/// A `watch` with the field `events`: it gets only some kinds of events.
+/// A `watch` request with the field `events`, which selects the kinds of events to send.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FilteredWatch {
     pub watch: Watch,
@@ -63,7 +65,7 @@ request_struct! {
     /// Merges the state of every connected peer again.
     #[derive(Default)]
     Sync() {
-        /// Limits it to keys with this prefix.
+        /// Merges only the keys with this prefix.
         prefix: Option<String> = None,
         /// Only reports what would change.
         dry_run: bool = false,
@@ -93,7 +95,7 @@ request_struct! {
     /// Sets how many members vote.
     #[derive(Default)]
     Seats() {
-        /// Omit it to read the settings.
+        /// The number of voters; omit it to only read the settings.
         seats: Option<usize> = None,
     }
 }
@@ -112,7 +114,7 @@ request_struct! {
 }
 
 request_struct! {
-    /// Hands leadership over.
+    /// Transfers the cluster's leadership to another voter.
     #[derive(Default)]
     TransferLeader() {
         /// The new leader, by name or id; by default, the most up-to-date voter.
@@ -123,7 +125,7 @@ request_struct! {
 request_struct! {
     /// Sets the mode of all keys with a prefix.
     ModeSet(prefix: String, rule: Rule) {
-        /// Only checks whether it is possible.
+        /// Only checks whether the change is possible.
         dry_run: bool = false,
     }
 }
@@ -134,12 +136,12 @@ request_struct! {
     Explain() {
         /// The key whose mode is checked; default: the cluster's mode.
         key: Option<Key> = None,
-        /// Default: both.
+        /// Whether to explain reads or writes; default: both.
         purpose as "for": Option<Purpose> = None,
     }
 }
 
-/// What `explain` explains.
+/// The kind of request that `explain` examines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Purpose {
@@ -156,7 +158,7 @@ impl JsonField for Rule {
         let mode: Mode = from.require("mode")?;
         let rule = Self::new(mode, from.take("resolver")?);
         let why = || format!("{} mode has no resolvers", mode.as_str());
-        rule.map(Some).ok_or_else(|| from.wrong("resolver", &why()))
+        rule.map(Some).ok_or_else(|| from.invalid("resolver", &why()))
     }
 
     fn put(&self, _: &str, to: &mut JsonObjectWriter) {
@@ -174,7 +176,7 @@ impl FieldGroup for Condition {
         if text.eq_ignore_ascii_case("key") {
             return from.require("key").map(Self::Key);
         }
-        text.parse().map_err(|error| from.wrong("for", &format!("{error}")))
+        text.parse().map_err(|error| from.invalid("for", &format!("{error}")))
     }
 
     fn write(&self, to: &mut JsonObjectWriter) {
@@ -182,16 +184,17 @@ impl FieldGroup for Condition {
     }
 }
 
-/// The lowest rate of a link, in bytes a second. The heartbeats alone need about half of it.
-const RATE_MIN: f64 = 4_096.0;
+/// The lowest limit that a `rate` fault accepts, in bytes per second. Heartbeats alone need about
+/// half of this rate.
+const BYTES_PER_SECOND_MIN: f64 = 4_096.0;
 
 fn rate(bytes: f64) -> u32 {
-    u32::try_from(whole(bytes)).unwrap_or(u32::MAX)
+    u32::try_from(round_to_i64(bytes)).unwrap_or(u32::MAX)
 }
 
 /// - `set` (string): `isolate`, `partition`, `drop`, `delay`, `duplicate`, `rate`, `disk`, `clock` or
 ///   `heal`. Without it, the active faults are listed.
-/// - `peers` (list of string): Their names; default: all.
+/// - `peers` (list of string): The names of the affected peers; default: all.
 /// - `direction` (string): `both`, `in` or `out`.
 /// - `amount` (number): A probability for `drop` and `duplicate`, bytes/s for `rate`, otherwise
 ///   milliseconds.
@@ -206,21 +209,21 @@ impl FieldGroup for Option<Fault> {
             "drop" => FaultKind::Drop(amount(from, 0.0, 1.0)?),
             "duplicate" => FaultKind::Duplicate(amount(from, 0.0, 1.0)?),
             "delay" => FaultKind::Delay(delay(amount(from, 0.0, DELAY_MS_MAX)?)),
-            "rate" => FaultKind::Rate(rate(amount(from, RATE_MIN, u32::MAX.into())?)),
+            "rate" => FaultKind::Rate(rate(amount(from, BYTES_PER_SECOND_MIN, u32::MAX.into())?)),
             "disk" => FaultKind::Disk(delay(amount(from, 0.0, DELAY_MS_MAX)?)),
-            "clock" => FaultKind::Clock(whole(amount(from, -OFFSET_MS_MAX, OFFSET_MS_MAX)?)),
+            "clock" => FaultKind::Clock(round_to_i64(amount(from, -OFFSET_MS_MAX, OFFSET_MS_MAX)?)),
             other => {
                 let why = format!(
                     "{other:?} is not one of: isolate, partition, drop, delay, duplicate, \
                      rate, disk, clock, heal"
                 );
-                return Err(from.wrong("set", &why));
+                return Err(from.invalid("set", &why));
             }
         };
         let peers = from.take("peers")?;
         let direction = from.take("direction")?;
-        let is_own = matches!(kind, FaultKind::Disk(_) | FaultKind::Clock(_));
-        if is_own && (peers.is_some() || direction.is_some()) {
+        let is_node_fault = matches!(kind, FaultKind::Disk(_) | FaultKind::Clock(_));
+        if is_node_fault && (peers.is_some() || direction.is_some()) {
             let message = format!("a {set} fault does not accept `peers` or `direction`");
             return Err(Failure::bad_request(message));
         }
@@ -259,11 +262,11 @@ fn amount(from: &mut JsonFieldReader<'_>, min: f64, max: f64) -> Result<f64, Fai
     if (min..=max).contains(&amount) {
         return Ok(amount);
     }
-    Err(from.wrong("amount", &format!("expected {min} to {max}, found {amount}")))
+    Err(from.invalid("amount", &format!("expected {min} to {max}, found {amount}")))
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "it is rounded, and within bounds")]
-fn whole(ms: f64) -> i64 {
+fn round_to_i64(ms: f64) -> i64 {
     ms.round() as i64
 }
 

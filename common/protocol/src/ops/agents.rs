@@ -7,18 +7,20 @@ use crate::invitation::Verifier;
 use crate::ops::codec::request_struct;
 use crate::ops::trust::{Invite, OpenInvitation};
 
-/// At an agent, this is the `role` of `status`, and one of the `features` of `hello`.
+/// The word by which an agent identifies itself: as the `role` in `status`, and among the
+/// `features` in `hello`.
 pub const AGENT: &str = "agent";
 
 request_struct! {
-    /// Makes an invitation for agents.
+    /// Creates an invitation for agents.
     #[non_exhaustive]
     AgentInvite(role: NodeName) {
-        /// Only an agent of this name may enrol. It replaces the agent of this name.
+        /// Only an agent with this name may enrol. It replaces an existing agent with the same
+        /// name.
         name: Option<NodeName> = None,
         /// How many agents may enrol.
         uses: u32 = 1,
-        /// How long it is valid.
+        /// How long the invitation is valid.
         ttl_ms: u64 = 3600000,
         #[doc(hidden)]
         verifier: Verifier = Verifier::default(),
@@ -26,7 +28,7 @@ request_struct! {
 }
 
 impl AgentInvite {
-    /// All but the role.
+    /// Returns the same request as a member invitation, which has all fields except the role.
     #[doc(hidden)]
     pub fn terms(&self) -> Invite {
         let Self { role: _, name, uses, ttl_ms, verifier } = self.clone();
@@ -50,23 +52,23 @@ request_struct! {
     }
 }
 
-/// The cluster has no agent of this name any more.
+/// The answer to `agent_revoke`. The cluster no longer has an agent with that name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AgentRevoked {
-    /// Whether there was such an agent.
+    /// Whether the agent existed.
     pub changed: bool,
-    /// The invitation that it enrolled with, if that still admits agents.
+    /// The invitation that the agent enrolled with, if that invitation still admits agents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_invitation: Option<InvitationId>,
 }
 
-/// The invitations that still let a member or an agent in.
+/// The invitations that a member or an agent can still use to join.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 #[doc(hidden)]
 pub struct InvitationList {
-    /// The first to expire comes first.
+    /// The invitations, sorted by expiry time, earliest first.
     pub invitations: Vec<ListedInvitation>,
 }
 
@@ -77,7 +79,7 @@ pub struct InvitationList {
 pub struct ListedInvitation {
     #[serde(flatten)]
     pub open: OpenInvitation,
-    /// The role of its agents; omitted if it is for members.
+    /// The role that the invitation gives to agents; omitted in an invitation for members.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<NodeName>,
 }
@@ -86,7 +88,7 @@ pub struct ListedInvitation {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AgentPage {
-    /// In the order of their names.
+    /// The agents, sorted by name.
     pub agents: Vec<ListedAgent>,
     /// The `start` of the next page, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -99,19 +101,22 @@ pub struct AgentPage {
 pub struct ListedAgent {
     pub name: NodeName,
     pub role: NodeName,
-    /// Its public key.
+    /// The agent's public key.
     pub key: String,
-    /// When it was last recorded as connected, in Unix milliseconds. That happens at least hourly.
+    /// When the agent was last recorded as connected, in Unix milliseconds. A connected agent is
+    /// recorded at least hourly.
     pub seen_ms: u64,
-    /// When it expires if it stays away, in Unix milliseconds.
+    /// When the agent expires if it stays disconnected, in Unix milliseconds.
     pub expires_ms: u64,
-    /// Whether it is connected; omitted if a member before version 0.5.0 may have it.
+    /// Whether the agent is connected. Omitted if it might be connected to a member older than
+    /// version 0.5.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connected: Option<bool>,
-    /// The member that it is connected to.
+    /// The member that the agent is connected to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub member: Option<NodeName>,
-    /// When it left, in Unix milliseconds; `seen_ms` if that was before this node started.
+    /// When the agent disconnected, in Unix milliseconds. Equals `seen_ms` if that happened before
+    /// this node started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away_since_ms: Option<u64>,
 }

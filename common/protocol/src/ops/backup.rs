@@ -13,17 +13,18 @@ request_struct! {
     Backup() {
         /// The consistency for keys in raft mode.
         read: Option<Read> = None,
-        /// Omits the history.
+        /// Omits the history of keys from the backup.
         no_history: bool = false,
-        /// Only the changes after this revision; `compacted` if they are no longer kept.
+        /// Backs up only the changes after this revision. Fails with `compacted` if they are no
+        /// longer kept.
         since: Option<u64> = None,
-        /// The cluster that `since` refers to; any other returns `compacted`.
+        /// The cluster that `since` refers to. Any other cluster fails with `compacted`.
         cluster: Option<ClusterId> = None,
     }
 }
 
 impl Backup {
-    /// Whether the node has all committed entries when it answers.
+    /// Returns whether the backup must include every write that was committed before the request.
     pub fn is_linearizable(&self) -> bool {
         matches!(self.read, None | Some(Read::Linearizable))
     }
@@ -33,15 +34,16 @@ request_struct! {
     /// Continues the backup of this connection.
     #[derive(Default)]
     BackupMore() {
-        /// After the last chunk of changes: begins a full backup of the same moment.
+        /// After the last chunk of an incremental backup: begins a full backup of the same moment.
         full: bool = false,
     }
 }
 
-/// A piece of a backup.
+/// A chunk of a backup file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupPiece {
-    /// The next bytes of the file. There are none if nothing has changed since the last backup of this connection.
+    /// The next bytes of the file. Empty if nothing has changed since this connection's last
+    /// backup.
     pub data_b64: Base64Bytes,
     /// Whether `backup_more` has another chunk.
     pub more: bool,
@@ -49,18 +51,20 @@ pub struct BackupPiece {
     pub revision: u64,
 }
 
-/// A backup was reported as stored.
+/// The answer to `backup_done`, which reports that a backup was stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackedUp {
-    /// When, by the leader's clock, in Unix milliseconds.
+    /// When the backup was reported, in Unix milliseconds, by the leader's clock.
     pub unix_ms: u64,
 }
 
-/// The last backup of a cluster in broadcast mode, which has no log for it. Nodes send it along
-/// with their messages. It has an age and no time, so their clocks need not agree.
+/// The latest backup of a cluster in broadcast mode. Such a cluster has no log to record it in, so
+/// nodes pass this value along with their messages. It holds an age rather than a timestamp, so the
+/// nodes' clocks need not agree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastBackup {
-    /// The Lamport clock of the node to which it was reported: the highest one counts.
+    /// The Lamport clock of the node to which the backup was reported. The report with the highest
+    /// clock is the latest.
     #[doc(hidden)]
     pub clock: u64,
     #[doc(hidden)]

@@ -17,7 +17,7 @@ use crate::ops::frame;
 use crate::sizes::{self, VALUE_JSON_BYTES_MAX};
 use crate::value::Value;
 
-/// Uses the processor's vector instructions, where the library has them.
+/// The base64 codec. It uses SIMD instructions on the processors for which the library has them.
 #[cfg(any(target_arch = "x86_64", all(target_arch = "aarch64", target_feature = "neon")))]
 static BASE64: LazyLock<engine::Simd> =
     LazyLock::new(|| engine::Simd::standard(engine::general_purpose::PAD));
@@ -34,7 +34,7 @@ pub struct TextBytes(Bytes);
 pub struct Base64Bytes(Bytes);
 
 impl TextBytes {
-    /// The value's length in bytes.
+    /// Returns the length of the text in bytes.
     pub fn byte_count(&self) -> usize {
         self.0.len()
     }
@@ -43,12 +43,13 @@ impl TextBytes {
         &self.0
     }
 
-    /// The value's attachment number, if it was attached to the frame that is being written.
+    /// Attaches the value to the frame that is being written, and returns its attachment number.
+    /// Returns `None` if the value is short, or no frame is being written.
     pub(super) fn attach(&self) -> Option<usize> {
         frame::attach(&self.0)
     }
 
-    /// The text.
+    /// Returns the bytes as a string slice.
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).expect("it came from a text, or split checked that")
     }
@@ -67,12 +68,13 @@ impl From<Vec<u8>> for Base64Bytes {
 }
 
 impl Base64Bytes {
-    /// The value's attachment number, if it was attached to the frame that is being written.
+    /// Attaches the value to the frame that is being written, and returns its attachment number.
+    /// Returns `None` if the value is short, or no frame is being written.
     pub(super) fn attach(&self) -> Option<usize> {
         frame::attach(&self.0)
     }
 
-    /// Appends its JSON string.
+    /// Appends the bytes to `line` as a quoted base64 string.
     pub(super) fn append_to(&self, line: &mut Vec<u8>) {
         let start = line.len() + 1;
         let end = start + sizes::base64(self.0.len());
@@ -80,18 +82,19 @@ impl Base64Bytes {
         BASE64.encode_slice(&self.0, &mut line[start..end]).expect("it has that length");
     }
 
-    /// The bytes themselves.
+    /// Returns the raw bytes, not their base64.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The value's length in bytes.
+    /// Returns the number of raw bytes.
     pub fn byte_count(&self) -> usize {
         self.0.len()
     }
 }
 
-/// The two members for `value`, exactly one of them filled.
+/// Converts `value` to the pair of JSON fields `value` and `value_b64`. Exactly one of the two is
+/// `Some`.
 pub fn split(value: Value) -> (Option<TextBytes>, Option<Base64Bytes>) {
     let bytes = Bytes::from(value);
     if is_sent_as_text(&bytes) {
@@ -101,8 +104,9 @@ pub fn split(value: Value) -> (Option<TextBytes>, Option<Base64Bytes>) {
     }
 }
 
-/// Like [`split`], for a request, which may have many values: a text that is mostly escapes, and
-/// not short, is sent as base64. An attachment is not looked at.
+/// Like [`split`], but keeps a request with many values small: a longer text that JSON escapes
+/// would more than double is sent as base64. A value that becomes a frame attachment is not
+/// inspected.
 pub(super) fn split_shortest(value: Value) -> (Option<TextBytes>, Option<Base64Bytes>) {
     const SHORT_BYTES_MAX: usize = 128;
     let bytes = value.as_bytes();
@@ -113,8 +117,11 @@ pub(super) fn split_shortest(value: Value) -> (Option<TextBytes>, Option<Base64B
     split(value)
 }
 
-/// Text uses base64 if JSON's escapes would make it longer than that, and longer than a mebibyte in
-/// base64. The length decides whether a transaction is refused, so this rule must stay as it is.
+/// Returns whether a value is sent as a JSON string rather than as base64. UTF-8 text is sent as a
+/// string, unless its escaped form is longer than both its base64 and the base64 of one mebibyte.
+///
+/// This rule must never change, because the resulting length decides whether a transaction is
+/// refused.
 fn is_sent_as_text(bytes: &[u8]) -> bool {
     let is_short = bytes.len() * ESCAPE_BYTES <= VALUE_JSON_BYTES_MAX;
     let longest = VALUE_JSON_BYTES_MAX.max(sizes::base64(bytes.len()));
@@ -126,13 +133,13 @@ fn is_text(bytes: &[u8]) -> bool {
     bytes.is_ascii() || std::str::from_utf8(bytes).is_ok()
 }
 
-/// The most bytes that a value takes in a line.
+/// Returns an upper bound of the bytes that `value` occupies in a JSON line.
 #[doc(hidden)]
 pub fn line_bytes(value: &[u8]) -> usize {
     if is_sent_as_text(value) { escaped_bytes(value) } else { sizes::base64(value.len()) }
 }
 
-/// The most bytes that a key takes in a line.
+/// Returns an upper bound of the bytes that `key` occupies in a JSON line.
 #[doc(hidden)]
 pub fn key_line_bytes(key: &Key) -> usize {
     if key.is_binary() {
@@ -141,11 +148,12 @@ pub fn key_line_bytes(key: &Key) -> usize {
     escaped_bytes(key.as_bytes())
 }
 
-/// The value in the two members, if there is one.
+/// Converts the pair of JSON fields `value` and `value_b64` to a value. Returns `None` if both are
+/// missing.
 ///
 /// # Errors
 ///
-/// `bad_request` if both are there, `too_large` if the value is too long.
+/// `bad_request` if both fields are present, `too_large` if the value is too long.
 pub fn join(
     text: Option<TextBytes>,
     base64: Option<Base64Bytes>,
@@ -161,13 +169,15 @@ pub fn join(
     value.map(Some).map_err(|error| Failure::new(ErrorCode::TooLarge, error.to_string()))
 }
 
-/// The longest escape of a byte in JSON: `\u0001`.
+/// The length of the longest JSON escape for one byte, such as `\u0001`.
 #[doc(hidden)]
 pub const ESCAPE_BYTES: usize = 6;
 
-/// The length of a text in JSON. It is measured for each value that is read.
+/// Returns the length of `text` after JSON escaping. This runs for every value that is read, so it
+/// must be fast.
 pub(super) fn escaped_bytes(text: &[u8]) -> usize {
-    // Without branches, and with sums that fit into a byte, the compiler does many at a time.
+    // Avoiding branches, and keeping each block's sum within a byte, lets the compiler vectorize
+    // this.
     let added = |&byte: &u8| {
         let has_letter = (byte.wrapping_sub(0x08) < 6) & (byte != 0x0b); // \b \t \n \f \r
         let is_quoted = (byte == b'"') | (byte == b'\\');
@@ -185,7 +195,7 @@ pub(super) fn escaped_bytes(text: &[u8]) -> usize {
 pub(super) fn needs_escape(text: &[u8]) -> bool {
     let is_escaped =
         |byte: u8| u8::from(byte < 0x20) | u8::from(byte == b'"') | u8::from(byte == b'\\');
-    // Without an early end, the compiler checks many bytes at a time.
+    // A fold has no early exit, unlike `any`, so the compiler can vectorize it.
     text.iter().fold(0, |found, byte| found | is_escaped(*byte)) != 0
 }
 
@@ -219,7 +229,8 @@ impl<'de> Deserialize<'de> for Base64Bytes {
     }
 }
 
-/// Copies a value only once, from the line into the bytes that the store keeps.
+/// A serde visitor for a value in either encoding. It copies the value only once, from the line
+/// into the bytes that the store keeps.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ValueEncoding {
     Text,
@@ -286,7 +297,7 @@ mod tests {
         }
     }
 
-    /// Replicas decide by this length, so it is the same in all versions.
+    /// Replicas use this length to decide on a transaction, so it must be the same in all versions.
     #[test]
     fn each_character_counts_as_it_is_written() {
         for text in ('\0'..='\u{ff}').map(|letter| letter.to_string().repeat(95)) {

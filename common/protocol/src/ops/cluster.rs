@@ -18,7 +18,7 @@ pub struct MemberChanged {
     pub voters_after: usize,
     /// How many voters make a quorum after the change.
     pub quorum_after: usize,
-    /// How many of the new voters can be reached.
+    /// How many voters are reachable, of those after the change.
     pub reachable_after: usize,
     /// Whether writes still work after the change.
     pub safe: bool,
@@ -42,11 +42,12 @@ pub struct Settings {
 /// A node's diagnostics, for a bug report.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// Its version, settings, status, members, explanation, recent events and end of its log.
+    /// The node's version, settings, status, members, `explain` result and recent events, and the
+    /// end of its log.
     pub report: serde_json::Value,
 }
 
-/// Another node leads.
+/// The answer to `transfer_leader`: another node is now the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transferred {
     pub leader: NodeName,
@@ -55,7 +56,7 @@ pub struct Transferred {
 /// The mode table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Modes {
-    /// In the order of the prefixes. The longest prefix that matches a key decides.
+    /// The rows, sorted by prefix. The longest prefix that matches a key decides its mode.
     pub modes: Arc<[ModeRow]>,
     /// For `mode_set`: whether the table was changed. Always false in a dry run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -66,7 +67,7 @@ pub struct Modes {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explain {
     pub ok: bool,
-    /// A human-readable line.
+    /// A human-readable summary of the result.
     pub verdict: String,
     /// The reasons, in the order in which to check them.
     pub facts: Vec<Fact>,
@@ -75,13 +76,13 @@ pub struct Explain {
     pub next: Option<String>,
 }
 
-/// One fact that helps to explain.
+/// One finding in the answer to `explain`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fact {
-    /// Its subject: `leader`, `quorum`, `peer node2`, `disk`.
+    /// What the fact is about, such as `leader`, `quorum`, `peer node2` or `disk`.
     pub what: String,
     /// The subject's state, in words.
     pub is: String,
-    /// Whether it is healthy.
+    /// Whether the subject is healthy.
     pub ok: bool,
 }

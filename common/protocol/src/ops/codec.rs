@@ -17,30 +17,31 @@ use crate::ops::codec::json_value::JsonValue;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::sizes::{FIELD_BYTES_MAX, KEY_JSON_BYTES_MAX};
 
-/// A type that fills one or more members of a JSON object.
+/// A type that is read from and written to one or more fields of a JSON object.
 pub(crate) trait JsonField: Sized {
-    /// Takes the value; `None` if it is missing.
+    /// Removes the field `name` from the object and parses it. Returns `None` if the field is
+    /// missing.
     fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure>;
 
-    /// Writes the value.
+    /// Writes the value to the object as the field `name`.
     fn put(&self, name: &str, to: &mut JsonObjectWriter);
 
-    /// `None` if the value says that an optional member isn't given.
+    /// Returns `None` if this value means "not set" in an optional field, as lease id 0 does.
     fn or_none(self) -> Option<Self> {
         Some(self)
     }
 }
 
-/// A struct whose members stand together in a JSON object.
+/// A struct whose fields are read from and written to a JSON object directly, without nesting.
 pub(crate) trait FieldGroup: Sized {
-    /// Takes its members.
+    /// Removes the struct's fields from the object and parses them.
     fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure>;
 
-    /// Writes its members, except those that have their default.
+    /// Writes the struct's fields to the object, omitting those that have their default value.
     fn write(&self, to: &mut JsonObjectWriter);
 }
 
-/// Defines a struct and its form in a line.
+/// Defines a request's argument struct, with its constructor, its JSON form and its log encoding.
 macro_rules! request_struct {
     (
         $(#[$about:meta])*
@@ -58,7 +59,7 @@ macro_rules! request_struct {
         }
 
         impl $name {
-            /// The required members; the others get their defaults.
+            /// Creates the request from its required fields. All other fields get their defaults.
             pub fn new($($must: $type),*) -> Self {
                 Self { $($must,)* $($may: $default,)* }
             }
@@ -69,18 +70,18 @@ macro_rules! request_struct {
                 _from: &mut $crate::ops::codec::JsonFieldReader<'_>,
             ) -> Result<Self, $crate::ops::failure::Failure> {
                 Ok(Self {
-                    $($must: _from.require($crate::ops::codec::called!($must $($called)?))?,)*
+                    $($must: _from.require($crate::ops::codec::json_name!($must $($called)?))?,)*
                     $($may: _from
-                        .take($crate::ops::codec::called!($may $($known)?))?
+                        .take($crate::ops::codec::json_name!($may $($known)?))?
                         .unwrap_or($default),)*
                 })
             }
 
             fn write(&self, _to: &mut $crate::ops::codec::JsonObjectWriter) {
                 use $crate::ops::codec::JsonField as _;
-                $(self.$must.put($crate::ops::codec::called!($must $($called)?), _to);)*
+                $(self.$must.put($crate::ops::codec::json_name!($must $($called)?), _to);)*
                 $(if self.$may != $default {
-                    self.$may.put($crate::ops::codec::called!($may $($known)?), _to);
+                    self.$may.put($crate::ops::codec::json_name!($may $($known)?), _to);
                 })*
             }
         }
@@ -88,7 +89,7 @@ macro_rules! request_struct {
 }
 pub(crate) use request_struct;
 
-/// Types that are read and written by their own `Serialize` and `Deserialize`.
+/// Implements [`JsonField`] for types whose JSON form is their own `Serialize` and `Deserialize`.
 macro_rules! field_via_serde {
     ($($type:ty),*) => {$(
         impl $crate::ops::codec::JsonField for $type {
@@ -107,8 +108,8 @@ macro_rules! field_via_serde {
 }
 pub(crate) use field_via_serde;
 
-/// The name of a field in JSON.
-macro_rules! called {
+/// Expands to a field's JSON name: the literal if one is given, and its Rust name otherwise.
+macro_rules! json_name {
     ($field:ident) => {
         stringify!($field)
     };
@@ -116,54 +117,56 @@ macro_rules! called {
         $name
     };
 }
-pub(crate) use called;
 pub(super) use field_types::key_failure;
+pub(crate) use json_name;
 
-/// The members of a JSON object that were not taken yet.
+/// A parsed JSON object, from which fields are removed as they are read. Any fields that remain at
+/// the end are unknown to the request.
 #[derive(Debug, Default)]
 pub(crate) struct JsonFieldReader<'a> {
-    left: Vec<(Cow<'a, str>, JsonValue<'a>)>,
-    /// For a nested object: its position in the line.
+    unread: Vec<(Cow<'a, str>, JsonValue<'a>)>,
+    /// The path of a nested object, such as `then[0].`, for error messages. Empty at the top level.
     path: String,
-    /// Whether the object has more values than are read.
-    pub(super) is_cut: bool,
+    /// Whether the line has too many JSON values, so that the parser skipped some of them.
+    pub(super) is_truncated: bool,
 }
 
 impl<'a> JsonFieldReader<'a> {
-    /// Takes a member, if it is there.
+    /// Removes and parses the optional field `name`.
     pub(crate) fn take<T: JsonField>(&mut self, name: &str) -> Result<Option<T>, Failure> {
         T::take(self, name)
     }
 
-    /// Takes a required member.
+    /// Removes and parses the field `name`, and fails if it is missing.
     pub(crate) fn require<T: JsonField>(&mut self, name: &str) -> Result<T, Failure> {
         T::take(self, name)?.ok_or_else(|| self.missing(name))
     }
 
-    /// Takes a member's JSON.
+    /// Removes the field whose name is `name` followed by `suffix`, and returns its raw JSON.
     fn json(&mut self, name: &str, suffix: &str) -> Result<Option<JsonValue<'a>>, Failure> {
-        let is_it = |(its, _): &(Cow<'_, str>, _)| {
-            its.len() == name.len() + suffix.len()
-                && its.bytes().eq(name.bytes().chain(suffix.bytes()))
+        let has_name = |(field_name, _): &(Cow<'_, str>, _)| {
+            field_name.len() == name.len() + suffix.len()
+                && field_name.bytes().eq(name.bytes().chain(suffix.bytes()))
         };
-        let Some(at) = self.left.iter().position(is_it) else { return Ok(None) };
-        let (_, json) = self.left.swap_remove(at);
-        if self.left.iter().any(is_it) {
-            return Err(self.wrong(name, "given twice"));
+        let Some(at) = self.unread.iter().position(has_name) else { return Ok(None) };
+        let (_, json) = self.unread.swap_remove(at);
+        if self.unread.iter().any(has_name) {
+            return Err(self.invalid(name, "given twice"));
         }
         Ok(Some(json))
     }
 
-    /// Takes a short member that serde can read.
+    /// Removes the field `name` and parses it with serde. Fails if it exceeds [`FIELD_BYTES_MAX`].
     pub(crate) fn read<T: Deserialize<'a>>(&mut self, name: &str) -> Result<Option<T>, Failure> {
         let Some(json) = self.json(name, "")? else { return Ok(None) };
         if json.text_bytes() > FIELD_BYTES_MAX {
-            return Err(Failure { code: ErrorCode::TooLarge, ..self.wrong(name, "too long") });
+            return Err(Failure { code: ErrorCode::TooLarge, ..self.invalid(name, "too long") });
         }
-        T::deserialize(json).map(Some).map_err(|error| self.wrong(name, &error.to_string()))
+        T::deserialize(json).map(Some).map_err(|error| self.invalid(name, &error.to_string()))
     }
 
-    /// Takes a member of any length. `T` must accept every text, or refuse it without quoting it.
+    /// Like [`Self::read`], but without a length limit. To keep error messages short, `T` must
+    /// either accept every text, or refuse it without quoting it.
     pub(crate) fn read_long<T: Deserialize<'a>>(
         &mut self,
         name: &str,
@@ -171,57 +174,61 @@ impl<'a> JsonFieldReader<'a> {
     ) -> Result<Option<T>, Failure> {
         let Some(json) = self.json(name, suffix)? else { return Ok(None) };
         let read = T::deserialize(json);
-        read.map(Some).map_err(|error| self.wrong(&format!("{name}{suffix}"), &error.to_string()))
+        read.map(Some).map_err(|error| self.invalid(&format!("{name}{suffix}"), &error.to_string()))
     }
 
-    /// Takes an enum whose variants have fields.
+    /// Removes the field `name` and parses it as an enum whose variants have fields.
     pub(crate) fn read_variant<T: Deserialize<'a>>(
         &mut self,
         name: &str,
     ) -> Result<Option<T>, Failure> {
         let json = self.read_long::<serde_json::Value>(name, "")?;
-        json.map(T::deserialize).transpose().map_err(|error| self.wrong(name, &error.to_string()))
+        json.map(T::deserialize).transpose().map_err(|error| self.invalid(name, &error.to_string()))
     }
 
-    /// Takes a string of any length. Unlike serde's `Cow`, it is not copied.
+    /// Removes and returns a string field of any length. This avoids the copy that deserializing a
+    /// `Cow` with serde would make.
     pub(crate) fn read_text(&mut self, name: &str) -> Result<Option<Cow<'a, str>>, Failure> {
         match self.json(name, "")? {
             None => Ok(None),
             Some(JsonValue::Text(text)) => Ok(Some(text)),
             Some(other) => Cow::deserialize(other)
                 .map(Some)
-                .map_err(|error| self.wrong(name, &error.to_string())),
+                .map_err(|error| self.invalid(name, &error.to_string())),
         }
     }
 
-    /// Takes a key, a prefix or a bound, if it is given in bytes: `{"b64":"..."}`.
+    /// Removes and decodes a key, prefix or bound in the form `{"b64":"..."}`. If the field is not
+    /// an object, returns `None` and leaves the field in place.
     pub(crate) fn read_encoded(&mut self, name: &str) -> Result<Option<Vec<u8>>, Failure> {
-        let found =
-            self.left.iter().find(|it| matches!(it, (its, JsonValue::Object(_)) if its == name));
+        let found = self.unread.iter().find(
+            |field| matches!(field, (field_name, JsonValue::Object(_)) if field_name == name),
+        );
         let Some((_, json)) = found else { return Ok(None) };
         if json.text_bytes() > KEY_JSON_BYTES_MAX {
-            let failure = self.wrong(name, "too long; the limit is 16,384 bytes");
+            let failure = self.invalid(name, "too long; the limit is 16,384 bytes");
             return Err(Failure { code: ErrorCode::TooLarge, ..failure });
         }
-        let bytes = self.read_long::<Base64Key>(name, "")?.map(|it| it.decode()).transpose();
-        bytes.map_err(|error| self.wrong(name, &format!("invalid base64: {error}")))
+        let bytes =
+            self.read_long::<Base64Key>(name, "")?.map(|encoded| encoded.decode()).transpose();
+        bytes.map_err(|error| self.invalid(name, &format!("invalid base64: {error}")))
     }
 
-    /// Takes a list of objects.
+    /// Removes the field `name` and parses it as a list of objects.
     fn objects<T: FieldGroup>(&mut self, name: &str) -> Result<Option<Vec<T>>, Failure> {
         let all = match self.json(name, "")? {
             None => return Ok(None),
             Some(JsonValue::List(all)) => all,
-            Some(_) => return Err(self.wrong(name, "expected a list")),
+            Some(_) => return Err(self.invalid(name, "expected a list")),
         };
         let read = |(at, json): (usize, JsonValue<'a>)| {
             let JsonValue::Object(members) = json else {
-                return Err(self.wrong(&format!("{name}[{at}]"), "expected an object"));
+                return Err(self.invalid(&format!("{name}[{at}]"), "expected an object"));
             };
             let mut members =
                 JsonFieldReader { path: format!("{}{name}[{at}].", self.path), ..members };
             let read = T::read(&mut members)?;
-            match members.left_over() {
+            match members.first_unread() {
                 Some(name) => {
                     let path = members.path.trim_end_matches('.');
                     Err(Failure::bad_request(format!("{path} does not accept the field `{name}`")))
@@ -232,41 +239,42 @@ impl<'a> JsonFieldReader<'a> {
         all.into_iter().enumerate().map(read).collect::<Result<_, _>>().map(Some)
     }
 
-    /// How deeply the members are nested.
+    /// Returns the object's nesting depth, counting the object itself.
     pub(crate) fn nesting(&self) -> usize {
-        1 + self.left.iter().map(|(_, json)| json.nesting()).max().unwrap_or(0)
+        1 + self.unread.iter().map(|(_, json)| json.nesting()).max().unwrap_or(0)
     }
 
-    /// The name of a member that was not taken: it is unknown.
-    pub(crate) fn left_over(&self) -> Option<&str> {
-        self.left.first().map(|(name, _)| &**name)
+    /// Returns the name of a field that has not been read. After parsing, such a field is unknown.
+    pub(crate) fn first_unread(&self) -> Option<&str> {
+        self.unread.first().map(|(name, _)| &**name)
     }
 
-    /// The failure for a missing member.
+    /// Returns the failure for the missing required field `name`.
     pub(crate) fn missing(&self, name: &str) -> Failure {
-        let other = self.left_over().map_or(String::new(), |other| format!(" (found `{other}`)"));
+        let other =
+            self.first_unread().map_or(String::new(), |other| format!(" (found `{other}`)"));
         Failure::bad_request(format!("field `{}{name}` is missing{other}", self.path))
     }
 
-    /// The failure for an invalid member.
-    pub(crate) fn wrong(&self, name: &str, why: &str) -> Failure {
+    /// Returns the failure for the field `name`, which is invalid for the reason `why`.
+    pub(crate) fn invalid(&self, name: &str, why: &str) -> Failure {
         Failure::bad_request(format!("field `{}{name}`: {why}", self.path))
     }
 }
 
-/// A JSON object under construction.
+/// Writes a JSON object field by field.
 #[derive(Debug)]
 pub(crate) struct JsonObjectWriter(Vec<u8>);
 
 impl JsonObjectWriter {
-    /// The bytes of an object with the members that `fill` writes.
+    /// Returns the bytes of a JSON object with the fields that `fill` writes.
     pub(crate) fn of(fill: impl FnOnce(&mut Self)) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(512);
         Self::append(&mut bytes, fill);
         bytes
     }
 
-    /// Appends such an object.
+    /// Appends to `bytes` a JSON object with the fields that `fill` writes.
     pub(crate) fn append(bytes: &mut Vec<u8>, fill: impl FnOnce(&mut Self)) {
         let mut object = Self(std::mem::take(bytes));
         object.nest(fill);
@@ -279,7 +287,7 @@ impl JsonObjectWriter {
         self.0.push(b'}');
     }
 
-    #[inline(always)] // Names are constants, and are then copied without a call.
+    #[inline(always)] // Names are constants, so inlining avoids a call to memcpy.
     fn name(&mut self, name: &str, suffix: &str) {
         if self.0.last() != Some(&b'{') {
             self.0.push(b',');
@@ -290,28 +298,28 @@ impl JsonObjectWriter {
         self.0.extend_from_slice(b"\":");
     }
 
-    /// Writes a member with serde.
+    /// Writes a field whose value is serialized by serde.
     #[inline(always)]
     pub(crate) fn json(&mut self, name: &str, suffix: &str, value: &(impl Serialize + ?Sized)) {
         self.name(name, suffix);
         serde_json::to_writer(&mut self.0, value).expect("strings and numbers serialize");
     }
 
-    /// Writes a member with serde, if there is a value.
+    /// Writes a field with serde, or nothing if `value` is `None`.
     pub(crate) fn some(&mut self, name: &str, value: Option<&impl Serialize>) {
         if let Some(value) = value {
             self.json(name, "", value);
         }
     }
 
-    /// Writes a member that is JSON already.
+    /// Writes a field whose value is already encoded as JSON.
     #[inline(always)]
     pub(crate) fn raw(&mut self, name: &str, json: &[u8]) {
         self.name(name, "");
         self.0.extend_from_slice(json);
     }
 
-    /// Writes a string from its UTF-8.
+    /// Writes a string field. `text` must be UTF-8.
     #[inline(always)]
     pub(crate) fn text(&mut self, name: &str, text: &[u8]) {
         if needs_escape(text) {
@@ -322,7 +330,8 @@ impl JsonObjectWriter {
         self.0.push(b'"');
     }
 
-    /// Writes a value as serde would, but without its look at each byte.
+    /// Writes a text value as serde would, but faster: text that needs no escapes is copied
+    /// directly.
     #[inline(always)]
     pub(crate) fn text_value(&mut self, name: &str, value: &TextBytes) {
         match value.attach() {
@@ -331,7 +340,7 @@ impl JsonObjectWriter {
         }
     }
 
-    /// Writes a value in base64, as the member `name` with `_b64`.
+    /// Writes a value in base64, in the field `name` with the suffix `_b64`.
     pub(crate) fn base64_value(&mut self, name: &str, value: &Base64Bytes) {
         if let Some(number) = value.attach() {
             return self.json(name, "_b64", &number);

@@ -36,23 +36,23 @@ pub struct Compare {
     pub target: Target,
 }
 
-/// How two values relate.
+/// How a key's property must compare with a given value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Relation {
     #[serde(rename = "=")]
     Equal,
     #[serde(rename = "!=")]
     NotEqual,
-    /// The key's is less than the given one.
+    /// The key's property is less than the given value.
     #[serde(rename = "<")]
     Less,
-    /// The key's is greater than the given one.
+    /// The key's property is greater than the given value.
     #[serde(rename = ">")]
     Greater,
-    /// Needs cluster version 2.
+    /// The key's property is at most the given value. Needs cluster version 2.
     #[serde(rename = "<=")]
     AtMost,
-    /// Needs cluster version 2.
+    /// The key's property is at least the given value. Needs cluster version 2.
     #[serde(rename = ">=")]
     AtLeast,
 }
@@ -60,7 +60,7 @@ pub enum Relation {
 field_via_serde!(Relation);
 
 impl Relation {
-    /// Whether `left` relates to `right` like this.
+    /// Returns whether the relation holds between `left` and `right`.
     pub fn holds<T: Ord + ?Sized>(self, left: &T, right: &T) -> bool {
         match self {
             Self::Equal => left == right,
@@ -73,11 +73,11 @@ impl Relation {
     }
 }
 
-/// A property of a key, and the value to compare it with. For a key that does not exist the numbers
-/// are 0, there is no lease, and no comparison of values holds.
+/// A property of a key, and the value to compare it with. A key that does not exist has version 0,
+/// revisions 0 and no lease, and every comparison of its value is false.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Target {
-    /// Compared byte by byte.
+    /// The key's value, compared byte by byte.
     Value(Value),
     /// How often the key was written since it was created.
     Version(u64),
@@ -85,9 +85,10 @@ pub enum Target {
     Create(u64),
     /// The revision of the key's last write.
     Mod(u64),
-    /// `None` is less than any lease.
+    /// The key's lease. `None` is less than any lease id.
     Lease(Option<LeaseId>),
-    /// The value as a number. If it is none, the transaction is refused. Needs cluster version 2.
+    /// The key's value, compared as a number. If the value is not a number, the transaction is
+    /// refused. Needs cluster version 2.
     Number(Number),
 }
 
@@ -133,7 +134,7 @@ pub(super) fn read_target(from: &mut JsonFieldReader<'_>) -> Result<Target, Fail
         other => {
             let why =
                 format!("{other:?} is not one of: value, number, version, create, mod, lease");
-            return Err(from.wrong("target", &why));
+            return Err(from.invalid("target", &why));
         }
     })
 }
@@ -168,7 +169,8 @@ pub(super) fn write_target(target: &Target, to: &mut JsonObjectWriter) {
     name.to_owned().put("target", to);
 }
 
-/// The number to compare with. JSON numbers other than integers arrive rounded, so they are refused.
+/// Reads the field `to` as a number. JSON numbers other than integers are refused, because the
+/// parser has already rounded them.
 fn number(from: &mut JsonFieldReader<'_>) -> Result<Number, Failure> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "expected a 64-bit integer, or a string such as \"9.95\"")]
@@ -182,10 +184,10 @@ fn number(from: &mut JsonFieldReader<'_>) -> Result<Number, Failure> {
         NumberOperand::Signed(number) => number.to_string(),
         NumberOperand::Text(text) => text,
     };
-    Number::try_from(text).map_err(|error| from.wrong("to", &error.to_string()))
+    Number::try_from(text).map_err(|error| from.invalid("to", &error.to_string()))
 }
 
-/// The lease to compare with; the empty text or 0 means no lease.
+/// Reads the field `to` as a lease id. An empty string or 0 means no lease.
 fn lease(from: &mut JsonFieldReader<'_>) -> Result<Option<LeaseId>, Failure> {
     #[derive(Deserialize)]
     #[serde(untagged, expecting = "a string")]
@@ -195,10 +197,12 @@ fn lease(from: &mut JsonFieldReader<'_>) -> Result<Option<LeaseId>, Failure> {
     }
     let text = match from.read("to")?.ok_or_else(|| from.missing("to"))? {
         LeaseOperand::Number(0) => return Ok(None),
-        LeaseOperand::Number(_) => return Err(from.wrong("to", "expected a lease id as a string")),
+        LeaseOperand::Number(_) => {
+            return Err(from.invalid("to", "expected a lease id as a string"));
+        }
         LeaseOperand::Text(text) if text.is_empty() => return Ok(None),
         LeaseOperand::Text(text) => text,
     };
     let lease: Result<LeaseId, _> = text.parse();
-    lease.map(LeaseId::or_none).map_err(|error| from.wrong("to", &error.to_string()))
+    lease.map(LeaseId::or_none).map_err(|error| from.invalid("to", &error.to_string()))
 }

@@ -34,7 +34,7 @@ const RECORDINGS: &[&str] = &[
 fn recorded_answers_are_read_without_loss() {
     for (request, answer) in recorded() {
         let mut read = read(&request, &answer);
-        // Version 0.1 names an author only by `uid`, which makes no `By`.
+        // Version 0.1 reports a change's author only as `uid`, which is not enough for a `By`.
         let versions = read.pointer_mut("/result/versions").and_then(Value::as_array_mut);
         for (at, version) in versions.into_iter().flatten().enumerate() {
             version["uid"] = answer["result"]["versions"][at]["uid"].clone();
@@ -65,7 +65,8 @@ fn recorded_requests_are_accepted() {
 fn each_operation_has_a_recorded_result() {
     let results = recorded().filter(|(_, answer)| answer["ok"] == true);
     let mut seen: BTreeSet<_> = results.map(|(request, _)| request["op"].to_string()).collect();
-    // It succeeds only while a learner catches up, and has the result of `member_remove`.
+    // This operation succeeds only while a learner catches up. Its result type is that of
+    // `member_remove`.
     seen.insert(r#""member_promote""#.to_owned());
     let missing: Vec<_> =
         OPERATION_NAMES.iter().filter(|op| !seen.contains(&format!("{op:?}"))).collect();
@@ -74,7 +75,8 @@ fn each_operation_has_a_recorded_result() {
 
 #[test]
 fn numbers_that_an_old_node_has_not_sent_are_not_made_up() {
-    let (request, answer) = recorded().find(|(_, it)| it["result"]["raft"].is_object()).unwrap();
+    let (request, answer) =
+        recorded().find(|(_, answer)| answer["result"]["raft"].is_object()).unwrap();
     assert!(answer["result"]["raft"].get("seats").is_none());
     assert_eq!(read(&request, &answer)["result"]["raft"], answer["result"]["raft"]);
 }
@@ -123,10 +125,11 @@ fn through<T: Serialize + DeserializeOwned>(json: &Value) -> Value {
 fn contains(whole: &Value, part: &Value) -> bool {
     match (whole, part) {
         (Value::Object(_), Value::Object(part)) => {
-            part.iter().all(|(name, it)| contains(&whole[name], it))
+            part.iter().all(|(name, inner)| contains(&whole[name], inner))
         }
         (Value::Array(whole), Value::Array(part)) => {
-            whole.len() == part.len() && whole.iter().zip(part).all(|(one, it)| contains(one, it))
+            whole.len() == part.len()
+                && whole.iter().zip(part).all(|(one, inner)| contains(one, inner))
         }
         _ => whole == part,
     }
@@ -145,7 +148,7 @@ fn add_fields(json: &mut Value) {
     }
 }
 
-/// Removes it again, where plain JSON has passed it through.
+/// Removes the unknown field again from results that are plain JSON, and so have kept it.
 fn remove_fields(json: &mut Value) {
     for item in json.as_array_mut().into_iter().flatten() {
         remove_fields(item);

@@ -18,12 +18,12 @@ pub enum Condition {
     Revision(u64),
     /// `key KEY`: the key exists.
     Key(Key),
-    /// `stopping`: the daemon was told to stop. For a short time, it goes on serving until this
-    /// client has disconnected.
+    /// `stopping`: the daemon was asked to stop. It keeps serving until this client disconnects,
+    /// but only for a short time.
     Stopping,
 }
 
-/// An invalid condition.
+/// The error for a text that is not a valid `wait` condition.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "unknown condition {0:?}; expected leader, members=N, synced, stopping, \"key KEY\" or \

@@ -26,13 +26,13 @@ pub struct Sibling {
 }
 
 impl Sibling {
-    /// `time_ms` is the time of the write.
+    /// Creates the sibling for the write `dot`, which stored `value` at `time_ms`.
     pub fn new(value: Value, dot: Dot, time_ms: u64) -> Self {
         let (value, value_b64) = bytes::split(value);
         Self { value, value_b64, node: dot.node, counter: dot.counter, time_ms }
     }
 
-    /// The write that made it.
+    /// Returns the id of the write that created this sibling.
     pub fn dot(&self) -> Dot {
         Dot { node: self.node, counter: self.counter }
     }
@@ -41,7 +41,7 @@ impl Sibling {
 /// A page of keys with siblings that a client has to resolve.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conflicts {
-    /// In byte order of the keys.
+    /// The conflicting keys, in byte order.
     pub items: Vec<ConflictingKey>,
     /// Whether there may be more after this page.
     pub more: bool,

@@ -1,7 +1,8 @@
-//! The users and roles of etcd's clients. They only narrow what the gateway's Unix user may do.
+//! Operations on the users and roles of etcd's clients. These can only restrict the permissions of
+//! the gateway's Unix user, never extend them.
 //!
-//! The gateway hashes passwords, so the daemon never sees one. The daemon compares the hashes and
-//! signs the tokens, so no gateway learns enough to log in at another.
+//! The gateway hashes passwords, so the daemon never sees a password. The daemon compares the
+//! hashes and signs the tokens, so no gateway learns enough to log in at another gateway.
 
 mod change;
 mod refusal;
@@ -17,22 +18,23 @@ use crate::ops::codec::{JsonField, JsonFieldReader, JsonObjectWriter, request_st
 use crate::ops::failure::Failure;
 use crate::ops::keys::Read;
 
-/// What `hello` lists among the features if the daemon accepts `etcd_user`.
+/// The feature name that a daemon lists in its `hello` answer if it accepts the field `etcd_user`.
 pub const FEATURE: &str = "etcd_auth";
 
-/// The name of the role that allows everything, and of the user who must have it.
+/// The name of the role that allows everything, and of the user who must have that role.
 pub const ROOT: &str = "root";
 
-/// Whom a gateway has found its client to be. By default, that is nobody.
+/// The etcd user as whom a gateway has authenticated its client. The default is the anonymous user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EtcdUser {
     pub name: SmolStr,
-    /// For a token: stands for the password with which it was obtained, and ends with that.
+    /// If the client sent a token: identifies the password with which the token was obtained. The
+    /// token stops working when that password changes.
     pub credential: Option<u64>,
 }
 
 impl EtcdUser {
-    /// A client whose token is false or has expired.
+    /// Stands for a client whose token is invalid or has expired.
     pub const INVALID: Self = Self { name: SmolStr::new_inline(""), credential: Some(0) };
 }
 
@@ -40,7 +42,7 @@ impl JsonField for EtcdUser {
     fn take(from: &mut JsonFieldReader<'_>, field: &str) -> Result<Option<Self>, Failure> {
         let Some(name) = from.read_text(field)? else { return Ok(None) };
         if name.len() > NAME_BYTES_MAX {
-            return Err(from.wrong(field, "too long"));
+            return Err(from.invalid(field, "too long"));
         }
         Ok(Some(Self { name: name.into(), credential: from.take("etcd_credential")? }))
     }
@@ -54,30 +56,30 @@ impl JsonField for EtcdUser {
 request_struct! {
     /// Reads the users and roles.
     AuthQuery(ask: AuthQuestion) {
-        /// Default: `linearizable`.
+        /// How fresh the answer must be; default: `linearizable`.
         read: Option<Read> = None,
     }
 }
 
-/// What can be asked about users and roles.
+/// A query about etcd's users and roles.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum AuthQuestion {
     /// Only checks that the request names a user.
     Identity,
-    /// Only root may ask.
+    /// Asks whether authentication is enabled. Only a user with the role `root` may ask.
     Status,
     Users,
     Roles,
     User(String),
     Role(String),
-    /// How a user's password is hashed.
+    /// Asks for the salt and cost with which this user's password is hashed.
     Salt(String),
     Login {
         user: String,
         hash: String,
     },
-    /// Whose token this is.
+    /// Asks which user this token belongs to.
     Token(String),
 }
 
@@ -93,21 +95,21 @@ impl JsonField for AuthQuestion {
     }
 }
 
-/// The answer to a question. It has only the fields that were asked for.
+/// The answer to `etcd_auth`. Optional fields are present only if the query asked for them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthFacts {
     pub enabled: bool,
     /// Counts the changes of users and roles.
     pub auth_revision: u64,
-    /// Users or roles.
+    /// The names of the requested users or roles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub permissions: Vec<EtcdPermission>,
-    /// The start of the bcrypt hash, if the user has a password.
+    /// The start of the user's bcrypt hash (version, cost and salt), if the user has a password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub salt: Option<String>,
-    /// For a login, and for a valid token.
+    /// The token and its user, after a login or for a valid token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<EtcdLogin>,
 }
@@ -116,9 +118,9 @@ pub struct AuthFacts {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EtcdLogin {
     pub token: String,
-    /// For `etcd_user`.
+    /// The value to send as `etcd_user` in requests for this client.
     pub user: String,
-    /// For `etcd_credential`.
+    /// The value to send as `etcd_credential` in requests for this client.
     pub credential: u64,
     /// The time since the login.
     pub age_ms: u64,

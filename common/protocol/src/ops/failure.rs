@@ -11,11 +11,14 @@ use crate::ops::open_enum::KnownOrUnknown;
 use crate::sizes::MESSAGE_BYTES_MAX;
 use crate::time::Time;
 
-/// A full disk may be just a snapshot being written, if it has been full for less than this.
+/// A disk that has been full for less than this may be full only because a snapshot is being
+/// written.
 #[doc(hidden)]
 pub const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
 
-/// The failure of a write that was refused because the disk has been full for this long.
+/// Returns the failure for a write that found the disk full. `lacking` is how long the disk has
+/// been full: after a short time the code is `overloaded`, and after [`SNAPSHOT_TIME`] it is
+/// `quota`.
 #[doc(hidden)]
 pub fn disk_full(message: String, lacking: Duration) -> Failure {
     if lacking < SNAPSHOT_TIME {
@@ -26,14 +29,16 @@ pub fn disk_full(message: String, lacking: Duration) -> Failure {
         .retry_after_ms(1_000)
 }
 
-/// The first and the last time that a write found no free space, since one was accepted. Between
-/// two tries a disk counts as writable if shorter writes fit.
+/// Tracks how long the disk has been full, as the first and the latest time that a write found no
+/// free space since a write was last accepted. The disk's state alone can't tell: between two
+/// attempts, it counts as writable if shorter writes fit.
 #[derive(Debug, Default)]
 #[doc(hidden)]
 pub struct DiskFullPeriod(Option<(Time, Time)>);
 
 impl DiskFullPeriod {
-    /// Counts one more. Returns how long they have gone on without a pause.
+    /// Records a write that found the disk full. Returns how long such writes have been occurring
+    /// without a gap longer than [`SNAPSHOT_TIME`].
     #[doc(hidden)]
     pub fn add(&mut self, now: Time) -> Duration {
         let recent = self.0.filter(|(_, last)| now.since(*last) <= SNAPSHOT_TIME);
@@ -43,15 +48,16 @@ impl DiskFullPeriod {
     }
 }
 
-/// Why a request failed. The list is closed; each code has one exit code in `distdbctl`.
+/// The reason why a request failed. The list of codes is fixed, and each code maps to one exit code
+/// of `distdbctl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ErrorCode {
-    /// The named thing does not exist.
+    /// The key, lease or other object that the request names does not exist.
     NotFound,
     /// The condition was false; nothing changed.
     ConditionFailed,
-    /// Another client holds it.
+    /// The resource, such as a lock, is held by another client.
     Busy,
     /// The key has concurrent values.
     Conflict,
@@ -63,15 +69,16 @@ pub enum ErrorCode {
     BadRequest,
     /// A key, value or line is longer than its limit.
     TooLarge,
-    /// Not possible in the key's replication mode.
+    /// The operation is not possible in the key's replication mode.
     ModeMismatch,
     /// No leader is known.
     NoLeader,
-    /// A majority can't be reached.
+    /// A majority of the voters can't be reached.
     NoQuorum,
     /// The node has not recovered or synced yet.
     NotReady,
-    /// The node is no longer a member, or has left its cluster because of lost files or a twin.
+    /// The node is no longer a member, or has left its cluster because it lost files or another
+    /// process uses its identity.
     Removed,
     /// The node has not seen everything that the session has seen.
     Behind,
@@ -97,12 +104,12 @@ pub enum ErrorCode {
     Version,
     /// Permission denied.
     Denied,
-    /// The revision does not exist yet. Only `scan` and `transact` have this code.
+    /// The revision does not exist yet. Only `scan` and `transact` return this code.
     Future,
 }
 
 impl ErrorCode {
-    /// The code as the protocol spells it.
+    /// Returns the code's name in the protocol.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::NotFound => "not_found",
@@ -153,16 +160,16 @@ pub enum Applied {
     Unknown,
 }
 
-/// The `error` member of a reply.
+/// The description of a failed request: the `error` field of a reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(from = "ReceivedFailure")]
 #[error("{message}")]
 pub struct Failure {
     pub code: ErrorCode,
-    /// For every failed write.
+    /// Whether the write took effect; present for every failed write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied: Option<Applied>,
-    /// For a causal write with too few acknowledgements: the nodes that have it.
+    /// For a causal write with too few acknowledgements: the nodes that have stored the write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acks: Option<Vec<NodeName>>,
     /// For a causal write that took effect despite the error: the client's new context.
@@ -171,9 +178,9 @@ pub struct Failure {
     /// For `compacted`: the oldest revision that is kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub floor: Option<NonZeroU64>,
-    /// A human-readable line.
+    /// A one-line, human-readable description of the error.
     pub message: String,
-    /// When a retry may succeed, in milliseconds.
+    /// How long to wait before a retry, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
     /// The suggested next step.
@@ -181,7 +188,8 @@ pub struct Failure {
     pub hint: Option<Box<str>>,
 }
 
-/// A failure as it is read. One from a later version must still give its message, and whether the
+/// The form in which a [`Failure`] is deserialized. It accepts unknown values of `code` and
+/// `applied`, so that a failure from a later version still yields its message, and whether the
 /// write took effect.
 #[derive(Deserialize)]
 struct ReceivedFailure {
@@ -212,11 +220,11 @@ impl From<ReceivedFailure> for Failure {
 }
 
 impl Failure {
-    /// A failure without any effect.
+    /// Creates the failure of a request that had no effect.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         let mut message = message.into();
         if message.len() > MESSAGE_BYTES_MAX {
-            // It quotes a text of the client, which may be as long as a line.
+            // A message may quote the client's input, which can be as long as a whole line.
             message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
             message.push('…');
         }
@@ -232,12 +240,12 @@ impl Failure {
         }
     }
 
-    /// The request is malformed.
+    /// Creates a `bad_request` failure, for a malformed request.
     pub fn bad_request(message: impl Into<String>) -> Self {
         Self::new(ErrorCode::BadRequest, message)
     }
 
-    /// Adds what the user can do about it.
+    /// Adds advice on how the user can fix the failure.
     #[must_use]
     pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into().into_boxed_str());

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fault {
     pub kind: FaultKind,
-    /// Names of the peers; empty for all.
+    /// The names of the affected peers; empty for all peers.
     pub peers: Vec<String>,
     pub direction: Direction,
 }
 
-/// What to inject.
+/// A kind of fault to inject.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum FaultKind {
     /// Cuts all links.
@@ -26,18 +26,18 @@ pub enum FaultKind {
     Delay(Duration),
     /// Sends each frame twice with this probability, 0 to 1.
     Duplicate(f64),
-    /// Makes each sync of this node's disk take so much longer. Names no peers.
+    /// Adds this delay to each sync of this node's disk. Takes no list of peers.
     Disk(Duration),
-    /// Sets this node's wall clock forward by so many milliseconds, or back if less than 0. Names
-    /// no peers.
+    /// Moves this node's wall clock by this many milliseconds, backwards if negative. Takes no list
+    /// of peers.
     Clock(i64),
-    /// Ends all faults, those of disk and clock included.
+    /// Ends all faults, including those of the disk and the clock.
     Heal,
-    /// Limits what this node sends on each connection to so many bytes per second.
+    /// Limits what this node sends on each connection to this many bytes per second.
     Rate(u32),
 }
 
-// No amount is NaN: each was checked against a range.
+// `Eq` holds despite the `f64` fields: parsing checks each amount against a range, so none is NaN.
 impl Eq for FaultKind {}
 
 /// The direction of the affected frames, as seen from this node.

@@ -10,7 +10,8 @@ request_struct! {
     /// A transaction with further conditions.
     #[non_exhaustive]
     FencedTransaction(transaction: Transaction) {
-        /// A fencing token: if the lock has had a later holder, it fails, and runs neither branch.
+        /// A fencing token. If its lock has had a later holder, the transaction fails, and runs
+        /// neither branch.
         fence: Option<u64> = None,
         /// Further conditions, which are checked before those in `if`.
         counts: Vec<KeyCount> = Vec::new(),
@@ -18,17 +19,17 @@ request_struct! {
 }
 
 request_struct! {
-    /// The condition that a range has exactly so many keys.
+    /// A condition that holds if the range `span` has exactly `count` keys.
     #[non_exhaustive]
     KeyCount(span: Span, count: u64) {}
 }
 
 impl FencedTransaction {
-    /// As [`Transaction::check`].
+    /// Checks the number of counts, and validates the transaction with [`Transaction::check`].
     ///
     /// # Errors
     ///
-    /// `too_large`, or `bad_request`.
+    /// `too_large` if a limit is exceeded, and `bad_request` if the transaction is invalid.
     pub fn check(&self) -> Result<(), Failure> {
         if self.counts.len() > STEPS_MAX {
             let message = format!("a transaction is limited to {STEPS_MAX} counts");

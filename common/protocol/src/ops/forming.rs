@@ -13,22 +13,22 @@ request_struct! {
     #[derive(Default)]
     #[non_exhaustive]
     Init() {
-        /// Creates it even if seeds are unreachable.
+        /// Creates the cluster even if some seeds are unreachable.
         force: bool = false,
     }
 }
 
-/// The cluster exists.
+/// The answer to `init`: the node belongs to a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Initialized {
     pub cluster: ClusterId,
-    /// Whether this request has created it.
+    /// Whether this request has created the cluster.
     pub changed: bool,
 }
 
 impl Initialized {
-    /// For the server.
+    /// Builds the answer. Only the server needs this.
     #[doc(hidden)]
     pub fn from_fields(cluster: ClusterId, changed: bool) -> Self {
         Self { cluster, changed }
@@ -40,7 +40,8 @@ request_struct! {
     #[derive(Default)]
     #[non_exhaustive]
     Secrets() {
-        /// Adds the secret with this SHA-256, in hexadecimal. The first 16 digits are its id.
+        /// Adds the secret that has this SHA-256 hash, in hexadecimal. The first 16 digits are the
+        /// secret's id.
         add: Option<String> = None,
         /// Removes the secret with this id.
         remove: Option<InvitationId> = None,
@@ -62,10 +63,11 @@ impl Secrets {
         self.add.is_some() || self.remove.is_some()
     }
 
-    /// The hash in `add`, if that is valid.
+    /// Parses the hash in `add`. Returns `None` if `add` is missing or is not 64 hexadecimal
+    /// digits.
     #[doc(hidden)]
     pub fn added(&self) -> Option<Verifier> {
-        let digits = self.add.as_ref()?.chars().map(|it| u8::try_from(it.to_digit(16)?).ok());
+        let digits = self.add.as_ref()?.chars().map(|digit| u8::try_from(digit.to_digit(16)?).ok());
         let digits: [u8; 64] = digits.collect::<Option<Vec<_>>>()?.try_into().ok()?;
         Some(Verifier(std::array::from_fn(|at| digits[2 * at] * 16 + digits[2 * at + 1])))
     }
@@ -75,14 +77,14 @@ impl Secrets {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SecretList {
-    /// Their ids, which are not secret.
+    /// The ids of the secrets. The ids themselves are not secret.
     pub secrets: Vec<InvitationId>,
-    /// Whether this request has added or removed one.
+    /// Whether this request has added or removed a secret.
     pub changed: bool,
 }
 
 impl SecretList {
-    /// For the server.
+    /// Builds the answer. Only the server needs this.
     #[doc(hidden)]
     pub fn from_fields(secrets: Vec<InvitationId>, changed: bool) -> Self {
         Self { secrets, changed }

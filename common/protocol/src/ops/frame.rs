@@ -5,10 +5,10 @@
 //!                └──────────────── what the first length counts ─────────────────┘
 //! ```
 //!
-//! Lengths have four bytes, big-endian. In the JSON, a field of bytes may have the number of an
-//! attachment instead of its string. No UTF-8 has the byte 0xfb, so lines and frames can be mixed,
-//! and a daemon that knows no frames closes the connection at the first. A *message* is a line or a
-//! frame, without its newline.
+//! Each length has four bytes, big-endian. In the JSON, a value field may hold the number of an
+//! attachment instead of a string. The byte 0xfb never occurs in UTF-8, so lines and frames can be
+//! mixed, and a daemon that does not support frames closes the connection at the first frame. A
+//! *message* is a line or a frame, without its newline.
 //!
 //! The JSON is written and parsed by the same code as a line. Serde passes no context to a field,
 //! so the attachments are in a thread-local variable while that code runs.
@@ -16,26 +16,29 @@
 //! # Invariants
 //!
 //! - Each attachment is used at most once, so a request is never larger than its frame.
-//! - Outside the closures that this module calls, nothing is attached, and a number is no value.
+//! - Outside the closures that this module calls, no value is attached, and an attachment number is
+//!   not accepted as a value.
 
 use std::cell::RefCell;
 use std::thread::LocalKey;
 
 use bytes::Bytes;
 
-/// What `hello` lists among the features if the daemon accepts frames.
+/// The feature name that a daemon lists in its `hello` answer if it accepts frames.
 pub const FEATURE: &str = "frames";
 
-/// The mark and the first length.
+/// The size of a frame's header: the marker byte and the total length.
 pub const HEAD_BYTES: usize = 1 + LENGTH_BYTES;
 
 const MARK: u8 = 0xfb;
 const LENGTH_BYTES: usize = 4;
 
-/// A shorter value is cheap enough in JSON.
+/// The minimum length of a value that becomes an attachment. Shorter values are cheap enough in
+/// JSON.
 const ATTACHED_BYTES_MIN: usize = 512;
 
-/// More than the longest answer has. Even an empty attachment takes memory.
+/// The maximum number of attachments in a frame, which is more than the longest answer has. The
+/// number is limited because even an empty attachment takes memory.
 const ATTACHMENTS_MAX: usize = 16_384;
 
 const _: () = assert!(crate::sizes::ANSWER_BYTES_MAX / ATTACHED_BYTES_MIN < ATTACHMENTS_MAX);
@@ -45,7 +48,7 @@ thread_local! {
     static READING: RefCell<Option<Vec<Option<Bytes>>>> = const { RefCell::new(None) };
 }
 
-/// A frame whose JSON was not looked at.
+/// The error for a malformed frame. The frame's JSON was not parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
@@ -55,19 +58,20 @@ pub enum FrameError {
     TooManyAttachments,
 }
 
-/// Whether these bytes begin with a frame, or with a part of one.
+/// Returns whether `bytes` begin with a frame, which may be incomplete.
 pub fn is_frame(bytes: &[u8]) -> bool {
     bytes.first() == Some(&MARK)
 }
 
-/// The length of the frame that begins here, without its newline. `None` for a line, and for fewer
-/// than [`HEAD_BYTES`].
+/// Returns the length of the frame at the start of `bytes`, without its newline. Returns `None` for
+/// a line, or if fewer than [`HEAD_BYTES`] are available.
 pub fn length(bytes: &[u8]) -> Option<usize> {
     let length = bytes.strip_prefix(&[MARK])?.first_chunk()?;
     Some(HEAD_BYTES.saturating_add(u32::from_be_bytes(*length) as usize))
 }
 
-/// The JSON of a message; empty if a frame has none.
+/// Returns the JSON part of a line or frame. For a frame that is too short to hold it, the result
+/// is empty.
 pub fn json_of(message: &[u8]) -> &[u8] {
     if !is_frame(message) {
         return message;
@@ -75,7 +79,7 @@ pub fn json_of(message: &[u8]) -> &[u8] {
     message.get(HEAD_BYTES..).and_then(|mut rest| take_part(&mut rest).ok()).unwrap_or_default()
 }
 
-/// Calls `parse` with the JSON of a message. Each attached value gets a copy of its bytes.
+/// Calls `parse` with the JSON of a line or frame. Attached values are copied out of the frame.
 ///
 /// # Errors
 ///
@@ -88,8 +92,8 @@ pub fn read<'a, T>(message: &'a [u8], parse: impl FnOnce(&'a [u8]) -> T) -> Resu
     }
 }
 
-/// Reads a message without copying its values. Each keeps the whole frame in memory, so they should
-/// be dropped soon. Only the JSON is left in `message`.
+/// Like [`read`], but attached values share the frame's buffer instead of being copied. Each value
+/// keeps the whole frame in memory, so drop them soon. Afterwards, `message` holds only the JSON.
 ///
 /// # Errors
 ///
@@ -120,7 +124,7 @@ fn open<'a, T>(
         }
         attachments.push(Some(keep(take_part(&mut rest)?)));
     }
-    Ok(lend(&READING, &mut attachments, || parse(json)))
+    Ok(with_attachments(&READING, &mut attachments, || parse(json)))
 }
 
 fn take_part<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], FrameError> {
@@ -129,32 +133,35 @@ fn take_part<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], FrameError> {
     rest.split_off(..u32::from_be_bytes(*length) as usize).ok_or(FrameError::Lengths)
 }
 
-/// The frame for the line that `to_line` makes. Both end with a newline.
+/// Builds a frame from the line that `to_line` serializes, moving its long values into attachments.
+/// Both the line and the frame end with a newline.
 pub fn of_line(to_line: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
     let mut attachments = Vec::new();
     let mut bytes = collect(&mut attachments, to_line);
     bytes.pop();
-    enclose(&mut bytes, 0, &attachments);
+    wrap_in_frame(&mut bytes, 0, &attachments);
     bytes.push(b'\n');
     bytes
 }
 
-/// Appends the JSON that `write` appends: as a frame if it has long values, else as it is.
+/// Appends the JSON that `write` serializes: as a frame if it has long values, and as plain JSON
+/// otherwise.
 pub fn append(bytes: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let start = bytes.len();
     let mut attachments = Vec::new();
     collect(&mut attachments, || write(bytes));
     if !attachments.is_empty() {
-        enclose(bytes, start, &attachments);
+        wrap_in_frame(bytes, start, &attachments);
     }
 }
 
-/// Makes a frame of the JSON from `start` on.
-fn enclose(bytes: &mut Vec<u8>, start: usize, attachments: &[Bytes]) {
-    // No reader accepts a frame that is too long for its lengths.
+/// Turns the JSON in `bytes[start..]` into a frame, by adding the header and the attachments.
+fn wrap_in_frame(bytes: &mut Vec<u8>, start: usize, attachments: &[Bytes]) {
+    // A length that overflows is saturated, which is safe because no reader accepts so long a
+    // frame.
     let encode = |length: usize| u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
     let json = bytes.len() - start;
-    let attached: usize = attachments.iter().map(|it| LENGTH_BYTES + it.len()).sum();
+    let attached: usize = attachments.iter().map(|value| LENGTH_BYTES + value.len()).sum();
     bytes.reserve(HEAD_BYTES + LENGTH_BYTES + attached + "\n".len());
     let head = [MARK].into_iter().chain(encode(LENGTH_BYTES + json + attached)).chain(encode(json));
     bytes.splice(start..start, head);
@@ -166,25 +173,25 @@ fn enclose(bytes: &mut Vec<u8>, start: usize, attachments: &[Bytes]) {
 
 /// Runs `write`, and adds the long values that it serializes to `attachments`.
 pub(super) fn collect<T>(attachments: &mut Vec<Bytes>, write: impl FnOnce() -> T) -> T {
-    lend(&WRITING, attachments, write)
+    with_attachments(&WRITING, attachments, write)
 }
 
-/// Whether a frame has a value of this length as an attachment.
+/// Returns whether a value of this length is long enough to be an attachment in a frame.
 pub(super) fn is_long(bytes: usize) -> bool {
     bytes >= ATTACHED_BYTES_MIN
 }
 
-/// Whether a value of this length would be attached now.
+/// Returns whether a frame is being written, and a value of this length would be attached to it.
 pub(super) fn would_attach(bytes: usize) -> bool {
     is_long(bytes) && WRITING.with_borrow(Option::is_some)
 }
 
-/// Attaches a long value, if a frame is being written. Returns its number.
+/// Attaches `value` if it is long and a frame is being written. Returns its attachment number.
 pub(super) fn attach(value: &Bytes) -> Option<usize> {
     if is_long(value.len()) { attach_all(std::slice::from_ref(value)) } else { None }
 }
 
-/// Attaches values, if a frame is being written. Returns the number of the first.
+/// Attaches all `values` if a frame is being written. Returns the attachment number of the first.
 pub(super) fn attach_all(values: &[Bytes]) -> Option<usize> {
     WRITING.with_borrow_mut(|all| {
         let all = all.as_mut()?;
@@ -205,7 +212,8 @@ pub(super) fn detach(number: u64) -> Option<Bytes> {
 
 type FrameAttachmentSlot<A> = LocalKey<RefCell<Option<Vec<A>>>>;
 
-/// Puts `list` into `slot` while `run` runs. A panic must not leave it there for another client.
+/// Moves `list` into the thread-local `slot` while `run` runs. A guard moves it back even after a
+/// panic, so that another client's request never sees these attachments.
 fn lend<A, T>(
     slot: &'static FrameAttachmentSlot<A>,
     list: &mut Vec<A>,

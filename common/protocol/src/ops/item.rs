@@ -1,4 +1,4 @@
-//! A key as answers have it.
+//! A key with its value and metadata, as answers report it.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,25 +12,26 @@ use crate::value::Value;
 pub struct Item {
     /// The key.
     pub key: Key,
-    /// Its value, if it is UTF-8.
+    /// The key's value, if it is UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<TextBytes>,
-    /// Its value, if it is not UTF-8.
+    /// The key's value in base64, if it is not UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_b64: Option<Base64Bytes>,
     /// The revision that created the key.
     pub create_revision: u64,
-    /// The revision of its last write.
+    /// The revision of the key's last write.
     pub mod_revision: u64,
-    /// The number of writes since it was created.
+    /// The number of writes since the key was created.
     pub version: u64,
-    /// In raft mode: its lease.
+    /// In raft mode: the lease that the key is attached to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseId>,
 }
 
 impl Item {
-    /// An item, without its value if `None`.
+    /// Creates an item without a lease. If `value` is `None`, the item has only the key and its
+    /// metadata.
     pub fn new(key: Key, value: Option<Value>, create: u64, modified: u64, version: u64) -> Self {
         let (text, base64) = value.map_or((None, None), bytes::split);
         Self {

@@ -17,11 +17,11 @@ use crate::value::Value;
 request_struct! {
     /// Stores a value.
     Put(key: Key, value: Value) {
-        /// In causal mode: how many members must have it before it is acknowledged.
+        /// In causal mode: how many members must have the write before it is acknowledged.
         #[serde(skip)]
         acks: Acks = Acks::default(),
         /// In causal mode: the write replaces only the versions in this context. By default, it
-        /// replaces all that the node has.
+        /// replaces all versions that the node has.
         #[serde(skip)]
         context: Option<Context> = None,
         conditions: Conditions = Conditions::default(),
@@ -56,10 +56,10 @@ request_struct! {
     Delete(selection: Selection) {
         #[serde(skip)]
         acks: Acks = Acks::default(),
-        /// As for `put`.
+        /// In causal mode: deletes only the versions in this context, as for `put`.
         #[serde(skip)]
         context: Option<Context> = None,
-        /// With a prefix, only `fence` is allowed.
+        /// The conditions of the deletion. With a prefix, only `fence` is allowed.
         conditions: Conditions = Conditions::default(),
         /// Returns the previous value; only for one key.
         previous: bool = false,
@@ -74,13 +74,13 @@ request_struct! {
         prefix: String = String::new(),
         /// The first key of the range.
         start: Option<String> = None,
-        /// The first key after the range.
+        /// The end of the range, which is excluded.
         end: Option<String> = None,
         /// The maximum number of items; 0 means no limit.
         limit: Option<u64> = None,
         /// Omits the values.
         keys_only: bool = false,
-        /// Omits the items.
+        /// Returns only the number of keys.
         count_only: bool = false,
         #[serde(skip)]
         read: Option<Read> = None,
@@ -102,7 +102,7 @@ request_struct! {
 request_struct! {
     /// Adds to a counter.
     Incr(key: Key) {
-        /// Negative to subtract.
+        /// The amount to add; negative to subtract.
         delta: i64 = 1,
         #[serde(skip)]
         acks: Acks = Acks::default(),
@@ -154,7 +154,7 @@ request_struct! {
 request_struct! {
     /// Lists all kept versions of a key.
     History(key: Key) {
-        /// The first revision; default: the oldest.
+        /// The first revision to list; default: the oldest that is kept.
         from: Option<u64> = None,
         /// The maximum number of versions; 0 means no limit.
         limit: Option<u64> = None,
@@ -167,7 +167,7 @@ request_struct! {
     Diff(from: u64) {
         /// Empty for all keys.
         prefix: String = String::new(),
-        /// Default: the latest revision.
+        /// The newer revision; default: the latest.
         to: Option<u64> = None,
         /// The first key of the page.
         start: Option<String> = None,
@@ -191,8 +191,8 @@ pub enum Read {
     Session,
     /// The state that this node has at the moment.
     Stale,
-    /// Like `session`, with a revision that the client was given: a cluster without it fails at
-    /// once.
+    /// Like `session`, but for a revision that the client has actually seen. If the cluster never
+    /// had that revision, the read fails at once instead of waiting.
     Seen,
 }
 
@@ -206,7 +206,7 @@ pub enum Selection {
 }
 
 impl Selection {
-    /// Whether `key` belongs to it.
+    /// Returns whether `key` is one of the selected keys.
     pub fn contains(&self, key: &Key) -> bool {
         match self {
             Self::Key(one) => one == key,
@@ -276,9 +276,9 @@ impl JsonField for Conditions {
 /// Removes old history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Compact {
-    /// Everything before this revision.
+    /// Removes the history before this revision.
     To(u64),
-    /// Everything older than this, in milliseconds.
+    /// Removes the history that is older than this many milliseconds.
     Older(u64),
 }
 
@@ -302,13 +302,14 @@ impl FieldGroup for Compact {
     }
 }
 
-/// Two members exclude each other.
+/// Returns the failure for a request that has two mutually exclusive fields.
 pub(super) fn one_of(one: &str, other: &str) -> Failure {
     Failure::bad_request(format!("`{one}` and `{other}` can't be used together"))
 }
 
 impl Put {
-    /// Whether it does more than store a value. Only raft mode can do that.
+    /// Returns whether the put needs raft mode, because it has conditions or a lease, or returns
+    /// the previous value.
     pub fn takes_consensus(&self) -> bool {
         !self.conditions.is_empty()
             || self.lease.is_some()
@@ -318,13 +319,14 @@ impl Put {
 }
 
 impl Delete {
-    /// Whether it does more than remove keys. Only raft mode can do that.
+    /// Returns whether the deletion needs raft mode, because it has conditions or returns the
+    /// previous value.
     pub fn takes_consensus(&self) -> bool {
         !self.conditions.is_empty() || self.previous
     }
 }
 
-/// The limit of a request, where 0 or `None` means no limit.
+/// Converts a request's `limit` to a maximum count. 0 and `None` mean no limit.
 pub fn at_most(limit: Option<u64>) -> usize {
     match limit {
         None | Some(0) => usize::MAX,

@@ -9,13 +9,14 @@ use crate::ops::request::need::Need;
 use crate::ops::request::{Call, Kind, OPERATION_NAMES, OnceId, Request, RequestTag, unknown};
 use crate::ops::transaction::DEPTH_MAX;
 
-/// The deepest nesting of a line's JSON.
+/// The maximum nesting depth of the JSON in a line.
 pub const NESTING_MAX: usize = 16;
 
-// Each level of a transaction is an object with a list, and the steps of the last are objects.
+// The deepest transaction must fit: each of its levels nests an object and a list, and the
+// innermost steps add one more object.
 const _: () = assert!(2 * DEPTH_MAX < NESTING_MAX);
 
-/// An invalid line.
+/// The error for a line that is not a valid request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LineError {
     /// The request's id, if it could be read.
@@ -30,14 +31,17 @@ impl Call {
     ///
     /// # Errors
     ///
-    /// [`LineError`]: nothing was done. It says whether the connection may go on.
+    /// Returns a [`LineError`] if the line is invalid. The error says whether to close the
+    /// connection.
     pub fn parse(line: &[u8]) -> Result<Self, Box<LineError>> {
         let closing = |message: &str| {
             Box::new(LineError { id: None, failure: Failure::bad_request(message), close: true })
         };
-        // serde would quote a line that is one long string.
+        // Check for an object first, because serde's error would quote a line that is one long
+        // string.
         let object = Some(line).filter(|line| line.trim_ascii_start().starts_with(b"{"));
-        // One check of the whole line is faster than serde's check of each string.
+        // Validating UTF-8 once for the whole line is faster than letting serde validate each
+        // string.
         let object = object.and_then(|line| str::from_utf8(line).ok());
         let members =
             object.and_then(|line| serde_json::from_str::<JsonFieldReader<'_>>(line).ok());
@@ -52,7 +56,7 @@ impl Call {
             let failure = Failure::bad_request("field `id` is longer than 1,024 bytes");
             return Err(failed(None, failure));
         }
-        if members.is_cut {
+        if members.is_truncated {
             let id = id.or_else(|| id_of(line)).filter(|id| !id.is_long());
             let message = "line has too many JSON values; the limit is about 128,000, and 256 \
                  operations in a txn";
@@ -67,7 +71,7 @@ impl Call {
     fn read(members: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
         let op = members.read_text("op")?.ok_or_else(|| members.missing("op"))?;
         if !OPERATION_NAMES.contains(&&*op) {
-            return Err(unknown(&op)); // Its members may mean something else.
+            return Err(unknown(&op)); // Its fields may have other meanings, so don't read them.
         }
         let timeout = members.take("timeout_ms")?;
         let tag: Option<RequestTag> = members.take("request")?;
@@ -78,7 +82,7 @@ impl Call {
         {
             request = request.of_etcd_user(user);
         }
-        let left_over = match members.left_over() {
+        let left_over = match members.first_unread() {
             None if tag.is_some() && request.kind() != Kind::Write => Some("request"),
             None if once.is_some() && !request.is_write() => Some("once"),
             left_over => left_over,
@@ -94,7 +98,7 @@ impl Call {
         Ok(Self { timeout, tag, once, ..Self::new(request) })
     }
 
-    /// The line for this call, with its newline.
+    /// Serializes the call as a JSON line, including the newline.
     pub fn to_line(&self) -> Vec<u8> {
         let mut line = JsonObjectWriter::of(|line| {
             self.id.put("id", line);
@@ -118,7 +122,7 @@ impl RequestTag {
     }
 }
 
-/// The id of a line that was not read to its end.
+/// Extracts the request id from a line that has too many values to be parsed completely.
 fn id_of(line: &[u8]) -> Option<Id> {
     #[derive(Deserialize)]
     struct RequestIdEnvelope {

@@ -9,10 +9,10 @@ use crate::ops::failure::Failure;
 use crate::ops::keys::{Read, one_of};
 use crate::value::Value;
 
-/// A shorter lease would end before its holder could renew it.
+/// The minimum TTL of a lease. A shorter lease would expire before its holder could renew it.
 const TTL_MS_MIN: u64 = 100;
 
-/// One year.
+/// The maximum TTL of a lease: one year.
 const TTL_MS_MAX: u64 = 366 * 24 * 3_600 * 1_000;
 
 request_struct! {
@@ -36,28 +36,29 @@ pub struct LeaseShow {
     pub start: Option<String>,
 }
 
-/// Begins a `start` that is given in bytes; their base64 follows. Programs build [`LeaseShow`]
-/// themselves, so it can't have another field. No text key begins like this.
+/// The prefix that marks `LeaseShow::start` as the base64 of arbitrary bytes. No text key begins
+/// with it. A separate field is not possible, because it would break programs that build
+/// [`LeaseShow`] themselves.
 const BYTES_MARK: &str = "\0b64:";
 
 impl LeaseShow {
-    /// The request for the first page of its text keys.
+    /// Creates the request for the first page of the lease's text keys.
     pub fn new(lease: LeaseId) -> Self {
         Self { lease, start: None }
     }
 
-    /// The request for its keys from these bytes on, including binary keys.
+    /// Creates the request for the lease's keys from `start` on, including binary keys.
     pub fn from_bytes(lease: LeaseId, start: &[u8]) -> Self {
         Self { lease, start: Some(format!("{BYTES_MARK}{}", Base64Key::of(start).b64)) }
     }
 
-    /// The first key of the page, if that is given in bytes.
+    /// Returns the start of the page if it was given in bytes, and `None` otherwise.
     #[doc(hidden)]
     pub fn start_bytes(&self) -> Option<Vec<u8>> {
         Base64Key { b64: self.start.as_ref()?.strip_prefix(BYTES_MARK)?.to_owned() }.decode().ok()
     }
 
-    /// The request for the page that begins with `next`.
+    /// Returns the request for the page that begins with the key `next`.
     #[doc(hidden)]
     pub fn rest(&self, next: &Key) -> Self {
         match self.start_bytes() {
@@ -88,7 +89,7 @@ impl FieldGroup for LeaseShow {
 }
 
 request_struct! {
-    /// Lists all leases, from this id on.
+    /// Lists the leases, beginning at the id `start`.
     #[derive(Default)]
     LeaseList() {
         read: Option<Read> = None,
@@ -99,11 +100,11 @@ request_struct! {
 request_struct! {
     /// Claims a lock, and waits until it is free. An election is a lock whose holder leads.
     Lock(name: Key, lease: LeaseId) {
-        /// Whether others may hold it at the same time.
+        /// Whether other clients may hold the lock at the same time.
         sharing: Sharing = Sharing::Exclusive,
         /// The value that the holder publishes.
         value: Value = Value::default(),
-        /// Fails instead of waiting.
+        /// Fails instead of waiting if the lock is taken.
         no_wait: bool = false,
     }
 }
@@ -116,13 +117,13 @@ request_struct! {
 request_struct! {
     /// Reads who holds a lock, or who leads.
     Leader(name: Key) {
-        /// Waits until the lock has another token than this.
+        /// Waits until the lock's token differs from this one.
         after as "token": Option<u64> = None,
         read: Option<Read> = None,
     }
 }
 
-/// Who may hold a lock at the same time.
+/// How many clients may hold a lock at the same time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sharing {
     #[default]
@@ -139,7 +140,7 @@ impl JsonField for Sharing {
         match (from.take("shared")?.unwrap_or(false), from.take("slots")?) {
             (true, Some(_)) => Err(one_of("shared", "slots")),
             (true, None) => Ok(Some(Self::Shared)),
-            (false, Some(0)) => Err(from.wrong("slots", "expected 1 or more")),
+            (false, Some(0)) => Err(from.invalid("slots", "expected 1 or more")),
             (false, slots) => Ok(slots.map(Self::Slots)),
         }
     }
@@ -153,7 +154,7 @@ impl JsonField for Sharing {
     }
 }
 
-/// Names a claim to a lock.
+/// Identifies a claim to a lock, by its token or by its lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Claimant {
     /// The claim's token.
@@ -182,7 +183,7 @@ impl JsonField for Claimant {
     }
 }
 
-/// Checks a lease's duration.
+/// Checks that a lease's TTL is within the limits.
 pub(super) fn check_ttl(ttl_ms: u64) -> Result<(), Failure> {
     if (TTL_MS_MIN..=TTL_MS_MAX).contains(&ttl_ms) {
         return Ok(());

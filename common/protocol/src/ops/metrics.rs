@@ -10,7 +10,7 @@ use crate::time::micros;
 /// The metrics of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Metrics {
-    /// In Prometheus' text format.
+    /// The metrics in Prometheus' text format.
     pub text: String,
 }
 
@@ -21,13 +21,13 @@ pub struct Activity {
     pub now_us: u64,
     pub reads: Histogram,
     pub writes: Histogram,
-    /// The free part of the data's disk, from 0 to 1.
+    /// The fraction of the data directory's disk that is free, from 0 to 1.
     pub disk_free: f64,
     /// The busiest prefixes, with their requests per second.
     pub prefixes: Vec<(String, f64)>,
-    /// The first locks that are held.
+    /// A limited number of the locks that are held.
     pub locks: Vec<HeldLock>,
-    /// The number of all locks that are held.
+    /// The total number of locks that are held.
     pub locks_held: usize,
 }
 
@@ -46,35 +46,36 @@ pub const BUCKETS_US: [u64; 13] = [
     5_000_000,
 ];
 
-/// How often something took how long.
+/// A histogram of durations, such as request latencies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Histogram {
-    /// One count for each of [`BUCKETS_US`], and one for all that took longer.
+    /// One count for each bucket in [`BUCKETS_US`], and a last one for all longer durations.
     pub counts: [u64; BUCKETS_US.len() + 1],
     pub sum_us: u64,
 }
 
 impl Histogram {
-    /// Counts one more.
+    /// Records one duration.
     pub fn add(&mut self, took: Duration) {
         let us = micros(took);
         self.counts[BUCKETS_US.partition_point(|bound| *bound < us)] += 1;
         self.sum_us += us;
     }
 
-    /// How many were counted.
+    /// Returns the number of recorded durations.
     pub fn count(&self) -> u64 {
         self.counts.iter().sum()
     }
 
-    /// What was added since it was `before`.
+    /// Returns the histogram of the durations recorded since the earlier copy `before`.
     #[must_use]
     pub fn since(&self, before: &Self) -> Self {
         let counts = std::array::from_fn(|at| self.counts[at].saturating_sub(before.counts[at]));
         Self { counts, sum_us: self.sum_us.saturating_sub(before.sum_us) }
     }
 
-    /// The first bound that 99 of 100 stayed within; `None` if there is none.
+    /// Returns the 99th percentile, as the upper bound of its bucket in microseconds. Returns
+    /// `None` if it lies beyond the last bucket.
     pub fn p99_us(&self) -> Option<u64> {
         let mut above = self.count();
         let is_enough = |(_, count): &(u64, u64)| {

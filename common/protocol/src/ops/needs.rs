@@ -11,7 +11,7 @@ pub use crate::ops::request::need::Need;
 use crate::ops::urls::URLS_RIGHT;
 use crate::ops::view::{Action, KeyAccess, Keys};
 
-/// A user whom the rules limit.
+/// Checks the requests of a user whom the access rules restrict.
 #[derive(Debug, Clone, Copy)]
 pub struct Limited<'a> {
     pub rules: &'a Rules,
@@ -19,11 +19,11 @@ pub struct Limited<'a> {
 }
 
 impl Limited<'_> {
-    /// Checks a request. Returns the keys that its answer may show.
+    /// Checks that the user may make `request`. Returns which keys its answer may show.
     ///
     /// # Errors
     ///
-    /// `denied`, with the missing right.
+    /// `denied`, with a message that names the missing permission.
     pub fn check(self, request: &Request) -> Result<Visible, Failure> {
         let Self { rules, user } = self;
         let view = request.view();
@@ -31,13 +31,14 @@ impl Limited<'_> {
         let has = |right| rules.giving(user, right).next().is_some();
         match request.need() {
             Need::ReadSome => {
-                if let Some(Selection::Prefix(prefix)) = view.only().map(|it| it.keys.cover())
+                if let Some(Selection::Prefix(prefix)) =
+                    view.only().map(|access| access.keys.cover())
                     && let Some(visible) = rules.visible(user, &prefix)
                 {
                     return Ok(visible);
                 }
             }
-            // An empty one would let anybody write to the log.
+            // Without this check, anybody could append to the log with an empty transaction.
             Need::Parts if !has(Right::Read) && !has(Right::Write) => {
                 return Err(self.lacks("read or write, which transactions require"));
             }
@@ -56,7 +57,8 @@ impl Limited<'_> {
                 return Err(self.lacks(&format!("admin, which {} requires", request.name())));
             }
         }
-        // Whatever the table says, and whichever branch will be chosen.
+        // Whatever the operation's `Need`, check every key that the request accesses, in both
+        // branches of a transaction.
         view.try_each(|access| self.check_access(access))?;
         Ok(Visible::default())
     }
@@ -76,7 +78,7 @@ impl Limited<'_> {
     }
 
     fn is_subject_of(self, request: &Request) -> bool {
-        matches!(request, Request::AccessCheck(it) if self.user.names.contains(&it.who))
+        matches!(request, Request::AccessCheck(inquiry) if self.user.names.contains(&inquiry.who))
     }
 
     fn check_access(self, access: KeyAccess<'_>) -> Result<(), Failure> {
@@ -86,7 +88,8 @@ impl Limited<'_> {
         if access.reveals { self.require(Right::Read, access.keys) } else { Ok(()) }
     }
 
-    /// Checks the keys of the user's own lease: an administrator may have attached others.
+    /// Checks that the user may read or write each key of a lease. Owning the lease is not enough,
+    /// because an administrator may have attached other keys to it.
     #[doc(hidden)]
     pub fn knows<'k>(self, mut keys: impl Iterator<Item = &'k Key>) -> Result<(), Failure> {
         let give = |key: &Key, right| self.rules.give(self.user, right, key.as_str());
@@ -109,7 +112,7 @@ impl Limited<'_> {
         }))
     }
 
-    /// The failure for a missing permission.
+    /// Returns the `denied` failure for the missing permission that `right` describes.
     #[doc(hidden)]
     pub fn lacks(self, right: &str) -> Failure {
         let kind = if self.user.is_role() { "this agent's" } else { "user" };
@@ -120,7 +123,8 @@ impl Limited<'_> {
 }
 
 impl Request {
-    /// Limits a list to these keys. Its pages and counts then reveal nothing of others.
+    /// Restricts a listing request to the visible `keys`, so that its pages and counts reveal
+    /// nothing about other keys.
     #[doc(hidden)]
     pub fn show_only(&mut self, keys: Visible) {
         let options = self.options_mut();
@@ -132,10 +136,11 @@ impl Request {
         }
     }
 
-    /// Whether it changes the cluster, or many keys at once: the daemon logs who sent it.
+    /// Returns whether the request changes the cluster's configuration, or deletes many keys at
+    /// once. The daemon logs who sends such a request.
     pub fn administers(&self) -> bool {
         let removes_many =
-            |it: KeyAccess<'_>| it.action == Action::Remove && it.keys.key().is_none();
+            |access: KeyAccess<'_>| access.action == Action::Remove && access.keys.key().is_none();
         matches!(self.need(), Need::Admin | Need::Urls) && self.may_change()
             || self.view().any(removes_many)
     }

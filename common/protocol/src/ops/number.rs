@@ -11,30 +11,32 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// The longest number, with its white space. Without a limit, a short transaction could make every
-/// node scan the longest value 256 times.
+/// The maximum length of a number, including surrounding white space. Without a limit, a short
+/// transaction could make every node scan the longest value 256 times.
 pub const NUMBER_BYTES_MAX: usize = 1_024;
 
-/// A number as it was written. `==` compares the spelling; [`Self::order_of`] compares values.
+/// A decimal number, stored as it was written. `==` compares the text; use [`Self::order_of`] to
+/// compare numeric values.
 ///
-/// Invariant: the text is a number.
+/// Invariant: the text is a valid number.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Number(Arc<str>);
 
-/// A text is not a number.
+/// The error for a text that is not a valid number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("expected a number such as 10, -2.5 or 1e9, of at most {NUMBER_BYTES_MAX} characters")]
 #[non_exhaustive]
 pub struct NumberError;
 
 impl Number {
-    /// Whether a value is a number.
+    /// Returns whether `value` is a valid number.
     pub fn is_valid(value: &[u8]) -> bool {
         Decimal::parse(value).is_some()
     }
 
-    /// How the number in `value` relates to this one; `None` if it is not a number.
+    /// Compares the number in `value` with this number: `Less` means that `value` is smaller.
+    /// Returns `None` if `value` is not a number.
     pub fn order_of(&self, value: &[u8]) -> Option<Ordering> {
         let own = Decimal::parse(self.0.as_bytes()).expect("it was checked when it was made");
         Some(Decimal::parse(value)?.order(&own))
@@ -69,9 +71,10 @@ impl fmt::Display for Number {
     }
 }
 
-/// `0.DIGITS` times ten to the power of `exponent`. The digits neither begin nor end with a zero.
+/// A number in normalized form: `0.DIGITS` times ten to the power of `exponent`. The digits neither
+/// begin nor end with a zero.
 struct Decimal {
-    /// How it relates to zero.
+    /// How the number compares with zero.
     sign: Ordering,
     exponent: i64,
     digits: Vec<u8>,
@@ -138,7 +141,7 @@ mod tests {
             &["18446744073709551617"],
         ];
         let ranked =
-            || (0..).zip(ascending).flat_map(|(at, all)| all.iter().map(move |it| (at, it)));
+            || (0..).zip(ascending).flat_map(|(at, all)| all.iter().map(move |text| (at, text)));
         for (rank, one) in ranked() {
             for (other_rank, other) in ranked() {
                 assert_eq!(order(one, other), Some(u8::cmp(&rank, &other_rank)), "{one} {other}");

@@ -1,8 +1,8 @@
-//! Enumerated values in answers, to which a later version may add new ones.
+//! Deserialization of enums in answers, to which a later version may add variants.
 
 use serde::{Deserialize, Deserializer};
 
-/// A value of an enum, or a word that this version does not know.
+/// A known variant of the enum `T`, or the name of a variant that this version does not know.
 #[derive(Debug, Deserialize)]
 #[serde(untagged)]
 pub(super) enum KnownOrUnknown<T> {
@@ -13,13 +13,13 @@ pub(super) enum KnownOrUnknown<T> {
 impl<T> KnownOrUnknown<T> {
     pub(super) fn known(self) -> Option<T> {
         match self {
-            Self::Known(it) => Some(it),
+            Self::Known(value) => Some(value),
             Self::Unknown(_) => None,
         }
     }
 }
 
-/// Reads an optional field. An unknown word counts as missing.
+/// Deserializes an optional enum field, treating an unknown variant as missing.
 pub(super) fn if_known<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Option<T>, D::Error> {

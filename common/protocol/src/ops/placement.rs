@@ -11,7 +11,7 @@ request_struct! {
     #[derive(Default)]
     #[non_exhaustive]
     Prune() {
-        /// Only those that have been down for at least this long.
+        /// Removes only the members that have been down for at least this long.
         down_for_ms: u64 = 0,
         /// Only reports what would change.
         dry_run: bool = false,
@@ -37,7 +37,7 @@ request_struct! {
     #[derive(Default)]
     #[non_exhaustive]
     LeaderZone() {
-        /// An empty string prefers none. Omit it to read the setting.
+        /// The zone; an empty string clears the preference. Omit it to read the setting.
         zone: Option<String> = None,
     }
 }
@@ -51,7 +51,7 @@ impl LeaderZone {
     }
 }
 
-/// Checks the name of a zone, which has the same form as that of a node.
+/// Validates a zone name, which follows the same rules as a node name.
 #[doc(hidden)]
 pub fn read_zone(text: &str) -> Result<String, &'static str> {
     let expected = "expected a letter or digit, then up to 62 letters, digits, '.', '_' or '-'";
@@ -64,7 +64,7 @@ pub fn read_zone(text: &str) -> Result<String, &'static str> {
 pub struct Pruned {
     /// The members that were removed, or would be in a dry run.
     pub members: Vec<NodeName>,
-    /// Whether any was removed.
+    /// Whether any member was removed.
     pub changed: bool,
 }
 
@@ -72,7 +72,7 @@ pub struct Pruned {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PreferredZone {
-    /// Null if no zone is preferred.
+    /// The zone that is preferred for the leader; null if there is none.
     pub zone: Option<String>,
     /// Whether the setting changed.
     pub changed: bool,
@@ -82,11 +82,11 @@ pub struct PreferredZone {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ZoneStatus {
-    /// Empty for the members without a zone.
+    /// The zone's name; empty for the members without a zone.
     pub name: String,
-    /// Including its voters.
+    /// All members in the zone, including its voters.
     pub members: Vec<NodeName>,
     pub voters: Vec<NodeName>,
-    /// Whether it is preferred for the leader.
+    /// Whether this zone is preferred for the leader.
     pub preferred: bool,
 }

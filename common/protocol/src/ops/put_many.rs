@@ -6,14 +6,15 @@ use crate::ops::codec::request_struct;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::value::Value;
 
-/// The most puts of one request.
+/// The maximum number of puts in one `put_many` request.
 pub const PUTS_MAX: usize = 512;
 
 request_struct! {
-    /// Stores all values or none. Unlike in a transaction, each gets a revision of its own.
+    /// Stores several values, all or none. Unlike in a transaction, each put gets a revision of its
+    /// own.
     #[non_exhaustive]
     PutMany(
-        /// From 1 to 512. They get consecutive revisions, and the result has the last.
+        /// From 1 to 512 puts. They get consecutive revisions, and the result reports the last one.
         puts: Vec<PlainPut>,
     ) {}
 }
@@ -28,7 +29,7 @@ request_struct! {
 }
 
 impl PutMany {
-    /// Checks the number of puts.
+    /// Checks that there are between 1 and [`PUTS_MAX`] puts.
     #[doc(hidden)]
     pub fn check(&self) -> Result<(), Failure> {
         match self.puts.len() {

@@ -17,29 +17,30 @@ request_struct! {
     WatchRange(span: Span) {
         /// The first revision; default: the next change.
         from: Option<u64> = None,
-        /// Adds the previous key to events.
+        /// Adds the key's previous value and metadata to events.
         previous: bool = false,
         /// The interval of progress notifications on an idle watch.
         progress as "progress_ms": Option<Duration> = None,
         #[serde(skip)]
         events: Option<EventKinds> = None,
-        /// It continues a watch that has just ended, so `from` may be recently compacted.
+        /// Marks the watch as continuing one that has just ended, so `from` may be a revision that
+        /// was compacted recently.
         #[serde(skip)]
         continues: bool = false,
     }
 }
 
-/// What a key has beside its value.
+/// The metadata of a key: its revisions, version and lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct KeyMeta {
     /// The revision that created the key.
     pub create_revision: u64,
-    /// The revision of its last write.
+    /// The revision of the key's last write.
     pub mod_revision: u64,
-    /// The number of writes since it was created.
+    /// The number of writes since the key was created.
     pub version: u64,
-    /// Its lease.
+    /// The lease that the key is attached to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseId>,
 }
@@ -53,26 +54,34 @@ pub struct RangeEvent {
     /// For a put: the revisions and the lease of the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub meta: Option<KeyMeta>,
-    /// The same before the change, if the watch has `previous` and the key existed.
+    /// The key's revisions and lease before the change, if the watch has `previous` and the key
+    /// existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_meta: Option<KeyMeta>,
 }
 
 impl RangeEvent {
-    /// The key after a put.
+    /// Returns the key with its value and metadata after a put, or `None` for other events.
     pub fn item(&self) -> Option<Item> {
         let WatchEvent { value, value_b64, .. } = &self.event;
-        Some(Item { value: value.clone(), value_b64: value_b64.clone(), ..self.bare(self.meta?) })
+        Some(Item {
+            value: value.clone(),
+            value_b64: value_b64.clone(),
+            ..self.item_without_value(self.meta?)
+        })
     }
 
-    /// The key before the change.
+    /// Returns the key with its value and metadata before the change, if the event includes them.
     pub fn previous_item(&self) -> Option<Item> {
         let value = self.event.previous.clone();
         let value_b64 = self.event.previous_b64.clone();
-        Some(Item { value, value_b64, ..self.bare(self.previous_meta?) })
+        Some(Item { value, value_b64, ..self.item_without_value(self.previous_meta?) })
     }
 
-    fn bare(&self, KeyMeta { create_revision, mod_revision, version, lease }: KeyMeta) -> Item {
+    fn item_without_value(
+        &self,
+        KeyMeta { create_revision, mod_revision, version, lease }: KeyMeta,
+    ) -> Item {
         let key = self.event.key.clone();
         Item { lease, ..Item::new(key, None, create_revision, mod_revision, version) }
     }
@@ -85,22 +94,22 @@ impl From<WatchEvent> for RangeEvent {
 }
 
 request_struct! {
-    /// Asks how far watches of the same connection have got in raft mode.
+    /// Asks up to which revision this connection's watches are complete, in raft mode.
     #[derive(Default)]
     #[non_exhaustive]
     Progress() {
-        /// Their ids; default: all. Ended watches are ignored.
+        /// The ids of the watches; default: all. Ended watches are ignored.
         watches: Option<Vec<Id>> = None,
     }
 }
 
-/// The answer to `progress`. It comes after the events that it speaks of.
+/// The answer to `progress`. It is sent after all events up to the revision that it reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Progressed {
-    /// These watches were sent all their changes up to this revision.
+    /// The requested watches have been sent all their changes up to this revision.
     pub revision: u64,
-    /// The node's current revision. It is greater while one of the watches is catching up.
+    /// The node's current revision. It is greater than `revision` while a watch is catching up.
     pub latest: u64,
     /// Whether the node is in contact with the cluster. If not, there may be later changes.
     pub fresh: bool,

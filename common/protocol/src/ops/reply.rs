@@ -38,9 +38,9 @@ use crate::ops::trust::{Invited, OpenInvitations, Rotating, Withdrawn};
 use crate::ops::urls::{MemberList, UrlsSet};
 use crate::ops::watching::WatchBegun;
 
-/// One line of a node.
+/// A node's reply to one request.
 ///
-/// `R` is [`Reply`] in a node, and the operation's own struct in a client.
+/// In a node, `R` is [`Reply`]. In a client, `R` is the result type of the operation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReplyLine<R> {
     /// The id of the request.
@@ -49,21 +49,21 @@ pub struct ReplyLine<R> {
     /// Whether there is a `result`; if not, there is an `error`.
     pub ok: bool,
     pub header: Header,
-    /// Only if `ok`.
+    /// The operation's result; present only if `ok` is true.
     #[serde(default = "none", skip_serializing_if = "Option::is_none")]
     pub result: Option<R>,
-    /// Only if not `ok`.
+    /// The failure; present only if `ok` is false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<Failure>,
 }
 
-/// serde's own default would ask for `R: Default`.
+/// The default for a missing `result`. Plain `#[serde(default)]` would require `R: Default`.
 fn none<R>() -> Option<R> {
     None
 }
 
 impl<R> ReplyLine<R> {
-    /// The line for a request's outcome.
+    /// Builds the reply for a request's result or failure.
     pub fn new(id: Option<Id>, header: Header, outcome: Result<R, Failure>) -> Self {
         let ok = outcome.is_ok();
         let (result, error) = match outcome {
@@ -74,7 +74,7 @@ impl<R> ReplyLine<R> {
     }
 }
 
-/// Who answers, and at which point of its history.
+/// The header of a reply: which node answers, and from which state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     pub node: NodeName,
@@ -84,21 +84,22 @@ pub struct Header {
     /// In raft mode: the node's current term.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
-    /// In raft mode: the revision of the state that was used; for a write, at least that of the
-    /// write. In the other modes: the node's Lamport clock. It never goes back while the node runs.
+    /// In raft mode: the revision of the state that the answer reflects; for a write, at least the
+    /// write's revision. In the other modes: the node's Lamport clock. It never decreases while the
+    /// node runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
     /// In causal mode: the revision of raft mode that a node must have reached to know the key's
     /// mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub modes_revision: Option<u64>,
-    /// Only for reads.
+    /// For a read: how fresh the returned state is.
     #[serde(default, deserialize_with = "if_known", skip_serializing_if = "Option::is_none")]
     pub served: Option<Served>,
 }
 
 impl Header {
-    /// A header for an answer that is not about keys.
+    /// Creates the header for an answer that is not about keys.
     pub fn of(node: NodeName) -> Self {
         Self { node, mode: None, term: None, revision: None, modes_revision: None, served: None }
     }
@@ -112,13 +113,13 @@ pub enum Served {
     Linearizable,
     /// The state is at least as new as what the session has seen.
     Session,
-    /// An old state, as requested.
+    /// A state that may be out of date, as the client requested.
     Stale,
     /// This node's own copy, which may differ from that of others.
     Local,
 }
 
-/// The results, with one struct for each kind.
+/// The result of any operation, with one variant for each type of result.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum Reply {
@@ -210,7 +211,8 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// The fields that the answer to every write has.
+    /// Returns the fields that the results of puts, deletions and increments share, or `None` for
+    /// other results.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others answer no write")]
     pub fn written(&self) -> Option<&Written> {
         match self {
@@ -221,7 +223,7 @@ impl Reply {
         }
     }
 
-    /// The fields that the answer to every write has, for changing them.
+    /// Like [`Self::written`], but returns a mutable reference.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others answer no write")]
     pub fn written_mut(&mut self) -> Option<&mut Written> {
         match self {
@@ -233,15 +235,16 @@ impl Reply {
     }
 }
 
-/// A write took effect.
+/// The result of a successful write.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
-    /// The revision of the write; the latest if nothing was deleted.
+    /// The revision of the write. For a deletion that removed nothing, the latest revision.
     pub revision: u64,
-    /// In broadcast mode: the number of peers that it was sent to; they do not acknowledge it.
+    /// In broadcast mode: the number of peers that the write was sent to. They do not acknowledge
+    /// it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sent_to: Option<usize>,
-    /// In causal mode: the members that have it on their disks.
+    /// In causal mode: the members that have the write on disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acks: Option<Vec<NodeName>>,
     /// In causal mode: the client's context, including this write.
@@ -256,28 +259,28 @@ pub struct Written {
     /// The lease that the key got with `ttl_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseId>,
-    /// Whether it repeats an earlier `request` or `once`.
+    /// Whether the request repeats an earlier one with the same `request` or `once` id.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
 
 impl Written {
-    /// The answer to a write that has only a revision to report.
+    /// Creates a result that reports only the write's revision.
     pub fn at(revision: u64) -> Self {
         Self { revision, ..Self::default() }
     }
 }
 
-/// Keys were removed.
+/// The result of a deletion.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delete {
-    /// The number of keys.
+    /// The number of keys that were deleted.
     pub deleted: u64,
     #[serde(flatten)]
     pub written: Written,
 }
 
-/// A counter was added to.
+/// The result of `incr`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Count {
     /// The new value, as far as this node knows.
@@ -291,7 +294,8 @@ pub struct Count {
 pub struct Get {
     /// Whether the key exists.
     pub found: bool,
-    /// Only if `found`. In causal mode, it has the value that the resolver chooses.
+    /// The key and its value; present only if `found` is true. In causal mode, the value is the one
+    /// that the resolver chooses.
     #[serde(flatten)]
     pub item: Option<Item>,
     /// In causal mode: whether a client has to resolve the siblings.
@@ -306,7 +310,7 @@ pub struct Get {
 }
 
 impl Get {
-    /// The answer in modes where a key has at most one value.
+    /// Creates the result of `get` for a mode in which a key has at most one value.
     pub fn of(item: Option<Item>) -> Self {
         Self { found: item.is_some(), item, conflict: false, siblings: Vec::new(), context: None }
     }
@@ -315,7 +319,7 @@ impl Get {
 /// A page of keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct List {
-    /// In byte order of the keys; empty with `count_only`.
+    /// The keys in byte order; empty with `count_only`.
     pub items: Vec<Item>,
     /// The number of keys on this page, or in the whole range with `count_only`.
     pub count: u64,
@@ -351,7 +355,7 @@ pub struct Waited {
 pub struct Synced {
     /// The peers that took part.
     pub from: Vec<NodeName>,
-    /// The number of keys that changed here, or would change.
+    /// The number of keys that changed on this node, or would change.
     pub changed: u64,
     /// In a dry run: the keys that would change.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,4 +1,5 @@
-//! The table of all operations, and the call that carries one.
+//! The table of all operations, and [`Call`], which wraps a request with its id, timeout and
+//! sender.
 
 mod etcd_user;
 pub(super) mod feature;
@@ -49,37 +50,38 @@ use crate::ops::transaction::Transaction;
 use crate::ops::trust::{Invite, RotateKey, Withdraw};
 use crate::ops::urls::MemberUrls;
 
-/// Where and how an operation is done.
+/// The kind of an operation, which decides where and how it is executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Changes keys, leases, locks or modes, in the way of each mode. A repeat with the same
-    /// `request` is done only once, except in broadcast mode.
+    /// Changes keys, leases, locks or modes, through the replication of the keys' mode. A repeat
+    /// with the same `request` id is executed only once, except in broadcast mode.
     Write,
     /// Reads keys, leases or locks.
     Read,
-    /// Done by the leader, whichever node receives it.
+    /// Executed by the leader, whichever node receives the request.
     Lead,
-    /// Done by the node that receives it, without any other.
+    /// Executed by the node that receives the request, without involving other nodes.
     Own,
 }
 
-/// An operation of the table, with the types of its arguments and of its answer.
+/// Links an operation to the types of its arguments and its answer.
 pub trait Operation {
-    /// `()` if it has none.
+    /// The operation's arguments; `()` if it has none.
     type Arguments;
     type Answer: DeserializeOwned;
 
-    /// The request with these arguments.
+    /// Builds the request with these arguments.
     fn request(arguments: Self::Arguments) -> Request;
 }
 
-/// Defines [`Request`] and everything that needs a list of the operations. `make manual` writes
-/// the protocol's page from the rows, their examples, and the comments of the types that they name.
+/// Defines [`Request`] and everything else that needs a list of the operations. `make manual`
+/// generates the manual's protocol page from the rows, their examples, and the doc comments of the
+/// types that they name.
 ///
 /// A row begins with `since`: the cluster version that every request of the operation needs. It is
-/// 1 if the operation needs nothing new of other members, or does so only with some arguments,
-/// which [`crate::ops::version`] lists. `as`, on a line of its own, says what a refusal calls the
-/// operation, if not by its name.
+/// 1 if the operation needs nothing new from other members, or does so only with certain arguments,
+/// which [`crate::ops::version`] lists. The optional `as "..."` gives the words by which a version
+/// error names the operation; the rest of the row then goes on the next line.
 macro_rules! operations {
     ($(
         $(#[$about:meta])*
@@ -98,7 +100,8 @@ macro_rules! operations {
             /// [`Watch`] themselves, and a new field would break them.
             #[serde(skip)]
             FilteredWatch(FilteredWatch),
-            /// A `member_remove` with `force`. It is a variant of its own for the same reason.
+            /// A `member_remove` with `force`. It is a variant of its own because a new field would
+            /// break programs that build [`OfMember`] themselves.
             #[serde(skip)]
             ForcedMemberRemove(OfMember),
             /// A request with `etcd_user`.
@@ -130,41 +133,42 @@ macro_rules! operations {
             })*
         };
 
-        /// The operations of this version, by their names in lines.
+        /// The protocol names of all operations that this version supports.
         pub const OPERATION_NAMES: &[&str] = &[$($name),*];
 
         impl Request {
-            /// The operation's name in lines.
+            /// Returns the operation's name in the protocol, which is the request's `op` field.
             pub fn name(&self) -> &'static str {
                 match self {
                     $(Self::$variant { .. } => $name,)*
                     Self::FilteredWatch(_) => "watch",
                     Self::ForcedMemberRemove(_) => "member_remove",
-                    Self::OfEtcdUser(it) => it.request.name(),
+                    Self::OfEtcdUser(wrapped) => wrapped.request.name(),
                 }
             }
 
-            /// Where and how it is done.
+            /// Returns where and how the operation is executed.
             pub fn kind(&self) -> Kind {
                 match self {
                     $(Self::$variant { .. } => Kind::$kind,)*
                     Self::FilteredWatch(_) => Kind::Own,
                     Self::ForcedMemberRemove(_) => Kind::Lead,
-                    Self::OfEtcdUser(it) => it.request.kind(),
+                    Self::OfEtcdUser(wrapped) => wrapped.request.kind(),
                 }
             }
 
-            /// The rights that it takes.
+            /// Returns the permissions that the operation needs.
             pub fn need(&self) -> Need {
                 match self {
                     $(Self::$variant { .. } => Need::$need,)*
                     Self::FilteredWatch(_) => Need::ReadSome,
                     Self::ForcedMemberRemove(_) => Need::Admin,
-                    Self::OfEtcdUser(it) => it.request.need(),
+                    Self::OfEtcdUser(wrapped) => wrapped.request.need(),
                 }
             }
 
-            /// The `since` column: what the operation needs, whatever its arguments are.
+            /// Returns the cluster version that the operation needs whatever its arguments are,
+            /// from the table's `since` column.
             pub(super) fn operation_feature(&self) -> &'static VersionGatedFeature {
                 match self {
                     $(Self::$variant { .. } => {
@@ -174,7 +178,7 @@ macro_rules! operations {
                     Self::ForcedMemberRemove(_) => {
                         &VersionGatedFeature { version: 1, name: "member_remove" }
                     }
-                    Self::OfEtcdUser(it) => it.request.operation_feature(),
+                    Self::OfEtcdUser(wrapped) => wrapped.request.operation_feature(),
                 }
             }
 
@@ -200,8 +204,8 @@ macro_rules! operations {
 
             pub(super) fn write_fields(&self, to: &mut JsonObjectWriter) {
                 match self {
-                    $(Self::$variant $((bound!(it $type)))? => {
-                        $(<$type as FieldGroup>::write(it, to))?
+                    $(Self::$variant $((bound!(arguments $type)))? => {
+                        $(<$type as FieldGroup>::write(arguments, to))?
                     })*
                     Self::FilteredWatch(FilteredWatch { watch, events }) => {
                         watch.write(to);
@@ -211,15 +215,15 @@ macro_rules! operations {
                         removal.write(to);
                         true.put("force", to);
                     }
-                    Self::OfEtcdUser(it) => {
-                        it.request.write_fields(to);
-                        it.user.put("etcd_user", to);
+                    Self::OfEtcdUser(wrapped) => {
+                        wrapped.request.write_fields(to);
+                        wrapped.user.put("etcd_user", to);
                     }
                 }
             }
         }
 
-        /// Reads the result of an operation as its type, and writes it again.
+        /// Parses `result` as the answer type of the operation `name`, and serializes it again.
         #[cfg(test)]
         pub(super) fn reread(name: &str, result: &str) -> serde_json::Result<serde_json::Value> {
             use crate::ops::{access, agents, backup, cluster, conflict, fault, metrics, reply};
@@ -232,7 +236,7 @@ macro_rules! operations {
     };
 }
 
-/// The type of an operation's arguments.
+/// Expands to the type of an operation's arguments, or to `()` if it has none.
 macro_rules! arguments {
     () => {
         ()
@@ -242,23 +246,25 @@ macro_rules! arguments {
     };
 }
 
-/// The first of one or two texts.
+/// Expands to the first of one or two literals.
 macro_rules! first {
     ($first:literal $(, $second:literal)?) => {
         $first
     };
 }
 
-/// Names a pattern's variable only where the operation has one.
+/// Expands to the variable. The unused type argument lets a caller emit the variable only for
+/// operations that have arguments.
 macro_rules! bound {
-    ($it:ident $type:ty) => {
-        $it
+    ($variable:ident $type:ty) => {
+        $variable
     };
 }
 
 operations! {
-    // Logs and peers store an operation as its position here, from 0 on. Add new ones at the end.
-    // A new one is `since` a new `cluster::hello::PROTOCOL`: older members can't apply it.
+    // The log and peer messages encode an operation as its index in this table, so add new ones
+    // only after the last such operation. A new one must be `since` a new
+    // `cluster::hello::PROTOCOL`, because older members can't apply it.
     /// Stores a value.
     /// `{"op":"put","key":"name","value":"bob","previous":true}`
     since 1: "put" Put(Put) -> reply::Written: Write needs Write,
@@ -539,17 +545,18 @@ operations! {
     since 1: "inspect" Inspect(Inspect) -> cluster::Report: Own needs Admin,
 }
 
-/// One line of a client, parsed and checked.
+/// A client's request with its id, timeout and other options, parsed and validated from one line.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Call {
-    /// Echoed in the reply. Without one, the reply comes before the next line is read.
+    /// The request id, which the reply echoes. Without an id, the node replies before it reads the
+    /// next line.
     pub id: Option<Id>,
     /// How long the client waits for the answer.
     pub timeout: Option<Duration>,
     /// Makes it safe to retry a write in causal or raft mode. Broadcast mode does not store tags:
     /// its writes are idempotent anyway.
     pub tag: Option<RequestTag>,
-    /// Makes a write in raft mode happen only once in a day, whoever sends it.
+    /// An id that makes a write in raft mode execute only once within a day, whoever sends it.
     pub once: Option<OnceId>,
     /// The sender, as reported by the kernel. Set by the daemon, never read from the line.
     pub user: Option<Arc<User>>,
@@ -562,31 +569,33 @@ impl Call {
         Self { id: None, timeout: None, tag: None, once: None, user: None, request }
     }
 
-    /// Who sent the call.
+    /// Returns the user who sent the call, if the daemon has set one.
     pub fn actor(&self) -> Option<Actor> {
         self.user.as_ref().map(|user| user.actor.clone())
     }
 }
 
-/// The `request` member: identifies one write of one client.
+/// The `request` field of a call. It identifies one write of one client, so that nodes can
+/// deduplicate retries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RequestTag {
-    /// 128 random bits, as 32 hexadecimal digits.
+    /// The client's id: 128 random bits, as 32 hexadecimal digits.
     pub client: String,
-    /// Increases with each write of the client.
+    /// A sequence number that increases with each write of the client.
     pub seq: u64,
 }
 
 /// The longest `once` id, in bytes.
 pub const ONCE_BYTES_MAX: usize = 256;
 
-/// An id that makes a write happen only once in a day, whoever sends it, however often.
+/// An idempotency key. Writes with the same id are executed only once within a day, whoever sends
+/// them.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct OnceId(Arc<str>);
 
 impl OnceId {
-    /// `None` unless it has 1 to 256 bytes.
+    /// Creates an id. Returns `None` unless `text` has 1 to 256 bytes.
     pub fn new(text: Arc<str>) -> Option<Self> {
         (1..=ONCE_BYTES_MAX).contains(&text.len()).then_some(Self(text))
     }
@@ -602,7 +611,7 @@ field_via_serde!(RequestTag);
 impl JsonField for OnceId {
     fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let Some(text) = from.read::<Arc<str>>(name)? else { return Ok(None) };
-        Self::new(text).map(Some).ok_or_else(|| from.wrong(name, "expected 1 to 256 bytes"))
+        Self::new(text).map(Some).ok_or_else(|| from.invalid(name, "expected 1 to 256 bytes"))
     }
 
     fn put(&self, name: &str, to: &mut JsonObjectWriter) {
@@ -610,12 +619,12 @@ impl JsonField for OnceId {
     }
 }
 
-/// An operation of a transaction.
+/// Reads and writes a request as an operation inside a `txn`.
 impl FieldGroup for Request {
     fn read(from: &mut JsonFieldReader<'_>) -> Result<Self, Failure> {
         let op: String = from.require("op")?;
         if !OPERATION_NAMES.contains(&&*op) {
-            return Err(from.wrong("op", &format!("unknown operation {op:?}")));
+            return Err(from.invalid("op", &format!("unknown operation {op:?}")));
         }
         Self::read_fields(&op, from)
     }
@@ -626,7 +635,7 @@ impl FieldGroup for Request {
     }
 }
 
-/// The failure for an operation of a later version, or a misspelt one.
+/// Returns the failure for an unknown operation, which may be misspelt or from a later version.
 #[doc(hidden)]
 pub fn unknown(op: &str) -> Failure {
     let op: String = op.chars().take(40).collect();
@@ -634,10 +643,10 @@ pub fn unknown(op: &str) -> Failure {
         .with_hint(format!("this node supports: {}", OPERATION_NAMES.join(", ")))
 }
 
-/// The example of each row of the table.
+/// Returns the example request of each operation, taken from the table's doc comments.
 #[cfg(test)]
 pub(super) fn examples() -> impl Iterator<Item = &'static str> {
     let lines = include_str!("request.rs").lines();
     let quoted = lines.filter_map(|line| line.strip_prefix("    /// `")?.strip_suffix('`'));
-    quoted.filter(|it| it.starts_with(r#"{"op":"#))
+    quoted.filter(|line| line.starts_with(r#"{"op":"#))
 }

@@ -1,4 +1,4 @@
-//! Reads and deletions of ranges. They see only keys in raft mode.
+//! Operations that read and delete ranges of keys. They see only keys in raft mode.
 
 use serde::{Deserialize, Serialize};
 
@@ -10,18 +10,18 @@ use crate::ops::keys::Read;
 use crate::ops::span::Span;
 
 request_struct! {
-    /// Reads a key or a range: first it filters, then it sorts, and then it applies the limit.
+    /// Reads a key or a range. The node filters first, then sorts, and then applies the limit.
     #[non_exhaustive]
     Scan(span: Span) {
         /// The maximum number of items; 0 means no limit.
         limit: u64 = 0,
-        /// The sort field. Ties are in byte order.
+        /// The property to sort by. Ties are in byte order of the keys.
         sort: Sort = Sort::Key,
         /// Sorts in descending order.
         descending: bool = false,
         /// Omits the values.
         keys_only: bool = false,
-        /// Omits the items.
+        /// Returns only the number of keys.
         count_only: bool = false,
         /// Omits keys that were created before this revision.
         min_create_revision: u64 = 0,
@@ -38,11 +38,11 @@ request_struct! {
         at_ms: Option<u64> = None,
         /// Continues after this key, the last one of the previous page.
         after: Option<Key> = None,
-        /// Returns a CRC-32 of the items instead of them, which continues this one; not in a
-        /// transaction.
+        /// Returns a CRC-32 of the items instead of the items, starting from this initial value;
+        /// not in a transaction.
         #[serde(skip)]
         checksum: Option<u32> = None,
-        /// Not in a transaction.
+        /// How fresh the read must be; not in a transaction.
         #[serde(skip)]
         read: Option<Read> = None,
         /// For a session: the revision that the node must have reached.
@@ -62,17 +62,18 @@ pub enum Sort {
     Version,
     /// The revision that created the key.
     Create,
-    /// The revision of its last write.
+    /// The revision of the key's last write.
     Mod,
-    /// Byte by byte.
+    /// The key's value, compared byte by byte.
     Value,
 }
 
 field_via_serde!(Sort);
 
 impl Scan {
-    /// The request for the rest, if `page`, the answer to this one, was cut. For the `previous` of
-    /// a put or a deletion, call it on a new scan of the same keys.
+    /// Returns the scan that continues after `page`, this scan's answer, or `None` if the size
+    /// limit did not truncate the page. To continue the `previous` page of a put or a deletion,
+    /// call this on a new scan of the same keys.
     pub fn rest(&self, page: &Page) -> Option<Self> {
         page.cut.then(|| Self {
             limit: self.limit.saturating_sub(page.items.len() as u64),
@@ -90,21 +91,22 @@ impl Scan {
 #[non_exhaustive]
 pub struct Page {
     pub items: Vec<Item>,
-    /// The number of keys in the whole range, before filters and limit. It is left out with `after`.
+    /// The number of keys in the whole range, before filters and limit. Omitted if the request has
+    /// `after`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
     /// Whether further keys pass the filters.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
-    /// Whether the size limit truncated the page. A `scan` at `revision`, `after` the last item,
-    /// reads the rest.
+    /// Whether the size limit truncated the page. To read the rest, send a `scan` with this
+    /// `revision`, and with the last item's key as `after`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cut: bool,
-    /// The revision that was read. In a transaction it is there only with `cut`.
+    /// The revision that was read. In a transaction, it is present only if `cut` is true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// With `count_only`, outside a transaction: the number of binary keys that a range of texts
-    /// leaves out, if there are any.
+    /// With `count_only`, outside a transaction: the number of binary keys that were not counted
+    /// because the range was given as text, if there are any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub omitted: Option<u64>,
     /// With `checksum`: the CRC-32 so far. A page then has only its last item, without the value.
@@ -113,7 +115,7 @@ pub struct Page {
 }
 
 impl Page {
-    /// Adds the answer to [`Scan::rest`].
+    /// Appends the page that answers the request from [`Scan::rest`].
     pub fn append(&mut self, rest: Self) {
         self.items.extend(rest.items);
         self.more = rest.more;
@@ -131,18 +133,18 @@ request_struct! {
     }
 }
 
-/// A range was removed.
+/// The result of `delete_range`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RangeDeleted {
-    /// The number of keys.
+    /// The number of keys that were deleted.
     pub deleted: u64,
-    /// The keys as they were, if that was requested.
+    /// The deleted keys with their values, if the request has `previous`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Page>,
     /// The revision of the removal; the latest if nothing was deleted.
     pub revision: u64,
-    /// Whether it repeats an earlier `request` or `once`.
+    /// Whether the request repeats an earlier one with the same `request` or `once` id.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }

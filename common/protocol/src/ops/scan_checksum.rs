@@ -1,15 +1,16 @@
 //! The checksum of a scan's items, which the gateway reports as etcd's hash.
 //!
-//! It is the CRC-32 of the items as length-delimited `KeyValue` messages of etcd's API. Operators
-//! compare it between members of different versions, so it never changes.
+//! The checksum is the CRC-32 of the items, encoded as length-delimited `KeyValue` messages of
+//! etcd's API. Operators compare it between members of different versions, so its definition must
+//! never change.
 
 use crate::ops::bytes::{Base64Bytes, TextBytes};
 use crate::ops::item::Item;
 use crate::ops::scan::Page;
 
 impl Page {
-    /// Replaces the items with their checksum, which continues `initial`. The last item stays,
-    /// without its value, as the position of the next page.
+    /// Replaces the items with their checksum, starting from the CRC value `initial`. The last item
+    /// is kept, without its value, so that the next page can start after it.
     #[doc(hidden)]
     pub fn into_checksum(mut self, initial: u32) -> Self {
         let mut hasher = crc32fast::Hasher::new_with_initial(initial);
@@ -20,12 +21,13 @@ impl Page {
             hasher.update(&bytes[start..]);
             hasher.update(&bytes[..start]);
         }
-        let last = self.items.pop().map(|it| Item { value: None, value_b64: None, ..it });
+        let last = self.items.pop().map(|item| Item { value: None, value_b64: None, ..item });
         Self { items: last.into_iter().collect(), checksum: Some(hasher.finalize()), ..self }
     }
 }
 
-/// Appends the item's message, and then its length. Returns where that begins.
+/// Appends the item's protobuf message, followed by the message's length as a varint. Returns the
+/// offset at which the length begins.
 fn encode(item: &Item, to: &mut Vec<u8>) -> usize {
     let text = item.value.as_ref().map(TextBytes::as_bytes);
     let value = text.or(item.value_b64.as_ref().map(Base64Bytes::as_bytes));

@@ -1,8 +1,8 @@
 //! Which part of a node serves which operations.
 //!
 //! Each part matches on an enum of only its own operations, and needs no wildcard. So the compiler
-//! requires three things for a new operation: a line here, a handler in each part that lists it,
-//! and a route in `node/routing.rs`.
+//! requires three things for a new operation: a line in this file, a handler in each part that
+//! lists the operation, and a route in `node/routing.rs`.
 
 use crate::ops::access::{Allow, Disallow, Inquiry};
 use crate::ops::admin::{
@@ -30,7 +30,7 @@ use crate::ops::trust::{Invite, RotateKey, Withdraw};
 use crate::ops::txn::Txn;
 use crate::ops::urls::MemberUrls;
 
-/// Defines the enums. Their variants have the names of those of [`Request`].
+/// Defines one enum for each part of a node. Its variants are named like those of [`Request`].
 macro_rules! served {
     ($(
         $(#[$about:meta])*
@@ -48,11 +48,11 @@ macro_rules! served {
             }
 
             impl $(<$lifetime>)? $name $(<$lifetime>)? {
-                /// `None` if the request is for another part.
+                /// Converts a request to this enum. Returns `None` if this part does not serve it.
                 $visibility fn of(request: $source) -> Option<Self> {
                     match request {
-                        $(Request::$variant $((bound!(it $type)))? => {
-                            Some(Self::$variant $((bound!(it $type)))?)
+                        $(Request::$variant $((bound!(arguments $type)))? => {
+                            Some(Self::$variant $((bound!(arguments $type)))?)
                         })*
                         _ => None,
                     }
@@ -60,25 +60,26 @@ macro_rules! served {
             }
         )*
 
-        // If this match lacks an operation, no part serves it.
+        // This match is exhaustive, so an operation that no part serves fails to compile.
         #[allow(unreachable_patterns, reason = "several parts may serve an operation")]
         const _: fn(&Request) = |request| match request {
             $($(Request::$variant { .. } => {})*)*
-            // These are unwrapped first.
+            // These variants are unwrapped before a request is routed.
             Request::OfEtcdUser(_) | Request::ForcedMemberRemove(_) => {}
         };
     };
 }
 
-/// Names a variable only where the operation has arguments.
+/// Expands to the variable. The unused type argument lets a caller emit the variable only for
+/// operations that have arguments.
 macro_rules! bound {
-    ($it:ident $type:ty) => {
-        $it
+    ($variable:ident $type:ty) => {
+        $variable
     };
 }
 
 served! {
-    /// Raft mode: the entries of the log, which every member applies to its state.
+    /// The requests that raft mode writes to the log, and that every member applies to its state.
     pub enum RaftLoggedRequest<'a> from &'a Request {
         Put(&'a Put),
         Delete(&'a Delete),
@@ -111,7 +112,8 @@ served! {
         BackupDone,
     }
 
-    /// Raft mode: reads of the state. `ModeSet` is a dry run here, and `Transact` only reads.
+    /// The requests that raft mode answers by reading its state. Here, `ModeSet` is a dry run, and
+    /// `Transact` only reads.
     pub enum RaftReadRequest<'a> from &'a Request {
         Get(&'a Get),
         List(&'a Range),
@@ -133,7 +135,7 @@ served! {
         Backup(&'a Backup),
     }
 
-    /// Raft mode: what only the leader does.
+    /// The requests that only the Raft leader executes.
     pub enum LeaderOp<'a> from &'a Request {
         MemberRemove(&'a OfMember),
         MemberPromote(&'a OfMember),
@@ -145,7 +147,7 @@ served! {
         UpgradeFinalize,
     }
 
-    /// Causal mode: writes.
+    /// The writes that causal mode serves.
     pub enum CausalWrite from Request {
         Put(Put),
         Delete(Delete),
@@ -155,7 +157,7 @@ served! {
         Resolve(Resolve),
     }
 
-    /// Causal mode: all others.
+    /// The requests other than writes that causal mode serves.
     pub enum CausalRead from Request {
         Get(Get),
         List(Range),
@@ -163,7 +165,7 @@ served! {
         Sync(Sync),
     }
 
-    /// Broadcast mode.
+    /// The requests that broadcast mode serves.
     pub enum BroadcastModeRequest from Request {
         Put(Put),
         Delete(Delete),
@@ -172,15 +174,16 @@ served! {
         Sync(Sync),
     }
 
-    /// The membership: the keys of all members, and the members of a cluster without a log.
+    /// The requests that the membership layer serves: key rotation in any cluster, and the other
+    /// operations in a cluster without a Raft log.
     pub enum MembershipOp<'a> from &'a Request {
         MemberRemove(&'a OfMember),
         MemberRotateKey(&'a RotateKey),
         UpgradeFinalize,
     }
 
-    /// What the node answers without a protocol. Invitations and backups come here only in a
-    /// cluster without a log.
+    /// The requests that the node answers itself, without a replication protocol. Invitations and
+    /// backups are routed here only in a cluster without a Raft log.
     pub enum NodeLocalRequest from Request {
         Hello,
         Status,
@@ -204,8 +207,9 @@ served! {
         BackupDone,
     }
 
-    /// What the daemon answers, because it has the links, the files and the recent events. Under
-    /// another driver, the node answers the first five without these facts.
+    /// The requests that the daemon answers, because it owns the connections, the files and the
+    /// recent events. Without a daemon, as in the simulator, the node answers the first five
+    /// itself, and omits what only the daemon knows.
     pub enum DaemonOp<'a> from &'a Request {
         Hello,
         Status,

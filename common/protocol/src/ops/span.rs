@@ -12,15 +12,16 @@ use crate::ops::keys::{Selection, one_of};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Span {
     Key(Key),
-    /// The keys from `start` up to, and without, `end`. The bounds are any texts, not only keys.
-    /// Reads, conditions and watches see only its text keys. A deletion removes binary keys, too.
+    /// The keys from `start` (inclusive) to `end` (exclusive). The bounds may be any text, not only
+    /// valid keys. Reads, conditions and watches see only the text keys in the range, but a
+    /// deletion also removes its binary keys.
     Range {
         start: String,
         /// `None` if the range has no end.
         end: Option<String>,
     },
-    /// A range with bounds of any bytes, and with [binary keys](crate::key). In a write, it needs
-    /// cluster version 3.
+    /// A range whose bounds are arbitrary bytes, and which includes [binary keys](crate::key). In a
+    /// write, it needs cluster version 3.
     Bytes {
         start: Vec<u8>,
         end: Option<Vec<u8>>,
@@ -28,38 +29,40 @@ pub enum Span {
 }
 
 impl Span {
-    /// All keys that begin with `prefix`.
+    /// Creates the range of all keys that begin with `prefix`.
     pub fn prefix(prefix: &str) -> Self {
         Self::Range { start: prefix.to_owned(), end: end_of(prefix) }
     }
 
-    /// The keys with `prefix` that are at least `start` and below `end`.
+    /// Creates the range of the keys with `prefix` that are at least `start` and below `end`.
     pub fn bounded(prefix: &str, start: Option<&str>, end: Option<&str>) -> Self {
         let end = end.map(str::to_owned).into_iter().chain(end_of(prefix)).min();
         Self::Range { start: start.unwrap_or_default().max(prefix).to_owned(), end }
     }
 
-    /// Like [`Self::bounded`], including binary keys.
+    /// Like [`Self::bounded`], but takes bytes, and the range includes binary keys.
     pub fn bytes(prefix: &[u8], start: Option<&[u8]>, end: Option<&[u8]>) -> Self {
         let end = end.map(<[u8]>::to_vec).into_iter().chain(end_of_bytes(prefix)).min();
         Self::Bytes { start: start.unwrap_or_default().max(prefix).to_vec(), end }
     }
 
-    /// This range, including its binary keys.
+    /// Converts a text range to the range in bytes that also includes its binary keys. Other spans
+    /// are returned unchanged.
     #[doc(hidden)]
     pub fn with_binary(&self) -> Self {
         let Self::Range { start, end } = self else { return self.clone() };
-        // Between a prefix and the next text there may be bytes that don't have the prefix.
+        // Restrict the range to the shared prefix. Otherwise it could include binary keys that sort
+        // before the text `end`, but don't have the prefix.
         let prefix = if *end == end_of(start) { start } else { self.shared_prefix() };
         Self::bytes(prefix.as_bytes(), Some(start.as_bytes()), end.as_deref().map(str::as_bytes))
     }
 
-    /// The key, if it is only one.
+    /// Returns the key if the span is a single key, and `None` for a range.
     pub fn key(&self) -> Option<&Key> {
         self.bounds().err()
     }
 
-    /// The start and the end of a range, or else the only key.
+    /// Returns the start and end of a range as `Ok`, or the key of a single-key span as `Err`.
     #[doc(hidden)]
     #[inline]
     pub fn bounds(&self) -> Result<(&[u8], Option<&[u8]>), &Key> {
@@ -70,29 +73,30 @@ impl Span {
         }
     }
 
-    /// Whether it leaves out the binary keys between its bounds.
+    /// Returns whether the span is a text range, which omits the binary keys between its bounds.
     #[doc(hidden)]
     pub fn is_text_only(&self) -> bool {
         matches!(self, Self::Range { .. })
     }
 
-    /// Whether `key` belongs to it.
+    /// Returns whether the text key `key` lies in the span.
     pub fn contains(&self, key: &str) -> bool {
         self.encloses(key.as_bytes())
     }
 
-    /// Whether a key that may be binary belongs to the span.
+    /// Returns whether `key`, which may be binary, lies in the span.
     pub fn has(&self, key: &Key) -> bool {
         self.encloses(key.as_bytes()) && !(key.is_binary() && self.is_text_only())
     }
 
-    /// Whether a key may belong to both.
+    /// Returns whether some key could lie in both spans.
     pub fn overlaps(&self, other: &Self) -> bool {
         let first = self.start().max(other.start());
         self.encloses(first) && other.encloses(first)
     }
 
-    /// The key, or the longest prefix that all keys of the range have. Access rules go by that.
+    /// Returns the single key, or the longest prefix that all keys of the range share. Access rules
+    /// are checked against this selection.
     pub fn cover(&self) -> Selection {
         let prefix = || Selection::Prefix(self.shared_prefix().to_owned());
         self.key().cloned().map_or_else(prefix, Selection::Key)
@@ -108,7 +112,8 @@ impl Span {
             }
         };
         let covers = |prefix: &&str| {
-            end.starts_with(prefix.as_bytes()) || after(prefix).is_none_or(|it| *end <= *it)
+            end.starts_with(prefix.as_bytes())
+                || after(prefix).is_none_or(|prefix_end| *end <= *prefix_end)
         };
         let text = text_prefix(start);
         let prefixes = text.char_indices().map(|(at, letter)| &text[..at + letter.len_utf8()]);
@@ -127,7 +132,7 @@ impl Span {
     }
 }
 
-/// The first bytes after all that begin with `prefix`.
+/// Returns the smallest byte string that sorts after all that begin with `prefix`, if there is one.
 fn end_of_bytes(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
     Some([&prefix[..last], &[prefix[last] + 1]].concat())
@@ -159,22 +164,23 @@ impl JsonField for Span {
         let start: Option<KeyRangeBound> = from.take("start")?;
         let end: Option<KeyRangeBound> = from.take("end")?;
         let given = [("prefix", &prefix), ("start", &start), ("end", &end)];
-        let is_binary = given.iter().any(|(_, it)| matches!(it, Some(KeyRangeBound::Bytes(_))));
-        match (key, given.into_iter().find(|(_, it)| it.is_some())) {
+        let is_binary =
+            given.iter().any(|(_, bound)| matches!(bound, Some(KeyRangeBound::Bytes(_))));
+        match (key, given.into_iter().find(|(_, bound)| bound.is_some())) {
             (Some(key), None) => Ok(Some(Self::Key(key))),
             (Some(_), Some((other, _))) => Err(one_of("key", other)),
             (None, None) => Err(from.missing("key`, `prefix`, `start` or `end")),
             (None, Some(_)) if is_binary => {
                 let [prefix, start, end] =
-                    given.map(|(_, it)| it.as_ref().map(KeyRangeBound::bytes));
+                    given.map(|(_, bound)| bound.as_ref().map(KeyRangeBound::bytes));
                 Ok(Some(Self::bytes(prefix.unwrap_or_default(), start, end)))
             }
             (None, Some(_)) => {
                 let [prefix, start, end] =
-                    given.map(|(_, it)| it.as_ref().and_then(KeyRangeBound::text));
+                    given.map(|(_, bound)| bound.as_ref().and_then(KeyRangeBound::text));
                 let prefix = prefix.unwrap_or_default();
                 check_prefix(prefix).map_err(|error| {
-                    key_failure(from.wrong("prefix", &error.to_string()), error)
+                    key_failure(from.invalid("prefix", &error.to_string()), error)
                 })?;
                 Ok(Some(Self::bounded(prefix, start, end)))
             }
@@ -196,7 +202,7 @@ impl JsonField for Span {
     }
 }
 
-/// A prefix, a start or an end, as a line has it.
+/// A `prefix`, `start` or `end` field of a request, given as text or as bytes.
 enum KeyRangeBound {
     Text(String),
     Bytes(Vec<u8>),
@@ -240,7 +246,7 @@ mod tests {
     const TEXT: &str = "[\0ab\u{10ffff}]{0,3}";
 
     proptest! {
-        /// Otherwise an access rule or a watch would miss a key.
+        /// If the cover missed a key, so would access rules and watches.
         #[test]
         fn the_cover_has_every_key_of_the_range(start in TEXT, end in TEXT, key in TEXT) {
             let span = Span::Range { start, end: Some(end) };

@@ -1,5 +1,6 @@
-//! General transactions: with ranges, nested, and with complete previous keys. They need cluster
-//! version 2, unless they only read. [`super::txn`] has the simpler ones of version 1.
+//! General transactions, which support key ranges and nesting, and return previous keys with their
+//! metadata. They need cluster version 2, unless they only read. [`super::txn`] has the simpler
+//! transactions of version 1.
 
 mod log_encoding;
 
@@ -17,34 +18,37 @@ use crate::ops::scan::{DeleteRange, Page, Scan};
 use crate::ops::span::Span;
 use crate::value::Value;
 
-/// The most steps of a transaction, in all branches together; the same for its conditions.
+/// The maximum number of steps in all branches of a transaction together. The same limit applies to
+/// its conditions.
 pub const STEPS_MAX: usize = 512;
 
-/// The most steps from cluster version 4 on, if none returns keys or keeps a value: enough to
-/// replace 10,000 keys by others. The work and the result of such a step are as small as its line.
+/// The higher step limit, from cluster version 4 on, for a transaction in which no step returns
+/// keys or has `keep_value`. It is enough to replace 10,000 keys by others. The limit is safe
+/// because the work and the result of such a step are as small as its JSON.
 #[doc(hidden)]
 pub const PLAIN_STEPS_MAX: usize = crate::sizes::TRANSACTION_STEPS_MAX;
 
-/// The longest result in a line, of a step that returns no keys.
+/// The maximum JSON length of the result of a step that returns no keys.
 const PLAIN_RESULT_BYTES_MAX: usize = 64;
 
 const _: () = assert!(PLAIN_STEPS_MAX * PLAIN_RESULT_BYTES_MAX < crate::sizes::CONTENTS_BYTES_MAX);
 
-/// The most levels of a transaction, including the outermost.
+/// The maximum nesting depth of a transaction, counting the outermost level.
 pub const DEPTH_MAX: usize = 7;
 
 request_struct! {
-    /// Steps that are done together, at one revision. All conditions, also the nested ones, see the
-    /// state before the transaction. Each step sees the effects of those before it.
+    /// A transaction, whose steps run atomically at one revision. All conditions, including nested
+    /// ones, see the state before the transaction. Each step sees the effects of the steps before
+    /// it.
     #[derive(Default)]
     #[non_exhaustive]
     Transaction() {
         /// The conditions.
         compares as "if": Vec<Comparison> = Vec::new(),
-        /// Run if all conditions hold.
+        /// The steps to run if all conditions hold.
         #[serde(with = "log_encoding")]
         then: Vec<Step> = Vec::new(),
-        /// Run otherwise.
+        /// The steps to run if a condition is false.
         #[serde(with = "log_encoding")]
         otherwise as "else": Vec<Step> = Vec::new(),
     }
@@ -70,10 +74,10 @@ pub enum Step {
 }
 
 request_struct! {
-    /// Stores a value in a transaction.
+    /// A step of a transaction that stores a value.
     #[non_exhaustive]
     Assign(key: Key) {
-        /// This or `keep_value` is required.
+        /// The value to store. Either this or `keep_value` is required.
         value: Option<Value> = None,
         /// Keeps the value of the key, which must exist.
         keep_value: bool = false,
@@ -81,22 +85,22 @@ request_struct! {
         lease: Option<LeaseId> = None,
         /// Keeps the lease of the key, which must exist.
         keep_lease: bool = false,
-        /// Returns the previous key.
+        /// Returns the key's previous value and metadata.
         previous: bool = false,
     }
 }
 
-/// A transaction was done.
+/// The result of a transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Transacted {
-    /// Whether its conditions held.
+    /// Whether all conditions of the transaction held.
     pub succeeded: bool,
-    /// What its steps did, in order.
+    /// The results of the steps that ran, in order.
     pub results: Vec<StepDone>,
-    /// The revision of all its writes; if it wrote nothing, the latest.
+    /// The revision of all the transaction's writes. If it wrote nothing, the latest revision.
     pub revision: u64,
-    /// Whether it repeats an earlier `request` or `once`.
+    /// Whether the request repeats an earlier one with the same `request` or `once` id.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -106,13 +110,13 @@ pub struct Transacted {
 #[serde(tag = "op", rename_all = "snake_case")]
 pub enum StepDone {
     Put {
-        /// The key as it was, if that was requested; the page is empty if it is new.
+        /// The key before the put, if the step has `previous`. The page is empty for a new key.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         previous: Option<Page>,
     },
     DeleteRange {
         deleted: u64,
-        /// The keys as they were, if that was requested.
+        /// The deleted keys with their values, if the step has `previous`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         previous: Option<Page>,
     },
@@ -128,12 +132,12 @@ pub enum StepDone {
 }
 
 impl Transaction {
-    /// A transaction without conditions.
+    /// Creates a transaction that runs `steps` unconditionally.
     pub fn of(steps: impl IntoIterator<Item = Step>) -> Self {
         Self { then: steps.into_iter().collect(), ..Self::new() }
     }
 
-    /// The steps of all branches, at any depth.
+    /// Iterates over the steps of all branches, including nested ones.
     pub fn steps(&self) -> impl Iterator<Item = &Step> {
         let mut branch = self.then.iter().chain(&self.otherwise);
         let mut later = Vec::new();
@@ -151,28 +155,30 @@ impl Transaction {
         })
     }
 
-    /// All conditions, at any depth.
+    /// Iterates over all conditions, including those of nested transactions.
     pub fn comparisons(&self) -> impl Iterator<Item = &Comparison> {
         let inner = self.steps().filter_map(Step::nested);
         self.compares.iter().chain(inner.flat_map(|inner| &inner.compares))
     }
 
-    /// Whether any branch writes. If none does, it is a linearizable read, without a log entry.
+    /// Returns whether any branch writes. A transaction without writes runs as a linearizable read,
+    /// without a log entry.
     pub fn writes(&self) -> bool {
         self.steps().any(Step::writes)
     }
 
-    /// Checks its size, its depth and its steps. A node closes the connection after a line that is
-    /// nested too deeply, so call this before sending a transaction that came from elsewhere.
+    /// Checks the transaction's size and depth, and each of its steps. A node closes the connection
+    /// after a line that is nested too deeply, so call this before sending a transaction from an
+    /// untrusted source.
     ///
     /// # Errors
     ///
-    /// `too_large`, or `bad_request`.
+    /// `too_large` if a limit is exceeded, and `bad_request` if a step is invalid.
     pub fn check(&self) -> Result<(), Failure> {
         let too_large = |message| Err(Failure::new(ErrorCode::TooLarge, message));
         let is_plain = self.steps().all(|step| match step {
-            Step::Put(it) => !it.previous && !it.keep_value,
-            Step::DeleteRange(it) => !it.previous,
+            Step::Put(put) => !put.previous && !put.keep_value,
+            Step::DeleteRange(delete) => !delete.previous,
             Step::Scan(_) => false,
             Step::Incr(_) | Step::Transact(_) => true,
         });
@@ -189,7 +195,7 @@ impl Transaction {
         self.steps().try_for_each(Step::check)
     }
 
-    /// The branch that was done, if the conditions have or have not `succeeded`.
+    /// Returns the steps that run: `then` if the conditions `succeeded`, and `else` otherwise.
     pub fn branch(&self, succeeded: bool) -> &[Step] {
         if succeeded { &self.then } else { &self.otherwise }
     }
@@ -201,7 +207,8 @@ impl Transaction {
 }
 
 impl Comparison {
-    /// The property in `target` of each key must relate to the value in it like this.
+    /// Creates the condition that, for each key in `span`, the property that `target` names has
+    /// `relation` to the value in `target`.
     pub fn new(span: Span, relation: Relation, target: Target) -> Self {
         Self { span, relation, target }
     }
@@ -214,12 +221,12 @@ impl From<Compare> for Comparison {
 }
 
 impl Step {
-    /// A put without options.
+    /// Creates a put step without options.
     pub fn put(key: Key, value: Value) -> Self {
         Self::Put(Assign { value: Some(value), ..Assign::new(key) })
     }
 
-    /// The step's name in lines.
+    /// Returns the step's name in the protocol, which is its `op` field.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Put(_) => "put",
@@ -230,7 +237,7 @@ impl Step {
         }
     }
 
-    /// The keys that it concerns; `None` for a nested transaction.
+    /// Returns the keys that the step accesses, or `None` for a nested transaction.
     pub fn span(&self) -> Option<Span> {
         match self {
             Self::Put(Assign { key, .. }) | Self::Incr(Incr { key, .. }) => {
@@ -243,7 +250,7 @@ impl Step {
         }
     }
 
-    /// Whether it writes, not counting nested steps.
+    /// Returns whether the step itself writes. For a nested transaction, this is always `false`.
     #[doc(hidden)]
     pub fn writes(&self) -> bool {
         match self {
@@ -268,7 +275,9 @@ impl Step {
             Self::Scan(scan) if scan.checksum.is_some() => {
                 Err(Failure::bad_request("in a transaction, scan accepts no `checksum`"))
             }
-            Self::Incr(it) if *it != (Incr { delta: it.delta, ..Incr::new(it.key.clone()) }) => {
+            Self::Incr(incr)
+                if *incr != (Incr { delta: incr.delta, ..Incr::new(incr.key.clone()) }) =>
+            {
                 Err(Failure::bad_request("in a transaction, incr accepts only `key` and `delta`"))
             }
             Self::DeleteRange(_) | Self::Scan(_) | Self::Incr(_) | Self::Transact(_) => Ok(()),
@@ -317,7 +326,7 @@ impl FieldGroup for Step {
             other => {
                 let why =
                     format!("{other:?} is not one of: put, delete_range, scan, incr, transact");
-                Err(from.wrong("op", &why))
+                Err(from.invalid("op", &why))
             }
         }
     }
@@ -325,11 +334,11 @@ impl FieldGroup for Step {
     fn write(&self, to: &mut JsonObjectWriter) {
         to.json("op", "", self.name());
         match self {
-            Self::Put(it) => it.write(to),
-            Self::DeleteRange(it) => it.write(to),
-            Self::Scan(it) => it.write(to),
-            Self::Incr(it) => it.write(to),
-            Self::Transact(it) => it.write(to),
+            Self::Put(put) => put.write(to),
+            Self::DeleteRange(delete) => delete.write(to),
+            Self::Scan(scan) => scan.write(to),
+            Self::Incr(incr) => incr.write(to),
+            Self::Transact(inner) => inner.write(to),
         }
     }
 }

@@ -9,19 +9,20 @@ use crate::ops::failure::Failure;
 use crate::ops::locks::check_ttl;
 use crate::term::Stamp;
 
-/// The most nodes that one invitation lets in: each of them is remembered.
+/// The maximum number of nodes that can join with one invitation. It is limited because the
+/// invitation records each of them.
 const USES_MAX: u32 = 1_000;
 
 request_struct! {
-    /// Makes an invitation.
+    /// Creates an invitation for new members.
     Invite() {
-        /// Only a node of this name may join. It may replace an absent member of this name.
+        /// Only a node with this name may join. It may replace an absent member with the same name.
         name: Option<NodeName> = None,
         /// How many nodes may join. Not enforced in a broadcast cluster.
         uses: u32 = 1,
-        /// How long it is valid.
+        /// How long the invitation is valid.
         ttl_ms: u64 = 3600000,
-        /// Its nodes are never promoted to voters.
+        /// Nodes that join with this invitation are never promoted to voters.
         observer: bool = false,
         #[doc(hidden)]
         verifier: Verifier = Verifier::default(),
@@ -42,7 +43,8 @@ impl Invite {
         check_ttl(self.ttl_ms)
     }
 
-    /// The invitation, if it is made at this time.
+    /// Builds the invitation that this request creates at the time `now`, with the sequence number
+    /// `number`.
     pub fn made(&self, number: u64, now: Stamp) -> Invitation {
         let Self { name, uses, ttl_ms, observer: is_observer, verifier } = self.clone();
         let [log_ms, unix_ms] = [now.log_ms, now.unix_ms].map(|ms| ms.saturating_add(ttl_ms));
@@ -69,32 +71,32 @@ request_struct! {
     /// Rotates a member's key.
     #[derive(Default)]
     RotateKey() {
-        /// By name or id; default: this node.
+        /// The member's name or id; default: this node.
         member: Option<String> = None,
     }
 }
 
-/// An invitation was made.
+/// The result of creating an invitation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invited {
-    /// For `distdbd --join`. The cluster does not keep it.
+    /// The token to pass to `distdbd --join`. The cluster does not store it.
     pub token: String,
     /// The invitation's id, which is not secret.
     pub invitation: InvitationId,
-    /// The log entry that made it; 0 without a log.
+    /// The index of the log entry that created the invitation; 0 in a cluster without a Raft log.
     pub index: u64,
 }
 
-/// An invitation was closed.
+/// The result of `member_withdraw`, which revokes an invitation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Withdrawn {
     pub invitation: InvitationId,
 }
 
-/// The invitations that still let a node in.
+/// The invitations that a node can still use to join.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenInvitations {
-    /// The first to expire comes first.
+    /// The invitations, sorted by expiry time, earliest first.
     pub invitations: Vec<OpenInvitation>,
 }
 
@@ -102,34 +104,36 @@ pub struct OpenInvitations {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenInvitation {
     pub invitation: InvitationId,
-    /// The name that it is for.
+    /// The node name that the invitation is restricted to, if any.
     pub name: Option<NodeName>,
     /// How many more nodes may join; `None` if they are not counted.
     pub uses_left: Option<usize>,
-    /// When it expires, in Unix milliseconds.
+    /// When the invitation expires, in Unix milliseconds.
     pub expires_ms: u64,
 }
 
 impl OpenInvitations {
-    /// The open invitations of a table.
+    /// Lists the invitations in `all` that are still open at `now`, omitting cluster secrets.
+    /// `are_counted` says whether the cluster counts their uses.
     pub fn of(all: &Invitations, now: Stamp, are_counted: bool) -> Self {
-        let open = all.iter().filter(|it| !it.is_secret() && it.closed(now, None).is_none());
-        let row = |it: &Invitation| OpenInvitation {
-            invitation: it.verifier.id(),
-            name: it.name.clone(),
-            uses_left: are_counted.then(|| it.uses as usize - it.used_by.len()),
-            expires_ms: it.expires.unix_ms,
+        let open =
+            all.iter().filter(|entry| !entry.is_secret() && entry.closed(now, None).is_none());
+        let row = |entry: &Invitation| OpenInvitation {
+            invitation: entry.verifier.id(),
+            name: entry.name.clone(),
+            uses_left: are_counted.then(|| entry.uses as usize - entry.used_by.len()),
+            expires_ms: entry.expires.unix_ms,
         };
         let mut invitations: Vec<_> = open.map(row).collect();
-        invitations.sort_by_key(|it| it.expires_ms);
+        invitations.sort_by_key(|entry| entry.expires_ms);
         Self { invitations }
     }
 }
 
-/// A member was told to replace its key.
+/// The result of `member_rotate_key`: the member was asked to replace its key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rotating {
     pub member: NodeName,
-    /// Its old key. The rotation is complete when `members` shows another one.
+    /// The member's old key. The rotation is complete when `members` shows a different key.
     pub key: String,
 }

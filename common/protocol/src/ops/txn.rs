@@ -1,5 +1,5 @@
 //! The simple transactions of cluster version 1. They are converted to [general
-//! ones](super::transaction), and keep their own limits and the form of their answer.
+//! transactions](super::transaction), but keep their own limits and their own form of answer.
 
 use std::collections::BTreeSet;
 
@@ -12,13 +12,13 @@ use crate::ops::span::Span;
 use crate::ops::transaction::{Assign, Comparison, Step, Transaction};
 
 impl Txn {
-    /// The operations of both branches.
+    /// Iterates over the operations of both branches.
     pub fn ops(&self) -> impl Iterator<Item = &Request> {
         self.then.iter().chain(&self.otherwise)
     }
 
-    /// Checks its length, that its operations are allowed in transactions, and that neither branch
-    /// stores a key twice.
+    /// Checks the transaction's length, that its operations are allowed in a `txn`, and that
+    /// neither branch stores a key twice.
     ///
     /// # Errors
     ///
@@ -27,7 +27,7 @@ impl Txn {
         self.to_general().map(drop)
     }
 
-    /// The general form, if it passes [`Self::check`].
+    /// Validates the `txn` as [`Self::check`] does, and converts it to a general transaction.
     #[doc(hidden)]
     pub fn to_general(&self) -> Result<Transaction, Failure> {
         if self.compares.len().max(self.ops().count()) > TXN_OPS_MAX {
@@ -48,7 +48,8 @@ impl Txn {
     }
 }
 
-/// Keeps the steps; `get` and `list` become scans. Fails for an operation that no `txn` has.
+/// Converts each operation to a step; `get` and `list` become scans. Fails for an operation that a
+/// `txn` does not allow.
 impl TryFrom<Txn> for Transaction {
     type Error = Failure;
 
@@ -57,7 +58,7 @@ impl TryFrom<Txn> for Transaction {
     }
 }
 
-/// The step that does what an operation of a [`Txn`] does.
+/// Converts an operation of a [`Txn`] to the equivalent step of a general transaction.
 impl TryFrom<Request> for Step {
     type Error = Failure;
 
@@ -79,7 +80,8 @@ fn check_stored_once(branch: &[Step]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Converts one operation. It can't have conditions, `acks`, a context or a freshness of its own.
+/// Converts one operation of a `txn` to a step. Fails if the operation has conditions, `acks`, a
+/// context or a read level of its own.
 #[expect(clippy::wildcard_enum_match_arm, reason = "a txn takes no others, and never will")]
 fn step_of(op: &Request) -> Result<Step, Failure> {
     let (takes, plain, step) = match op.clone() {

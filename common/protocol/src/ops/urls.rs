@@ -7,18 +7,19 @@ use crate::ops::codec::request_struct;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::status::MemberStatus;
 
-/// The most URLs of a member.
+/// The maximum number of client URLs of one member.
 pub const URLS_MAX: usize = 16;
 
-/// The longest URL: a host name has up to 253 bytes.
+/// The maximum length of a client URL. It leaves room for a host name of up to 253 bytes.
 pub const URL_BYTES_MAX: usize = 512;
 
-/// Setting URLs takes the right to write this name. Clients go where the URLs lead, so not every
-/// writer may set them; yet a gateway need not be an administrator.
+/// The key name for which a user needs `write` permission to set client URLs. Clients connect to
+/// these URLs, so not every writer may set them, but a gateway should not have to be an
+/// administrator.
 pub const URLS_RIGHT: &str = "distdb/client-urls";
 
 request_struct! {
-    /// Sets the client URLs of the node that is asked.
+    /// Sets the client URLs of the node that receives the request.
     #[non_exhaustive]
     MemberUrls(urls: Vec<String>) {
         #[doc(hidden)]
@@ -27,7 +28,7 @@ request_struct! {
 }
 
 impl MemberUrls {
-    /// Checks their number and their form.
+    /// Checks the number, length and syntax of the URLs.
     #[doc(hidden)]
     pub fn check(&self) -> Result<(), Failure> {
         if self.urls.len() > URLS_MAX || self.urls.iter().any(|url| url.len() > URL_BYTES_MAX) {
@@ -41,13 +42,15 @@ impl MemberUrls {
     }
 }
 
-/// Lists of URLs are printed with commas between them.
+/// Returns whether `text` looks like a URL. Commas are refused, because printed lists of URLs use
+/// them as separators.
 fn is_url(text: &str) -> bool {
-    let has_parts = text.split_once("://").is_some_and(|it| !it.0.is_empty() && !it.1.is_empty());
+    let has_parts =
+        text.split_once("://").is_some_and(|(scheme, rest)| !scheme.is_empty() && !rest.is_empty());
     has_parts && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',')
 }
 
-/// The client URLs of a member were set.
+/// The result of `member_urls`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct UrlsSet {
@@ -59,7 +62,7 @@ pub struct UrlsSet {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MemberList {
-    /// This node included.
+    /// All members, including this node.
     pub members: Vec<ListedMember>,
 }
 
@@ -69,16 +72,18 @@ pub struct MemberList {
 pub struct ListedMember {
     #[serde(flatten)]
     pub member: MemberStatus,
-    /// Where clients reach its gateway, as set with `member_urls`.
+    /// The URLs at which clients reach the member's gateway, as set with `member_urls`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub client_urls: Vec<String>,
-    /// Whether it is down because its link works in one direction only: it does not hear this node.
+    /// Whether the member is down because its link works in one direction only: it receives nothing
+    /// from this node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub one_way: bool,
-    /// Whether clients should skip its URLs: it does not vote, and has stopped or is long absent.
+    /// Whether clients should skip the member's URLs, because it does not vote, and has stopped or
+    /// has long been absent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stale_urls: bool,
-    /// Its `--zone`.
+    /// The member's `--zone`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
 }

@@ -16,86 +16,99 @@ struct VersionGatedArgument {
     is_used_by: fn(&Request) -> bool,
 }
 
-/// The conditions on arguments, the newest first.
+/// The arguments that need a later cluster version than their operation, newest version first.
 const FEATURES: &[VersionGatedArgument] = &[
     VersionGatedArgument {
         feature: VersionGatedFeature { version: 4, name: "a transaction of more than 512 steps" },
-        is_used_by: |it| it.view().results() > STEPS_MAX,
+        is_used_by: |request| request.view().results() > STEPS_MAX,
     },
     VersionGatedArgument {
         feature: VersionGatedFeature { version: 3, name: "a cluster secret" },
-        is_used_by: |it| matches!(it, Request::Secrets(it) if it.is_change()),
+        is_used_by: |request| matches!(request, Request::Secrets(secrets) if secrets.is_change()),
     },
     VersionGatedArgument {
         feature: VersionGatedFeature { version: 3, name: "an agent or its role" },
-        is_used_by: |it| matches!(it, Request::AccessAllow(it) if it.who.starts_with(ROLE)),
+        is_used_by: grants_to_role,
     },
     VersionGatedArgument {
         feature: VersionGatedFeature { version: 3, name: "a fenced transaction" },
-        is_used_by: |it| matches!(it, Request::TransactFenced(_)) && it.is_write(),
+        is_used_by: |request| matches!(request, Request::TransactFenced(_)) && request.is_write(),
     },
     VersionGatedArgument {
         feature: VersionGatedFeature { version: 3, name: "a binary key" },
-        is_used_by: |it| it.is_binary() && it.is_write(),
+        is_used_by: |request| request.is_binary() && request.is_write(),
     },
     VersionGatedArgument {
         feature: VersionGatedFeature { version: 2, name: "a general transaction" },
-        is_used_by: |it| matches!(it, Request::Transact(it) if it.writes()),
+        is_used_by: |request| matches!(request, Request::Transact(txn) if txn.writes()),
     },
     VersionGatedArgument {
         feature: VersionGatedFeature { version: 2, name: "a value of more than 1 MiB" },
-        is_used_by: |it| it.has_long_value() && it.is_write(),
+        is_used_by: |request| request.has_long_value() && request.is_write(),
     },
     VersionGatedArgument {
         feature: VersionGatedFeature { version: 2, name: "a numeric comparison" },
-        is_used_by: |it| compares(it).iter().any(|it| matches!(it.target, Target::Number(_))),
+        is_used_by: |request| {
+            compares(request).iter().any(|compare| matches!(compare.target, Target::Number(_)))
+        },
     },
     VersionGatedArgument {
         feature: VersionGatedFeature { version: 2, name: "a comparison with <= or >=" },
-        is_used_by: |it| {
-            let is_new = |it: &Compare| matches!(it.relation, Relation::AtMost | Relation::AtLeast);
-            compares(it).iter().any(is_new)
+        is_used_by: |request| {
+            let is_new = |compare: &Compare| {
+                matches!(compare.relation, Relation::AtMost | Relation::AtLeast)
+            };
+            compares(request).iter().any(is_new)
         },
     },
 ];
+
+fn grants_to_role(request: &Request) -> bool {
+    matches!(request, Request::AccessAllow(allow) if allow.who.starts_with(ROLE))
+}
 
 fn compares(request: &Request) -> &[Compare] {
     if let Request::Txn(txn) = request { &txn.compares } else { &[] }
 }
 
 impl Request {
-    /// The version that all members must know before it is done.
+    /// Returns the cluster version that the request needs.
     pub fn version(&self) -> u32 {
         self.newest_feature().map_or(1, |feature| feature.version)
     }
 
-    /// Checks that a cluster at `version` can do it.
+    /// Checks that a cluster at `version` supports the request.
     ///
     /// # Errors
     ///
-    /// `version`, with a hint that names the command that raises it.
+    /// The error `version`, with a hint on how to raise the cluster version.
     pub fn check_version(&self, version: u32) -> Result<(), Failure> {
         self.newest_feature().map_or(Ok(()), |feature| feature.check(version))
     }
 
-    /// The form of a grant or a renewal that makes its lease unlogged, which needs version 3.
+    /// Converts a lease grant or keep-alive to the operation that makes the lease unlogged, which
+    /// needs cluster version 3. Returns `None` for other requests.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others have one form")]
     pub fn to_unlogged(&self) -> Option<Self> {
         match self {
-            Self::LeaseGrant(it) => Some(Self::LeaseGrantUnlogged(it.clone())),
-            Self::LeaseKeepAlive(it) => Some(Self::LeaseKeepAliveUnlogged(it.clone())),
+            Self::LeaseGrant(grant) => Some(Self::LeaseGrantUnlogged(grant.clone())),
+            Self::LeaseKeepAlive(lease) => Some(Self::LeaseKeepAliveUnlogged(lease.clone())),
             _ => None,
         }
     }
 
-    /// `None` if version 1 has all that it uses.
+    /// Returns the feature of the request that needs the highest cluster version, or `None` if
+    /// version 1 is enough.
     #[doc(hidden)]
     pub fn newest_feature(&self) -> Option<&'static VersionGatedFeature> {
         let request = self.unwrapped();
         let operation = self.operation_feature();
-        // If both need the same version, a refusal names the operation.
-        let mut newer = FEATURES.iter().take_while(|it| it.feature.version > operation.version);
-        let newest = newer.find(|it| (it.is_used_by)(request)).map_or(operation, |it| &it.feature);
+        // If the operation and an argument need the same version, the error names the operation.
+        let mut newer =
+            FEATURES.iter().take_while(|gated| gated.feature.version > operation.version);
+        let newest = newer
+            .find(|gated| (gated.is_used_by)(request))
+            .map_or(operation, |gated| &gated.feature);
         (newest.version > 1).then_some(newest)
     }
 }

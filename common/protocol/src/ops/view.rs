@@ -1,8 +1,8 @@
 //! The one description of what each request touches, changes and returns.
 //!
-//! Permissions, the ownership of leases, admission, routing and auditing all derive from it, so
-//! none of them lists operations. Its match has no wildcard: a new operation does not compile until
-//! it is described here.
+//! Permissions, lease ownership, admission, routing and auditing are all derived from this
+//! description, so none of them has its own list of operations. The match in `Request::view` has no
+//! wildcard: a new operation does not compile until it is described there.
 
 mod key_access;
 
@@ -21,19 +21,20 @@ use crate::ops::transaction::Transaction;
 use crate::ops::txn::Txn;
 pub use crate::ops::view::key_access::{Action, KeyAccess, Keys};
 
-/// What a request does. To make it takes constant time, and no memory.
+/// Describes what a request accesses, changes and returns. Building a view takes constant time and
+/// allocates nothing.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
     accesses: KeyAccesses<'a>,
-    /// The request's effect and answer, beyond those of its key accesses.
+    /// The request's effect, in addition to the effects of its key accesses. Likewise for `answer`.
     effect: RequestImpact,
     answer: ReplyShape,
     pub server: RequestAnswerer,
-    /// The lease that it uses, beyond those that keys get.
+    /// The lease that the request uses, apart from leases that it attaches keys to.
     pub lease: Option<LeaseUse<'a>>,
 }
 
-/// Where the key accesses of a request are.
+/// The key accesses of a request, or the part of the request from which they can be listed.
 #[derive(Debug, Clone, Copy)]
 enum KeyAccesses<'a> {
     None,
@@ -43,114 +44,121 @@ enum KeyAccesses<'a> {
     Steps(&'a Transaction, &'a [KeyCount]),
 }
 
-/// The most that a request may do to a node or the cluster.
+/// The largest effect that a request may have on a node or the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RequestImpact {
     None,
-    /// A change that needs no space.
+    /// A change that needs no additional storage.
     Change,
+    ///  A change that needs additional storage.
     Growth,
 }
 
-/// The most that a client must expect.
+/// The largest or slowest kind of answer that a request may get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReplyShape {
     Short,
-    /// Values, or a report.
+    /// An answer with values, or a report.
     Long,
-    /// As many items as a page has.
+    /// A page of items.
     List,
-    /// An answer that may take any amount of time.
+    /// An answer that may take indefinitely long, such as the grant of a lock.
     Awaited,
-    /// The lines of a watch.
+    /// The stream of a watch's events.
     Events,
 }
 
-/// What can answer a request.
+/// Which part of the system can answer a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestAnswerer {
-    /// The mode of the request's keys, or of the cluster, decides.
+    /// The replication mode of the request's keys, or of the cluster, answers it.
     Any,
-    /// Only raft mode.
+    /// Only raft mode can answer the request.
     Raft,
     /// The node that receives the request reports on itself.
     Node,
 }
 
-/// How a request names a lease.
+/// How a request identifies the lease that it uses.
 #[derive(Debug, Clone, Copy)]
 pub enum LeaseUse<'a> {
     Id(LeaseId),
-    /// The lease of the claim with this token to this lock.
+    /// The lease of a lock claim, given by the lock's name and the claim's token.
     Claim(&'a Key, u64),
 }
 
 impl Request {
-    /// What it does.
+    /// Returns a description of what the request accesses, changes and returns.
     #[doc(hidden)]
-    #[inline(always)] // Most callers need one field, and then compute no other.
-    #[rustfmt::skip] // It is a table.
+    #[inline(always)] // Most callers need one field, and inlining skips computing the others.
+    #[rustfmt::skip] // Keeps the match as compact as a table.
     pub fn view(&self) -> View<'_> {
         use Action::{Await, Name, Read, Remove};
         use ReplyShape::{Awaited, Events, List, Long, Short};
         use Keys::Prefix;
         let reply = View::replying;
-let changes = |answer| View::replying(answer).changing(true);
+        let changes = |answer| View::replying(answer).changing(true);
         match self.unwrapped() {
             Self::OfEtcdUser(_) => unreachable!("a request is wrapped only once"),
-            Self::Put(it) => View::put(it),
-            Self::Delete(it) => View::delete(it),
-            Self::Incr(it) => View::of(KeyAccess::count(&it.key)),
-            Self::Add(it) => View::of(KeyAccess::store(&it.key, Some(&it.value), None)),
-            Self::Resolve(it) => View::of(KeyAccess::store(&it.key, Some(&it.value), None)),
-            Self::Remove(it) => {
-                View::of(KeyAccess { value: Some(&it.value), ..KeyAccess::new(Remove, &it.key) })
+            Self::Put(put) => View::put(put),
+            Self::Delete(delete) => View::delete(delete),
+            Self::Incr(incr) => View::of(KeyAccess::count(&incr.key)),
+            Self::Add(add) => View::of(KeyAccess::store(&add.key, Some(&add.value), None)),
+            Self::Resolve(put) => View::of(KeyAccess::store(&put.key, Some(&put.value), None)),
+            Self::Remove(remove) => {
+                let value = Some(&remove.value);
+                View::of(KeyAccess { value, ..KeyAccess::new(Remove, &remove.key) })
             }
-            Self::DeleteRange(it) => {
-                View::of(KeyAccess::new(Remove, &it.span).returning(it.previous)).in_raft()
+            Self::DeleteRange(delete) => {
+                View::of(KeyAccess::new(Remove, &delete.span).returning(delete.previous)).in_raft()
             }
-            Self::PutMany(it) => View::many(KeyAccesses::Puts(&it.puts)).growing(),
-            // It is logged even if it only reads.
-            Self::Txn(it) => View::many(KeyAccesses::Txn(it)).changing(true),
-            Self::Transact(it) => View::many(KeyAccesses::Steps(it, &[])),
-            Self::TransactFenced(it) => View::many(KeyAccesses::Steps(&it.transaction, &it.counts)),
-            Self::Get(it) => reply(Long).on(Read, &it.key).in_raft_if(it.at.is_some()),
-            Self::List(it) => reply(List).on(Read, Prefix(&it.prefix)).in_raft_if(it.at.is_some()),
-            Self::Scan(it) => View::of(KeyAccess::scan(it)).in_raft(),
-            Self::History(it) => reply(List).on(Read, &it.key).in_raft(),
-            Self::Diff(it) => reply(List).on(Read, Prefix(&it.prefix)).in_raft(),
-            Self::Conflicts(it) => reply(List).on(Read, Prefix(&it.prefix)),
+            Self::PutMany(many) => View::many(KeyAccesses::Puts(&many.puts)).growing(),
+            // A `txn` is written to the log even if it only reads.
+            Self::Txn(txn) => View::many(KeyAccesses::Txn(txn)).changing(true),
+            Self::Transact(txn) => View::many(KeyAccesses::Steps(txn, &[])),
+            Self::TransactFenced(txn) => {
+                View::many(KeyAccesses::Steps(&txn.transaction, &txn.counts))
+            }
+            Self::Get(get) => reply(Long).on(Read, &get.key).in_raft_if(get.at.is_some()),
+            Self::List(list) => {
+                reply(List).on(Read, Prefix(&list.prefix)).in_raft_if(list.at.is_some())
+            }
+            Self::Scan(scan) => View::of(KeyAccess::scan(scan)).in_raft(),
+            Self::History(history) => reply(List).on(Read, &history.key).in_raft(),
+            Self::Diff(diff) => reply(List).on(Read, Prefix(&diff.prefix)).in_raft(),
+            Self::Conflicts(conflicts) => reply(List).on(Read, Prefix(&conflicts.prefix)),
             Self::Watch(watch) | Self::FilteredWatch(FilteredWatch { watch, .. }) => {
                 reply(Events).on(Read, &watch.selection)
             }
-            Self::WatchRange(it) => reply(Events).on(Read, &it.span),
+            Self::WatchRange(watch) => reply(Events).on(Read, &watch.span),
             Self::Wait(Condition::Key(key)) => reply(Awaited).on(Await, key),
             Self::Wait(_) => reply(Awaited),
             Self::LeaseGrant(_) | Self::LeaseGrantUnlogged(_) => reply(Short).growing().in_raft(),
-            Self::LeaseRevoke(it) | Self::LeaseKeepAlive(it) => changes(Short).using(it.lease),
-            Self::LeaseKeepAliveUnlogged(it) => changes(Short).using(it.lease),
-            Self::LeaseShow(it) => reply(List).using(it.lease),
+            Self::LeaseRevoke(named) | Self::LeaseKeepAlive(named) => {
+                changes(Short).using(named.lease)
+            }
+            Self::LeaseKeepAliveUnlogged(named) => changes(Short).using(named.lease),
+            Self::LeaseShow(show) => reply(List).using(show.lease),
             Self::LeaseList(_) | Self::Agents(_) => reply(List).in_raft(),
-            Self::Lock(it) | Self::Elect(it) => View::lock(it),
-            Self::Unlock(it) | Self::Resign(it) => View::unlock(it),
-            Self::Leader(it) => View::leader(it),
-            Self::EtcdAuthChange(it) if it.grows() => reply(Short).growing().in_raft(),
+            Self::Lock(lock) | Self::Elect(lock) => View::lock(lock),
+            Self::Unlock(unlock) | Self::Resign(unlock) => View::unlock(unlock),
+            Self::Leader(leader) => View::leader(leader),
+            Self::EtcdAuthChange(change) if change.grows() => reply(Short).growing().in_raft(),
             Self::EtcdAuthChange(_) | Self::Compact(_) | Self::MemberUrls(_) | Self::AgentInvite(_)
             | Self::AgentRevoke(_) => changes(Short).in_raft(),
             Self::EtcdAuth(_) => reply(Long).in_raft(),
-            Self::ModeSet(it) if it.dry_run => reply(List).on(Name, Prefix(&it.prefix)),
-            Self::ModeSet(it) => changes(Long).on(Name, Prefix(&it.prefix)),
-            Self::AccessAllow(it) => changes(Long).on(Name, Prefix(&it.prefix)),
-            Self::Sync(it) => View::sync(it.prefix.as_deref()).changing(!it.dry_run),
-            Self::MemberRemove(it) | Self::ForcedMemberRemove(it) | Self::MemberPromote(it) => {
-                reply(Long).changing(!it.dry_run)
-            }
-            Self::MemberSeats(it) => reply(Long).changing(it.seats.is_some()),
-            Self::Secrets(it) => reply(Short).changing(it.is_change()),
-            Self::MemberPrune(it) => reply(Long).changing(!it.dry_run),
-            Self::MemberSwap(it) => reply(Long).changing(!it.dry_run),
-            Self::LeaderZone(it) => reply(Long).changing(it.zone.is_some()),
-            Self::Fault(it) => reply(Long).changing(it.is_some()),
+            Self::ModeSet(set) if set.dry_run => reply(List).on(Name, Prefix(&set.prefix)),
+            Self::ModeSet(set) => changes(Long).on(Name, Prefix(&set.prefix)),
+            Self::AccessAllow(allow) => changes(Long).on(Name, Prefix(&allow.prefix)),
+            Self::Sync(sync) => View::sync(sync.prefix.as_deref()).changing(!sync.dry_run),
+            Self::MemberRemove(change) | Self::ForcedMemberRemove(change)
+            | Self::MemberPromote(change) => reply(Long).changing(!change.dry_run),
+            Self::MemberSeats(seats) => reply(Long).changing(seats.seats.is_some()),
+            Self::Secrets(secrets) => reply(Short).changing(secrets.is_change()),
+            Self::MemberPrune(prune) => reply(Long).changing(!prune.dry_run),
+            Self::MemberSwap(swap) => reply(Long).changing(!swap.dry_run),
+            Self::LeaderZone(setting) => reply(Long).changing(setting.zone.is_some()),
+            Self::Fault(fault) => reply(Long).changing(fault.is_some()),
             Self::MemberInvite(_) | Self::MemberWithdraw(_) | Self::BackupDone => changes(Short),
             Self::AccessRemove(_) | Self::TransferLeader(_) | Self::UpgradeFinalize
             | Self::MemberRotateKey(_) | Self::Init(_) => changes(Long),
@@ -166,7 +174,8 @@ let changes = |answer| View::replying(answer).changing(true);
 }
 
 impl<'a> View<'a> {
-    /// The key access of a request that has no conditions or steps with keys of their own.
+    /// Returns the request's single key access. Returns `None` if it has none, or is a transaction
+    /// or a `put_many`.
     #[inline]
     pub fn only(&self) -> Option<KeyAccess<'a>> {
         if let KeyAccesses::One(access) = self.accesses { Some(access) } else { None }
@@ -198,13 +207,13 @@ impl<'a> View<'a> {
         });
     }
 
-    /// Whether any key access matches.
+    /// Returns whether any key access satisfies the predicate.
     #[inline]
-    pub fn any(&self, is_such: impl Fn(KeyAccess<'a>) -> bool) -> bool {
-        self.try_each(|access| if is_such(access) { Err(()) } else { Ok(()) }).is_err()
+    pub fn any(&self, predicate: impl Fn(KeyAccess<'a>) -> bool) -> bool {
+        self.try_each(|access| if predicate(access) { Err(()) } else { Ok(()) }).is_err()
     }
 
-    /// Whether it may have this effect, or a greater one.
+    /// Returns whether the request may have `effect`, or a larger one.
     #[inline]
     pub fn may_cause(&self, effect: RequestImpact) -> bool {
         let of = |access: KeyAccess<'_>| match access.action {
@@ -215,7 +224,7 @@ impl<'a> View<'a> {
         self.effect >= effect || self.any(|access| of(access) >= effect)
     }
 
-    /// What it is answered with.
+    /// Returns the shape of the request's answer, taking into account the keys that it returns.
     #[inline]
     pub fn answer(&self) -> ReplyShape {
         let mut answer = self.answer;
@@ -226,12 +235,12 @@ impl<'a> View<'a> {
         answer
     }
 
-    /// The most results in its answer.
+    /// Returns an upper bound of the number of results in the request's answer.
     pub fn results(&self) -> usize {
         match self.accesses {
             KeyAccesses::None | KeyAccesses::One(_) | KeyAccesses::Puts(_) => 1,
             KeyAccesses::Txn(txn) => txn.ops().count(),
-            KeyAccesses::Steps(it, _) => it.steps().count(),
+            KeyAccesses::Steps(transaction, _) => transaction.steps().count(),
         }
     }
 
@@ -281,20 +290,22 @@ impl<'a> View<'a> {
     }
 
     #[inline]
-    fn put(it: &'a Put) -> Self {
-        let access = KeyAccess::store(&it.key, Some(&it.value), it.lease).only_if(&it.conditions);
-        Self::of(access.returning(it.previous)).in_raft_if(it.takes_consensus())
+    fn put(put: &'a Put) -> Self {
+        let access =
+            KeyAccess::store(&put.key, Some(&put.value), put.lease).only_if(&put.conditions);
+        Self::of(access.returning(put.previous)).in_raft_if(put.takes_consensus())
     }
 
-    fn delete(it: &'a Delete) -> Self {
-        let access = KeyAccess::new(Action::Remove, &it.selection).only_if(&it.conditions);
-        Self::of(access.returning(it.previous)).in_raft_if(it.takes_consensus())
+    fn delete(delete: &'a Delete) -> Self {
+        let access = KeyAccess::new(Action::Remove, &delete.selection).only_if(&delete.conditions);
+        Self::of(access.returning(delete.previous)).in_raft_if(delete.takes_consensus())
     }
 
-    fn lock(it: &'a Lock) -> Self {
-        let access = KeyAccess { value: Some(&it.value), ..KeyAccess::new(Action::Name, &it.name) };
-        let answer = if it.no_wait { ReplyShape::Short } else { ReplyShape::Awaited };
-        Self { answer, ..Self::of(access) }.growing().using(it.lease)
+    fn lock(lock: &'a Lock) -> Self {
+        let access =
+            KeyAccess { value: Some(&lock.value), ..KeyAccess::new(Action::Name, &lock.name) };
+        let answer = if lock.no_wait { ReplyShape::Short } else { ReplyShape::Awaited };
+        Self { answer, ..Self::of(access) }.growing().using(lock.lease)
     }
 
     fn unlock(Unlock { name, by }: &'a Unlock) -> Self {
@@ -305,9 +316,9 @@ impl<'a> View<'a> {
         Self { lease, ..Self::of(KeyAccess::new(Action::Name, name)) }.changing(true).in_raft()
     }
 
-    fn leader(it: &'a Leader) -> Self {
-        let answer = if it.after.is_some() { ReplyShape::Awaited } else { ReplyShape::Long };
-        Self::replying(answer).on(Action::Name, &it.name).in_raft()
+    fn leader(leader: &'a Leader) -> Self {
+        let answer = if leader.after.is_some() { ReplyShape::Awaited } else { ReplyShape::Long };
+        Self::replying(answer).on(Action::Name, &leader.name).in_raft()
     }
 
     fn sync(prefix: Option<&'a str>) -> Self {
@@ -317,22 +328,26 @@ impl<'a> View<'a> {
 }
 
 impl<'a> KeyAccesses<'a> {
-    /// Visits the key accesses until a visit returns `false`. Returns whether none did.
+    /// Visits the key accesses until `visit` returns `false`. Returns `true` if it never did.
     fn all(self, visit: &mut dyn FnMut(KeyAccess<'a>) -> bool) -> bool {
         match self {
             Self::None => true,
             Self::One(access) => visit(access),
-            Self::Puts(puts) => {
-                puts.iter().all(|it| visit(KeyAccess::store(&it.key, Some(&it.value), it.lease)))
-            }
+            Self::Puts(puts) => puts
+                .iter()
+                .all(|put| visit(KeyAccess::store(&put.key, Some(&put.value), put.lease))),
             Self::Txn(txn) => {
-                txn.compares.iter().all(|it| visit(KeyAccess::compare(&it.key, &it.target)))
+                txn.compares
+                    .iter()
+                    .all(|compare| visit(KeyAccess::compare(&compare.key, &compare.target)))
                     && txn.ops().all(|op| op.view().accesses.all(visit))
             }
-            Self::Steps(it, counts) => {
-                counts.iter().all(|it| visit(KeyAccess::new(Action::Compare, &it.span)))
-                    && it.comparisons().all(|it| visit(KeyAccess::compare(&it.span, &it.target)))
-                    && it.steps().filter_map(KeyAccess::of_step).all(visit)
+            Self::Steps(transaction, counts) => {
+                counts.iter().all(|count| visit(KeyAccess::new(Action::Compare, &count.span)))
+                    && transaction
+                        .comparisons()
+                        .all(|compare| visit(KeyAccess::compare(&compare.span, &compare.target)))
+                    && transaction.steps().filter_map(KeyAccess::of_step).all(visit)
             }
         }
     }

@@ -36,17 +36,17 @@ pub enum EventKind {
     Put,
     /// The key was deleted.
     Delete,
-    /// The key was removed at the end of its lease.
+    /// The key was deleted because its lease ended.
     Expire,
 }
 
 impl EventKind {
-    /// The kind of a change after which the key holds `after`.
+    /// Returns `Put` if the key has a value `after` the change, and `Delete` otherwise.
     pub fn of<T>(after: Option<&T>) -> Self {
         if after.is_some() { Self::Put } else { Self::Delete }
     }
 
-    /// The kind as the protocol spells it.
+    /// Returns the kind's name in the protocol.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Put => "put",
@@ -61,7 +61,7 @@ impl EventKind {
 pub struct EventKinds(u8);
 
 impl EventKinds {
-    /// Every kind.
+    /// The set of all event kinds.
     pub const ALL: Self = Self(0b111);
 
     /// Whether `kind` is in the set.
@@ -69,7 +69,7 @@ impl EventKinds {
         self.0 & Self::bit(kind) != 0
     }
 
-    /// The kinds in the set.
+    /// Iterates over the kinds in the set.
     pub fn iter(self) -> impl Iterator<Item = EventKind> {
         let all = [EventKind::Put, EventKind::Delete, EventKind::Expire];
         all.into_iter().filter(move |kind| self.contains(*kind))

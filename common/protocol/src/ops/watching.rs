@@ -1,4 +1,4 @@
-//! The lines of watches.
+//! The lines that a node sends for a watch.
 
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
@@ -16,17 +16,17 @@ pub use crate::ops::watch_event::{EventKind, EventKinds, WatchEvent};
 use crate::ops::{Id, frame};
 use crate::sizes::{self, CONTENTS_BYTES_MAX};
 
-/// A watch has begun.
+/// The first reply to a watch, which confirms that the watch has started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchBegun {
     /// The watch reports all changes from this revision on.
     pub from: u64,
-    /// Modes without history: the watch first sends each existing key as a put. All but the last of
-    /// these lines have `more`.
+    /// The modes without history for which the watch first sends each existing key as a put. All
+    /// but the last of these lines have `more`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub state: Vec<Mode>,
-    /// The mode of these revisions, unless it is raft. In other modes, revisions are local to each
-    /// node.
+    /// The mode that numbers the watch's revisions, unless it is raft. In other modes, revisions
+    /// are local to each node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
     /// The node's current revision.
@@ -37,24 +37,26 @@ pub struct WatchBegun {
     pub cluster: Option<ClusterId>,
 }
 
-/// A line of a watch after its first.
+/// A line that a watch sends after its first reply: events, progress, or its end.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum WatchLine {
-    /// The changes of one revision, in one line, or in several if one would be too long.
+    /// The changes of one revision. They are split over several lines if one line would be too
+    /// long.
     Events {
         /// The id of the watch.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         id: Option<Id>,
-        /// In the order in which they were done; at most one for each key.
+        /// The changes in the order in which they were made; at most one for each key.
         events: Events,
         revision: u64,
-        /// Whether the next line has more of the same revision. A client that misses that line must
-        /// start again at this revision.
+        /// Whether the next line continues the same revision. A client that misses that line must
+        /// resume at this revision.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         more: bool,
-        /// Set for a mode without history: a watch can't be resumed at its revisions. A client that
-        /// reads too slowly gets only the newest value of each key, several in a line.
+        /// Set only for a mode without history, whose revisions a watch can't resume from. In such
+        /// a mode, a client that reads too slowly gets only the newest value of each key, with
+        /// several keys in one line.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         mode: Option<Mode>,
     },
@@ -74,32 +76,35 @@ pub enum WatchLine {
         end: bool,
         /// In modes with history: the `from` of a new watch that misses nothing.
         resume: u64,
-        /// The reason; `None` if the client ended the watch.
+        /// Why the watch ended; `None` if the client ended it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         error: Option<Failure>,
     },
 }
 
-/// The changes of a line. Watches with the same changes share them, and their JSON.
+/// The list of events in one watch line. Watches that receive the same events share the list and
+/// its encoded JSON.
 #[derive(Debug, Clone)]
 pub struct Events(Arc<SharedWatchEvents>);
 
 #[derive(Debug, Default)]
 struct SharedWatchEvents {
     list: Vec<WatchEvent>,
-    /// For `watch_range`: one for each event. Otherwise empty.
+    /// The metadata of each event in `list`, for `watch_range`. Empty for other watches.
     metas: Vec<KeyMetaChange>,
     encoded: OnceLock<EncodedWatchEvents>,
-    /// The JSON for a line, if there are attachments.
+    /// The JSON with all values inline, for clients without frames. Needed only if `encoded` has
+    /// attachments.
     inline: OnceLock<Vec<u8>>,
 }
 
-/// A list of events as a frame has it. Without attachments, a line has the same JSON.
+/// A list of events, encoded for a frame. If it has no attachments, the same JSON serves for a
+/// line.
 #[derive(Debug, Default)]
 struct EncodedWatchEvents {
     json: Vec<u8>,
     attachments: Vec<Bytes>,
-    /// How much longer the JSON is in a line.
+    /// How many bytes longer the JSON would be with the attachments inline.
     saved_bytes: usize,
 }
 
@@ -134,17 +139,17 @@ impl EncodedWatchEvents {
     }
 }
 
-/// What a key has beside its value, after and before a change.
+/// A key's metadata after and before a change, in that order.
 #[doc(hidden)]
 pub type KeyMetaChange = [Option<KeyMeta>; 2];
 
 impl Events {
-    /// `list` in a form that can be shared.
+    /// Wraps `list` so that several watches can share it.
     pub fn new(list: Vec<WatchEvent>) -> Self {
         Self(Arc::new(SharedWatchEvents { list, ..SharedWatchEvents::default() }))
     }
 
-    /// The events with the metadata that `watch_range` reports.
+    /// Iterates over the events together with the metadata that `watch_range` reports.
     pub fn complete(&self) -> impl Iterator<Item = RangeEvent> {
         self.0.list.iter().enumerate().map(|(at, event)| {
             let [meta, previous_meta] = self.0.metas.get(at).copied().unwrap_or_default();
@@ -152,7 +157,7 @@ impl Events {
         })
     }
 
-    /// The length of its JSON, in bytes.
+    /// Returns the length of the events' JSON in a line, in bytes.
     #[doc(hidden)]
     pub fn bytes(&self) -> usize {
         self.encoded().line_bytes()
@@ -168,7 +173,8 @@ impl Events {
         })
     }
 
-    /// Writes their JSON, which is made once for all that share it.
+    /// Writes the events as the field `name`. The JSON is encoded once, for all watches that share
+    /// the events.
     fn put(&self, name: &str, to: &mut JsonObjectWriter) {
         let EncodedWatchEvents { json, attachments, .. } = self.encoded();
         if attachments.is_empty() {
@@ -214,32 +220,34 @@ impl<'de> Deserialize<'de> for Events {
 
 impl FromIterator<RangeEvent> for Events {
     fn from_iter<I: IntoIterator<Item = RangeEvent>>(events: I) -> Self {
-        let parts = events.into_iter().map(|it| (it.event, [it.meta, it.previous_meta]));
+        let parts =
+            events.into_iter().map(|event| (event.event, [event.meta, event.previous_meta]));
         let (list, metas) = parts.unzip();
         Self(Arc::new(SharedWatchEvents { list, metas, ..SharedWatchEvents::default() }))
     }
 }
 
-/// The changes for a line, while they are collected.
+/// Collects the events for one watch line, up to the size limit of a line.
 #[derive(Debug, Default)]
 pub struct Piece {
     list: Vec<WatchEvent>,
     metas: Vec<KeyMetaChange>,
-    /// The list, without its closing bracket.
+    /// The encoded form of `list`, without the closing bracket.
     encoded: EncodedWatchEvents,
 }
 
 impl Piece {
-    /// Adds a change. One change always fits into an empty piece.
+    /// Adds an event. A single event always fits into an empty piece.
     ///
     /// # Errors
     ///
-    /// The change does not fit into the line.
+    /// Returns the event if it does not fit into the line.
     pub fn push(&mut self, event: WatchEvent) -> Result<(), Box<WatchEvent>> {
         self.push_with(event, None)
     }
 
-    /// Adds a change for `watch_range`. Either all changes of a piece have `metas`, or none.
+    /// Adds an event with the metadata for `watch_range`. Either all events of a piece must have
+    /// `metas`, or none.
     #[doc(hidden)]
     pub fn push_with(
         &mut self,
@@ -264,17 +272,17 @@ impl Piece {
         Ok(())
     }
 
-    /// Whether it has no change.
+    /// Returns whether the piece has no events.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
-    /// The length of its JSON, in bytes.
+    /// Returns the length of the collected events' JSON, in bytes.
     pub fn bytes(&self) -> usize {
         self.encoded.line_bytes()
     }
 
-    /// Returns the changes, and leaves it empty.
+    /// Returns the collected events, and leaves the piece empty.
     pub fn take(&mut self) -> Events {
         let Self { list, metas, encoded } = std::mem::take(self);
         Events(Arc::new(SharedWatchEvents {
@@ -286,7 +294,7 @@ impl Piece {
     }
 }
 
-/// Joins the lines of a revision that has several.
+/// Reassembles the events of a revision that was split over several watch lines.
 #[derive(Debug, Default)]
 pub struct Joined {
     events: Vec<WatchEvent>,

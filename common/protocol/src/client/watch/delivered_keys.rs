@@ -1,5 +1,5 @@
-//! What a watch has delivered in modes without history. On resuming it receives all current keys,
-//! and delivers only those that have changed or were deleted.
+//! Tracks what a watch has delivered in modes without history. When such a watch resumes, the node
+//! sends all current keys, and the watch delivers only those that have changed or were deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,24 +12,24 @@ use crate::ops::watching::{EventKind, WatchEvent};
 
 #[derive(Debug, Default)]
 pub(super) struct WatchDeliveredKeys {
-    /// The hash of what each key holds.
+    /// The hash of the last delivered value of each key.
     keys: BTreeMap<Key, u64>,
-    /// The modes whose current keys have not all arrived.
+    /// The modes for which the node has not finished sending the current keys.
     awaited: Vec<Mode>,
     /// The keys received since the watch resumed.
     received: BTreeSet<Key>,
 }
 
 impl WatchDeliveredKeys {
-    /// The watch begins, and hears of all keys in these modes first.
+    /// Starts or resumes the watch. The node first sends all current keys of the `awaited` modes.
     pub(super) fn begin(&mut self, awaited: Vec<Mode>) {
         self.awaited = awaited;
         self.received = BTreeSet::new();
     }
 
-    /// Filters the changes of a line down to the new ones. Once all current keys have arrived, adds
-    /// deletions for the missing ones.
-    pub(super) fn take(
+    /// Removes the events that only repeat an already delivered value. Once all current keys have
+    /// arrived, adds a deletion for each delivered key that was not among them.
+    pub(super) fn keep_new_events(
         &mut self,
         events: &mut Vec<WatchEvent>,
         (mode, more, revision): (Mode, bool, u64),
@@ -96,13 +96,16 @@ mod tests {
         let mut delivered = WatchDeliveredKeys::default();
         let mode = Mode::Causal;
         delivered.begin(Vec::new());
-        delivered.take(&mut vec![put("a", "1"), put("b", "1"), put("c", "1")], (mode, false, 1));
+        delivered.keep_new_events(
+            &mut vec![put("a", "1"), put("b", "1"), put("c", "1")],
+            (mode, false, 1),
+        );
         delivered.begin(vec![mode]);
         let mut events = vec![put("a", "1"), put("c", "2")];
-        delivered.take(&mut events, (mode, true, 9));
+        delivered.keep_new_events(&mut events, (mode, true, 9));
         assert_eq!(events, [put("c", "2")]);
         let mut events = vec![put("d", "1")];
-        delivered.take(&mut events, (mode, false, 9));
+        delivered.keep_new_events(&mut events, (mode, false, 9));
         assert_eq!(events, [put("d", "1"), deleted(Key::try_from("b").unwrap(), 9)]);
     }
 }

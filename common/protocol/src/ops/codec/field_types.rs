@@ -28,7 +28,8 @@ field_via_serde! {
     NodeName, ClusterId, InvitationId, Right, Vec<Right>
 }
 
-/// Types that the node adds to a request. No line has them; their fields are `#[doc(hidden)]`.
+/// Implements [`JsonField`] for types that the node adds to a request after parsing it. They never
+/// appear in JSON, and their struct fields are `#[doc(hidden)]`.
 macro_rules! added_by_the_node {
     ($($type:ty),*) => {$(
         impl JsonField for $type {
@@ -47,7 +48,7 @@ impl JsonField for Context {
     fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let Some(text) = from.read_text(name)? else { return Ok(None) };
         let context: Result<Self, _> = text.parse();
-        context.map(Some).map_err(|error| from.wrong(name, &error.to_string()))
+        context.map(Some).map_err(|error| from.invalid(name, &error.to_string()))
     }
 
     fn put(&self, name: &str, to: &mut JsonObjectWriter) {
@@ -55,7 +56,7 @@ impl JsonField for Context {
     }
 }
 
-/// A number or a word.
+/// In JSON, `acks` is a positive number, `"majority"` or `"all"`.
 impl JsonField for Acks {
     fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         #[derive(Deserialize)]
@@ -70,7 +71,7 @@ impl JsonField for Acks {
             Some(AcksJson::Word(word)) => match word.parse() {
                 Ok(word @ (Self::Majority | Self::All)) => word,
                 Ok(Self::Nodes(_)) | Err(_) => {
-                    return Err(from.wrong(name, "expected a positive number, majority or all"));
+                    return Err(from.invalid(name, "expected a positive number, majority or all"));
                 }
             },
         }))
@@ -90,8 +91,8 @@ impl<T: JsonField> JsonField for Option<T> {
     }
 
     fn put(&self, name: &str, to: &mut JsonObjectWriter) {
-        if let Some(it) = self {
-            it.put(name, to);
+        if let Some(value) = self {
+            value.put(name, to);
         }
     }
 }
@@ -106,7 +107,7 @@ impl<T: FieldGroup> JsonField for Vec<T> {
     }
 }
 
-/// In milliseconds.
+/// In JSON, a duration is a number of milliseconds.
 impl JsonField for Duration {
     fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         from.read(name).map(|ms| ms.map(Self::from_millis))
@@ -123,7 +124,7 @@ impl JsonField for Key {
             Some(bytes) => Some(Self::from_bytes(&bytes)),
             None => from.read_text(name)?.map(|text| Self::try_from(&*text)),
         };
-        key.transpose().map_err(|error| key_failure(from.wrong(name, &error.to_string()), error))
+        key.transpose().map_err(|error| key_failure(from.invalid(name, &error.to_string()), error))
     }
 
     fn put(&self, name: &str, to: &mut JsonObjectWriter) {
@@ -131,7 +132,7 @@ impl JsonField for Key {
     }
 }
 
-/// The failure for an invalid key or prefix.
+/// Sets the code of `failure` to match the key error: `too_large` or `bad_request`.
 pub(in crate::ops) fn key_failure(failure: Failure, error: KeyError) -> Failure {
     let code = match error {
         KeyError::TooLong(_) | KeyError::BinaryTooLong(_) => ErrorCode::TooLarge,
@@ -140,7 +141,8 @@ pub(in crate::ops) fn key_failure(failure: Failure, error: KeyError) -> Failure 
     Failure { code, ..failure }
 }
 
-/// The member has the given name if the value is text, else that name with `_b64`.
+/// In JSON, a text value is in the field `name`, and any other value in `name` with the suffix
+/// `_b64`.
 impl JsonField for Value {
     fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let text = from.read_long::<TextBytes>(name, "")?;
@@ -163,7 +165,7 @@ impl JsonField for LeaseId {
     fn take(from: &mut JsonFieldReader<'_>, name: &str) -> Result<Option<Self>, Failure> {
         let Some(text) = from.read::<Cow<'_, str>>(name)? else { return Ok(None) };
         let wrong = format!("{text:?} is not a lease id; expected up to 16 hexadecimal digits");
-        text.parse().map(Some).map_err(|_| from.wrong(name, &wrong))
+        text.parse().map(Some).map_err(|_| from.invalid(name, &wrong))
     }
 
     fn put(&self, name: &str, to: &mut JsonObjectWriter) {

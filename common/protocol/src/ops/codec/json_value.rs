@@ -1,4 +1,5 @@
-//! The JSON values inside a line. Strings are copied only if they are kept.
+//! A JSON value that borrows from the request line, so that strings are copied only if they are
+//! kept.
 
 #![expect(clippy::wildcard_enum_match_arm, reason = "JSON gets no more kinds of values")]
 
@@ -15,8 +16,8 @@ use serde::{Deserialize, Deserializer, forward_to_deserialize_any};
 use crate::ops::codec::JsonFieldReader;
 use crate::sizes::TRANSACTION_STEPS_MAX;
 
-/// The most values in a line: six for each step of the longest transaction, and some for all else.
-/// Each takes many times as much memory as its text.
+/// The maximum number of JSON values in a line: six for each step of the longest transaction, plus
+/// some for everything else. A parsed value needs many times as much memory as its text.
 const VALUES_MAX: usize = 6 * TRANSACTION_STEPS_MAX + 8_192;
 
 #[derive(Debug)]
@@ -32,12 +33,14 @@ pub(super) enum JsonValue<'a> {
 }
 
 impl JsonValue<'_> {
-    /// The length of all its texts together.
+    /// Returns the total length of all strings and field names in this value.
     pub(super) fn text_bytes(&self) -> usize {
         match self {
             Self::Text(text) => text.len(),
             Self::List(all) => all.iter().map(Self::text_bytes).sum(),
-            Self::Object(it) => it.left.iter().map(|(name, it)| name.len() + it.text_bytes()).sum(),
+            Self::Object(object) => {
+                object.unread.iter().map(|(name, json)| name.len() + json.text_bytes()).sum()
+            }
             _ => 0,
         }
     }
@@ -61,14 +64,15 @@ impl<'de> Deserialize<'de> for JsonFieldReader<'de> {
         let values_left = Cell::new(VALUES_MAX);
         match deserializer.deserialize_map(BoundedJsonSeed(&values_left))? {
             JsonValue::Object(members) => {
-                Ok(JsonFieldReader { is_cut: values_left.get() == 0, ..members })
+                Ok(JsonFieldReader { is_truncated: values_left.get() == 0, ..members })
             }
             _ => Err(D::Error::custom("expected an object")),
         }
     }
 }
 
-/// Reads a value, unless there were too many already.
+/// Parses a JSON value while counting down the values that the line may still have. Once the count
+/// reaches 0, further values are skipped.
 #[derive(Clone, Copy)]
 struct BoundedJsonSeed<'r>(&'r Cell<usize>);
 
@@ -100,20 +104,20 @@ impl<'de> Visitor<'de> for BoundedJsonSeed<'_> {
         Ok(JsonValue::Null)
     }
 
-    fn visit_bool<E>(self, it: bool) -> Result<JsonValue<'de>, E> {
-        Ok(JsonValue::Bool(it))
+    fn visit_bool<E>(self, value: bool) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Bool(value))
     }
 
-    fn visit_u64<E>(self, it: u64) -> Result<JsonValue<'de>, E> {
-        Ok(JsonValue::Unsigned(it))
+    fn visit_u64<E>(self, number: u64) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Unsigned(number))
     }
 
-    fn visit_i64<E>(self, it: i64) -> Result<JsonValue<'de>, E> {
-        Ok(JsonValue::Signed(it))
+    fn visit_i64<E>(self, number: i64) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Signed(number))
     }
 
-    fn visit_f64<E>(self, it: f64) -> Result<JsonValue<'de>, E> {
-        Ok(JsonValue::Float(it))
+    fn visit_f64<E>(self, number: f64) -> Result<JsonValue<'de>, E> {
+        Ok(JsonValue::Float(number))
     }
 
     fn visit_borrowed_str<E>(self, text: &'de str) -> Result<JsonValue<'de>, E> {
@@ -137,15 +141,15 @@ impl<'de> Visitor<'de> for BoundedJsonSeed<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonValue<'de>, A::Error> {
         #[derive(Deserialize)]
         struct JsonFieldName<'a>(#[serde(borrow)] Cow<'a, str>);
-        // Only the outermost object reserves space: there may be very many others.
-        let mut left = Vec::with_capacity(if self.0.get() == VALUES_MAX - 1 { 8 } else { 0 });
+        // Preallocate only for the outermost object, because there may be very many nested ones.
+        let mut unread = Vec::with_capacity(if self.0.get() == VALUES_MAX - 1 { 8 } else { 0 });
         while let Some(JsonFieldName(name)) = map.next_key()? {
             match map.next_value_seed(self)? {
                 JsonValue::Null => {} // Counts as missing.
-                json => left.push((name, json)),
+                json => unread.push((name, json)),
             }
         }
-        Ok(JsonValue::Object(JsonFieldReader { left, ..JsonFieldReader::default() }))
+        Ok(JsonValue::Object(JsonFieldReader { unread, ..JsonFieldReader::default() }))
     }
 }
 
@@ -155,15 +159,15 @@ impl<'de> Deserializer<'de> for JsonValue<'de> {
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, value::Error> {
         match self {
             Self::Null => visitor.visit_unit(),
-            Self::Bool(it) => visitor.visit_bool(it),
-            Self::Unsigned(it) => visitor.visit_u64(it),
-            Self::Signed(it) => visitor.visit_i64(it),
-            Self::Float(it) => visitor.visit_f64(it),
+            Self::Bool(value) => visitor.visit_bool(value),
+            Self::Unsigned(number) => visitor.visit_u64(number),
+            Self::Signed(number) => visitor.visit_i64(number),
+            Self::Float(number) => visitor.visit_f64(number),
             Self::Text(Cow::Borrowed(text)) => visitor.visit_borrowed_str(text),
             Self::Text(Cow::Owned(text)) => visitor.visit_string(text),
             Self::List(all) => SeqDeserializer::new(all.into_iter()).deserialize_any(visitor),
             Self::Object(members) => {
-                MapDeserializer::new(members.left.into_iter()).deserialize_any(visitor)
+                MapDeserializer::new(members.unread.into_iter()).deserialize_any(visitor)
             }
         }
     }

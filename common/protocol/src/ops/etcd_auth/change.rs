@@ -1,4 +1,5 @@
-//! The changes of etcd's users and roles. The log stores variants by position: add them at the end.
+//! Changes to etcd's users and roles. The log stores each variant by its index, so add new variants
+//! only at the end.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -15,7 +16,7 @@ pub const NAME_BYTES_MAX: usize = 255;
 /// The length of a bcrypt hash.
 pub const HASH_BYTES: usize = 60;
 
-/// The part of it that has version, cost and salt.
+/// The length of the leading part of a bcrypt hash, which holds the version, cost and salt.
 pub const SALT_BYTES: usize = 29;
 
 /// The length of the key that signs tokens.
@@ -29,7 +30,7 @@ pub enum AuthChange {
         secret: Binary,
     },
     Disable,
-    /// Without a hash, the user is one who never gets a password.
+    /// Adds a user. If `hash` is `None`, the user is created as one without a password.
     AddUser {
         user: String,
         hash: Option<String>,
@@ -37,7 +38,8 @@ pub enum AuthChange {
     DeleteUser {
         user: String,
     },
-    /// Without a hash, no password is accepted. With `force`, any user gets one.
+    /// Sets a user's password. If `hash` is `None`, no password is accepted for the user. `force`
+    /// sets a password even for a user who was created without one.
     SetPassword {
         user: String,
         hash: Option<String>,
@@ -69,13 +71,14 @@ pub enum AuthChange {
 }
 
 impl AuthChange {
-    /// Whether it needs space. A full cluster can still be locked down.
+    /// Returns whether the change needs more storage. The other changes are accepted when the quota
+    /// is full, so that access can still be revoked.
     pub(crate) fn grows(&self) -> bool {
         use AuthChange::{AddRole, AddUser, GrantPermission, GrantRole};
         matches!(self, AddUser { .. } | AddRole { .. } | GrantRole { .. } | GrantPermission { .. })
     }
 
-    /// A copy for the audit log.
+    /// Returns a copy without password hashes and signing key, for the audit log.
     #[must_use]
     pub fn without_secrets(&self) -> Self {
         let mut shown = self.clone();
@@ -105,7 +108,7 @@ impl FieldGroup for AuthChange {
     }
 }
 
-/// Users or roles were changed.
+/// The answer to `etcd_auth_change`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthChanged {
     /// Counts the changes of users and roles.
@@ -116,9 +119,10 @@ pub struct AuthChanged {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EtcdPermission {
     pub access: EtcdAccess,
-    /// In base64.
+    /// The key, or the start of the range, in base64.
     pub key: Binary,
-    /// In base64: empty for one key, or a zero byte for no end.
+    /// The exclusive end of the range, in base64: empty for a single key, or a zero byte for no
+    /// end.
     pub range_end: Binary,
 }
 
@@ -131,7 +135,7 @@ pub enum EtcdAccess {
     ReadWrite,
 }
 
-/// Any bytes. In JSON, they are base64.
+/// Arbitrary bytes, which JSON represents as a base64 string.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Binary(pub Bytes);
 
@@ -151,6 +155,6 @@ impl<'de> Deserialize<'de> for Binary {
             return Bytes::deserialize(from).map(Self);
         }
         let bytes = STANDARD.decode(String::deserialize(from)?);
-        bytes.map(|it| Self(it.into())).map_err(|_| D::Error::custom("expected base64"))
+        bytes.map(|bytes| Self(bytes.into())).map_err(|_| D::Error::custom("expected base64"))
     }
 }

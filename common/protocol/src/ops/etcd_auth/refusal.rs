@@ -4,20 +4,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::ops::failure::{ErrorCode, Failure};
 
-/// What the message of each such failure begins with.
+/// The start of the message of every failure that an [`AuthRefusal`] causes.
 const PREFIX: &str = "etcd auth: ";
 
-/// Defines the refusals, each with its code and its text.
+/// Defines [`AuthRefusal`] from a list of variants, each with its error code and message.
 macro_rules! refusals {
     ($($name:ident: $code:ident $text:literal,)*) => {
-        /// Gateways recognize one by its text, and the log stores its position. Neither may change.
+        /// The reason why etcd authentication refuses a request. Gateways recognize a variant by
+        /// its message, and the log stores its index, so neither may change.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
         pub enum AuthRefusal {
             $(#[error($text)] $name,)*
         }
 
         impl AuthRefusal {
-            /// The refusal that has caused a failure with this message.
+            /// Returns the refusal that caused a failure with this message, if one did.
             pub fn of(message: &str) -> Option<Self> {
                 match message.strip_prefix(PREFIX)? {
                     $($text => Some(Self::$name),)*

@@ -34,7 +34,8 @@ proptest! {
         prop_assert_eq!(parsed.result, Some(get));
     }
 
-    /// Watches with and without frames share their events, which are cut by their length in a line.
+    /// Watches with and without frames share the same batches of events, which are sized for a
+    /// line.
     #[test]
     fn events_serve_both_forms(values in prop::collection::vec((value(), value()), 0..15)) {
         let list: Vec<_> = values.into_iter().map(event).collect();

@@ -76,7 +76,7 @@ fn an_unknown_operation_is_called_so_and_the_connection_lives() {
     }
 }
 
-/// Each answer has the id, and must fit into a line.
+/// Each answer echoes the id and must fit into a line, so the id's length is limited.
 #[test]
 fn an_id_that_is_too_long_is_refused() {
     let line = |length| format!(r#"{{"id":"{}","op":"live"}}"#, "i".repeat(length));
@@ -85,7 +85,7 @@ fn an_id_that_is_too_long_is_refused() {
     assert_eq!((error.id, error.failure.code, error.close), (None, ErrorCode::BadRequest, false));
 }
 
-/// A client that never read its answers made a node store what it had sent, 4 MB for each line.
+/// If errors quoted whole lines, a client that never reads could make a node buffer 4 MB per line.
 #[test]
 fn a_refusal_repeats_no_more_than_a_part_of_the_line() {
     let long = "x".repeat(1_000_000);

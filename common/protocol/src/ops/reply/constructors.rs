@@ -1,4 +1,5 @@
-//! Lets the server build the answers that may gain fields, which no other crate can do by itself.
+//! Constructors for the `#[non_exhaustive]` answer structs. The server is in another crate, so it
+//! can't build them with struct literals.
 
 use crate::identity::{InvitationId, LeaseId, NodeName};
 use crate::ops::agents::{
@@ -18,7 +19,8 @@ use crate::ops::urls::{ListedMember, MemberList, UrlsSet};
 macro_rules! from_fields {
     ($($name:ident($($field:ident: $type:ty),*);)*) => {$(
         impl $name {
-            /// Builds the answer. The arguments change with the fields.
+            /// Builds the answer from all of its fields. The arguments change whenever the fields
+            /// do.
             #[doc(hidden)]
             #[allow(clippy::too_many_arguments, reason = "some answers have many fields")]
             pub fn from_fields($($field: $type),*) -> Self {

@@ -13,7 +13,7 @@ use crate::ops::watching::EventKind;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     pub versions: Vec<Version>,
-    /// Whether there are later ones.
+    /// Whether there are later versions than those on this page.
     pub more: bool,
     /// The `from` of the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -47,7 +47,7 @@ pub struct Version {
 /// The keys that differ between two revisions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Diff {
-    /// In byte order.
+    /// The differing keys, in byte order.
     pub items: Vec<Difference>,
     /// Whether another page follows.
     pub more: bool,
@@ -76,28 +76,28 @@ pub struct Difference {
     pub after_b64: Option<Base64Bytes>,
 }
 
-/// Old history was removed.
+/// The result of `compact`, which removes old history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compacted {
     /// The oldest revision that is kept.
     pub floor: u64,
 }
 
-/// A transaction was done.
+/// The result of `txn`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TxnDone {
-    /// Whether its conditions held.
+    /// Whether all conditions of the transaction held.
     pub succeeded: bool,
-    /// What its operations did, in order.
+    /// The results of the operations that ran, in order.
     pub results: Vec<OpDone>,
-    /// The revision of all its writes; if it wrote nothing, the latest.
+    /// The revision of all the transaction's writes. If it wrote nothing, the latest revision.
     pub revision: u64,
-    /// Whether it repeats an earlier `request` or `once`.
+    /// Whether the request repeats an earlier one with the same `request` or `once` id.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
 
-/// The result of an operation in a transaction, the same as outside of one.
+/// The result of one operation in a `txn`. It has the same form as outside a transaction.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case")]
 pub enum OpDone {
@@ -108,20 +108,20 @@ pub enum OpDone {
     Incr(Count),
 }
 
-/// A lease.
+/// The state of a lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     pub lease: LeaseId,
-    /// Its TTL.
+    /// The lease's TTL.
     pub ttl_ms: u64,
-    /// Its remaining time.
+    /// The time until the lease expires.
     pub remaining_ms: u64,
     /// The number of attached keys.
     pub keys_count: u64,
-    /// Its creator; only for `lease_show` and `lease_list`.
+    /// The user who created the lease; only for `lease_show` and `lease_list`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// A page of these keys; only for `lease_show`.
+    /// A page of the attached keys; only for `lease_show`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<Vec<Key>>,
     /// Whether another page follows.
@@ -130,7 +130,7 @@ pub struct Lease {
     /// The `start` of the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Key>,
-    /// Whether it repeats an earlier `request` or `once`.
+    /// Whether the request repeats an earlier one with the same `request` or `once` id.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -138,7 +138,7 @@ pub struct Lease {
 /// A page of leases, in the order of their ids.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leases {
-    /// Without their keys.
+    /// The leases, without their lists of keys.
     pub leases: Vec<Lease>,
     /// Whether another page follows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -148,19 +148,19 @@ pub struct Leases {
     pub next: Option<LeaseId>,
 }
 
-/// A lease was ended.
+/// The result of `lease_revoke`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revoked {
-    /// The number of keys that were removed with it.
+    /// The number of keys that were deleted with the lease.
     pub deleted: u64,
-    /// The revision of their removal; if there were none, the latest.
+    /// The revision at which the keys were deleted. If there were none, the latest revision.
     pub revision: u64,
-    /// Whether it repeats an earlier `request` or `once`.
+    /// Whether the request repeats an earlier one with the same `request` or `once` id.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
 
-/// The client has the lock.
+/// The result of `lock` or `elect`: the client now holds the lock.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claimed {
     /// The fencing token, which is the revision of the claim.
@@ -169,12 +169,12 @@ pub struct Claimed {
     pub lease: LeaseId,
 }
 
-/// A lock was released, or a claim withdrawn.
+/// The result of `unlock` or `resign`, which release a lock or withdraw a waiting claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unlocked {
-    /// Whether there was such a claim.
+    /// Whether the claim existed.
     pub released: bool,
-    /// Whether it repeats an earlier `request` or `once`.
+    /// Whether the request repeats an earlier one with the same `request` or `once` id.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -190,7 +190,7 @@ pub struct Holder {
     /// What the holder published about itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<TextBytes>,
-    /// The same, if it is not UTF-8.
+    /// What the holder published about itself, if it is not UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_b64: Option<Base64Bytes>,
     /// The lease of the holder's claim.
@@ -198,6 +198,6 @@ pub struct Holder {
     pub lease: Option<LeaseId>,
     /// The number of holders.
     pub holders: u64,
-    /// The number of clients that wait for it.
+    /// The number of clients that are waiting for the lock.
     pub waiting: u64,
 }

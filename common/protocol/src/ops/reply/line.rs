@@ -6,7 +6,7 @@ use crate::ops::reply::{Get, Item, List, Reply, ReplyLine};
 use crate::ops::scan::Page;
 
 impl ReplyLine<Reply> {
-    /// Appends the line's JSON, without its newline.
+    /// Appends the reply's JSON to `bytes`, without a newline.
     pub fn append_to(&self, bytes: &mut Vec<u8>) {
         let Self { id, ok, header, result, error } = self;
         JsonObjectWriter::append(bytes, |line| {

@@ -1,9 +1,11 @@
-//! The request that wraps another, with the etcd user for whom a gateway sends it.
+//! Wraps a request with the etcd user on whose behalf a gateway sends it.
 
 use crate::ops::etcd_auth::EtcdUser;
 use crate::ops::request::Request;
 
-/// Invariant: the request is not wrapped again.
+/// A request that a gateway sends on behalf of an etcd user.
+///
+/// Invariant: the inner request is not itself an `OfEtcdUser`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OfEtcdUser {
     pub(crate) user: EtcdUser,
@@ -12,34 +14,36 @@ pub struct OfEtcdUser {
 
 #[doc(hidden)]
 impl Request {
-    /// Limits the request to what an etcd user may do.
+    /// Wraps the request, so that it is restricted to what the etcd user `user` may do.
     #[must_use]
     pub fn of_etcd_user(mut self, user: EtcdUser) -> Self {
         self.take_etcd_user();
         Self::OfEtcdUser(Box::new(OfEtcdUser { user, request: self }))
     }
 
-    /// The user, if it is wrapped.
+    /// Returns the etcd user on whose behalf the request is sent, if there is one.
     pub fn etcd_user(&self) -> Option<&EtcdUser> {
-        if let Self::OfEtcdUser(it) = self { Some(&it.user) } else { None }
+        if let Self::OfEtcdUser(wrapped) = self { Some(&wrapped.user) } else { None }
     }
 
-    /// The request inside, if it is wrapped; otherwise itself.
+    /// Returns the request without its etcd user wrapper, or the request itself if it has none.
     #[inline]
     pub fn unwrapped(&self) -> &Self {
-        if let Self::OfEtcdUser(it) = self { &it.request } else { self }
+        if let Self::OfEtcdUser(wrapped) = self { &wrapped.request } else { self }
     }
 
-    /// Unwraps it. The caller must have the user's permissions checked.
+    /// Removes the etcd user from the request, and returns that user. The caller must make sure
+    /// that the user's permissions are checked.
     #[inline]
     pub fn take_etcd_user(&mut self) -> Option<EtcdUser> {
-        let Self::OfEtcdUser(it) = self else { return None };
-        let user = std::mem::take(&mut it.user);
-        *self = std::mem::replace(&mut it.request, Self::Hello);
+        let Self::OfEtcdUser(wrapped) = self else { return None };
+        let user = std::mem::take(&mut wrapped.user);
+        *self = std::mem::replace(&mut wrapped.request, Self::Hello);
         Some(user)
     }
 
-    /// Whether etcd's permissions have a meaning for it.
+    /// Returns whether the operation accepts the field `etcd_user`, because etcd's permissions
+    /// apply to it.
     #[rustfmt::skip] // It would take a line for each operation.
     pub(crate) fn accepts_etcd_user(&self) -> bool {
         matches!(

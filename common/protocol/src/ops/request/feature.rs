@@ -2,16 +2,16 @@
 
 use crate::ops::failure::{ErrorCode, Failure};
 
-/// Something that a request may use only if all members know a certain version.
+/// An operation or argument that a request may use only from a certain cluster version on.
 #[derive(Debug)]
 pub struct VersionGatedFeature {
     pub(in crate::ops) version: u32,
-    /// What a refusal calls it.
+    /// The feature's name in the error message.
     pub(in crate::ops) name: &'static str,
 }
 
 impl VersionGatedFeature {
-    /// Checks that a cluster at `version` has it.
+    /// Fails if a cluster at `version` does not support the feature yet.
     pub fn check(&self, version: u32) -> Result<(), Failure> {
         let Self { version: needed, name, .. } = *self;
         if needed <= version {

@@ -1,6 +1,7 @@
 //! The kinds of permissions that the table of operations names.
 
-/// What a user needs for an operation, once there are access rules.
+/// The permissions that a user needs for an operation, once there are access rules. The manual
+/// prints each variant's comment after "Permission:".
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
     /// none.

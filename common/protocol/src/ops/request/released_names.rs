@@ -1,7 +1,7 @@
 //! Items that programs written against 0.2.0 use, and whose types must not change.
 
-/// The operations of 0.2.0. The length is part of the type, so later operations are only in
-/// [`OPERATION_NAMES`](crate::ops::request::OPERATION_NAMES).
+/// The names of the operations in release 0.2.0. The array's length is part of its type, so later
+/// operations are listed only in [`OPERATION_NAMES`](crate::ops::request::OPERATION_NAMES).
 pub const OPERATIONS: [&str; 56] = [
     "put",
     "delete",

@@ -1,30 +1,31 @@
-//! The one request that contains requests.
+//! The `txn` request. It is defined next to [`Request`] because it contains other requests.
 
 use crate::ops::codec::request_struct;
 use crate::ops::compare::Compare;
 use crate::ops::request::Request;
 
-/// The most operations in both branches of a transaction together.
+/// The maximum number of operations in both branches of a `txn` together.
 pub const TXN_OPS_MAX: usize = 256;
 
 request_struct! {
-    /// Operations that are done together, at one revision, if all conditions hold; if not, the
-    /// other ones are done. Each operation sees the effects of those before it.
+    /// A transaction: runs the `then` operations if all conditions hold, and the `else` operations
+    /// otherwise. They run atomically, at one revision, and each sees the effects of those before
+    /// it.
     #[derive(Default)]
     Txn() {
         /// The conditions.
         compares as "if": Vec<Compare> = Vec::new(),
-        /// Run if all conditions hold.
+        /// The operations to run if all conditions hold.
         #[serde(with = "log_encoding")]
         then: Vec<Request> = Vec::new(),
-        /// Run otherwise.
+        /// The operations to run if a condition is false.
         #[serde(with = "log_encoding")]
         otherwise as "else": Vec<Request> = Vec::new(),
     }
 }
 
-/// The operations' form in the log. Whatever bytes come, no transaction contains another, and no
-/// more operations are read than are allowed.
+/// The encoding of a `txn`'s operations in the log. Even from corrupt or hostile bytes, it never
+/// decodes a nested transaction, or more operations than the limit.
 mod log_encoding {
     use std::fmt;
 
@@ -46,14 +47,14 @@ mod log_encoding {
             impl From<LoggedTxnOp> for Request {
                 fn from(operation: LoggedTxnOp) -> Self {
                     match operation {
-                        $(LoggedTxnOp::$name(it) => Self::$name(it),)*
+                        $(LoggedTxnOp::$name(arguments) => Self::$name(arguments),)*
                     }
                 }
             }
 
             fn in_txn(request: &Request) -> Option<LoggedTxnOp> {
                 match request {
-                    $(Request::$name(it) => Some(LoggedTxnOp::$name(it.clone())),)*
+                    $(Request::$name(arguments) => Some(LoggedTxnOp::$name(arguments.clone())),)*
                     _ => None,
                 }
             }

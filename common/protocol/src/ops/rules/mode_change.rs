@@ -4,12 +4,13 @@ use crate::modes::{Mode, ModeTable, Rule};
 use crate::ops::failure::{ErrorCode, Failure};
 
 impl ModeTable {
-    /// Checks that a key can be read. After all members have agreed, others may already write; this
-    /// node learns of that when the change ends.
+    /// Checks that `key` can be read during an open mode change. Once all members have agreed,
+    /// other nodes may already accept writes in the new mode, before this node learns that the
+    /// change is done.
     ///
     /// # Errors
     ///
-    /// The key may already be in raft mode, where reads are never stale.
+    /// `not_ready` if the key may already be in raft mode, where a read must not be stale.
     pub fn check_read(&self, key: &str) -> Result<(), Failure> {
         match self.open_change() {
             Some(change) if change.rule == Rule::Raft => self.check_open(key),
@@ -17,11 +18,11 @@ impl ModeTable {
         }
     }
 
-    /// Checks that a key can be written: it can't while its mode changes.
+    /// Checks that `key` can be written, which is not the case while its mode is changing.
     ///
     /// # Errors
     ///
-    /// The mode is changing.
+    /// `not_ready` if the key's mode is changing.
     pub fn check_open(&self, key: &str) -> Result<(), Failure> {
         let Some(change) = self.open_change() else { return Ok(()) };
         if !key.starts_with(&change.prefix) || self.mode_of(key) == Mode::Raft {

@@ -1,5 +1,5 @@
-//! Where each request has the options that sessions and access rules read and set. As in
-//! [`crate::ops::view`], the match has no wildcard.
+//! Uniform access to the request options that sessions and access rules read and set. As in
+//! [`crate::ops::view`], the match has no wildcard, so each new operation must be added to it.
 
 use crate::access::Visible;
 use crate::clock::context::Context;
@@ -13,10 +13,10 @@ use crate::ops::locks::{Leader, LeaseList};
 use crate::ops::request::Request;
 use crate::ops::scan::Scan;
 
-/// Defines a struct of references to the options, and the method that finds them.
+/// Defines a struct of references to a request's options, and the `Request` method that returns it.
 macro_rules! options {
     ($name:ident, $method:ident $(, $mutable:tt)?) => {
-        /// `None` where the operation has no such option.
+        /// References to a request's options. A field is `None` if the operation lacks that option.
         #[derive(Default)]
         #[allow(dead_code, reason = "some are only read, and some only set")]
         pub(crate) struct $name<'a> {
@@ -25,7 +25,7 @@ macro_rules! options {
             pub(crate) context: Option<&'a $($mutable)? Option<Context>>,
             pub(crate) acks: Option<&'a $($mutable)? Acks>,
             pub(crate) visible: Option<&'a $($mutable)? Visible>,
-            /// The first key of a page of the visible ones.
+            /// The first key of the page, which access rules may advance to the first visible key.
             pub(crate) start: Option<&'a $($mutable)? Option<String>>,
         }
 
@@ -39,7 +39,7 @@ macro_rules! options {
                     | R::Incr(Incr { acks, context, .. })
                     | R::Add(Element { acks, context, .. })
                     | R::Remove(Element { acks, context, .. }) => some!($name: acks, context),
-                    R::OfEtcdUser(it) => it.request.$method(),
+                    R::OfEtcdUser(wrapped) => wrapped.request.$method(),
                     R::Resolve(Resolve { context, .. }) => some!($name: context),
                     R::Get(Get { read, min_revision, context, .. }) => {
                         some!($name: read, min_revision, context)
@@ -85,7 +85,7 @@ macro_rules! options {
     };
 }
 
-/// The struct with only these options.
+/// Builds the options struct with the listed fields set, and all others `None`.
 macro_rules! some {
     ($name:ident: $($option:ident),*) => {
         $name { $($option: Some($option),)* ..$name::default() }

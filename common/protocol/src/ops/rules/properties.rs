@@ -1,5 +1,5 @@
-//! Properties of requests, for the code that handles or forwards them. All derive from their views
-//! and their options.
+//! Properties of requests, for the code that handles or forwards them. They are derived from a
+//! request's view (see [`crate::ops::view`]) and its options.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -14,53 +14,55 @@ use crate::sizes::VALUE_BYTES_MAX;
 use crate::value::Value;
 
 impl Request {
-    /// A put without options.
+    /// Creates a `put` request without options.
     pub fn put(key: Key, value: Value) -> Self {
         Self::Put(Put::new(key, value))
     }
 
-    /// A get without options.
+    /// Creates a `get` request with no option other than the read level.
     pub fn get(key: Key, read: Option<Read>) -> Self {
         Self::Get(Get { read, ..Get::new(key) })
     }
 
-    /// A delete without options.
+    /// Creates a `delete` request without options.
     pub fn delete(selection: Selection) -> Self {
         Self::Delete(Delete::new(selection))
     }
 
-    /// Whether it changes keys, leases, locks or modes.
+    /// Returns whether the request changes keys, leases, locks or modes.
     pub fn is_write(&self) -> bool {
         self.kind() == Kind::Write && self.may_change()
     }
 
-    /// Whether it may have changed something if its answer was lost.
+    /// Returns whether the request can change any state, so that a lost answer leaves its outcome
+    /// unknown.
     pub fn may_change(&self) -> bool {
         self.view().may_cause(RequestImpact::Change)
     }
 
-    /// Whether it begins a watch, with or without a filter.
+    /// Returns whether the request starts a watch, with or without a filter.
     pub fn is_watch(&self) -> bool {
         self.kind() == Kind::Own && self.answer() == ReplyShape::Events
     }
 
-    /// Whether it may take any amount of time.
+    /// Returns whether the request may stay open indefinitely, like a watch or a wait for a lock.
     pub fn is_long(&self) -> bool {
         self.answer() >= ReplyShape::Awaited
     }
 
-    /// Whether it needs more space. Requests that free space are accepted even on a full disk.
+    /// Returns whether the request needs more storage. Requests that free space are accepted even
+    /// on a full disk.
     pub fn stores(&self) -> bool {
         self.view().may_cause(RequestImpact::Growth)
     }
 
-    /// Whether the answer may be long, and comes soon. A client gets only a few of these until it
-    /// has read them.
+    /// Returns whether the request is answered promptly with an answer that may be large. A node
+    /// limits how many such answers a client can have unread.
     pub fn tells(&self) -> bool {
         matches!(self.answer(), ReplyShape::Long | ReplyShape::List)
     }
 
-    /// Whether the answer may be a long list.
+    /// Returns whether the answer is a list that may be long.
     pub fn lists(&self) -> bool {
         self.answer() == ReplyShape::List
     }
@@ -69,83 +71,89 @@ impl Request {
         self.view().answer()
     }
 
-    /// Whether the node answers it alone.
+    /// Returns whether the receiving node answers the request without contacting other nodes.
     pub fn is_local(&self) -> bool {
         let reads_keys = self.options().min_revision.is_some();
         reads_keys && self.read() == Some(Read::Stale)
             || self.view().server == RequestAnswerer::Node
     }
 
-    /// Whether only raft mode can do it with keys: conditions, transactions, history, leases and
-    /// locks.
+    /// Returns whether the request needs raft mode, because it uses conditions, transactions,
+    /// history, leases or locks.
     pub fn takes_consensus(&self) -> bool {
         self.view().server == RequestAnswerer::Raft
     }
 
-    /// How fresh a read must be.
+    /// Returns the requested read level, if the request has one.
     pub fn read(&self) -> Option<Read> {
         *self.options().read?
     }
 
-    /// The revision that the node must have reached, for the read of a session.
+    /// Returns the revision that the node must have reached before it serves a session's read.
     #[doc(hidden)]
     pub fn min_revision(&self) -> Option<u64> {
         *self.options().min_revision?
     }
 
-    /// In causal mode: how many members must have the write before it is acknowledged.
+    /// Returns how many members must have a causal write before it is acknowledged.
     pub fn acks(&self) -> Acks {
         self.options().acks.copied().unwrap_or_default()
     }
 
-    /// In causal mode: what the client has seen, and the node must have seen too.
+    /// Returns the causal context: the writes that the client has seen, and that the node must
+    /// have.
     pub fn context(&self) -> Option<&Context> {
         self.options().context?.as_ref()
     }
 
-    /// The context, for changing it; `None` if the operation has no context.
+    /// Returns the request's `context` field for modification, or `None` if the operation has no
+    /// such field.
     pub fn context_mut(&mut self) -> Option<&mut Option<Context>> {
         self.options_mut().context
     }
 
-    /// The keys that it concerns. A lock belongs to a mode like a key. For a range, it is a prefix
-    /// that all its keys have.
+    /// Returns the keys and prefixes that the request concerns, to determine their modes. A lock's
+    /// name counts as a key. A range is represented by a prefix that all its keys share.
     pub fn selections(&self) -> Vec<Selection> {
         let mut all = Vec::new();
-        self.view().each(|it| all.extend((it.action != Action::Await).then(|| it.keys.cover())));
+        self.view().each(|access| {
+            all.extend((access.action != Action::Await).then(|| access.keys.cover()));
+        });
         all
     }
 
-    /// The only key that it concerns, if it is only one.
+    /// Returns the request's key, if the request concerns exactly one key.
     pub fn key(&self) -> Option<&Key> {
         self.view().only().filter(|access| access.action != Action::Await)?.keys.key()
     }
 
-    /// The keys of an operation on a range.
+    /// Returns the request's key range, if it is an operation on a single range.
     pub fn span(&self) -> Option<&Span> {
         if let Keys::Span(span) = self.view().only()?.keys { Some(span) } else { None }
     }
 
-    /// Whether it has a value that only raft mode accepts, from cluster version 2 on.
+    /// Returns whether the request has a value longer than [`VALUE_BYTES_MAX`]. Only raft mode
+    /// accepts such values, from cluster version 2 on.
     #[doc(hidden)]
     pub fn has_long_value(&self) -> bool {
         let is_long = |value: &Value| value.as_bytes().len() > VALUE_BYTES_MAX;
-        self.view().any(|it| it.value.is_some_and(is_long) || it.expected.is_some_and(is_long))
+        self.view()
+            .any(|access| access.value.is_some_and(is_long) || access.expected.is_some_and(is_long))
     }
 
-    /// Whether it names a binary key, or a range in bytes.
+    /// Returns whether the request names a binary key, or a range in bytes.
     #[doc(hidden)]
     pub fn is_binary(&self) -> bool {
         self.view().any(|access| access.is_binary())
     }
 
-    /// The value that it writes.
+    /// Returns the value that the request writes, if it is a single write.
     pub fn value(&self) -> Option<&Value> {
         self.view().only().filter(KeyAccess::writes)?.value
     }
 
-    /// Distinguishes writes with the same tag by their effect and keys. Timeout and context do not
-    /// count.
+    /// Returns a hash of the request's keys and effect, to tell apart different writes that carry
+    /// the same request id. The timeout and the context are not hashed.
     pub fn hash(&self) -> u64 {
         xxh3_64(&postcard::to_stdvec(self).expect("a write has no unsized part"))
     }

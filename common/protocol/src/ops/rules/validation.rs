@@ -14,7 +14,8 @@ use crate::ops::range_watch::WatchRange;
 use crate::ops::request::Request;
 use crate::ops::view::{Action, Keys};
 
-/// With a shorter interval, a quiet watch would cause constant traffic.
+/// The shortest interval for progress notifications. With a shorter one, an idle watch would cause
+/// constant traffic.
 const PROGRESS_MIN: Duration = Duration::from_millis(10);
 
 impl Request {
@@ -27,15 +28,19 @@ impl Request {
         match self.unwrapped() {
             R::Put(put) => put.check(),
             R::Delete(delete) => delete.check(),
-            R::Scan(it) if it.revision.and(it.at_ms).is_some() => Err(one_of("revision", "at_ms")),
-            R::Scan(it) if it.checksum.is_some() && it.limit > 0 => Err(one_of("checksum", "limit")),
+            R::Scan(scan) if scan.revision.and(scan.at_ms).is_some() => {
+                Err(one_of("revision", "at_ms"))
+            }
+            R::Scan(scan) if scan.checksum.is_some() && scan.limit > 0 => {
+                Err(one_of("checksum", "limit"))
+            }
             R::Txn(txn) => txn.check(),
-            R::Transact(it) => it.check(),
-            R::TransactFenced(it) => it.check(),
-            R::MemberUrls(it) => it.check(),
-            R::LeaderZone(it) => it.check(),
-            R::PutMany(it) => it.check(),
-            R::Secrets(it) => it.check(),
+            R::Transact(transaction) => transaction.check(),
+            R::TransactFenced(fenced) => fenced.check(),
+            R::MemberUrls(urls) => urls.check(),
+            R::LeaderZone(zone) => zone.check(),
+            R::PutMany(puts) => puts.check(),
+            R::Secrets(secrets) => secrets.check(),
             R::AccessAllow(allow) => allow.check(),
             R::AgentInvite(invite) => invite.terms().check(),
             R::AgentRevoke(_) | R::Agents(_) => Ok(()),
@@ -65,7 +70,8 @@ impl Request {
         }
     }
 
-    /// The name of a lock is a text, and `watch` reports only text keys.
+    /// Refuses a binary key as a lock's name, which must be text, or in a `watch`, which reports
+    /// only text keys.
     fn check_binary(&self) -> Result<(), Failure> {
         let Some(access) = self.view().only() else { return Ok(()) };
         let is_binary = matches!(access.keys, Keys::One(key) if key.is_binary());
@@ -84,7 +90,7 @@ fn check_keys(keys: Keys<'_>) -> Result<(), Failure> {
 }
 
 fn check_progress(interval: Option<Duration>) -> Result<(), Failure> {
-    if interval.is_some_and(|it| it < PROGRESS_MIN) {
+    if interval.is_some_and(|interval| interval < PROGRESS_MIN) {
         return Err(Failure::bad_request("field `progress_ms`: expected 10 or more"));
     }
     Ok(())
@@ -117,8 +123,8 @@ impl Delete {
     }
 }
 
-/// Checks `acks` for an operation of raft mode: it is always on the disks of a majority before it
-/// is acknowledged, so nothing else can be requested.
+/// Checks `acks` for a write that needs raft mode. Such a write is always acknowledged once a
+/// majority has it on disk, so only `majority` and the default are accepted.
 fn check_acks(acks: Acks) -> Result<(), Failure> {
     match acks {
         Acks::Majority | Acks::Nodes(1) => Ok(()),

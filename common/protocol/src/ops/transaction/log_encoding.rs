@@ -11,19 +11,21 @@ use crate::ops::keys::Incr;
 use crate::ops::scan::{DeleteRange, Scan};
 use crate::ops::transaction::{Assign, Comparison, DEPTH_MAX, PLAIN_STEPS_MAX, Step, Transaction};
 
-/// Add variants only at the end.
+/// One element of the flat list that encodes a branch. The log stores each variant by its index, so
+/// add variants only at the end.
 #[derive(Serialize, Deserialize)]
 enum TxnEncodingToken<'a> {
     Put(Cow<'a, Assign>),
     DeleteRange(Cow<'a, DeleteRange>),
     Scan(Cow<'a, Scan>),
     Incr(Cow<'a, Incr>),
-    /// A nested transaction begins. Its branches follow, each with its `End`.
+    /// Begins a nested transaction. Its two branches follow, each terminated by an `End`.
     If(Cow<'a, [Comparison]>),
     End,
 }
 
-/// A nested transaction takes three tokens.
+/// The maximum number of tokens in a branch. One step takes at most three: a nested transaction has
+/// an `If` and two `End`s.
 const TOKENS_MAX: usize = 3 * PLAIN_STEPS_MAX;
 
 pub(super) fn serialize<S: Serializer>(steps: &[Step], to: S) -> Result<S::Ok, S::Error> {
@@ -35,10 +37,12 @@ pub(super) fn serialize<S: Serializer>(steps: &[Step], to: S) -> Result<S::Ok, S
 fn flatten<'a>(steps: &'a [Step], tokens: &mut Vec<TxnEncodingToken<'a>>) {
     for step in steps {
         match step {
-            Step::Put(it) => tokens.push(TxnEncodingToken::Put(Cow::Borrowed(it))),
-            Step::DeleteRange(it) => tokens.push(TxnEncodingToken::DeleteRange(Cow::Borrowed(it))),
-            Step::Scan(it) => tokens.push(TxnEncodingToken::Scan(Cow::Borrowed(it))),
-            Step::Incr(it) => tokens.push(TxnEncodingToken::Incr(Cow::Borrowed(it))),
+            Step::Put(put) => tokens.push(TxnEncodingToken::Put(Cow::Borrowed(put))),
+            Step::DeleteRange(delete) => {
+                tokens.push(TxnEncodingToken::DeleteRange(Cow::Borrowed(delete)));
+            }
+            Step::Scan(scan) => tokens.push(TxnEncodingToken::Scan(Cow::Borrowed(scan))),
+            Step::Incr(incr) => tokens.push(TxnEncodingToken::Incr(Cow::Borrowed(incr))),
             Step::Transact(inner) => {
                 tokens.push(TxnEncodingToken::If(Cow::Borrowed(&inner.compares)));
                 for branch in [&inner.then, &inner.otherwise] {
@@ -54,30 +58,30 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Step
     from.deserialize_seq(TxnStepsVisitor::default())
 }
 
-/// The steps so far.
+/// Rebuilds the nested steps of a branch from its tokens.
 #[derive(Default)]
 struct TxnStepsVisitor {
-    /// The steps of the innermost branch.
+    /// The steps read so far in the innermost open branch.
     steps: Vec<Step>,
     open: Vec<UnclosedNestedTxn>,
 }
 
-/// A nested transaction that has not ended.
+/// A nested transaction whose last `End` token has not been read yet.
 struct UnclosedNestedTxn {
-    /// The steps before it.
+    /// The steps that precede this transaction in the enclosing branch.
     outer: Vec<Step>,
     compares: Vec<Comparison>,
     then: Option<Vec<Step>>,
 }
 
 impl TxnStepsVisitor {
-    /// `None` if the token does not fit.
+    /// Processes the next token. Returns `None` for an unmatched `End`, or if nesting is too deep.
     fn add(&mut self, token: TxnEncodingToken<'_>) -> Option<()> {
         let step = match token {
-            TxnEncodingToken::Put(it) => Step::Put(it.into_owned()),
-            TxnEncodingToken::DeleteRange(it) => Step::DeleteRange(it.into_owned()),
-            TxnEncodingToken::Scan(it) => Step::Scan(it.into_owned()),
-            TxnEncodingToken::Incr(it) => Step::Incr(it.into_owned()),
+            TxnEncodingToken::Put(put) => Step::Put(put.into_owned()),
+            TxnEncodingToken::DeleteRange(delete) => Step::DeleteRange(delete.into_owned()),
+            TxnEncodingToken::Scan(scan) => Step::Scan(scan.into_owned()),
+            TxnEncodingToken::Incr(incr) => Step::Incr(incr.into_owned()),
             TxnEncodingToken::If(compares) => {
                 let outer = std::mem::take(&mut self.steps);
                 self.open.push(UnclosedNestedTxn {

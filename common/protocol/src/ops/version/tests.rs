@@ -47,7 +47,8 @@ fn each_released_operation_keeps_its_version_and_its_refusal() {
     }
 }
 
-/// Released members would refuse its entries, which newer ones apply.
+/// A released operation must keep its version, or older members would refuse entries that newer
+/// ones apply.
 #[test]
 fn a_new_operation_in_the_log_needs_a_new_version() {
     let later = OF_LATER_VERSIONS.iter().map(|(name, ..)| name);

@@ -9,28 +9,28 @@ use crate::ops::span::Span;
 use crate::ops::transaction::Step;
 use crate::value::Value;
 
-/// A request, or one of its conditions or steps, acts on some keys.
+/// One access to keys, made by a request or by one of its conditions or steps.
 #[derive(Debug, Clone, Copy)]
 pub struct KeyAccess<'a> {
     pub keys: Keys<'a>,
     pub action: Action,
     /// Whether the answer contains the keys or their values.
     pub returns: bool,
-    /// Whether the answer depends on what the keys hold. It does if it returns them.
+    /// Whether the answer depends on the keys' contents. This is always true if `returns` is.
     pub reveals: bool,
-    /// Whether their values must be numbers.
+    /// Whether the keys' values must be numbers.
     pub is_numeric: bool,
-    /// How they are filtered and sorted.
+    /// For a scan: its filters and sort order.
     pub scan: Option<&'a Scan>,
-    /// The lease that the keys get.
+    /// The lease that the keys are attached to by this access.
     pub lease: Option<LeaseId>,
     /// The value that is stored.
     pub value: Option<&'a Value>,
-    /// The value with which theirs are compared.
+    /// The value with which the keys' values are compared.
     pub expected: Option<&'a Value>,
 }
 
-/// Some keys. The name of a lock counts as a key.
+/// The keys that an access concerns. The name of a lock counts as a key.
 #[derive(Debug, Clone, Copy)]
 pub enum Keys<'a> {
     One(&'a Key),
@@ -39,7 +39,7 @@ pub enum Keys<'a> {
     Span(&'a Span),
 }
 
-/// What is done to keys.
+/// What an access does to its keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     Read,
@@ -48,7 +48,8 @@ pub enum Action {
     Await,
     Store,
     Remove,
-    /// The keys stay as they are: it concerns a lock or a setting of that name.
+    /// The keys are neither read nor changed: the request concerns a lock or a setting with that
+    /// name.
     Name,
 }
 
@@ -80,7 +81,7 @@ impl<'a> KeyAccess<'a> {
         Self { scan: Some(scan), ..Self::new(Action::Read, &scan.span) }
     }
 
-    /// Adds to a counter, and answers with the sum.
+    /// Returns the access of `incr`, which stores a number and reveals it in the answer.
     pub(super) fn count(key: &'a Key) -> Self {
         Self { reveals: true, is_numeric: true, ..Self::new(Action::Store, key) }
     }
@@ -91,15 +92,18 @@ impl<'a> KeyAccess<'a> {
         Self { expected, is_numeric, ..Self::new(Action::Compare, keys) }
     }
 
-    /// `None` for a nested transaction, whose steps have their own.
+    /// Returns the access of a transaction's step, or `None` for a nested transaction, whose own
+    /// steps are visited separately.
     pub(super) fn of_step(step: &'a Step) -> Option<Self> {
         Some(match step {
-            Step::Put(it) => {
-                Self::store(&it.key, it.value.as_ref(), it.lease).returning(it.previous)
+            Step::Put(put) => {
+                Self::store(&put.key, put.value.as_ref(), put.lease).returning(put.previous)
             }
-            Step::DeleteRange(it) => Self::new(Action::Remove, &it.span).returning(it.previous),
-            Step::Scan(it) => Self::scan(it),
-            Step::Incr(it) => Self::count(&it.key),
+            Step::DeleteRange(delete) => {
+                Self::new(Action::Remove, &delete.span).returning(delete.previous)
+            }
+            Step::Scan(scan) => Self::scan(scan),
+            Step::Incr(incr) => Self::count(&incr.key),
             Step::Transact(_) => return None,
         })
     }
@@ -113,19 +117,20 @@ impl<'a> KeyAccess<'a> {
         Self { reveals, expected: conditions.if_value.as_ref(), ..self }
     }
 
-    /// Whether it stores a copy of the key's value, which its own size does not show.
+    /// Returns whether the access stores the key's current value again (`keep_value`). It then
+    /// needs more storage than the size of the request suggests.
     pub fn copies(&self) -> bool {
         self.action == Action::Store && self.value.is_none() && !self.is_numeric
     }
 
-    /// Whether it names a binary key, or a range in bytes.
+    /// Returns whether the access names a binary key, or a range in bytes.
     pub(in crate::ops) fn is_binary(&self) -> bool {
         matches!(self.keys, Keys::Span(Span::Bytes { .. }))
             || self.keys.key().is_some_and(Key::is_binary)
             || self.scan.is_some_and(|scan| scan.after.as_ref().is_some_and(Key::is_binary))
     }
 
-    /// Whether it may change the keys.
+    /// Returns whether the access may change its keys.
     pub fn writes(&self) -> bool {
         match self.action {
             Action::Store | Action::Remove => true,
@@ -135,7 +140,7 @@ impl<'a> KeyAccess<'a> {
 }
 
 impl<'a> Keys<'a> {
-    /// The key, if it is only one.
+    /// Returns the key if this is a single key, and `None` for a prefix or a range.
     pub fn key(self) -> Option<&'a Key> {
         match self {
             Self::One(key) => Some(key),
@@ -144,7 +149,7 @@ impl<'a> Keys<'a> {
         }
     }
 
-    /// The key, or a prefix that all of them have.
+    /// Returns the single key, or a prefix that all of these keys share.
     pub fn cover(self) -> Selection {
         match self {
             Self::One(key) => Selection::Key(key.clone()),

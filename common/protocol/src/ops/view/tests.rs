@@ -25,7 +25,7 @@ fn no_read_of_a_session_may_be_older_than_the_session() {
 fn each_lease_that_a_request_names_is_in_its_view() {
     let steps = r#""else":[{"op":"put","key":"k","value":"","lease":"1a"}]"#;
     let all = [r#""timeout_ms":1"#, r#""lease":"1a""#, steps].map(accepting).concat();
-    for request in all.iter().filter(|it| !it.name().starts_with("lease_grant")) {
+    for request in all.iter().filter(|request| !request.name().starts_with("lease_grant")) {
         let line = String::from_utf8(Call::new(request.clone()).to_line()).unwrap();
         let view = request.view();
         let is_known = view.lease.is_some() || view.any(|access| access.lease.is_some());

@@ -132,7 +132,7 @@ fn any_compare() -> impl Strategy<Value = Compare> {
     let relations = vec![Equal, NotEqual, Less, Greater, AtMost, AtLeast];
     let target = prop_oneof![
         "-?[0-9]{1,30}(\\.[0-9]{1,30})?"
-            .prop_map(|it| Target::Number(it.parse().expect("a number"))),
+            .prop_map(|text| Target::Number(text.parse().expect("a number"))),
         any_value().prop_map(Target::Value),
         any::<u64>().prop_map(Target::Version),
         any::<u64>().prop_map(Target::Create),
