@@ -4,21 +4,23 @@ use crate::cluster::joining::Refusal;
 use crate::ops::urls::{URL_BYTES_MAX, URLS_MAX};
 use crate::sizes::ANSWER_BYTES_MAX;
 
-/// The most members of a cluster. Each has a connection to each other one.
+/// The maximum number of members in a cluster. Each member has a connection to every other member.
 pub const MEMBERS_MAX: usize = 256;
 
-// The answer to `members`: each has its record and its client URLs, which JSON may escape.
+// The answer to `members` must fit into a line. It has each member's record and client URLs, which
+// JSON may escape.
 const _: () =
     assert!(MEMBERS_MAX * (2 * URLS_MAX * (URL_BYTES_MAX + 2) + 3 * 1_024) < ANSWER_BYTES_MAX);
 
-/// The most members at version 1 in a cluster with a log: daemons of 0.2.0 accept no more.
+/// The member limit at cluster version 1 with a Raft log. Daemons of release 0.2.0 accept no more.
 const LOGGED_MEMBERS_MAX_AT_1: usize = 64;
 
-/// The most members at version 1 without a log: daemons of 0.2.0 ignore further members.
+/// The member limit at cluster version 1 without a Raft log. Daemons of release 0.2.0 ignore
+/// further members.
 const UNLOGGED_MEMBERS_MAX_AT_1: usize = 128;
 
-/// Checks that a cluster at `version` has space for one more than its `members`. If not, the
-/// newcomer keeps asking.
+/// Checks that a cluster at `version` with `members` members can admit one more. A refusal is not
+/// final, so the joining node keeps retrying.
 pub(crate) fn check(members: usize, version: u32, has_log: bool) -> Result<(), Refusal> {
     let at_1 = if has_log { LOGGED_MEMBERS_MAX_AT_1 } else { UNLOGGED_MEMBERS_MAX_AT_1 };
     if version < 2 && members >= at_1 {

@@ -6,29 +6,30 @@
 //! probability that a live peer is silent for this long. At level 8, P is 10^-8, if the assumption
 //! holds.
 //!
-//! **Suspicion never changes data**, nor the members, nor which writes are acknowledged. It only
-//! decides who relays writes for whom, and how soon a link is tried again; operators can see it. So
-//! the detector may be wrong at any time, as every one can be in an asynchronous system (Chandra,
-//! Toueg 1996).
+//! **Suspicion never changes data**, the membership, or which writes are acknowledged. It only
+//! decides which node relays writes for which, and how soon a link is retried; operators can also
+//! see it. So the detector may safely be wrong at any time, as any detector can be in an
+//! asynchronous system (Chandra, Toueg 1996).
 //!
 //! # Rules
 //!
 //! - A peer is suspected if it is silent for longer than the mean gap, plus an acceptable pause,
-//!   plus some deviations. A dead peer is always suspected in the end (completeness), since gaps
-//!   are limited.
+//!   plus some standard deviations. A dead peer is always suspected eventually (completeness),
+//!   because the recorded gaps are capped.
 //! - A suspected peer is trusted again after several heartbeats in a row, over some time
 //!   (hysteresis): a single late heartbeat or a burst is not enough (L12).
 //! - A long silence is recorded as a gap just long enough for suspicion. So one pause does not make
 //!   the detector slow, but a peer with repeated pauses gets more time.
 //! - Only a limited part of the time between two checks counts as silence. So a node that was
-//!   itself paused or too busy does not suspect others for that (L13). Time is monotonic: steps of
-//!   the wall clock do not matter.
+//!   itself paused or too busy does not suspect its peers because of that (L13). Time is monotonic,
+//!   so steps of the wall clock do not matter.
 //!
 //! # Departures
 //!
-//! The tail of the normal distribution is approximated (Bowling et al. 2009) by 1 / (1 + e^x),
-//! without the 1: a difference of 0.04 at level 1, and none at level 8. So the level needs only
-//! operations with results defined by IEEE 754, and runs can be replayed on every machine.
+//! The tail of the normal distribution is approximated by 1 / (1 + e^x) (Bowling et al. 2009), and
+//! the 1 in the denominator is dropped. That changes the level by 0.04 at level 1, and not
+//! noticeably at level 8. The level then needs only operations whose results IEEE 754 defines
+//! exactly, so a run can be replayed on any machine.
 //!
 //! # Not done
 //!
@@ -42,66 +43,68 @@ use std::time::Duration;
 
 use crate::time::{Time, micros};
 
-/// The level at which a peer is suspected, as in the paper's experiments and in Cassandra.
+/// The suspicion level (phi) at which a peer is suspected, as in the paper's experiments and in
+/// Cassandra.
 const SUSPECT_LEVEL: f64 = 8.0;
 
-/// The deviations beyond the acceptable silence that correspond to [`SUSPECT_LEVEL`].
+/// How many standard deviations beyond the acceptable silence correspond to [`SUSPECT_LEVEL`].
 const SUSPECT_DEVIATIONS: f64 = 5.226_103;
 
-/// A heartbeat is in time if the level was below this.
+/// A heartbeat counts as on time if it arrives while the suspicion level is below this value.
 const TRUST_LEVEL: f64 = 1.0;
 
-/// Before a suspected peer is trusted, it must send this many heartbeats in time, over at least as
-/// many intervals.
+/// How many on-time heartbeats a suspected peer must send before it is trusted again. They must
+/// also span at least this many heartbeat intervals.
 const TRUST_BEATS: u32 = 5;
 
-/// The highest level that is reported; higher ones mean nothing more.
+/// The cap on the reported suspicion level. Higher levels carry no more information.
 const LEVEL_MAX: f64 = 99.9;
 
-/// The number of gaps that are kept: ten seconds at ten heartbeats a second.
+/// How many recent gaps between heartbeats are kept: ten seconds' worth at ten heartbeats a second.
 const GAPS_MAX: usize = 100;
 
-/// The longest gap that is kept, in intervals. It limits how long the death of a peer with rare
-/// heartbeats can go unnoticed.
+/// The cap on a recorded gap, in heartbeat intervals. It bounds how long the death of a peer with
+/// rare heartbeats can go unnoticed.
 const GAP_INTERVALS_MAX: u32 = 30;
 
-/// A pause that is always acceptable, in intervals: for garbage collection, a slow disk, or a
-/// packet that TCP sends again.
+/// The pause that is always tolerated, in heartbeat intervals. It allows for garbage collection, a
+/// slow disk, or a TCP retransmission.
 const PAUSE_INTERVALS: u32 = 3;
 
-/// The most silence that counts between two checks, in intervals. A node checks once per interval.
-const LOOK_INTERVALS_MAX: u32 = 2;
+/// The most silence that counts between two checks, in heartbeat intervals. A node checks once per
+/// interval, so a longer gap means that the node itself was paused.
+const CHECK_GAP_INTERVALS_MAX: u32 = 2;
 
-/// The shortest heartbeat interval.
+/// The shortest heartbeat interval that the detector works with.
 const INTERVAL_MIN: Duration = Duration::from_millis(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 
-/// A change of the detector's opinion.
+/// A change in whether the detector suspects a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transition {
     /// The peer has been silent for too long.
     Suspect,
-    /// The peer sends heartbeats in time again.
+    /// The peer's heartbeats arrive on time again.
     Trust,
 }
 
-/// The state of the detector for one peer.
+/// The phi-accrual failure detector for one peer.
 ///
-/// Invariants: `looked` only grows; there is at least one gap.
+/// Invariants: `checked_at` never decreases; there is at least one gap.
 #[derive(Debug, Clone)]
 pub struct Detector {
     interval: Duration,
     gaps: HeartbeatGaps,
-    /// The time of the last heartbeat, plus the silence since then that does not count.
-    heard: Time,
-    looked: Time,
-    /// Since when the peer is suspected; `None` if it is not.
+    /// The time of the last heartbeat, moved forward by any silence since then that does not count.
+    heard_at: Time,
+    checked_at: Time,
+    /// When the peer became suspected; `None` if it is not suspected.
     since: Option<Time>,
-    /// For a suspected peer: its heartbeats since its last silence.
+    /// For a suspected peer: its on-time heartbeats since its last long silence.
     streak: HeartbeatStreak,
 }
 
-/// Consecutive heartbeats in time.
+/// A run of on-time heartbeats, and when the run began.
 #[derive(Debug, Clone, Copy)]
 struct HeartbeatStreak {
     beats: u32,
@@ -109,8 +112,8 @@ struct HeartbeatStreak {
 }
 
 impl Detector {
-    /// Starts to watch a peer that sends one heartbeat per interval. The interval is limited to one
-    /// millisecond to one hour.
+    /// Starts monitoring a peer that sends one heartbeat per `interval`. The interval is clamped to
+    /// between one millisecond and one hour.
     pub fn new(now: Time, interval: Duration) -> Self {
         let interval = interval.clamp(INTERVAL_MIN, INTERVAL_MAX);
         let mut gaps = HeartbeatGaps::default();
@@ -118,20 +121,20 @@ impl Detector {
         Self {
             interval,
             gaps,
-            heard: now,
-            looked: now,
+            heard_at: now,
+            checked_at: now,
             since: None,
             streak: HeartbeatStreak { beats: 0, from: now },
         }
     }
 
-    /// Records a heartbeat.
+    /// Records a heartbeat. Returns [`Transition::Trust`] if that ends a suspicion.
     pub fn hear(&mut self, now: Time) -> Option<Transition> {
         let level = self.level(now);
         let silence = micros(self.silence(now));
         let longest = micros(self.interval * GAP_INTERVALS_MAX);
         self.gaps.push(silence.min(self.suspect_after_us()).min(longest));
-        self.heard = self.heard.max(now);
+        self.heard_at = self.heard_at.max(now);
         self.since?;
         if level >= SUSPECT_LEVEL {
             self.streak = HeartbeatStreak { beats: 0, from: now };
@@ -146,23 +149,25 @@ impl Detector {
         })
     }
 
-    /// Whether a heartbeat is half an interval late.
+    /// Returns whether the next heartbeat is more than half an interval late.
     pub(crate) fn is_overdue(&self, now: Time) -> bool {
-        now.since(self.heard) > self.interval * 3 / 2
+        now.since(self.heard_at) > self.interval * 3 / 2
     }
 
-    /// For a peer that sends only when it is asked: the prober knows how much silence counts.
+    /// Overrides the peer's current silence. This is for a peer that only answers probes, where the
+    /// prober knows how much of the silence counts.
     pub(crate) fn set_silence(&mut self, now: Time, silence: Duration) {
-        self.heard = Time(now.0.saturating_sub(silence));
-        self.looked = now;
+        self.heard_at = Time(now.0.saturating_sub(silence));
+        self.checked_at = now;
     }
 
-    /// Checks whether the peer has been silent for too long. Call it once per interval: between two
-    /// calls, at most twice that counts.
+    /// Checks whether the peer has been silent for too long, and returns [`Transition::Suspect`] if
+    /// it has just become suspected. Call this once per heartbeat interval: at most two intervals
+    /// of the time between calls count as silence.
     pub fn look(&mut self, now: Time) -> Option<Transition> {
-        let skipped = now.since(self.heard).saturating_sub(self.silence(now));
-        self.heard = self.heard + skipped;
-        self.looked = self.looked.max(now);
+        let skipped = now.since(self.heard_at).saturating_sub(self.silence(now));
+        self.heard_at = self.heard_at + skipped;
+        self.checked_at = self.checked_at.max(now);
         let is_newly_suspect = self.since.is_none() && self.level(now) >= SUSPECT_LEVEL;
         is_newly_suspect.then(|| {
             self.since = Some(now);
@@ -171,10 +176,11 @@ impl Detector {
         })
     }
 
-    /// Phi: 0 to 99.9. It only grows until the next heartbeat.
+    /// Returns the suspicion level (phi), from 0 to 99.9. It never decreases between two
+    /// heartbeats.
     pub fn level(&self, now: Time) -> f64 {
         let silence = micros(self.silence(now)) as f64;
-        let deviations = ((silence - self.acceptable()) / self.deviation()).max(0.0);
+        let deviations = ((silence - self.acceptable_silence_us()) / self.deviation_us()).max(0.0);
         let exponent = deviations * (1.5976 + 0.07056 * deviations * deviations);
         (exponent * LOG10_E).min(LEVEL_MAX)
     }
@@ -184,42 +190,44 @@ impl Detector {
         self.since.is_some()
     }
 
-    /// Since when it is suspected.
+    /// Returns when the peer became suspected, or `None` if it is not suspected.
     pub fn since(&self) -> Option<Time> {
         self.since
     }
 
-    /// How long nothing was heard, without the time in which this node was not listening.
+    /// Returns how long the peer has been silent, not counting time in which this node was paused.
     fn silence(&self, now: Time) -> Duration {
-        let seen = self.looked.since(self.heard);
-        let unseen = now.since(self.heard.max(self.looked));
-        seen.saturating_add(unseen.min(self.interval * LOOK_INTERVALS_MAX))
+        let seen = self.checked_at.since(self.heard_at);
+        let unseen = now.since(self.heard_at.max(self.checked_at));
+        seen.saturating_add(unseen.min(self.interval * CHECK_GAP_INTERVALS_MAX))
     }
 
-    /// The silence that raises no suspicion, in microseconds.
-    fn acceptable(&self) -> f64 {
+    /// Returns the longest silence that raises no suspicion at all.
+    fn acceptable_silence_us(&self) -> f64 {
         self.gaps.mean() + micros(self.interval * PAUSE_INTERVALS) as f64
     }
 
-    /// The standard deviation of the gaps, in microseconds: at least half an interval. With regular
-    /// heartbeats it would be close to 0, and the smallest delay would raise suspicion.
-    fn deviation(&self) -> f64 {
+    /// Returns the standard deviation of the gaps, but at least half an interval. Without that
+    /// minimum, regular heartbeats would bring it close to 0, and the smallest delay would raise
+    /// suspicion.
+    fn deviation_us(&self) -> f64 {
         self.gaps.variance().sqrt().max(micros(self.interval) as f64 / 2.0)
     }
 
     /// The silence after which the peer is suspected, in microseconds.
     fn suspect_after_us(&self) -> u64 {
-        let suspect_after_us = self.acceptable() + SUSPECT_DEVIATIONS * self.deviation();
+        let suspect_after_us =
+            self.acceptable_silence_us() + SUSPECT_DEVIATIONS * self.deviation_us();
         #[expect(clippy::cast_possible_truncation, reason = "gaps are bounded")]
         let suspect_after_us = suspect_after_us as u64;
         suspect_after_us
     }
 }
 
-/// The last gaps between heartbeats, in microseconds. The sums are integers, so no rounding errors
-/// add up.
+/// A sliding window of the gaps between heartbeats, in microseconds. The running sums are integers,
+/// so rounding errors do not accumulate.
 ///
-/// Invariants: `sum` and `squares` are computed from `gaps`.
+/// Invariant: `sum` is the sum of `gaps`, and `squares` the sum of their squares.
 #[derive(Debug, Clone, Default)]
 struct HeartbeatGaps {
     gaps: VecDeque<u64>,

@@ -1,12 +1,13 @@
 //! How empty nodes with the same secret find their cluster, or agree on who creates it.
 //!
-//! An empty node asks all its seeds for their [`DiscoveryNodeInfo`]s, round after round. It joins if they have
-//! one cluster. To create one, for `init` or as the first of the initial members, it follows these
-//! rules. Spec: `Forming.tla`.
+//! An empty node is one that has no cluster yet. In repeated *rounds*, it asks all its seeds (the
+//! addresses of `--join`) for their [`DiscoveryNodeInfo`]. If they belong to one cluster, the node
+//! joins it. To create a cluster, for `init` or as the first of the initial members, the node
+//! follows these rules. Spec: `Forming.tla`.
 //!
 //! 1. It becomes a *candidate*, and says so in its `DiscoveryNodeInfo` from then on.
-//! 2. It begins a new round. Each node that it asks remembers it, and names the earlier candidates,
-//!    which it asks as well.
+//! 2. It begins a new round. Each node that it contacts remembers it, and returns the earlier
+//!    candidates, which it then contacts as well.
 //! 3. It creates the cluster only if that round has found no cluster and no other candidate.
 //! 4. Of two candidates that meet, the one with the later name withdraws.
 //!
@@ -30,9 +31,9 @@
 //!
 //! # Not done
 //!
-//! - A seed forgets the candidates when it restarts. That matters only if they are not seeds.
-//!   So seeds may restart before they have joined if the cluster is created on a seed that keeps
-//!   its data and, with `--initial-members`, is in that list.
+//! - A seed forgets the candidates when it restarts. That matters only for candidates that are not
+//!   seeds themselves. So seeds may safely restart before they have joined if the cluster is
+//!   created on a seed that keeps its data and, with `--initial-members`, is in that list.
 
 mod discovery_round;
 mod wait_reason;
@@ -51,34 +52,36 @@ use crate::cluster::hello::{Hello, is_address};
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::invitation::{Invitation, Verifier};
 
-/// How long a member must be absent, by default, before a node with the secret may take its name.
+/// The default for how long a member must be absent before a node with the cluster secret may take
+/// over its name.
 pub const REPLACE_AFTER: Duration = Duration::from_secs(30);
 
-/// The first cluster version with secrets.
+/// The first cluster version that supports cluster secrets.
 pub const SECRETS_VERSION: u32 = 3;
 
-/// A node's part in the creation of a cluster.
+/// One node's state in the protocol that finds or creates a cluster.
 #[derive(Debug, Default)]
 pub struct ClusterFormation {
     initial: BTreeSet<NodeName>,
     /// Whether this node runs with `--observer`. A cluster's first member has to vote.
     pub is_observer: bool,
-    /// Describes data on this machine that may be this node's, under a former name.
+    /// A description of another node's data on this machine, if there is any. It may be this node's
+    /// own data, stored under a former name.
     pub other_data: Option<String>,
     standing: ClusterFormationPhase,
-    /// Whether the last round has found another candidate.
+    /// Whether the last round found another candidate to create the cluster.
     has_rival: bool,
-    /// At most [`MEMBERS_MAX`].
+    /// The candidates and initial members that have contacted this node; at most [`MEMBERS_MAX`].
     contacts: BTreeMap<NodeId, BootstrapContact>,
 }
 
-/// What a node says about itself to those that know the secret.
+/// What a node reports about itself during discovery, to nodes that know the cluster secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiscoveryNodeInfo {
     pub node: NodeId,
     name: NodeName,
     address: String,
-    /// The hash of its initial members, if it is one of them.
+    /// The hash of the node's `--initial-members` list, if the node is in that list.
     initial: Option<u64>,
     standing: ClusterFormationPhase,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -102,12 +105,12 @@ enum ClusterFormationPhase {
     #[default]
     Empty,
     Candidate,
-    /// The node is empty, but has found a cluster.
+    /// The node has no cluster yet, but has found one to join.
     Joining,
     Member(ClusterId, SecretAcceptance),
 }
 
-/// What a member knows of the secret that it was asked with.
+/// Whether a member's cluster accepts the secret that the requesting node has proven.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum SecretAcceptance {
@@ -116,7 +119,8 @@ enum SecretAcceptance {
     Removed,
 }
 
-/// A candidate or an initial member that has asked a node. It may be nobody's seed.
+/// A candidate or an initial member that has contacted a node. Nodes pass contacts on, because a
+/// contact may not be in anybody's list of seeds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootstrapContact {
     node: NodeId,
@@ -124,7 +128,7 @@ pub struct BootstrapContact {
     was_candidate: bool,
 }
 
-/// What the operator has asked of an empty node.
+/// Whether the operator has run `init`, or `init --force`, on a node that has no cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BootstrapIntent {
     Unattended,
@@ -132,46 +136,51 @@ pub enum BootstrapIntent {
     ForcedInit,
 }
 
-/// What follows from a round.
+/// What a node must do after a discovery round.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
     /// This node creates the cluster, and begins no further round.
     Create,
-    /// This node asks to join at one of these addresses.
+    /// This node requests to join the cluster, at one of these addresses.
     Join(ClusterId, Vec<String>),
-    /// A candidate is at work, so the next round should begin soon.
+    /// A candidate is trying to create the cluster, so the next round should begin soon.
     Repeat,
     Wait(BootstrapWaitReason),
 }
 
-/// An instruction from the driver to its node.
+/// An instruction from the driver of the discovery rounds to its node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Create a cluster with this random id, unless the node has one.
     Create(ClusterId),
-    /// The node is empty for this reason.
+    /// Report this reason why the node has no cluster yet.
     Wait(String),
-    /// Make this the cluster's secret, if it has none. The driver repeats that until it has one.
+    /// Make this the cluster's secret, if the cluster has none. The driver repeats the offer until
+    /// the cluster has a secret.
     Offer(Verifier),
 }
 
 impl ClusterFormation {
-    /// With the names of `--initial-members`, if any.
+    /// Creates the state for a node with these `--initial-members`; the set may be empty.
     pub fn new(initial: BTreeSet<NodeName>) -> Self {
         Self { initial, ..Self::default() }
     }
 
-    /// Begins a round of the empty node with the hello `own`. The caller adds the seeds.
+    /// Begins a discovery round for this node, whose hello is `own`. The caller must add the seeds
+    /// to the round.
     pub fn begin(&mut self, own: &Hello, intent: BootstrapIntent) -> Round {
-        // It would wait twice for the same unreachable seeds.
+        // With `--force`, become a candidate at once. Otherwise the node would need two rounds, and
+        // wait twice for the same unreachable seeds.
         if intent == BootstrapIntent::ForcedInit && !self.has_rival && !self.is_observer {
             self.standing = ClusterFormationPhase::Candidate;
         }
         Round::new(self.node_info(own), intent, self.contacts.values())
     }
 
-    /// Answers a node that has proved a secret, which the cluster has stored as `secret`. `None` if
-    /// it is a candidate that can't be remembered. Spec: Ask.
+    /// Answers the discovery request of `caller`, which has proven a secret. `secret` is the
+    /// cluster's record of that secret, if it has one. Returns `None` if the caller is a candidate
+    /// that this node can't remember, because the table is full or its address is invalid. Spec:
+    /// Ask.
     pub fn answer(
         &mut self,
         own: &Hello,
@@ -179,8 +188,12 @@ impl ClusterFormation {
         caller: &DiscoveryNodeInfo,
     ) -> Option<(DiscoveryNodeInfo, Vec<BootstrapContact>)> {
         if let Some(cluster) = own.cluster {
-            let acceptance = secret.map_or(SecretAcceptance::Unknown, |it| {
-                if it.is_withdrawn { SecretAcceptance::Removed } else { SecretAcceptance::Accepted }
+            let acceptance = secret.map_or(SecretAcceptance::Unknown, |secret| {
+                if secret.is_withdrawn {
+                    SecretAcceptance::Removed
+                } else {
+                    SecretAcceptance::Accepted
+                }
             });
             let standing = ClusterFormationPhase::Member(cluster, acceptance);
             return Some((DiscoveryNodeInfo { standing, ..self.node_info(own) }, Vec::new()));
@@ -188,7 +201,7 @@ impl ClusterFormation {
         let node = caller.node;
         let known = self.contacts.get(&caller.node);
         let was_candidate = caller.standing == ClusterFormationPhase::Candidate
-            || known.is_some_and(|it| it.was_candidate);
+            || known.is_some_and(|contact| contact.was_candidate);
         let fits = known.is_some() || self.contacts.len() < MEMBERS_MAX;
         if fits && is_address(&caller.address) && (was_candidate || caller.initial.is_some()) {
             let address = caller.address.clone();
@@ -199,12 +212,14 @@ impl ClusterFormation {
         Some((self.node_info(own), self.contacts.values().cloned().collect()))
     }
 
-    /// Ends the latest round. Spec: Stand, Create, Withdraw.
+    /// Ends the latest round, and decides from its answers what to do next. Spec: Stand, Create,
+    /// Withdraw.
     pub fn decide(&mut self, round: &Round) -> Verdict {
         let own = round.card();
-        let rivals =
-            round.node_infos().filter(|(_, it)| it.standing == ClusterFormationPhase::Candidate);
-        let rival = rivals.map(|(_, it)| (&it.name, it.node)).min();
+        let rivals = round
+            .node_infos()
+            .filter(|(_, info)| info.standing == ClusterFormationPhase::Candidate);
+        let rival = rivals.map(|(_, info)| (&info.name, info.node)).min();
         self.standing = ClusterFormationPhase::Empty;
         self.has_rival = rival.is_some();
         if let Some(verdict) = round.about_clusters() {
@@ -226,10 +241,10 @@ impl ClusterFormation {
         if was_candidate { Verdict::Create } else { Verdict::Repeat }
     }
 
-    /// Checks that this node may create a cluster, after a round that has found none.
+    /// Checks that this node may create a cluster, after a round that found no cluster.
     fn check(&self, round: &Round) -> Result<(), BootstrapWaitReason> {
         if let Some((_, info)) =
-            round.node_infos().find(|(_, it)| it.standing == ClusterFormationPhase::Joining)
+            round.node_infos().find(|(_, info)| info.standing == ClusterFormationPhase::Joining)
         {
             return Err(BootstrapWaitReason::Joining(info.name.clone()));
         }
@@ -237,7 +252,7 @@ impl ClusterFormation {
             if let Some(data) = &self.other_data {
                 return Err(BootstrapWaitReason::OtherData(data.clone()));
             }
-            if let Some((_, info)) = round.node_infos().find(|(_, it)| it.has_other_data) {
+            if let Some((_, info)) = round.node_infos().find(|(_, info)| info.has_other_data) {
                 return Err(BootstrapWaitReason::OtherDataAt(info.name.clone()));
             }
         }
@@ -246,9 +261,9 @@ impl ClusterFormation {
                 Err(BootstrapWaitReason::Observer)
             }
             BootstrapIntent::ForcedInit => Ok(()),
-            BootstrapIntent::Init => {
-                round.silent_seed().map_or(Ok(()), |it| Err(BootstrapWaitReason::Unreachable(it)))
-            }
+            BootstrapIntent::Init => round
+                .silent_seed()
+                .map_or(Ok(()), |seed| Err(BootstrapWaitReason::Unreachable(seed))),
             BootstrapIntent::Unattended => self.check_initial(round),
         }
     }
@@ -261,24 +276,27 @@ impl ClusterFormation {
         let node_infos = || round.node_infos().map(|(_, info)| info).chain([own]);
         let hash = Some(self.initial_hash());
         if let Some(info) =
-            node_infos().find(|it| self.initial.contains(&it.name) && it.initial != hash)
+            node_infos().find(|info| self.initial.contains(&info.name) && info.initial != hash)
         {
             return Err(BootstrapWaitReason::OtherList(info.name.clone()));
         }
-        let missing = self.initial.iter().filter(|name| node_infos().all(|it| it.name != **name));
+        let missing =
+            self.initial.iter().filter(|name| node_infos().all(|info| info.name != **name));
         let missing: Vec<_> = missing.map(NodeName::as_str).collect();
         if !missing.is_empty() {
             return Err(BootstrapWaitReason::Missing(missing.join(", "), round.silent_seed()));
         }
         let may_vote =
-            |name: &&NodeName| node_infos().all(|it| it.name != **name || !it.is_observer);
+            |name: &&NodeName| node_infos().all(|info| info.name != **name || !info.is_observer);
         let voters = self.initial.iter().filter(may_vote);
         let first = voters.min_by_key(|name| name.as_str().to_ascii_lowercase());
         let first = first.ok_or(BootstrapWaitReason::OnlyObservers)?;
         if own.name != *first {
             return Err(BootstrapWaitReason::First(first.clone()));
         }
-        round.silent_candidate().map_or(Ok(()), |it| Err(BootstrapWaitReason::Unreachable(it)))
+        round
+            .silent_candidate()
+            .map_or(Ok(()), |candidate| Err(BootstrapWaitReason::Unreachable(candidate)))
     }
 
     fn node_info(&self, own: &Hello) -> DiscoveryNodeInfo {

@@ -1,31 +1,35 @@
 //! Distinguishes the survivor of a recovery from the members that it has left behind.
 //!
-//! Both sides keep the cluster's id, but their logs have diverged, so they must never be linked.
-//! The survivor refuses the members that it knew as removed. Those that it had never heard of look
-//! like members that have joined while it was away, except that their logs are far shorter.
+//! After `distdbd recover`, both sides keep the cluster id, but their logs have diverged, so they
+//! must never connect. The survivor refuses the members that it knew, because it has removed them.
+//! Members that it had never heard of would look like members that joined while it was away. They
+//! are recognized by their far shorter logs, because a recovery makes the log index jump.
 
 use serde::{Deserialize, Serialize};
 
 use crate::term::Index;
 
-/// How far a recovery raises the index at least, and the revision if the clock is wrong.
+/// The minimum amount by which a recovery raises the log index. If the clock is wrong, the revision
+/// is raised by this amount, too.
 pub(crate) const RECOVERY_GAP: u64 = 1 << 31;
 
-/// The length of a log, in units of the least gap that a recovery leaves. Each recovery raises it.
+/// A log's last index, divided by the minimum jump that a recovery causes. Each recovery therefore
+/// raises the generation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Generation(u64);
 
 impl Generation {
-    /// The generation of a log with this last index. `None` for a node without a log.
+    /// Returns the generation of a log with this last index, or `None` for a node without a log.
     pub fn of(Index(last): Index) -> Option<Self> {
         (last > 0).then_some(Self(last / RECOVERY_GAP))
     }
 
-    /// Whether a recovery lies between this node and a member that it has never heard of.
+    /// Returns whether this node has gone through a recovery that left behind a member of the
+    /// generation `unknown`, which this node has never heard of.
     ///
-    /// Writes raise the generation too, once in 2^31 entries. But a node that has only missed a
-    /// join has the shorter log.
+    /// Ordinary writes also raise the generation, once in 2^31 entries. That causes no false alarm,
+    /// because a node that has merely missed a join has the shorter log of the two.
     pub fn has_left_behind(self, unknown: Self) -> bool {
         self.0 > unknown.0
     }

@@ -11,39 +11,44 @@ use crate::modes::Mode;
 /// once the cluster has agreed on it ([`crate::node::Node::cluster_version`]).
 pub const PROTOCOL: u32 = 5;
 
-/// The oldest version that it can run beside. A cluster rolls from any release in one upgrade.
+/// The oldest cluster version that this node can run with. A cluster can roll from any release to
+/// this one in a single upgrade.
 pub const PROTOCOL_MIN: u32 = 1;
 
-/// A hello is small; a longer first frame is garbage.
+/// The maximum size of a [`Hello`]. A longer first frame on a connection is treated as garbage.
 pub const HELLO_BYTES_MAX: usize = 4_096;
 
-/// The longest heartbeat interval.
+/// The cap on the heartbeat interval that a peer announces.
 const HEARTBEAT_MAX: Duration = Duration::from_secs(3_600);
 
-/// The first frame of each side, in JSON, so that any two versions understand it.
+/// The first frame that each side sends on a peer connection. It is JSON, so that any two versions
+/// can read it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
     /// The oldest protocol version that the sender speaks.
     pub protocol_min: u32,
-    /// The newest one.
+    /// The newest protocol version that the sender speaks.
     pub protocol_max: u32,
-    /// `None` while the node joins its first cluster.
+    /// The sender's cluster; `None` until the sender has joined one.
     pub cluster: Option<ClusterId>,
     pub node: NodeId,
     pub name: NodeName,
-    /// The daemon checks that the sender has used the current one for this connection.
+    /// The sender's public keys. The daemon checks that the sender has authenticated this
+    /// connection with the current key.
     pub keys: Keys,
     /// Where the sender can be dialled.
     pub address: String,
     pub incarnation: Incarnation,
-    /// Counts starts and changes of address; see [`crate::cluster::members::Member::epoch`].
+    /// Counts the sender's starts and changes of address; see
+    /// [`crate::cluster::members::Member::epoch`].
     pub epoch: u64,
-    /// The mode in which the cluster was founded.
+    /// The mode in which the cluster was bootstrapped.
     pub mode: Mode,
     pub purpose: Purpose,
-    /// The sender's heartbeat interval: peers wait for several of these before they give it up.
+    /// The sender's heartbeat interval. Peers wait for several intervals before they close a silent
+    /// link.
     pub heartbeat: Duration,
-    /// The sender's Lamport clock at that time.
+    /// The sender's Lamport clock when it sent the hello.
     pub clock: u64,
 }
 
@@ -51,18 +56,19 @@ pub struct Hello {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Purpose {
-    /// Messages, as long as both nodes run.
+    /// A long-lived connection for ordinary messages between the two nodes.
     #[default]
     Messages,
-    /// One snapshot from the dialler; then the connection ends.
+    /// The dialling node sends one snapshot; then the connection ends.
     Snapshot,
     /// A request to join the cluster. The answer is one [`crate::cluster::joining::Reception`];
     /// then the connection ends.
     Join,
-    /// The report of the node that is dialled, for `debug bundle`; then the connection ends.
+    /// The dialled node sends its diagnostic report, for `debug bundle`; then the connection ends.
     Report,
-    /// The node's report with its activity, for `top`. It names keys, which an asker of version
-    /// 0.2.0 would not remove from a report; such a node refuses this.
+    /// Like `Report`, but with the node's activity, for `top`. This is a separate purpose because
+    /// the activity contains key names, which a requester of version 0.2.0 would not remove from a
+    /// report. A node of that version refuses this purpose.
     Activity,
 }
 
@@ -73,30 +79,30 @@ pub enum Relation {
     Member(Keys),
     /// A former member, which can never come back.
     Removed,
-    /// Any other node. It may ask to join, and nothing more.
+    /// Any other node. It may only request to join.
     Stranger,
 }
 
 impl Relation {
-    /// Whether it is a member, and this is its key.
+    /// Returns whether the node is a member, and `key` is one of that member's keys.
     pub fn has_key(&self, key: PublicKey) -> bool {
         matches!(self, Self::Member(keys) if keys.contains(key))
     }
 }
 
-/// Answers a hello that is not accepted.
+/// The answer to a [`Hello`] that is not accepted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refused {
-    /// For the log of the other side.
+    /// Why the hello was refused, for the refused node's log.
     pub reason: String,
-    /// Whether the node was removed from the cluster.
+    /// Whether the refused node was removed from the cluster.
     pub is_removed: bool,
 }
 
 /// Confirms that a complete snapshot has arrived, and is on the disk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Received {
-    /// The last log entry that it covers.
+    /// The index of the last log entry that the snapshot covers.
     pub index: u64,
 }
 
@@ -106,7 +112,7 @@ pub struct Received {
 /// released versions compare it with their own. Never reword a variant that has no fields.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
-    /// There is no common version.
+    /// The two nodes have no protocol version in common.
     #[error(
         "it speaks peer protocol {0} to {1}, this node up to {PROTOCOL}; upgrade the older one"
     )]
@@ -117,7 +123,7 @@ pub enum HelloError {
     /// A node with another data directory has the same name.
     #[error("it has the same name as this node, {0}")]
     SameName(NodeName),
-    /// The peer names another cluster. It does not learn the name of this one.
+    /// The peer belongs to another cluster. The message does not reveal this node's cluster id.
     #[error("it belongs to another cluster, {0}")]
     Cluster(ClusterId),
     /// The peer names this cluster, but is not a member, or lacks that member's key.
@@ -140,19 +146,18 @@ pub enum HelloError {
     /// One node is from before a recovery, and the other from after it.
     #[error("a recovery has split the cluster between these nodes; see distdbctl help recover")]
     Split,
-    /// The node that was dialled has found that another process runs as the same member.
+    /// The dialled node has left the cluster, because another process runs as the same member.
     #[error("the dialled node has a twin, and stays out; run distdbctl explain there")]
     Excluded,
 }
 
 impl Hello {
-    /// Whether the node with this hello accepts a peer with `theirs`. A member may connect for any
-    /// purpose, any other node only to join.
+    /// Checks whether this node, whose hello is `self`, accepts a peer with the hello `theirs`. A
+    /// member may connect for any purpose; any other node only to join.
     ///
     /// # Errors
     ///
-    /// [`HelloError`], which is sent to the peer. It contains nothing that the peer has not said
-    /// itself.
+    /// The error is sent to the peer, so it contains only what the peer has said itself.
     pub fn check(&self, theirs: &Self, relation: Relation) -> Result<(), HelloError> {
         if theirs.protocol_min > self.protocol_max || theirs.protocol_max < self.protocol_min {
             return Err(HelloError::Version(theirs.protocol_min, theirs.protocol_max));
@@ -185,19 +190,20 @@ impl Hello {
         }
     }
 
-    /// How long the node with this hello may be silent, if others may for `patience`: a node with a
-    /// longer heartbeat interval gets more time.
+    /// Returns how long the sender of this hello may stay silent. That is the usual timeout
+    /// `patience`, or three of the sender's heartbeat intervals if those take longer.
     pub fn patience(&self, patience: Duration) -> Duration {
         patience.max(self.heartbeat.min(HEARTBEAT_MAX) * 3)
     }
 
-    /// Whether this node keeps the connection to `peer` dialled; if not, `peer` does.
+    /// Returns whether this node is responsible for dialling `peer`. If not, `peer` dials this
+    /// node.
     pub fn is_dialler_to(&self, peer: NodeId) -> bool {
         self.node < peer
     }
 }
 
-/// The longest `HOST:PORT`.
+/// The maximum length of a `HOST:PORT` address.
 pub const ADDRESS_BYTES_MAX: usize = 255;
 
 /// Whether `text` has the form `HOST:PORT`. The host may be a name, which is resolved later.
@@ -232,7 +238,7 @@ mod tests {
         }
     }
 
-    /// These are the texts of the releases.
+    /// Released versions compare these exact texts.
     #[test]
     fn the_refusals_that_peers_compare_keep_their_texts() {
         let pinned = [

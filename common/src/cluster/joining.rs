@@ -10,12 +10,12 @@
 //!    │◀── welcome ──────────────┤
 //! ```
 //!
-//! Each hello is sent on a new connection, which has one answer. Only the last answer names the
-//! cluster; from then on the node is a member, and has links like all others. A member that has
-//! lost contact to all others does the same, and is welcomed at once.
+//! Each hello is sent on a new connection, which carries one answer. Only the last answer names the
+//! cluster; from then on the node is a member, and has links like any other. A member that has lost
+//! contact with all other members also requests to join, and is welcomed at once.
 //!
 //! On each of these connections, both sides prove that they know the invitation
-//! ([`crate::invitation`]). A member needs none: its key is known.
+//! ([`crate::invitation`]). An existing member needs no invitation, because its key is known.
 
 use serde::{Deserialize, Serialize};
 
@@ -31,20 +31,21 @@ use crate::modes::Mode;
 pub enum Reception {
     /// The node is a member now.
     Welcome(Box<Welcome>),
-    /// The node is being checked, and should ask again soon.
+    /// The cluster is still checking the node, which should retry soon.
     Wait,
     Refused(Refusal),
-    /// The node was a member, and was removed, maybe before it heard that it was one.
+    /// The node was a member and has been removed, possibly before it learned that it had joined.
     Removed,
 }
 
-/// What a new member needs to know.
+/// What a node that has just joined needs to know about its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
     pub cluster: ClusterId,
-    /// The mode in which the cluster was founded.
+    /// The mode in which the cluster was bootstrapped.
     pub mode: Mode,
-    /// The member that answers. It sends the list of all others.
+    /// The member that sends this welcome. The new member later gets the list of all others from
+    /// it.
     pub host: Member,
 }
 
@@ -52,12 +53,12 @@ pub struct Welcome {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refusal {
     pub reason: String,
-    /// Whether it needs another invitation. If not, it keeps asking.
+    /// Whether the node needs a new invitation. If `false`, the node keeps retrying.
     pub is_final: bool,
 }
 
 impl Refusal {
-    /// One that may pass.
+    /// Creates a temporary refusal, after which the node keeps retrying.
     pub fn for_now(reason: impl ToString) -> Self {
         Self { reason: reason.to_string(), is_final: false }
     }
@@ -76,13 +77,14 @@ pub struct Application {
     pub claim: Option<Claim>,
 }
 
-/// What a newcomer shows of its token.
+/// The public parts of a joining node's token, with a proof that the node knows the token's secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     pub cluster: ClusterId,
     pub invitation: InvitationId,
     pub index: u64,
-    /// Valid only on this connection, and for the newcomer's key.
+    /// The proof of the secret. It is valid only on this connection, and only for the joining
+    /// node's key.
     pub proof: [u8; 32],
 }
 
@@ -90,6 +92,7 @@ pub struct Claim {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
     pub reception: Reception,
-    /// The member's own proof, if the newcomer's was right.
+    /// The member's own proof of the invitation's secret; present only if the joining node's proof
+    /// was valid.
     pub proof: Option<[u8; 32]>,
 }

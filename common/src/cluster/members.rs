@@ -9,59 +9,62 @@ use crate::cluster::hello::{ADDRESS_BYTES_MAX, is_address};
 use crate::identity::{Keys, NAME_BYTES_MAX, NodeId, NodeName};
 use crate::invitation::Invitations;
 
-/// The most records. A full cluster needs some spare ones: a node may hear of a new member before it
-/// hears of a removal. The limit keeps a faulty peer from filling our memory.
+/// The maximum number of member records. It exceeds the cluster's member limit, because a node may
+/// learn of a new member before it learns of a removal. The limit keeps a faulty peer from filling
+/// this node's memory.
 pub const MEMBERS_MAX: usize = super::capacity::MEMBERS_MAX + 64;
 
-/// The most ids of removed members that are remembered; then the oldest are forgotten. They are
-/// only needed to tell these nodes that they were removed.
+/// How many ids of removed members are remembered; beyond that, the oldest are forgotten. The ids
+/// are needed only to notify those nodes of their removal.
 pub const REMOVED_MAX: usize = 1_024;
 
-/// The most bytes that a member takes in a record: name, address, numbers and keys, with their lengths.
+/// The maximum encoded size of one member: its name, address, numbers and keys, with their lengths.
 pub const MEMBER_BYTES_MAX: usize =
     2 * (NAME_BYTES_MAX + 2) + ADDRESS_BYTES_MAX + 2 + 2 * 10 + size_of::<Keys>();
 
-/// The most bytes that a removed member takes: two numbers.
+/// The maximum encoded size of one removed member: its id and the number of its removal.
 pub const REMOVED_BYTES_MAX: usize = 2 * 10;
 
-/// The highest number of starts or removals that is accepted.
+/// The upper limit for a member's epoch and for the number of a removal, in input from a peer.
 const EPOCH_MAX: u64 = 1 << 53;
 
-/// A member, as nodes send it to each other.
+/// The record of one member, as nodes exchange it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub id: NodeId,
     pub name: NodeName,
-    /// Where it can be dialled.
+    /// The address at which other members dial this member.
     pub address: String,
-    /// Of two records with the same name, the one with the higher epoch is later. A member
-    /// increases it at each start and each change of its address. A node that takes over the name of
-    /// an absent member begins with the next one.
+    /// The version of this record: of two records with the same name, the higher epoch wins. A
+    /// member increases its epoch at each start and each change of address. A node that takes over
+    /// the name of an absent member begins with that member's epoch plus one.
     pub epoch: u64,
-    /// A peer that has none of these is not this member.
+    /// The member's public keys. A peer that holds none of them is not this member.
     pub keys: Keys,
 }
 
 impl Member {
-    /// Whether its values are within bounds.
+    /// Returns whether the epoch and the address are valid, for a record that comes from a peer.
     pub fn is_plausible(&self) -> bool {
         self.epoch < EPOCH_MAX && is_address(&self.address)
     }
 }
 
-/// The members by name. A node that lost its data directory comes back with its name and a new id,
-/// after its old id was removed.
+/// The list of a cluster's members, indexed by name. A node that has lost its data directory
+/// rejoins with its old name and a new id, after its old id was removed.
 ///
 /// Merging is commutative, associative and idempotent, so messages may arrive in any order.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Members {
     by_name: BTreeMap<NodeName, Member>,
-    /// Former members, which can never come back. Later removals have higher numbers.
+    /// The ids of former members, which can never rejoin, each with the sequence number of its
+    /// removal.
     removed: BTreeMap<NodeId, u64>,
-    /// Only in a cluster without a log.
+    /// The invitations of a cluster without a Raft log. Unused in other clusters.
     pub invitations: Invitations,
-    /// Only in a cluster without a log: the version that all members know, if it is later than 1.
-    /// The bytes of this type are fixed, so it has its own message and its own place in the file.
+    /// The version of a cluster without a Raft log, if it is later than 1. The encoding of
+    /// `Members` must not change, so the version is sent in its own message and stored separately
+    /// in the file.
     #[serde(skip)]
     version: Option<u32>,
     #[serde(skip)]
@@ -70,8 +73,8 @@ pub struct Members {
     names: MembersCache<BTreeMap<NodeId, NodeName>>,
 }
 
-/// What is computed from the members, until they change: each heartbeat asks for their hash, and
-/// each message for its sender.
+/// Caches a value derived from the member list, until the list changes. Every heartbeat needs the
+/// list's hash, and every message needs a lookup of its sender.
 #[derive(Debug, Default)]
 struct MembersCache<T>(OnceLock<T>);
 
@@ -90,7 +93,7 @@ impl<T> PartialEq for MembersCache<T> {
 }
 
 impl Members {
-    /// In the order of their names.
+    /// Iterates over the members in the order of their names.
     pub fn iter(&self) -> impl Iterator<Item = &Member> {
         self.by_name.values()
     }
@@ -105,38 +108,39 @@ impl Members {
         self.by_name.is_empty()
     }
 
-    /// The one of that name.
+    /// Returns the member with this name.
     pub fn named(&self, name: &NodeName) -> Option<&Member> {
         self.by_name.get(name)
     }
 
-    /// The one with that id.
+    /// Returns the member with this id.
     pub(crate) fn get(&self, node: NodeId) -> Option<&Member> {
-        let index = || self.by_name.values().rev().map(|it| (it.id, it.name.clone())).collect();
+        let index =
+            || self.by_name.values().rev().map(|member| (member.id, member.name.clone())).collect();
         self.named(self.names.0.get_or_init(index).get(&node)?)
     }
 
-    /// The version of a cluster without a log.
+    /// Returns the cluster version. It is meaningful only in a cluster without a Raft log.
     pub fn version(&self) -> u32 {
         self.version.unwrap_or(1)
     }
 
-    /// Raises that version. Returns whether it was lower.
+    /// Raises the version of a cluster without a Raft log. Returns whether the version changed.
     pub(crate) fn raise_version(&mut self, version: u32) -> bool {
         let has_changed = version > self.version();
         self.version = has_changed.then_some(version).or(self.version);
         has_changed
     }
 
-    /// Whether its values are within bounds.
+    /// Returns whether all values are within their limits, for a list that comes from a peer.
     pub fn is_plausible(&self) -> bool {
         self.iter().all(Member::is_plausible)
-            && self.invitations.iter().all(|it| it.used_by.is_empty())
+            && self.invitations.iter().all(|entry| entry.used_by.is_empty())
             && self.removed.values().all(|number| *number < EPOCH_MAX)
     }
 
-    /// Adds `member`, unless it was removed, or its name has a later record, or there are too many
-    /// names. Returns whether it was added.
+    /// Adds or updates the record of `member`. Returns `false`, and changes nothing, if the member
+    /// was removed, the known record of its name is at least as new, or the list is full.
     pub fn merge(&mut self, member: Member) -> bool {
         if self.is_removed(member.id) {
             return false;
@@ -152,13 +156,13 @@ impl Members {
         true
     }
 
-    /// Removes a member. Returns whether that is new.
+    /// Removes a member for good. Returns `false` if it was already removed.
     pub fn remove(&mut self, node: NodeId) -> bool {
         let last = self.removed.values().max().copied().unwrap_or(0);
         !self.is_removed(node) && self.remove_all(&BTreeMap::from([(node, last + 1)]))
     }
 
-    /// Adds the removed members that another node knows. Returns whether any is new.
+    /// Applies all removals that `other` knows of. Returns whether any of them was new.
     pub fn remove_all_of(&mut self, other: &Self) -> bool {
         self.remove_all(&other.removed)
     }
@@ -195,7 +199,7 @@ impl Members {
         self.removed.keys().copied()
     }
 
-    /// Equal for equal members.
+    /// Returns a hash of the members, removals and invitations. Equal lists have equal hashes.
     pub fn hash(&self) -> u64 {
         let known = self.hash.0.get_or_init(|| hash_of(&(&self.by_name, &self.removed)));
         hash_of(&(known, &self.invitations))

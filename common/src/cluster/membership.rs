@@ -1,7 +1,8 @@
 //! Tracks who the members are, and which of them are connected. All three modes build on this.
 //!
-//! Members exchange lists of members, addresses, keys and removals; these lists merge in any order.
-//! Where Raft runs, it alone decides on joins and removals, and this layer follows.
+//! Members gossip their lists of members, addresses, keys and removals; these lists merge in any
+//! order. In a cluster with a Raft log, only Raft decides on joins and removals, and this layer
+//! follows its decisions.
 //!
 //! `Membership` does no IO, and knows no mode. Its owner calls the `on_*` methods, queries it, and
 //! carries out the `MembershipAction`s that it has collected.
@@ -33,7 +34,7 @@ use crate::invitation::Invitations;
 use crate::observe::Event;
 use crate::time::Time;
 
-/// What a restart reads back.
+/// The membership state that a node saves to disk, and restores after a restart.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     pub node: NodeId,
@@ -45,7 +46,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// The record of a new cluster's first node before its first start.
+    /// Creates the record of a new cluster's first node, before that node's first start.
     pub fn bootstrap(node: NodeId, name: NodeName, cluster: ClusterId) -> Self {
         let incarnation = Incarnation(0);
         Self { node, name, cluster, incarnation, members: Members::default() }
@@ -63,30 +64,32 @@ pub(crate) struct Membership {
     members: Members,
     /// Whether there are changes that a restart would lose.
     is_unsaved: bool,
-    /// Whether its record is on its way to the disk.
+    /// Whether a [`Record`] was handed to the disk and is not durable yet.
     is_syncing: bool,
-    /// When its messages last left without waiting for the disk.
+    /// The last time that this node's messages were sent without having to wait for the disk.
     sent_at: Time,
-    /// Whether the last [`MembersView`] is out of date.
-    is_roster_due: bool,
+    /// Whether the last [`MembersView`] that was handed out is out of date.
+    is_view_stale: bool,
     links: MemberLinks,
-    /// A node that wants the name of an absent member, and why it may not have it, once that is
-    /// known.
+    /// A joining node that wants the name of an absent member. The second field is the reason for
+    /// refusing it, once the check of its address has failed.
     newcomer: Option<(Hello, Option<String>)>,
-    /// When the next heartbeat is due, and when the peers' silence was last checked.
+    /// When the next heartbeat is due; `None` before the start, and once probing has taken over.
     beat_due: Option<Time>,
-    looked_at: Time,
+    ///  When the peers' silence was last checked.
+    silence_checked_at: Time,
     /// Whether [`crate::cluster::probing`] has taken over from the heartbeats.
     is_probed: bool,
     actions: Vec<MembershipAction>,
 }
 
-/// Work for the owner. What it sends must wait until the [`Record`] is durable.
+/// An action that the owner of [`Membership`] must carry out. Messages may be sent only after the
+/// [`Record`] is durable.
 #[derive(Debug)]
 pub(crate) enum MembershipAction {
     Send(NodeId, MembershipGossip),
     SendEach(Arc<[NodeId]>, MembershipGossip),
-    /// Send a sign of life that does not wait for the disk.
+    /// Send these peers a keep-alive at once, without waiting for the disk.
     KeepAlive(Arc<[NodeId]>),
     Disconnect(NodeId),
     Observe(Event),
@@ -106,10 +109,10 @@ pub(crate) enum MembershipGossip {
     Version(u32),
 }
 
-/// What a mode may have to react to.
+/// A membership event to which a replication mode may have to react.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum MembershipEvent {
-    /// This node has got a cluster.
+    /// This node has joined or created a cluster.
     Joined,
     /// This node has learned of members that it did not know.
     Learned,
@@ -118,23 +121,24 @@ pub(crate) enum MembershipEvent {
     Beat,
 }
 
-/// A copy of what a mode needs to know of the members.
+/// A snapshot of the membership, with what the replication modes need to know.
 #[derive(Debug, Default)]
 pub(crate) struct MembersView {
     pub(crate) has_joined: bool,
     /// Why this node has no cluster yet.
     pub(crate) wait_reason: Option<String>,
     pub(crate) is_removed: bool,
-    /// Whether heartbeats go only with probes and their answers.
+    /// Whether probing is active, so that heartbeats are sent only with probes and their answers.
     pub(crate) is_probed: bool,
     /// All members but this node, in the order of their names.
     pub(crate) others: Vec<(NodeId, NodeName)>,
-    /// See [`Members::hash`].
+    /// The hash of the member list; see [`Members::hash`].
     pub(crate) hash: u64,
 }
 
 impl Membership {
-    /// Restores it from its record; without one, the node has yet to join a cluster.
+    /// Restores the membership from its saved record. Without a record, the node has yet to join a
+    /// cluster.
     pub(crate) fn recover(config: Config, record: Option<Record>) -> Self {
         let (cluster, incarnation, members) = match record {
             Some(record) => (Some(record.cluster), record.incarnation, record.members),
@@ -149,11 +153,11 @@ impl Membership {
             is_unsaved: false,
             is_syncing: false,
             sent_at: Time::default(),
-            is_roster_due: false,
+            is_view_stale: false,
             links: MemberLinks::default(),
             newcomer: None,
             beat_due: None,
-            looked_at: Time::default(),
+            silence_checked_at: Time::default(),
             is_probed: false,
             actions: Vec::new(),
         }
@@ -164,24 +168,24 @@ impl Membership {
         self.beat_due = Some(now.next_beat(self.config.heartbeat_interval));
         if self.cluster.is_some() {
             self.announce_self();
-            self.note_absent(now);
+            self.start_absence_timers(now);
             self.end_if_removed();
         }
     }
 
-    /// When [`Self::on_tick`] is due.
+    /// Returns when [`Self::on_tick`] must be called next.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.beat_due
     }
 
-    /// The work that has come up since the last call, in order.
+    /// Takes the actions collected since the last call, in order.
     pub(crate) fn take_actions(&mut self) -> Vec<MembershipAction> {
         std::mem::take(&mut self.actions)
     }
 
-    /// The roster, if it has changed since the last call.
+    /// Returns a new view of the members, if they have changed since the last call.
     pub(crate) fn take_roster(&mut self) -> Option<MembersView> {
-        std::mem::take(&mut self.is_roster_due).then(|| self.roster())
+        std::mem::take(&mut self.is_view_stale).then(|| self.roster())
     }
 
     pub(crate) fn roster(&self) -> MembersView {
@@ -190,12 +194,12 @@ impl Membership {
             wait_reason: self.wait_reason.clone(),
             is_removed: self.is_removed(),
             is_probed: self.is_probed,
-            others: self.other_members().map(|it| (it.id, it.name.clone())).collect(),
+            others: self.other_members().map(|member| (member.id, member.name.clone())).collect(),
             hash: self.members.hash(),
         }
     }
 
-    /// How this node introduces itself to a peer.
+    /// Returns the hello with which this node introduces itself to a peer.
     pub(crate) fn hello(&self) -> Hello {
         Hello {
             protocol_min: hello::PROTOCOL_MIN.max(self.version().unwrap_or(0)),
@@ -214,7 +218,7 @@ impl Membership {
         }
     }
 
-    /// `None` until the node has a cluster.
+    /// Returns the cluster id, or `None` until the node has joined a cluster.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
         self.cluster
     }
@@ -228,45 +232,49 @@ impl Membership {
         &self.members
     }
 
-    /// The entry of `node`, if this node has heard of it.
+    /// Returns the member record of `node`, if this node knows that member.
     pub(crate) fn member(&self, node: NodeId) -> Option<&Member> {
         self.members.get(node)
     }
 
-    /// The entry of this node in the list of members.
+    /// Returns this node's own record in the member list.
     pub(crate) fn own_record(&self) -> Option<&Member> {
         self.members.named(&self.config.name).filter(|member| member.id == self.config.node)
     }
 
-    /// All members but this node.
+    /// Iterates over all members except this node.
     pub(crate) fn other_members(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| member.id != self.config.node)
     }
 
-    /// The invitations of a cluster without a log.
+    /// Returns the invitations of a cluster without a Raft log.
     pub(crate) fn invitations(&self) -> &Invitations {
         &self.members.invitations
     }
 
-    /// Whether there is a record that has not been given to the disk yet.
+    /// Returns whether there are changes that have not been handed to the disk yet.
     pub(crate) fn is_unsaved(&self) -> bool {
         self.is_unsaved && self.cluster.is_some()
     }
 
-    /// Whether a record is on its way to the disk.
+    /// Returns whether a [`Record`] was handed to the disk and is not durable yet.
     pub(crate) fn is_syncing(&self) -> bool {
         self.is_syncing
     }
 
-    /// A batch of steps has ended.
+    /// Called at the end of each batch of steps. Notes the time if no message has to wait for the
+    /// disk.
     pub(crate) fn on_flush(&mut self, now: Time) {
         if !self.is_unsaved() && !self.is_syncing {
             self.sent_at = now;
         }
     }
 
-    /// The record, if it has changed. With `is_syncing`, [`Self::on_durable`] follows. Cluster and
-    /// members must be in one record: after a crash in between, the node would think it is alone.
+    /// Returns the record to save, if it has changed. If `is_syncing` is true, the caller must call
+    /// [`Self::on_durable`] once the record is on disk.
+    ///
+    /// The cluster id and the members must be saved in one record. If they were saved separately, a
+    /// crash in between would leave the node believing that it is the only member.
     pub(crate) fn take_record(&mut self, is_syncing: bool) -> Option<Record> {
         let cluster = self.cluster.filter(|_| self.is_unsaved)?;
         self.is_unsaved = false;

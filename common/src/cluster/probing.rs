@@ -8,24 +8,27 @@
 //!
 //! # The rules
 //!
-//! 1. **Silence counts only while a question is open.** A probe is a question. It is repeated at
-//!    each heartbeat interval until it is answered. A link is closed if its peer stays silent for an
-//!    election timeout meanwhile. Any message is a sign of life.
+//! 1. **Silence counts only while a probe is unanswered.** A probe is repeated at each heartbeat
+//!    interval until it is answered. The link is closed if the peer stays silent for an election
+//!    timeout meanwhile. Any message counts as a sign of life.
 //! 2. **Rotation.** Every third interval, a node probes the peer whose last probe or answer is the
-//!    oldest. It also watches its successor in the order of ids, so no member waits for its turn.
+//!    oldest. It also monitors its successor in the order of ids, so that no failure has to wait
+//!    for the rotation.
 //! 3. **Traffic is a heartbeat.** A peer that has sent steadily, as a leader and its voters do, is
 //!    probed as soon as it stops, and its silence counts from its last message.
-//! 4. **Indirect probes.** If an answer is overdue, a few helpers are asked to probe that peer. They
-//!    also tell it who misses it, so that it probes back: this finds one-way links.
-//! 5. **Suspicion spreads.** A helper that gets no answer either tells all its peers. For a while,
-//!    the suspicion also rides on all probes and answers. Each receiver probes for itself.
+//! 4. **Indirect probes.** If an answer is overdue, the node (the *accuser*) asks a few other
+//!    members (the *helpers*) to probe that peer. The helpers also tell the peer which node misses
+//!    it, so that it probes back; this finds one-way links.
+//! 5. **Suspicion spreads.** A helper that gets no answer either notifies all its peers. For a
+//!    while, the suspicion is also piggybacked on all probes and answers. Each receiver then probes
+//!    the suspect itself.
 //! 6. **Local health.** The time in which a node was paused does not count as silence. A node that
 //!    was paused, or has suspected wrongly, waits longer before it involves others.
-//! 7. **An accuser also probes the next few members after the suspect,** since that one was watching
-//!    them. So a failed group is found in a logarithmic time, and so is the rest of the cluster by a
-//!    node that is cut off.
-//! 8. **State rides along.** The modes' heartbeats go with each probe and each answer. A mode whose
-//!    state a peer has not acknowledged has that peer probed at each interval.
+//! 7. **An accuser also probes the next few members after the suspect,** because the suspect was
+//!    monitoring them. So a failed group is found in logarithmic time, and a partitioned node finds
+//!    just as quickly that the rest of the cluster is unreachable.
+//! 8. **State is piggybacked.** The modes' heartbeats are sent with each probe and each answer. A
+//!    peer that has not acknowledged a mode's state is probed at each interval.
 //!
 //! ```text
 //!  accuser            helper             hung member        any other
@@ -33,20 +36,22 @@
 //!    │── Overdue ──────▶│── probe, MissedBy ▶│                  │
 //!    │                  │── Silent ──────────┼─────────────────▶│
 //!    │                  │                    │◀──────── probe ──│
-//!   each closes its own link when its own question has stayed open for too long
+//!   each closes its own link when its own probe has stayed open for too long
 //! ```
 //!
 //! # Departures
 //!
-//! No node takes another's word: "down" means that this node's own link is closed, because that is
-//! what its writes depend on. So SWIM's incarnation numbers and refutations are not needed, and a
-//! false suspicion costs each member one probe. All pairs are connected anyway, so a suspicion that
-//! two members share is sent at once, which saves the rounds of an epidemic.
+//! No node relies on another node's verdict: "down" means that this node's own link is closed,
+//! because that is what its writes depend on. So SWIM's incarnation numbers and refutations are not
+//! needed, and a false suspicion costs each member one probe. All pairs are connected anyway, so a
+//! suspicion that two members share is sent to all at once, which saves the rounds of epidemic
+//! gossip.
 //!
 //! # Invariants
 //!
-//! - A link is closed only after a probe of this node has been unanswered for half a timeout.
-//! - While a question is open, there is a round at each interval.
+//! - A link is closed only after a probe of this node has been unanswered for half an election
+//!   timeout.
+//! - While a probe is unanswered, `on_round` runs at each heartbeat interval.
 //!
 //! Spec: `Detector.tla`.
 
@@ -65,74 +70,84 @@ use crate::config::Config;
 use crate::identity::NodeId;
 use crate::time::{Time, millis};
 
-/// The first cluster version with probes.
+/// The first cluster version that supports probing.
 pub(crate) const VERSION: u32 = 2;
 
-/// Up to so many members keep their heartbeats: nearly all their links would be watched anyway.
+/// A cluster with up to this many members keeps using heartbeats, because probing would monitor
+/// nearly all of its links anyway.
 pub(crate) const HEARTBEAT_MEMBERS_MAX: usize = 3;
 
-/// The time between two probes of the rotation, in heartbeat intervals.
+/// The time between two routine probes, which rotate through the peers, in heartbeat intervals.
 const TURN_INTERVALS: u32 = 3;
 
-/// The number of helpers. Among seven members, these are all others.
+/// How many members are asked to probe a peer whose answer is overdue. In a cluster of seven, that
+/// is everybody except the accuser and the suspect.
 const HELPERS_MAX: usize = 5;
 
-/// The members after a suspect that its accuser probes.
+/// How many of the members after a suspect, in the order of ids, the accusing node also probes.
 const PROBES_PER_SUSPECT: usize = 3;
 
-/// The most suspicions that ride on a probe, and for how many election timeouts each does.
-const CARRIED_MAX: usize = 8;
-const CARRIED_TIMEOUTS: u32 = 2;
+/// The maximum number of suspicions that are piggybacked on a probe.
+const PIGGYBACKED_MAX: usize = 8;
+///  For how many election timeouts a suspicion is piggybacked on probes.
+const PIGGYBACK_TIMEOUTS: u32 = 2;
 
-/// The most steady peers that have a timer. Further ones are checked at each turn.
-const TIMED_MAX: usize = 16;
+/// The maximum number of steadily sending peers whose next message is awaited with a timer. Further
+/// such peers are checked only at each routine probe.
+const STEADY_TIMERS_MAX: usize = 16;
 
-/// The worst local health; each point adds the usual wait once more.
+/// The cap on Lifeguard's local health multiplier. Each point adds the usual wait once more before
+/// this node reports an overdue answer.
 const UNHEALTHY_MAX: u32 = 3;
 
-/// The most rumors in a probe. Further ones are dropped, as other members spread them too.
+/// The maximum number of rumors in a probe. Further rumors are dropped, which is safe because other
+/// members spread them, too.
 const RUMORS_MAX: usize = 512;
 
-/// A question, an answer, or both. Encoded by postcard: `tests/wire.rs` checks the bytes.
+/// A message of the failure detector: a probe, the answer to a probe, or both. It is encoded with
+/// postcard, and `tests/wire.rs` checks the bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
-    /// Numbers the sender's questions on this link; 0 if it wants no answer.
+    /// The sequence number of the sender's probe on this link; 0 if the sender wants no answer.
     pub number: u64,
-    /// The highest number that the sender has received on this link.
+    /// The highest probe number that the sender has received on this link, and thereby answers.
     pub answers: u64,
     /// A digest of the last heartbeat of broadcast mode that the sender has received on this link.
     pub state: u64,
-    /// Whether the sender has waited for half a timeout without hearing the receiver.
+    /// Whether the sender has waited for half an election timeout without hearing from the
+    /// receiver.
     pub is_deaf: bool,
     pub rumors: Vec<Rumor>,
 }
 
-/// A reason to probe a member. Add variants only at the end.
+/// Gossip that gives the receiver a reason to probe a member. The wire format stores each variant
+/// by its index, so add variants only at the end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rumor {
-    /// The sender's answer from this member is overdue, and it asks for help.
+    /// The sender's probe of `node` is overdue, and the sender asks the receiver to probe it, too.
     Overdue { node: NodeId, silent_ms: u64 },
-    /// This member seems to have failed. The receiver need not tell others at once.
+    /// This member seems to have failed. The receiver need not notify other members at once.
     Silent(NodeId),
-    /// This member does not hear the receiver.
+    /// This member has not been hearing from the receiver.
     MissedBy(NodeId),
 }
 
 impl Probe {
-    /// Whether its values are within bounds.
+    /// Returns whether the number of rumors is within the limit, for a probe from a peer.
     pub fn is_plausible(&self) -> bool {
         self.rumors.len() <= RUMORS_MAX
     }
 }
 
-/// What has arrived from a peer.
+/// The kind of a message from a peer, as far as it matters for failure detection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum InboundPeerTrafficKind {
-    /// A probe, or a heartbeat that goes with one.
+    /// A probe, or a heartbeat that is sent with a probe.
     Control,
-    /// A message of a protocol that answers by itself.
+    /// A message of a protocol that sends its own replies, so the peer needs no extra sign of life.
     Answered,
-    /// Other data. On a thin link, the peer's probes may wait behind it, so it gets signs of life.
+    /// Other data. On a slow link, the peer's probes may be queued behind that data, so this node
+    /// sends the peer signs of life without being probed.
     Bulk,
 }
 
@@ -148,35 +163,37 @@ pub(crate) struct PeerTiming {
 pub(crate) struct OutgoingProbe {
     pub(crate) to: NodeId,
     pub(crate) probe: Probe,
-    /// Whether the modes' heartbeats go with it.
+    /// Whether the modes' heartbeats must be sent with the probe.
     pub(crate) has_state: bool,
 }
 
-/// One node's part.
+/// One node's side of the probing protocol: it decides which peers to probe, and which links to
+/// close.
 #[derive(Debug)]
 pub(crate) struct Prober {
     node: NodeId,
     interval: Duration,
     timeout: Duration,
-    /// With a log, Raft's heartbeats watch the voters, so the successor can wait longer.
+    /// Whether the cluster has a Raft log. Raft's heartbeats then monitor the voters, so this node
+    /// can probe its successor less often.
     has_log: bool,
     links: BTreeMap<NodeId, ProbedLink>,
-    /// The peers to which something is to be sent.
+    /// The peers for which a probe or an answer is waiting to be sent.
     pending: BTreeSet<NodeId>,
-    /// The peers with questions that were open at the last round, and still are.
+    /// The peers whose probe was unanswered at the last round, and still is.
     awaited: BTreeSet<NodeId>,
     /// The peers that were sending steadily at the last round.
-    timed: Vec<NodeId>,
-    /// The members whose last probe said that they don't hear this node, connected or not.
+    steady_peers: Vec<NodeId>,
+    /// The members, connected or not, whose last probe said that they don't hear this node.
     deaf: BTreeSet<NodeId>,
-    /// The latest suspicions, each with the time until which it rides on probes.
-    carried: VecDeque<(Time, NodeId)>,
+    /// The latest suspects, each with the time until which the suspicion is piggybacked on probes.
+    piggybacked: VecDeque<(Time, NodeId)>,
     /// Lifeguard's local health multiplier: 0 is healthy.
     unhealthy: u32,
-    looked_at: Time,
+    last_round_at: Time,
     next_turn: Time,
-    /// A round that was asked for.
-    hurried: Option<Time>,
+    /// When to run an extra round that was requested ahead of the regular schedule.
+    requested_round: Option<Time>,
 }
 
 impl Prober {
@@ -189,37 +206,40 @@ impl Prober {
             links: BTreeMap::new(),
             pending: BTreeSet::new(),
             awaited: BTreeSet::new(),
-            timed: Vec::new(),
+            steady_peers: Vec::new(),
             deaf: BTreeSet::new(),
-            carried: VecDeque::new(),
+            piggybacked: VecDeque::new(),
             unhealthy: 0,
-            looked_at: now,
+            last_round_at: now,
             next_turn: now.next_beat(config.heartbeat_interval),
-            hurried: None,
+            requested_round: None,
         }
     }
 
-    /// When [`Self::on_round`] is due.
+    /// Returns when [`Self::on_round`] must be called next.
     pub(crate) fn deadline(&self) -> Time {
-        let awaited = (!self.awaited.is_empty()).then(|| self.looked_at.next_beat(self.interval));
-        let steady = self.timed.iter().filter_map(|peer| self.links.get(peer)?.expected_by());
-        steady.chain(awaited).chain(self.hurried).fold(self.next_turn, Time::min)
+        let awaited =
+            (!self.awaited.is_empty()).then(|| self.last_round_at.next_beat(self.interval));
+        let steady =
+            self.steady_peers.iter().filter_map(|peer| self.links.get(peer)?.expected_by());
+        steady.chain(awaited).chain(self.requested_round).fold(self.next_turn, Time::min)
     }
 
-    /// Asks for a round at the next interval.
+    /// Requests an extra round at the next heartbeat interval.
     pub(crate) fn hurry(&mut self, now: Time) {
-        self.hurried.get_or_insert_with(|| now.next_beat(self.interval));
+        self.requested_round.get_or_insert_with(|| now.next_beat(self.interval));
     }
 
-    /// The first probe tells the peer that this node sends no more heartbeats.
+    /// Starts monitoring a newly connected peer, and probes it at once. That first probe tells the
+    /// peer that this node sends no regular heartbeats.
     pub(crate) fn on_peer_up(&mut self, now: Time, peer: NodeId, pace: PeerTiming) {
         let pace = PeerTiming { interval: pace.interval.max(self.interval), ..pace };
         self.links.insert(peer, ProbedLink::new(now, pace));
-        self.carried.retain(|(_, suspect)| *suspect != peer);
+        self.piggybacked.retain(|(_, suspect)| *suspect != peer);
         self.probe_peer(now, peer);
     }
 
-    /// Forgets the links that have ended, and former members.
+    /// Forgets the state of closed links and of former members.
     pub(crate) fn retain(
         &mut self,
         is_connected: impl Fn(NodeId) -> bool,
@@ -229,12 +249,12 @@ impl Prober {
         self.deaf.retain(|peer| is_member(*peer));
     }
 
-    /// Records a sign of life.
+    /// Records that a message has arrived from the peer `from`.
     pub(crate) fn hear(&mut self, now: Time, from: NodeId, traffic: InboundPeerTrafficKind) {
         let Some(link) = self.links.get_mut(&from) else { return };
         link.hear(now, traffic);
         if traffic == InboundPeerTrafficKind::Bulk {
-            link.owe(PendingProbeMessage::Sign);
+            link.schedule(PendingProbeMessage::SignOfLife);
             self.hurry(now);
         }
     }
@@ -243,7 +263,7 @@ impl Prober {
         let Some(link) = self.links.get_mut(&from) else { return };
         if let Some(spread) = link.on_probe(now, probe) {
             self.awaited.remove(&from);
-            self.carried.retain(|(_, suspect)| *suspect != from);
+            self.piggybacked.retain(|(_, suspect)| *suspect != from);
             self.unhealthy = match spread {
                 SuspicionSpread::Nobody => self.unhealthy.saturating_sub(1),
                 SuspicionSpread::Helpers | SuspicionSpread::All => {
@@ -252,7 +272,8 @@ impl Prober {
                 SuspicionSpread::Known => self.unhealthy,
             };
         }
-        // If the next round asks this peer anyway, that question is the answer.
+        // An unsettled peer is probed in the next round anyway, and that probe will carry the
+        // answer.
         if probe.number > 0 && !link.is_unsettled {
             self.pending.insert(from);
         }
@@ -270,17 +291,18 @@ impl Prober {
     fn on_rumor(&mut self, now: Time, from: NodeId, rumor: Rumor) {
         match rumor {
             Rumor::Overdue { node, silent_ms } => {
-                // A small cluster trades some certainty for speed: the accuser's wait counts.
+                // A small cluster trades some certainty for speed: the silence that the accuser has
+                // seen counts on this node, too.
                 let is_small = self.links.len() <= HELPERS_MAX + 1;
                 let silence = Duration::from_millis(if is_small { silent_ms } else { 0 });
                 if let Some(link) = self.probe_peer(now, node) {
-                    link.second(now, silence);
+                    link.confirm_suspicion(now, silence);
                     link.queue_rumor(Rumor::MissedBy(from));
                     self.pending.insert(node);
                 }
             }
             Rumor::Silent(node) => {
-                if self.links.get(&node).is_some_and(|link| !link.is_fresh(now))
+                if self.links.get(&node).is_some_and(|link| !link.was_just_heard(now))
                     && let Some(link) = self.probe_peer(now, node)
                 {
                     link.set_spread(SuspicionSpread::Known);
@@ -290,14 +312,15 @@ impl Prober {
         }
     }
 
-    /// Probes a peer out of turn.
+    /// Probes `peer` now, outside the regular rotation.
     pub(crate) fn check(&mut self, now: Time, peer: NodeId) {
         self.probe_peer(now, peer);
     }
 
-    /// Probes a peer that owes this node an answer, unless it was just heard.
+    /// Probes a peer from which this node awaits an answer, unless the peer was heard very
+    /// recently.
     pub(crate) fn check_if_silent(&mut self, now: Time, peer: NodeId) {
-        if self.links.get(&peer).is_some_and(|link| !link.is_fresh(now)) {
+        if self.links.get(&peer).is_some_and(|link| !link.was_just_heard(now)) {
             self.probe_peer(now, peer);
         }
     }
@@ -309,7 +332,8 @@ impl Prober {
         }
     }
 
-    /// Opens a question, unless one is open.
+    /// Starts a probe of `peer`, unless one is already unanswered. Returns the link, or `None` if
+    /// the peer is not connected.
     fn probe_peer(&mut self, now: Time, peer: NodeId) -> Option<&mut ProbedLink> {
         if !self.links.get(&peer)?.has_open_probe() {
             self.hurry(now);
@@ -319,8 +343,8 @@ impl Prober {
         self.links.get_mut(&peer)
     }
 
-    /// Decides whom to probe. A peer `is_unsettled` if it has not acknowledged this node's state.
-    /// Returns the peers whose links are to be closed.
+    /// Runs one round, which decides which peers to probe. Returns the peers whose links must be
+    /// closed. `is_unsettled` says whether a peer has yet to acknowledge this node's state.
     pub(crate) fn on_round(
         &mut self,
         now: Time,
@@ -330,10 +354,10 @@ impl Prober {
         let lost = self.links.extract_if(.., |_, link| link.is_lost(now));
         let lost: Vec<NodeId> = lost.map(|(peer, _)| peer).collect();
         for peer in &lost {
-            self.carry(now, *peer);
+            self.piggyback(now, *peer);
         }
-        self.carried.retain(|(until, _)| now < *until);
-        let suspects = self.spread(now);
+        self.piggybacked.retain(|(until, _)| now < *until);
+        let suspects = self.report_overdue(now);
         for (peer, link) in &mut self.links {
             link.is_unsettled = is_unsettled(*peer) || self.deaf.contains(peer);
             if link.is_due(now, self.interval) {
@@ -341,31 +365,33 @@ impl Prober {
             }
         }
         for suspect in suspects {
-            self.look_behind(now, suspect);
+            self.probe_successors_of(now, suspect);
         }
         if now >= self.next_turn {
-            self.take_turn(now);
+            self.probe_next_in_rotation(now);
         }
-        self.plan(now);
+        self.plan_next_round(now);
         lost
     }
 
-    /// If this node was paused, the answers that came meanwhile are still unread.
+    /// Discounts the time in which this node was paused, because the answers that arrived meanwhile
+    /// are still unread.
     fn excuse_pause(&mut self, now: Time) {
         if now.since(self.next_turn) > self.interval {
             self.unhealthy = UNHEALTHY_MAX.min(self.unhealthy + 1);
         }
-        if now.since(self.looked_at) > self.interval * 2 {
-            let from = self.looked_at;
+        if now.since(self.last_round_at) > self.interval * 2 {
+            let from = self.last_round_at;
             let grace = self.interval * 2;
             for link in self.links.values_mut() {
-                link.excuse(now, from, grace);
+                link.discount_pause(now, from, grace);
             }
         }
     }
 
-    /// Reports overdue answers. Returns the peers that this node is the first to miss.
-    fn spread(&mut self, now: Time) -> Vec<NodeId> {
+    /// Notifies other members of overdue answers. Returns the peers that this node is the first to
+    /// suspect.
+    fn report_overdue(&mut self, now: Time) -> Vec<NodeId> {
         let mut found = Vec::new();
         let mut to_helpers = Vec::new();
         let mut to_all = Vec::new();
@@ -384,10 +410,10 @@ impl Prober {
             return found;
         }
         for node in &to_all {
-            self.carry(now, *node);
+            self.piggyback(now, *node);
         }
         let mut recipients: Vec<_> =
-            self.links.values_mut().filter(|it| !it.is_overdue()).collect();
+            self.links.values_mut().filter(|link| !link.is_overdue()).collect();
         recipients.sort_by_key(|link| Reverse(link.heard()));
         for (position, link) in recipients.into_iter().enumerate() {
             let requests = to_helpers.iter().copied().filter(|_| position < HELPERS_MAX);
@@ -399,21 +425,21 @@ impl Prober {
         found
     }
 
-    fn carry(&mut self, now: Time, suspect: NodeId) {
-        self.carried.retain(|(_, other)| *other != suspect);
-        if self.carried.len() == CARRIED_MAX {
-            self.carried.pop_front();
+    fn piggyback(&mut self, now: Time, suspect: NodeId) {
+        self.piggybacked.retain(|(_, other)| *other != suspect);
+        if self.piggybacked.len() == PIGGYBACKED_MAX {
+            self.piggybacked.pop_front();
         }
-        self.carried.push_back((now + self.timeout * CARRIED_TIMEOUTS, suspect));
+        self.piggybacked.push_back((now + self.timeout * PIGGYBACK_TIMEOUTS, suspect));
     }
 
-    /// The peers in the order of their ids, beginning at `from`.
+    /// Iterates over the peers in the order of their ids, beginning at `from` and wrapping around.
     fn ring(&self, from: NodeId) -> impl Iterator<Item = (NodeId, &ProbedLink)> {
         let ring = self.links.range(from..).chain(self.links.range(..from));
         ring.map(|(peer, link)| (*peer, link))
     }
 
-    fn look_behind(&mut self, now: Time, suspect: NodeId) {
+    fn probe_successors_of(&mut self, now: Time, suspect: NodeId) {
         let unprobed = self.ring(suspect).filter(|(_, link)| !link.has_open_probe());
         let next: Vec<NodeId> = unprobed.map(|(peer, _)| peer).take(PROBES_PER_SUSPECT).collect();
         for peer in next {
@@ -421,9 +447,9 @@ impl Prober {
         }
     }
 
-    /// Probes the successor if that is due, or else the peer that has waited longest. Without a log,
-    /// it probes both.
-    fn take_turn(&mut self, now: Time) {
+    /// Sends a routine probe: to the successor if it has been silent for long enough, and otherwise
+    /// to the peer with the oldest exchange. Without a Raft log, both are probed.
+    fn probe_next_in_rotation(&mut self, now: Time) {
         let turn = self.interval * TURN_INTERVALS;
         self.next_turn = now.next_beat(turn);
         let wait = if self.has_log { self.timeout.saturating_sub(turn / 2) } else { self.interval };
@@ -435,53 +461,55 @@ impl Prober {
                 return;
             }
         }
-        let waiting = self.ring(self.node).filter(|(_, link)| link.may_take_turn(now));
+        let waiting = self.ring(self.node).filter(|(_, link)| link.is_due_for_rotation(now));
         if let Some(peer) = waiting.min_by_key(|(_, link)| link.exchanged()).map(|(peer, _)| peer) {
             self.probe_peer(now, peer);
         }
     }
 
-    fn plan(&mut self, now: Time) {
-        self.looked_at = now;
-        self.hurried = None;
+    fn plan_next_round(&mut self, now: Time) {
+        self.last_round_at = now;
+        self.requested_round = None;
         self.awaited.clear();
-        self.timed.clear();
+        self.steady_peers.clear();
         for (peer, link) in &self.links {
-            if link.owes_something() {
+            if link.has_pending_message() {
                 self.pending.insert(*peer);
             }
             if link.has_open_probe() {
                 self.awaited.insert(*peer);
             }
             if link.is_unsettled {
-                self.hurried = Some(now.next_beat(self.interval));
+                self.requested_round = Some(now.next_beat(self.interval));
             }
-            if link.is_steady() && self.timed.len() < TIMED_MAX {
-                self.timed.push(*peer);
+            if link.is_steady() && self.steady_peers.len() < STEADY_TIMERS_MAX {
+                self.steady_peers.push(*peer);
             }
         }
     }
 
-    /// What is to be sent. The caller fills in [`Probe::state`].
+    /// Takes the probes and answers that are waiting to be sent. The caller fills in
+    /// [`Probe::state`].
     pub(crate) fn take_outgoing(&mut self, now: Time) -> Vec<OutgoingProbe> {
         let mut all = Vec::new();
         for to in std::mem::take(&mut self.pending) {
             let Some(link) = self.links.get_mut(&to) else { continue };
             let (mut probe, has_state) = link.take_probe(now);
-            let carried = self.carried.iter().map(|(_, node)| *node).filter(|node| *node != to);
-            probe.rumors.extend(carried.map(Rumor::Silent));
+            let piggybacked =
+                self.piggybacked.iter().map(|(_, node)| *node).filter(|node| *node != to);
+            probe.rumors.extend(piggybacked.map(Rumor::Silent));
             probe.rumors.truncate(RUMORS_MAX);
             all.push(OutgoingProbe { to, probe, has_state });
         }
         all
     }
 
-    /// The part of a connected peer's silence that counts against it.
+    /// Returns how much of a connected peer's silence counts towards closing its link.
     pub(crate) fn silence(&self, now: Time, peer: NodeId) -> Option<Duration> {
         self.links.get(&peer).map(|link| link.silence(now))
     }
 
-    /// Whether a member, by its last probe, does not hear this node.
+    /// Returns whether the last probe from `member` said that it does not hear this node.
     pub(crate) fn is_deaf(&self, member: NodeId) -> bool {
         self.deaf.contains(&member)
     }

@@ -1,13 +1,14 @@
-//! Decides whether a cluster should continue from one node, and from which.
+//! Decides whether a cluster that has lost its majority should continue from a single node (the
+//! *survivor*), and from which.
 //!
 //! The inputs are the node's own [`Knowledge`], a [`Survey`] of the running members, and the
 //! [`LogSummary`] of each stopped one, which the operator passes on.
 //!
-//! 1. If a majority of the newest configuration is left, and can elect a leader, nothing needs to
-//!    be lost. A summary names no voters, so only the node with the newest log can tell.
+//! 1. If a majority of the newest configuration remains, and can elect a leader, no recovery is
+//!    needed. A log summary names no voters, so only the node with the newest log can decide this.
 //! 2. A running member must provide a log summary. A voter's summary counts only if the operator
-//!    passes it, because its log may grow until it is stopped. A member that accepts connections
-//!    may be running, however slow it is.
+//!    passes it, because the voter's log may grow until it is stopped. A member that accepts
+//!    connections may be running, however slow it is.
 //! 3. The survivor is the node whose log would win an election (Raft §5.4.1), voter or not. Among
 //!    equal summaries the first name wins, so that all machines come to the same plan.
 //!
@@ -31,7 +32,7 @@ use crate::cluster::survey::{Knowledge, Response, Survey, listed};
 use crate::identity::{ClusterId, NodeId, NodeName};
 use crate::term::{EntryId, Index, Term};
 
-/// How far a node's log goes: `NAME:TERM:INDEX:CLUSTER`.
+/// A summary of how far a node's log goes, written as `NAME:TERM:INDEX:CLUSTER`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogSummary {
     pub name: NodeName,
@@ -39,7 +40,7 @@ pub struct LogSummary {
     pub cluster: ClusterId,
 }
 
-/// A text that is no log summary.
+/// The error for a text that is not a valid log summary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("expected the log summary that distdbd recover --plan prints: NAME:TERM:INDEX:CLUSTER")]
 pub struct LogSummaryError;
@@ -66,22 +67,22 @@ impl fmt::Display for LogSummary {
     }
 }
 
-/// Why this node should not become the only member. Nothing was changed.
+/// A reason not to recover the cluster with this node as its only member. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Objection {
-    /// The voters in `left` are a majority, and one of them leads.
+    /// The remaining voters in `left` are a majority, and the cluster has a leader.
     #[error(
         "waiting is better: a majority is left ({}), and {leader} is the leader. Start this node \
          as usual",
         listed(.left)
     )]
     Led { left: Vec<NodeName>, leader: NodeName },
-    /// The voters in `left` are a majority, unless a stopped node with a `newer` log knows other
-    /// voters.
+    /// The remaining voters in `left` are a majority. If `newer` is set, that stopped node has a
+    /// newer log, which may have different voters.
     #[error("{}", about_majority(&listed(.left), .newer.as_ref()))]
     MajorityLeft { left: Vec<NodeName>, newer: Option<NodeName> },
-    /// These members have removed this node.
+    /// These members report that this node was removed from the cluster.
     #[error(
         "this node was removed from the cluster, according to {}. Run distdbctl explain there",
         listed(.0)
@@ -94,7 +95,7 @@ pub enum Objection {
         listed(.0)
     )]
     Split(Vec<NodeName>),
-    /// These nodes say that they are members.
+    /// These nodes claim to be members, but this node does not know them.
     #[error(
         "members that this node does not know are trying to connect: {}. The cluster may still \
          work: start this node, and run distdbctl explain. If it doesn't, stop these daemons, and \
@@ -102,7 +103,8 @@ pub enum Objection {
         listed(.0)
     )]
     Strangers(Vec<NodeName>),
-    /// These members run, and have given no log summary that counts.
+    /// These members are running, so their logs are unknown or may still grow, and the operator has
+    /// passed no log summary for them.
     #[error(
         "these members are still running, and may have later writes: {}. Stop these daemons, and \
          add the log summaries that --plan prints there",
@@ -117,20 +119,22 @@ pub enum Objection {
         listed(.0)
     )]
     Unresponsive(Vec<NodeName>),
-    /// This member has a newer log.
+    /// The member `name` should be the survivor, because its log wins against this node's.
     #[error(
         "the survivor is {name}; {}run this there. --force would lose the writes that only it has",
         if *.is_running { "stop its daemon, and " } else { "" }
     )]
     OtherSurvivor { name: NodeName, is_running: bool },
-    /// The node's address is taken, with this error.
+    /// This node could not listen on its address, with this error, so it can't notice unknown
+    /// members.
     #[error(
         "{0}, so members that this node does not know would go unnoticed. Stop the program that \
          uses the port, or pass the node's usual --listen. Only if no member has joined without \
          this node, use --apply --force"
     )]
     NotListening(String),
-    /// These voters are a majority, but depend on nodes that are `behind`.
+    /// The remaining voters in `left` are a majority, but an election depends on the nodes in
+    /// `behind`, which may have missed a membership change.
     #[error(
         "a recovery may not be needed, but {} may have missed a change of the members, and then \
          {} elect no leader until they are introduced. Start all remaining nodes, and run \
@@ -157,21 +161,23 @@ fn about_majority(left: &str, newer: Option<&NodeName>) -> String {
 }
 
 impl Objection {
-    /// Whether the cluster can continue without a recovery, by the voters that this node knows.
+    /// Returns whether the cluster can continue without a recovery, judging by the voters that this
+    /// node knows.
     pub fn is_majority_left(&self) -> bool {
         matches!(self, Self::Led { .. } | Self::MajorityLeft { .. })
     }
 }
 
-/// What a recovery would do.
+/// A recovery plan: which node survives, what would be lost, and any objection to applying it.
 #[derive(Debug, Clone)]
 pub struct Plan {
     survivor: NodeName,
     last: EntryId,
-    /// The voters of the newest configuration that are not left, and whether they are its majority.
+    /// The voters of the newest configuration that are lost.
     gone: Vec<NodeName>,
+    ///  Whether the lost voters are a majority of the newest configuration.
     is_majority_gone: bool,
-    /// The members of the newest configuration, and all nodes that are left.
+    /// The members of the newest configuration, and all remaining nodes.
     members: BTreeSet<NodeName>,
     /// This node's knowledge, and that of the members that have answered.
     answered: Vec<Knowledge>,
@@ -180,13 +186,15 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The plan as the node that knows `own` sees it. The caller has checked that the summaries are
-    /// of its cluster. It assumes that any majority can elect a leader.
+    /// Makes the plan from the view of this node, whose knowledge is `own`. The caller must have
+    /// checked that the `summaries` belong to this node's cluster. The plan assumes that any
+    /// majority can elect a leader.
     pub fn new(own: &Knowledge, survey: &Survey, summaries: &[LogSummary]) -> Self {
         Self::of(&QuorumRecoveryEvidence::new(own, None, survey, summaries), !summaries.is_empty())
     }
 
-    /// Like [`Self::new`], but considers what the nodes with older logs have missed.
+    /// Like [`Self::new`], but uses `history` to take into account the membership changes that
+    /// nodes with older logs have missed.
     #[doc(hidden)]
     pub fn with_history(
         own: &Knowledge,
@@ -205,7 +213,7 @@ impl Plan {
         let (survivor, last) = evidence.survivor();
         let (_, gone) = evidence.voters_left_and_gone();
         let members = newest.names().map(|(_, name)| name).chain(evidence.running.values());
-        let members = members.chain(evidence.given.keys().copied());
+        let members = members.chain(evidence.summarized.keys().copied());
         Self {
             survivor: survivor.clone(),
             last,
@@ -218,25 +226,25 @@ impl Plan {
         }
     }
 
-    /// The first reason not to apply it on this node.
+    /// Returns the first reason not to apply the plan on this node, if there is one.
     pub fn objection(&self) -> Option<&Objection> {
         self.objection.as_ref()
     }
 
-    /// The members that a recovery on `survivor` shuts out, for a message.
+    /// Lists the members that a recovery on `survivor` would exclude, as text for a message.
     pub fn left_behind(&self, survivor: &NodeName) -> String {
         listed(self.members.iter().filter(|name| *name != survivor))
     }
 
-    /// Where causal writes are that `survivor` lacks, for a message.
+    /// Describes which members have causal writes that `survivor` lacks, as text for a message.
     pub fn causal_losses(&self, survivor: &NodeName) -> String {
-        let is_newest_known = self.answered.iter().any(|it| it.last >= self.last);
-        if is_newest_known && self.answered.iter().all(|it| it.lacks_causal_mode) {
+        let is_newest_known = self.answered.iter().any(|known| known.last >= self.last);
+        if is_newest_known && self.answered.iter().all(|known| known.lacks_causal_mode) {
             return "none; no prefix is in causal mode".to_owned();
         }
-        let kept = self.answered.iter().find(|it| it.name == *survivor);
+        let kept = self.answered.iter().find(|known| known.name == *survivor);
         let compared = kept.into_iter().flat_map(|kept| {
-            self.answered.iter().map(move |it| (&it.name, it.causal_writes_beyond(kept)))
+            self.answered.iter().map(move |known| (&known.name, known.causal_writes_beyond(kept)))
         });
         let compared: BTreeMap<_, _> = compared.collect();
         let lost = compared.iter().filter(|(_, writes)| **writes > 0);
@@ -287,15 +295,15 @@ impl fmt::Display for Plan {
     }
 }
 
-/// All that is known of the nodes that are left.
+/// Everything that is known about the remaining nodes, from which a [`Plan`] is made.
 struct QuorumRecoveryEvidence<'a> {
     own: &'a Knowledge,
     history: Option<&'a History>,
     survey: &'a Survey,
     newest: &'a Knowledge,
     running: BTreeMap<NodeId, NodeName>,
-    /// The last entries by the operator's summaries, and this node's.
-    given: BTreeMap<&'a NodeName, EntryId>,
+    /// Each node's last log entry according to the operator's log summaries, plus this node's own.
+    summarized: BTreeMap<&'a NodeName, EntryId>,
 }
 
 impl<'a> QuorumRecoveryEvidence<'a> {
@@ -305,29 +313,35 @@ impl<'a> QuorumRecoveryEvidence<'a> {
         survey: &'a Survey,
         summaries: &'a [LogSummary],
     ) -> Self {
-        let mut given: BTreeMap<_, EntryId> = BTreeMap::new();
+        let mut summarized: BTreeMap<_, EntryId> = BTreeMap::new();
         for LogSummary { name, last, .. } in summaries {
-            let known = given.entry(name).or_default();
+            let known = summarized.entry(name).or_default();
             *known = (*known).max(*last);
         }
-        given.insert(&own.name, own.last);
+        summarized.insert(&own.name, own.last);
         Self {
             own,
             history,
             survey,
             newest: survey.newest(own),
             running: survey.running(own),
-            given,
+            summarized,
         }
     }
 
-    /// A member that runs wins only with a newer log: it makes no plan of its own.
+    /// Returns the node with the newest log, and that log's last entry. A running member wins only
+    /// with a strictly newer log, because it makes no plan of its own.
     fn survivor(&self) -> (&'a NodeName, EntryId) {
-        let given = self.given.iter().map(|(name, last)| (*last, true, Reverse(*name)));
-        let counts = |it: &&Knowledge| !it.is_estimate || !self.given.contains_key(&it.name);
-        let answered =
-            self.survey.knowledge().filter(counts).map(|it| (it.last, false, Reverse(&it.name)));
-        let (last, _, Reverse(name)) = given.chain(answered).max().expect("there is this node");
+        let summarized = self.summarized.iter().map(|(name, last)| (*last, true, Reverse(*name)));
+        let counts =
+            |known: &&Knowledge| !known.is_estimate || !self.summarized.contains_key(&known.name);
+        let answered = self
+            .survey
+            .knowledge()
+            .filter(counts)
+            .map(|known| (known.last, false, Reverse(&known.name)));
+        let (last, _, Reverse(name)) =
+            summarized.chain(answered).max().expect("there is this node");
         (name, last)
     }
 
@@ -335,66 +349,70 @@ impl<'a> QuorumRecoveryEvidence<'a> {
         let mut left = Vec::new();
         let mut gone = Vec::new();
         for (id, name) in &self.newest.voters {
-            // A voter with this node's name and another id has replaced it.
-            let is_given = *name != self.own.name && self.id_of_given(name) == Some(*id);
+            // A voter with this node's name but another id has replaced this node, so this node's
+            // summary does not count for it.
+            let is_given = *name != self.own.name && self.id_of_summarized(name) == Some(*id);
             let is_left = *id == self.own.node || is_given || self.running.contains_key(id);
             if is_left { &mut left } else { &mut gone }.push(name.clone());
         }
         (left, gone)
     }
 
-    /// The member that a summary is of. Another one may have taken its name since.
-    fn id_of_given(&self, name: &NodeName) -> Option<NodeId> {
-        let last = *self.given.get(name)?;
+    /// Returns the id of the member that the log summary of `name` describes. Another member may
+    /// have taken over the name since that log ended.
+    fn id_of_summarized(&self, name: &NodeName) -> Option<NodeId> {
+        let last = *self.summarized.get(name)?;
         let then = self.history.and_then(|history| history.at(last)?.named(name));
-        then.or_else(|| self.newest.names().find(|(_, its)| *its == name).map(|(id, _)| id))
+        then.or_else(|| self.newest.names().find(|(_, known)| *known == name).map(|(id, _)| id))
     }
 
-    /// The nodes that are left, each by the best evidence that there is of it.
+    /// Returns what each remaining node would go by in an election, using the best evidence about
+    /// it.
     fn electors(&self, history: &History) -> BTreeMap<NodeId, NodeElectionKnowledge> {
         let running =
             self.running.keys().map(|id| (*id, NodeElectionKnowledge::knowing(self.newest)));
         let mut all: BTreeMap<_, _> = running.collect();
         let unacquainted = self.survey.responding(Response::Unacquainted);
         all.extend(unacquainted.map(|member| (member.id, NodeElectionKnowledge::default())));
-        for (name, last) in self.given.iter().filter(|(name, _)| ***name != self.own.name) {
+        for (name, last) in self.summarized.iter().filter(|(name, _)| ***name != self.own.name) {
             let elector = match history.at(*last) {
                 Some(configuration) => NodeElectionKnowledge::with_log(*last, configuration),
                 None if *last == self.newest.last => NodeElectionKnowledge::knowing(self.newest),
                 None => NodeElectionKnowledge::default(),
             };
-            all.extend(self.id_of_given(name).map(|id| (id, elector)));
+            all.extend(self.id_of_summarized(name).map(|id| (id, elector)));
         }
         let answered = self.survey.knowledge().chain([self.own]);
-        all.extend(answered.map(|it| (it.node, NodeElectionKnowledge::knowing(it))));
+        all.extend(answered.map(|known| (known.node, NodeElectionKnowledge::knowing(known))));
         all
     }
 
-    /// Rule 1.
+    /// Returns an objection if the remaining majority makes a recovery unnecessary, or may do so
+    /// (rule 1 of the module).
     fn objection_of_majority(&self) -> Option<Objection> {
         let (survivor, last) = self.survivor();
         let (left, _) = self.voters_left_and_gone();
         if left.len() < self.newest.majority() {
             return None;
         }
-        let mut leaders = self.survey.knowledge().filter_map(|it| it.leader.clone());
+        let mut leaders = self.survey.knowledge().filter_map(|known| known.leader.clone());
         if let Some(leader) = leaders.find(|leader| *leader != self.own.name) {
             return Some(Objection::Led { left, leader });
         }
         if last > self.newest.last {
             return Some(Objection::MajorityLeft { left, newer: Some(survivor.clone()) });
         }
-        match self
-            .history
-            .map_or(ElectionForecast::Elects, |it| ElectionForecast::of(&self.electors(it)))
-        {
+        match self.history.map_or(ElectionForecast::Elects, |history| {
+            ElectionForecast::of(&self.electors(history))
+        }) {
             ElectionForecast::Elects => Some(Objection::MajorityLeft { left, newer: None }),
             ElectionForecast::Depends(ids) => {
                 let behind = self.newest.names().filter(|(id, _)| ids.contains(id));
                 let behind: BTreeSet<_> = behind.map(|(_, name)| name.clone()).collect();
                 let behind = Vec::from_iter(behind);
                 let survivor = survivor.clone();
-                // Removed members must not be introduced.
+                // Object only if a current member is behind, because removed members must not be
+                // introduced again.
                 (!behind.is_empty()).then_some(Objection::Outdated { left, behind, survivor })
             }
             ElectionForecast::Deadlocked => None,
@@ -421,7 +439,7 @@ impl<'a> QuorumRecoveryEvidence<'a> {
         } else if !unsettled.is_empty() {
             Some(Objection::Running(unsettled))
         } else if *survivor != self.own.name {
-            let is_running = self.survey.knowledge().any(|it| it.name == *survivor);
+            let is_running = self.survey.knowledge().any(|known| known.name == *survivor);
             Some(Objection::OtherSurvivor { name: survivor.clone(), is_running })
         } else if !unresponsive.is_empty() {
             Some(Objection::Unresponsive(unresponsive))
@@ -430,19 +448,20 @@ impl<'a> QuorumRecoveryEvidence<'a> {
         }
     }
 
-    /// The names of those for which the operator has passed no log summary.
+    /// Returns the names of the `members` for which the operator has passed no log summary.
     fn without_summary<'b>(&self, members: impl Iterator<Item = &'b Member>) -> Vec<NodeName> {
         let names = members.map(|member| &member.name);
-        names.filter(|name| !self.given.contains_key(name)).cloned().collect()
+        names.filter(|name| !self.summarized.contains_key(name)).cloned().collect()
     }
 
-    /// The running members whose logs are unknown, or may grow.
+    /// Returns the running members whose logs are unknown or may still grow, and for which the
+    /// operator has passed no log summary.
     fn unsettled(&self) -> Vec<NodeName> {
         let is_settled = |id: NodeId| {
-            let is_exact = |it: &Knowledge| it.node == id && !it.is_estimate;
+            let is_exact = |known: &Knowledge| known.node == id && !known.is_estimate;
             !self.newest.voters.contains_key(&id) && self.survey.knowledge().any(is_exact)
         };
         let open = self.running.iter().filter(|(id, _)| !is_settled(**id)).map(|(_, name)| name);
-        open.filter(|name| !self.given.contains_key(name)).cloned().collect()
+        open.filter(|name| !self.summarized.contains_key(name)).cloned().collect()
     }
 }

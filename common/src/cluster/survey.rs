@@ -1,8 +1,9 @@
 //! Asks the running members what they know, for a node whose own knowledge may be old.
 //!
 //! A node that was down may have missed joins, removals and changes of the voters. So `explain` and
-//! `distdbd recover` ask every member that the node knows, then every member that those name, and
-//! use the configuration in the newest log (Raft §5.4.1). The daemon makes the connections:
+//! `distdbd recover` query every member that the node knows, then every member that those members
+//! name, and use the configuration in the newest log (Raft §5.4.1). The daemon makes the
+//! connections:
 //!
 //! ```text
 //!  Survey::take_unasked ──▶ dial, check the key ──▶ Survey::record ──▶ more members to ask
@@ -27,7 +28,8 @@ use crate::ops::cluster::Report;
 use crate::ops::status::{MemberStatus, Members, PeerState, Status};
 use crate::term::{EntryId, Index, Term};
 
-/// The most addresses that one survey dials: members may disagree about each other's.
+/// The maximum number of addresses that one survey dials. It exceeds the member limit because
+/// members may disagree about each other's addresses.
 const ASKED_MAX: usize = 2 * MEMBERS_MAX;
 
 /// The field of a [`Report`] that holds a [`Knowledge`].
@@ -39,39 +41,41 @@ const FIELD: &str = "knowledge";
 pub struct Knowledge {
     pub node: NodeId,
     pub name: NodeName,
-    /// The last entry of its log.
+    /// The last entry of the node's log.
     pub last: EntryId,
-    /// Whether the term of `last` is only an upper bound. Version 0.2.0 does not report it.
+    /// Whether the term in `last` is only an upper bound, because version 0.2.0 does not report the
+    /// term of its last entry.
     #[serde(skip)]
     pub is_estimate: bool,
     pub leader: Option<NodeName>,
-    /// The voters of its latest configuration.
+    /// The voters of the node's latest configuration.
     pub voters: BTreeMap<NodeId, NodeName>,
-    /// The other members of that configuration.
+    /// The members of the node's latest configuration that do not vote.
     pub non_voters: BTreeMap<NodeId, NodeName>,
-    /// The addresses and keys that it has heard of, its own included.
+    /// The addresses and keys of all members that the node knows, including itself.
     pub members: Vec<Member>,
-    /// The members that it has a link to.
+    /// The members that the node is connected to.
     pub connected: BTreeSet<NodeId>,
-    /// The writes in causal mode that it has.
+    /// The causal-mode writes that the node has.
     pub causal: VectorClock,
-    /// Whether it knows that no prefix is in causal mode.
+    /// Whether the node knows that no prefix is in causal mode.
     #[serde(default)]
     pub lacks_causal_mode: bool,
-    /// If it leads: the members that keep falling behind, with the bytes that each receives and
-    /// that the cluster writes in a second.
+    /// On the leader: the members that keep falling behind. Each has two rates in bytes per second:
+    /// what the member receives, and what the cluster writes.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub outpaced: BTreeMap<NodeName, (u64, u64)>,
 }
 
 impl Knowledge {
-    /// The answer to a member that has asked for it.
+    /// Wraps the knowledge in a report, as the answer to another member's survey.
     pub fn into_report(self) -> Report {
         Report { report: serde_json::json!({ FIELD: self }) }
     }
 
-    /// Reads such an answer. Version 0.2.0 sends its full report instead.
+    /// Extracts the knowledge from a member's answer to a survey. Version 0.2.0 sends its full
+    /// report instead, from which the knowledge is estimated.
     pub fn of_report(Report { report }: &Report) -> Option<Self> {
         if let Some(knowledge) = report.get(FIELD) {
             return Self::deserialize(knowledge).ok();
@@ -82,7 +86,8 @@ impl Knowledge {
             let wanted = members.iter().filter(|member| is_wanted(&member.role));
             wanted.map(|member| (member.id, member.name.clone())).collect()
         };
-        let is_connected = |it: &&MemberStatus| it.state != PeerState::Down && it.id != status.id;
+        let is_connected =
+            |member: &&MemberStatus| member.state != PeerState::Down && member.id != status.id;
         let causal = status.causal.and_then(|causal| causal.clock.parse::<Context>().ok());
         Some(Self {
             node: status.id,
@@ -105,13 +110,14 @@ impl Knowledge {
         self.voters.len() / 2 + 1
     }
 
-    /// All members that it knows, in its log or not.
+    /// Iterates over all members that the node knows, from its log or from gossip. A member may
+    /// occur twice.
     pub fn names(&self) -> impl Iterator<Item = (NodeId, &NodeName)> {
         let logged = self.voters.iter().chain(&self.non_voters).map(|(id, name)| (*id, name));
         logged.chain(self.members.iter().map(|member| (member.id, &member.name)))
     }
 
-    /// The number of its causal writes that `other` lacks.
+    /// Returns how many of this node's causal writes `other` lacks.
     pub fn causal_writes_beyond(&self, other: &Self) -> u64 {
         let beyond = |dot: Dot| dot.counter.saturating_sub(other.causal.get(dot.node));
         self.causal.iter().map(beyond).fold(0, u64::saturating_add)
@@ -126,25 +132,26 @@ fn member_of(status: &MemberStatus) -> Option<Member> {
     Some(Member { id: status.id, name, address, epoch: 0, keys })
 }
 
-/// The answer at a member's address. All but `Unresponsive` come with a proof of its key.
+/// The result of querying a member's address. In all cases but `Unresponsive`, the member has
+/// proven its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Response {
     Knows(Box<Knowledge>),
-    /// The member has not heard of the node that asks.
+    /// The member does not know the querying node.
     Unacquainted,
-    /// The member says that the node that asks was removed.
+    /// The member reports that the querying node was removed.
     Removed,
-    /// The member has continued after a recovery, without the node that asks.
+    /// The member has continued after a recovery that left the querying node behind.
     Recovered,
-    /// The member says nothing useful, or not in time.
+    /// The member gave no usable answer in time.
     Silent,
-    /// The connection is accepted, but the handshake does not end in time. The kernel does that for
-    /// a daemon that is paused, or waits for its disk.
+    /// The connection was accepted, but the handshake did not finish in time. The kernel accepts
+    /// connections even for a daemon that is paused, or is waiting for its disk.
     Unresponsive,
 }
 
-/// One round of questions, and its answers.
+/// A survey of the members: which ones remain to be queried, and what the others have answered.
 #[derive(Debug, Clone)]
 pub struct Survey {
     own: NodeId,
@@ -157,7 +164,7 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Begins with the members that the asking node knows.
+    /// Starts a survey with the members that the querying node knows from `own`.
     pub fn new(own: &Knowledge) -> Self {
         let mut survey = Self {
             own: own.node,
@@ -174,13 +181,14 @@ impl Survey {
         survey
     }
 
-    /// Adds a member that has dialled the asking node. It runs, even if it can't be dialled.
+    /// Adds a member that has dialled the querying node. It counts as running, even if it can't be
+    /// dialled back.
     pub fn add_caller(&mut self, member: Member) {
         self.add(&member);
         self.record(member, Response::Silent);
     }
 
-    /// Adds a member to ask, unless it was asked at that address.
+    /// Queues a member to be queried, unless it was already queued with that address.
     fn add(&mut self, member: &Member) {
         if member.id != self.own
             && member.is_plausible()
@@ -191,12 +199,13 @@ impl Survey {
         }
     }
 
-    /// The members to ask next.
+    /// Takes the members that must be queried next.
     pub fn take_unasked(&mut self) -> Vec<Member> {
         std::mem::take(&mut self.unasked)
     }
 
-    /// Records the answer of a member. One that can't be reached needs no record.
+    /// Records a member's answer, and queues the members that the answer names. An unreachable
+    /// member needs no record.
     pub fn record(&mut self, member: Member, response: Response) {
         if let Response::Knows(knowledge) = &response {
             for member in &knowledge.members {
@@ -211,48 +220,54 @@ impl Survey {
         }
     }
 
-    /// Sets the nodes that have dialled the asking one as members, but that it does not know.
+    /// Records the unknown nodes that have dialled the querying node and claim to be members.
     pub fn set_strangers(&mut self, strangers: Vec<Member>) {
         self.strangers = strangers;
     }
 
-    /// Sets the callers that say that they are from before a recovery which the asking node
-    /// continues. They are not among the strangers.
+    /// Records the nodes that have dialled the querying node, and appear to have been left behind
+    /// by a recovery that the querying node survived. They do not count as strangers.
     pub fn set_left_behind(&mut self, left_behind: Vec<Member>) {
         self.left_behind = left_behind;
     }
 
-    /// The callers that claim to be from before a recovery. Nothing that they say is proven.
+    /// Iterates over the nodes that claim to be members from before a recovery. Their claims are
+    /// not authenticated.
     pub fn left_behind(&self) -> impl Iterator<Item = &Member> {
         self.left_behind.iter()
     }
 
-    /// Records why the asking node could not listen for strangers.
+    /// Records why the querying node could not listen for connections from unknown members.
     pub fn set_listen_error(&mut self, error: String) {
         self.listen_error = Some(error);
     }
 
-    /// Why strangers may have gone unnoticed.
+    /// Returns why the querying node could not listen, in which case unknown members may have gone
+    /// unnoticed.
     pub fn listen_error(&self) -> Option<&str> {
         self.listen_error.as_deref()
     }
 
-    /// The strangers that no member has named either. Nothing that they say is proven.
+    /// Iterates over the unknown nodes that claim to be members, and that no member has named
+    /// either. Their claims are not authenticated.
     pub fn strangers(&self) -> impl Iterator<Item = &Member> {
         self.strangers.iter().filter(|stranger| !self.responses.contains_key(&stranger.id))
     }
 
-    /// The members that have given this answer.
+    /// Iterates over the members whose answer was `response`.
     pub fn responding(&self, response: Response) -> impl Iterator<Item = &Member> {
-        self.responses.values().filter(move |(_, its)| *its == response).map(|(member, _)| member)
+        self.responses
+            .values()
+            .filter(move |(_, answer)| *answer == response)
+            .map(|(member, _)| member)
     }
 
-    /// Takes a member for gone, whatever it has answered.
+    /// Treats a member as lost, whatever it has answered.
     pub fn give_up(&mut self, member: NodeId) {
         self.responses.remove(&member);
     }
 
-    /// What the members that have answered know.
+    /// Iterates over the knowledge of the members that have reported theirs.
     pub fn knowledge(&self) -> impl Iterator<Item = &Knowledge> {
         self.responses.values().filter_map(|(_, response)| match response {
             Response::Knows(knowledge) => Some(&**knowledge),
@@ -264,12 +279,14 @@ impl Survey {
         })
     }
 
-    /// The knowledge that comes with the newest log; among equals, `own`.
+    /// Returns the knowledge of the node with the newest log. `own` wins a tie.
     pub fn newest<'a>(&'a self, own: &'a Knowledge) -> &'a Knowledge {
-        self.knowledge().fold(own, |newest, it| if it.last > newest.last { it } else { newest })
+        self.knowledge()
+            .fold(own, |newest, known| if known.last > newest.last { known } else { newest })
     }
 
-    /// The other members that run: they have answered, or have a link to a node that has.
+    /// Returns the other members that are running: those that have answered, and those connected to
+    /// this node or to a member that has answered.
     pub fn running(&self, own: &Knowledge) -> BTreeMap<NodeId, NodeName> {
         let linked = self.knowledge().chain([own]).flat_map(|knowledge| {
             knowledge.names().filter(|(id, _)| knowledge.connected.contains(id))
@@ -277,20 +294,20 @@ impl Survey {
         let answered = self
             .responses
             .values()
-            .filter(|(_, its)| !matches!(its, Response::Unresponsive | Response::Recovered));
+            .filter(|(_, answer)| !matches!(answer, Response::Unresponsive | Response::Recovered));
         let answered = answered.map(|(member, _)| (member.id, &member.name));
         let others = linked.chain(answered).filter(|(id, _)| *id != self.own);
         others.map(|(id, name)| (id, name.clone())).collect()
     }
 
-    /// Whether a member seems to run only because another one has a link to it. Such a link
-    /// outlives a lost machine by an election timeout.
+    /// Returns whether some member seems to be running only because another member has a link to
+    /// it. Such a link can outlive a lost machine by an election timeout.
     pub fn has_hearsay(&self, own: &Knowledge) -> bool {
         self.running(own).keys().any(|id| !self.responses.contains_key(id))
     }
 }
 
-/// Names in order, for a message.
+/// Joins the names into a sorted, comma-separated list for a message.
 pub(crate) fn listed<'a>(names: impl IntoIterator<Item = &'a NodeName>) -> String {
     let names: BTreeSet<&str> = names.into_iter().map(NodeName::as_str).collect();
     Vec::from_iter(names).join(", ")

@@ -8,15 +8,16 @@ use crate::ops::failure::{ErrorCode, Failure};
 /// The state of an upgrade, as one member sees it.
 #[derive(Debug)]
 pub(crate) struct UpgradeReadiness {
-    /// The newest version that any member knows.
+    /// The newest cluster version that any connected member supports.
     newest: u32,
-    /// If that is later than the cluster's: the members that don't know it, or are down, by name.
+    /// The members that block the upgrade to `newest`, because they don't support it or are down.
+    /// Empty unless `newest` is later than the cluster's version.
     pub(crate) held_back_by: Vec<NodeName>,
 }
 
 impl UpgradeReadiness {
-    /// The readiness of a cluster at `version`. Each member comes with the newest version that it
-    /// knows, if it is connected.
+    /// Computes the readiness of a cluster at `version`. Each member comes with the newest version
+    /// that it supports, or `None` if it is not connected.
     pub(crate) fn of<'a>(
         version: u32,
         members: impl Iterator<Item = (&'a NodeName, Option<u32>)>,
@@ -29,7 +30,8 @@ impl UpgradeReadiness {
         Self { newest: newest.unwrap_or(PROTOCOL), held_back_by }
     }
 
-    /// The version to go on to; it may be the current one.
+    /// Returns the version to upgrade to, which may be the current one. Fails if members block the
+    /// upgrade.
     pub(crate) fn target(&self) -> Result<u32, Failure> {
         if self.held_back_by.is_empty() {
             return Ok(self.newest);
@@ -39,7 +41,8 @@ impl UpgradeReadiness {
         Err(Failure::new(ErrorCode::ConditionFailed, message).with_hint(hint))
     }
 
-    /// What is left to do in a cluster at `version`, for people.
+    /// Returns a message for the operator on what remains to be done in a cluster at `version`, if
+    /// anything.
     pub(crate) fn advice(&self, version: u32) -> Option<String> {
         if !self.held_back_by.is_empty() {
             return Some(format!("held at version {version} by {}", self.names()));

@@ -1,4 +1,5 @@
-//! One round of an empty node: whom it has to ask, and what they have answered.
+//! One discovery round of a node that has no cluster: which addresses it must contact, and what
+//! they have answered.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +9,11 @@ use crate::cluster::forming::{
     DiscoveryNodeInfo, SecretAcceptance, Verdict,
 };
 
-/// The most addresses of a round. A machine may have several.
+/// The maximum number of addresses in a round. It exceeds the member limit because a machine may
+/// have several addresses.
 const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
 
-/// The answers at each address.
+/// One discovery round: the addresses to contact, and the answer from each.
 ///
 /// Invariant: an address that has not answered counts as unreachable.
 #[derive(Debug)]
@@ -22,7 +24,8 @@ pub struct Round {
     unasked: Vec<String>,
 }
 
-/// Why an address is asked. The later, the more its silence matters.
+/// Why an address is contacted. The variants are in ascending order of how much a missing answer
+/// matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum DiscoveryAddressSource {
     InitialMember,
@@ -30,17 +33,17 @@ enum DiscoveryAddressSource {
     Candidate,
 }
 
-/// What was found at an address.
+/// The result of contacting one address during discovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum DiscoveryProbeResult {
-    /// Another node that has proved the secret.
+    /// Another node that has proven the secret, with the contacts that it remembers.
     Node(DiscoveryNodeInfo, Vec<BootstrapContact>),
     Itself,
     /// A node that does not know the secret.
     Stranger {
         has_cluster: bool,
     },
-    /// With the reason.
+    /// No answer arrived, for this reason.
     Unreachable(String),
 }
 
@@ -57,34 +60,35 @@ impl Round {
         round
     }
 
-    /// What this node says about itself in its requests.
+    /// Returns what this node reports about itself in the round's requests.
     pub fn card(&self) -> &DiscoveryNodeInfo {
         &self.own
     }
 
-    /// The number of its addresses.
+    /// Returns the number of addresses in the round.
     pub fn size(&self) -> usize {
         self.results.len()
     }
 
-    /// Adds an address of `--join`.
+    /// Adds a seed: an address from `--join`.
     pub fn add_seed(&mut self, address: String) {
         self.add(address, DiscoveryAddressSource::Seed);
     }
 
-    /// Adds a name of `--join` that has no addresses.
+    /// Adds a host name from `--join` that could not be resolved. It counts as an unreachable seed.
     pub fn add_unresolved(&mut self, name: String, reason: String) {
         self.results
             .entry(name)
             .or_insert((DiscoveryAddressSource::Seed, DiscoveryProbeResult::Unreachable(reason)));
     }
 
-    /// The next address to ask. Answers may add more.
+    /// Takes the next address to contact. Answers may add more addresses, even after `None`.
     pub fn take_unasked(&mut self) -> Option<String> {
         self.unasked.pop()
     }
 
-    /// An address has answered, or failed to.
+    /// Records the result of contacting `address`, and adds the contacts in its answer to the
+    /// round.
     pub fn record(&mut self, address: &str, mut result: DiscoveryProbeResult) {
         if let DiscoveryProbeResult::Node(_, contacts) = &mut result {
             for contact in std::mem::take(contacts) {
@@ -100,7 +104,7 @@ impl Round {
         self.intent
     }
 
-    /// The other nodes, with the addresses at which they were asked.
+    /// Iterates over the other nodes that have answered, each with the address that was contacted.
     pub(super) fn node_infos(&self) -> impl Iterator<Item = (&String, &DiscoveryNodeInfo)> {
         self.results.iter().filter_map(|(address, (_, result))| {
             if let DiscoveryProbeResult::Node(info, _) = result {
@@ -111,7 +115,9 @@ impl Round {
         })
     }
 
-    /// `None` if no node has a cluster. A stranger's word prevents a creation, but not a join.
+    /// Returns the verdict that follows from the clusters found, or `None` if no node has a
+    /// cluster. A cluster claimed by a node without the secret prevents creating a cluster, but not
+    /// joining another one.
     pub(super) fn about_clusters(&self) -> Option<Verdict> {
         let mut clusters = BTreeMap::new();
         let mut accepting = Vec::new();
@@ -126,7 +132,7 @@ impl Round {
         }
         let Some(&cluster) = clusters.keys().next() else {
             let foreign = DiscoveryProbeResult::Stranger { has_cluster: true };
-            let (address, _) = self.results.iter().find(|(_, (_, it))| *it == foreign)?;
+            let (address, _) = self.results.iter().find(|(_, (_, result))| *result == foreign)?;
             return Some(Verdict::Wait(BootstrapWaitReason::WrongSecret(address.clone())));
         };
         Some(Verdict::Wait(if clusters.len() > 1 {
@@ -140,17 +146,20 @@ impl Round {
         }))
     }
 
-    /// Describes a seed or a candidate that has sent no [`DiscoveryNodeInfo`], if there is one.
+    /// Returns a description of a seed or candidate that has sent no [`DiscoveryNodeInfo`], if
+    /// there is one.
     pub(super) fn silent_seed(&self) -> Option<String> {
         self.silent(DiscoveryAddressSource::Seed)
     }
 
-    /// Describes a candidate that has not answered, if there is one. It may have created a cluster.
+    /// Returns a description of a candidate that has not answered, if there is one. That candidate
+    /// may have created a cluster.
     pub(super) fn silent_candidate(&self) -> Option<String> {
         self.silent(DiscoveryAddressSource::Candidate)
     }
 
-    /// A wrong secret comes first, because waiting does not fix it.
+    /// Describes one address, with a source of at least `least`, that has sent no node info. An
+    /// address with a wrong secret is preferred, because waiting does not fix that.
     fn silent(&self, least: DiscoveryAddressSource) -> Option<String> {
         let needed = self.results.iter().filter(|(_, (source, _))| *source >= least);
         let described = needed.filter_map(|(address, (_, result))| match result {

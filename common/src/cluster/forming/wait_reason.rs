@@ -1,8 +1,9 @@
-//! What an empty node waits for, in words for the operator.
+//! The reasons why a node has no cluster yet, as messages for the operator.
 
 use crate::identity::{ClusterId, NodeName};
 
-/// Why a node neither joins nor creates a cluster. An optional text describes a silent seed.
+/// Why a node neither joins nor creates a cluster. An `Option<String>` field describes a seed that
+/// has not answered, if there is one.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapWaitReason {
     #[error(
@@ -58,7 +59,7 @@ pub enum BootstrapWaitReason {
 }
 
 impl BootstrapWaitReason {
-    /// Whether it also occurs when correctly configured machines form a cluster.
+    /// Returns whether this wait also occurs when correctly configured machines form a cluster.
     pub fn is_expected(&self) -> bool {
         use BootstrapWaitReason::{First, Init, Joining, Missing, UnknownSecret};
         matches!(self, Init(_) | Missing(..) | First(_) | Joining(_) | UnknownSecret(_))

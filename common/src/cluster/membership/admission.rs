@@ -10,25 +10,26 @@ use crate::observe::Event;
 use crate::time::Time;
 
 impl Membership {
-    /// Notifies all members of an invitation, or of its withdrawal.
+    /// Stores an invitation or its withdrawal, and sends the change to all connected members.
     pub(crate) fn spread(&mut self, invitation: Invitation) {
         if self.members.invitations.merge(invitation) {
             self.broadcast_members();
         }
     }
 
-    /// Updates the entry of this node with its current start and address.
+    /// Updates this node's own member record with a new epoch and its current address.
     pub(super) fn announce_self(&mut self) {
         self.members.merge(self.next_record(self.keys()));
-        self.note_members();
+        self.mark_members_changed();
     }
 
-    /// Where this node can be dialled.
+    /// Returns the address at which other members dial this node.
     pub(crate) fn address(&self) -> &str {
         &self.config.address
     }
 
-    /// Sets this node's address, and notifies all members if its entry has another one.
+    /// Sets this node's address, and notifies all members if its member record had a different
+    /// address.
     pub(crate) fn set_address(&mut self, address: String) {
         self.config.address = address;
         if self.own_record().is_some_and(|own| own.address != self.config.address) {
@@ -43,14 +44,15 @@ impl Membership {
         Member { id: self.config.node, name, address, epoch, keys }
     }
 
-    /// Another member has confirmed that this node is a member.
+    /// Handles the welcome by which another member confirms that this node is a member.
     pub(crate) fn join(&mut self, now: Time, welcome: Welcome) {
         let Welcome { cluster, mode, mut host } = welcome;
         if self.cluster.is_none() {
             self.config.mode = mode;
             self.enter(now, cluster);
         }
-        // It may have replaced a member of its name while this node was away.
+        // The welcoming member may have replaced an older member with the same name while this node
+        // was away. Raise its epoch so that its record wins.
         if let Some(holder) = self.members.named(&host.name)
             && ![host.id, self.config.node].contains(&holder.id)
             && !self.is_connected(holder.id)
@@ -58,10 +60,10 @@ impl Membership {
             host.epoch = host.epoch.max(holder.epoch + 1);
         }
         self.learn_of(host);
-        self.note_absent(now);
+        self.start_absence_timers(now);
     }
 
-    /// Makes this node the only member of a new cluster, at the newest version.
+    /// Makes this node the only member of a new cluster, at the newest cluster version.
     pub(crate) fn create(&mut self, now: Time, cluster: ClusterId) {
         if !self.config.mode.has_log() {
             self.members.raise_version(PROTOCOL);
@@ -84,10 +86,10 @@ impl Membership {
 
     pub(crate) fn wait_for(&mut self, wait_reason: String) {
         self.wait_reason = Some(wait_reason);
-        self.is_roster_due = true;
+        self.is_view_stale = true;
     }
 
-    /// Sets the reason why this node was refused. Returns whether it is new.
+    /// Records why this node's request to join was refused. Returns whether the reason has changed.
     pub(crate) fn set_refusal(&mut self, reason: &str) -> bool {
         let wait_reason = format!("its request to join was refused: {reason}");
         let has_changed = self.wait_reason() != Some(&wait_reason);
@@ -95,19 +97,20 @@ impl Membership {
         has_changed
     }
 
-    /// Whether a different, connected member has this name.
+    /// Returns whether a different member, which is connected, already has the name in `hello`.
     pub(crate) fn is_name_in_use(&self, hello: &Hello) -> bool {
         let holder = self.members.named(&hello.name).map(|known| known.id);
         holder.is_some_and(|id| id != hello.node && self.links.get(id).is_some())
     }
 
-    /// Makes a node a member.
+    /// Adds the sender of `hello` as a member, and notifies the other members.
     pub(crate) fn admit(&mut self, hello: Hello) {
         self.learn_of(self.record_of(hello));
     }
 
-    /// A member has connected. Its hello may have a later entry, which it brings to all itself.
-    pub(super) fn greet(&mut self, hello: Hello) {
+    /// Merges the member record from the hello of a member that has just connected. If the record
+    /// is newer, that member itself brings it to all other members.
+    pub(super) fn merge_hello(&mut self, hello: Hello) {
         if self.merge_member(&self.record_of(hello)) {
             self.pass_on_members();
         }
@@ -116,7 +119,7 @@ impl Membership {
     fn record_of(&self, hello: Hello) -> Member {
         let after_holder = match self.members.named(&hello.name) {
             Some(known) if known.id != hello.node => known.epoch + 1,
-            // It has restarted elsewhere before it heard that it had joined.
+            // The node has restarted at another address before it learned that it had joined.
             Some(known) if hello.cluster.is_none() && known.address != hello.address => {
                 known.epoch + 1
             }
@@ -128,12 +131,12 @@ impl Membership {
 
     pub(crate) fn on_members(&mut self, now: Time, members: &Members) {
         if self.learn(members) {
-            self.note_absent(now);
+            self.start_absence_timers(now);
             self.actions.push(MembershipAction::Notify(now, MembershipEvent::Learned));
         }
     }
 
-    /// Merges members, and passes on any changes. Returns whether there were any.
+    /// Merges a peer's member list, and passes on any changes. Returns whether anything changed.
     fn learn(&mut self, members: &Members) -> bool {
         let mut has_changed = self.members.remove_all_of(members);
         for invitation in members.invitations.iter() {
@@ -163,11 +166,12 @@ impl Membership {
         has_changed
     }
 
-    /// Saves a change that another node has made. With probes, that node sees to it that all get
-    /// it, and each probe compares the members. Without, each receiver sends it to all again.
+    /// Saves a membership change that another node has made. With probing, that node makes sure
+    /// that all members get the change, and each probe compares the member lists. Without probing,
+    /// each receiver forwards the change to all its peers.
     fn pass_on_members(&mut self) {
         if self.is_probed {
-            self.note_members();
+            self.mark_members_changed();
             self.end_if_removed();
         } else {
             self.broadcast_members();
@@ -176,7 +180,7 @@ impl Membership {
 
     /// Saves a change of the members, and sends it to all connected peers.
     pub(super) fn broadcast_members(&mut self) {
-        self.note_members();
+        self.mark_members_changed();
         if self.is_probed {
             self.links.mark_members_stale();
         }
@@ -185,10 +189,10 @@ impl Membership {
         self.end_if_removed();
     }
 
-    pub(super) fn note_members(&mut self) {
+    pub(super) fn mark_members_changed(&mut self) {
         let members = &self.members;
         self.links.forget_all_but(|id| members.get(id).is_some());
         self.is_unsaved = true;
-        self.is_roster_due = true;
+        self.is_view_stale = true;
     }
 }

@@ -1,10 +1,11 @@
-//! How a member replaces its key without downtime.
+//! Key rotation: how a member replaces its key without downtime.
 //!
-//! 1. The daemon stores a new key. The node adds it to its entry, beside the old one.
-//! 2. Once all members' heartbeats show that they have saved this entry, the node uses the new key,
-//!    and drops the old one from its entry.
+//! 1. The daemon stores a new key. The node adds it to its member record, beside the old key.
+//! 2. Once all members' heartbeats show that they have saved this record, the node switches to the
+//!    new key, and drops the old key from its record.
 //!
-//! So every member always knows the key in use, however long it was away. Links are not touched.
+//! So every member always knows the key in use, however long that member was away. Existing
+//! connections stay open.
 
 use crate::cluster::membership::{Membership, MembershipAction, MembershipGossip};
 use crate::identity::{Keys, PublicKey};
@@ -18,7 +19,7 @@ impl Membership {
         self.own_record().map_or(Keys::of(self.config.key), |member| member.keys)
     }
 
-    /// Tells a member, or this node, to replace its key.
+    /// Requests that `member`, or this node if it is `None`, replaces its key.
     pub(crate) fn rotate_key(&mut self, member: Option<&str>) -> Result<Reply, Failure> {
         let member = self.member_called(member.unwrap_or(self.config.name.as_str()))?.clone();
         if member.id == self.config.node {
@@ -48,8 +49,8 @@ impl Membership {
         }
     }
 
-    /// Switches to the new key if all have heard of it.
-    pub(super) fn consider_rotation(&mut self) {
+    /// Switches to this node's next key, if there is one and all other members have saved it.
+    pub(super) fn finish_key_rotation_if_ready(&mut self) {
         let Some(next) = self.keys().next else { return };
         let has_heard = |peer| self.links.get(peer).is_some_and(|link| link.same_members);
         if self.other_members().all(|member| has_heard(member.id)) {

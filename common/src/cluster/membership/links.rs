@@ -11,7 +11,8 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::time::Time;
 
-/// For so many election timeouts, a node whose messages wait for its disk keeps its links.
+/// For how many election timeouts a node keeps its links alive while its messages wait for its
+/// disk.
 const SAVING_TIMEOUTS_MAX: u32 = 10;
 
 /// A connected peer.
@@ -19,24 +20,26 @@ const SAVING_TIMEOUTS_MAX: u32 = 10;
 pub(super) struct MemberLink {
     /// Where the peer can be dialled.
     address: String,
-    /// The newest version that the peer knows.
+    /// The newest cluster version that the peer supports.
     pub(super) version: u32,
     pace: PeerTiming,
-    /// Whether its last heartbeat showed that it has saved the members that this node knows.
+    /// Whether the peer's last heartbeat showed that it has saved the same member list as this
+    /// node.
     pub(super) same_members: bool,
 }
 
-/// The connected peers, and when earlier ones were last heard.
+/// The connected peers, and when each peer was last heard from.
 ///
-/// Invariant: `all` has the keys of `links`.
+/// Invariant: `all` lists exactly the keys of `links`.
 #[derive(Debug, Default)]
 pub(super) struct MemberLinks {
     links: BTreeMap<NodeId, MemberLink>,
     all: Arc<[NodeId]>,
     contact: BTreeMap<NodeId, Time>,
-    /// When the last link to each member ended, or else when this node heard of it.
+    /// When the last link to each member ended. For a member that was never connected, when this
+    /// node learned of it.
     unlinked: BTreeMap<NodeId, Time>,
-    /// The number of links that have ended.
+    /// How many links have ended since this node started.
     ended: u64,
 }
 
@@ -47,7 +50,7 @@ impl MemberLinks {
         self.all = self.links.keys().copied().collect();
     }
 
-    /// Returns whether it was connected.
+    /// Removes the link to `peer`. Returns whether the peer was connected.
     fn disconnect(&mut self, peer: NodeId) -> bool {
         let was_connected = self.links.remove(&peer).is_some();
         if was_connected {
@@ -69,14 +72,14 @@ impl MemberLinks {
         self.links.iter().map(|(peer, link)| (*peer, link))
     }
 
-    /// The members have changed, and no peer is known to have the change.
+    /// Records that the member list has changed, so that no peer is known to have the current one.
     pub(super) fn mark_members_stale(&mut self) {
         for link in self.links.values_mut() {
             link.same_members = false;
         }
     }
 
-    /// Forgets peers that are neither connected nor `known`, to limit the memory they take.
+    /// Forgets peers that are neither connected nor `known`, to bound the memory use.
     pub(super) fn forget_all_but(&mut self, known: impl Fn(NodeId) -> bool) {
         self.contact.retain(|peer, _| self.links.contains_key(peer) || known(*peer));
         self.unlinked.retain(|peer, _| known(*peer));
@@ -98,35 +101,39 @@ impl Membership {
         self.links.all()
     }
 
-    /// The number of links that have ended. While it stays the same, no peer has left.
+    /// Returns how many links have ended so far. As long as the count stays the same, no peer has
+    /// disconnected.
     pub(crate) fn links_ended(&self) -> u64 {
         self.links.ended
     }
 
-    /// Records a sign of life of a peer, in whatever mode its message was.
+    /// Records that a message of any mode has arrived from `peer`.
     pub(crate) fn touch(&mut self, now: Time, peer: NodeId) {
         self.links.contact.insert(peer, now);
     }
 
-    /// How long `peer` has been silent.
+    /// Returns how long `peer` has been silent, or `None` if this node has not heard from it.
     pub(crate) fn silence(&self, now: Time, peer: NodeId) -> Option<Duration> {
         self.links.contact.get(&peer).map(|last| now.since(*last))
     }
 
-    /// For how long this node has been without a link to a member that is not connected.
+    /// Returns how long this node has had no link to `member`, which must not be connected.
     pub(crate) fn absence(&mut self, now: Time, member: NodeId) -> Duration {
         now.since(*self.links.unlinked.entry(member).or_insert(now))
     }
 
-    /// Starts the clocks of [`Self::absence`] for new members.
-    pub(super) fn note_absent(&mut self, now: Time) {
+    /// Starts measuring the [`Self::absence`] of newly learned members.
+    pub(super) fn start_absence_timers(&mut self, now: Time) {
         for member in self.members.iter() {
             self.links.unlinked.entry(member.id).or_insert(now);
         }
     }
 
-    /// A peer is connected. First of all it is sent the members: a node that joins must know whom
-    /// to connect to before it syncs. Returns whether the link is kept. Spec: Link.
+    /// Handles a new connection to a peer. Returns `false` if the link must be closed, because
+    /// another connected member has the peer's name.
+    ///
+    /// The peer is sent the member list before any other data, because a joining node must know
+    /// whom to connect to before it syncs. Spec: Link.
     pub(crate) fn on_peer_up(&mut self, now: Time, hello: &Hello) -> bool {
         let peer = hello.node;
         let name = hello.name.clone();
@@ -144,12 +151,12 @@ impl Membership {
         };
         self.links.connect(now, peer, link);
         self.send_version(hello);
-        self.greet(hello.clone());
+        self.merge_hello(hello.clone());
         self.send(peer, MembershipGossip::Members(self.members.clone()));
         true
     }
 
-    /// A peer was disconnected. Spec: Unlink.
+    /// Handles the loss of the connection to `peer`. Spec: Unlink.
     pub(crate) fn on_peer_down(&mut self, now: Time, peer: NodeId, reason: &'static str) {
         if self.links.disconnect(peer) {
             self.links.unlinked.insert(peer, now);
@@ -158,13 +165,14 @@ impl Membership {
         }
     }
 
-    /// Ends a link.
+    /// Closes the link to `peer`.
     pub(crate) fn close(&mut self, now: Time, peer: NodeId, reason: &'static str) {
         self.actions.push(MembershipAction::Disconnect(peer));
         self.on_peer_down(now, peer, reason);
     }
 
-    /// A heartbeat has the hash of the members that its sender knows.
+    /// Handles a peer's heartbeat. `members` is the hash of the peer's member list; if it differs
+    /// from this node's, the peer is sent this node's list.
     pub(crate) fn on_heartbeat(&mut self, from: NodeId, members: u64) {
         let Some(link) = self.links.links.get_mut(&from) else { return };
         link.same_members = members == self.members.hash();
@@ -189,22 +197,24 @@ impl Membership {
         }
     }
 
-    /// The periodic work, at each heartbeat or at each round of the prober.
+    /// Does the periodic work, once per heartbeat or once per round of the prober.
     pub(crate) fn on_round(&mut self, now: Time) {
-        self.consider_rotation();
+        self.finish_key_rotation_if_ready();
         self.actions.push(MembershipAction::Notify(now, MembershipEvent::Beat));
     }
 
-    /// Whether its messages have waited for the disk for so long that peers should give it up.
+    /// Returns whether this node's messages have waited for its disk for so long that its peers
+    /// should treat it as failed.
     pub(crate) fn is_stalled(&self, now: Time) -> bool {
         (self.is_syncing || self.is_unsaved)
             && now.since(self.sent_at) >= self.config.election_timeout * SAVING_TIMEOUTS_MAX
     }
 
-    /// Ends the heartbeats for good. Returns the connected peers.
+    /// Stops the heartbeats for good, because probing takes over. Returns the connected peers with
+    /// their timing.
     pub(crate) fn begin_probing(&mut self) -> Vec<(NodeId, PeerTiming)> {
         self.is_probed = true;
-        self.is_roster_due = true;
+        self.is_view_stale = true;
         self.beat_due = None;
         self.links.iter().map(|(peer, link)| (peer, link.pace)).collect()
     }
@@ -214,20 +224,21 @@ impl Membership {
         PeerTiming { interval: hello.heartbeat.min(silence_max), silence_max }
     }
 
-    /// Whether a connected peer is known to have the members that this node has.
+    /// Returns whether `peer` is connected, and known to have the same member list as this node.
     pub(crate) fn is_settled(&self, peer: NodeId) -> bool {
         self.links.get(peer).is_some_and(|link| link.same_members)
     }
 
-    /// Whether the program of a connected peer knows this version.
+    /// Returns whether `peer` is connected, and its daemon supports the cluster version `version`.
     pub(crate) fn knows_version(&self, peer: NodeId, version: u32) -> bool {
         self.links.get(peer).is_some_and(|link| link.version >= version)
     }
 
     fn close_silent(&mut self, now: Time) {
-        // If this node was paused, messages that peers sent meanwhile are still unread.
-        let was_stopped = now.since(self.looked_at) > self.config.election_timeout / 2;
-        self.looked_at = now;
+        // If this node was paused, the messages that peers sent meanwhile are still unread, so
+        // don't count their silence yet.
+        let was_stopped = now.since(self.silence_checked_at) > self.config.election_timeout / 2;
+        self.silence_checked_at = now;
         let is_silent = |(peer, link): &(NodeId, &MemberLink)| {
             !was_stopped
                 && self.silence(now, *peer).is_some_and(|silence| silence > link.pace.silence_max)
@@ -236,7 +247,7 @@ impl Membership {
         self.give_up(now, &dead);
     }
 
-    /// Ends the links of peers that have been silent for too long.
+    /// Closes the links to the `silent` peers, which have not been heard from for too long.
     pub(crate) fn give_up(&mut self, now: Time, silent: &[NodeId]) {
         for peer in silent {
             self.close(now, *peer, "no contact for an election timeout");

@@ -1,9 +1,9 @@
 //! How members leave for good: a client removes them, or a node with a new data directory takes
 //! their name.
 //!
-//! Where Raft runs, it decides on removals. If not, any member does, and gossip informs the others.
-//! A removed node stops as soon as it hears of it, by gossip or from the first member that it
-//! dials. Its id is never used again.
+//! In a cluster with a Raft log, Raft decides on removals. Otherwise any member can decide, and
+//! gossip informs the others. A removed node stops as soon as it learns of its removal, by gossip
+//! or from the first member that it dials. Its id is never used again.
 
 use std::collections::BTreeSet;
 
@@ -27,31 +27,31 @@ impl Membership {
         self.members.removed()
     }
 
-    /// Raft has removed these members.
+    /// Records that Raft has removed these members.
     pub(crate) fn retire(&mut self, removed: &BTreeSet<NodeId>) {
         let mut has_changed = false;
         for node in removed {
             has_changed |= self.members.remove(*node);
         }
         if has_changed {
-            self.note_members();
+            self.mark_members_changed();
         }
     }
 
-    /// A member says that this node was removed.
+    /// Handles another member's report that this node was removed.
     pub(crate) fn on_removed(&mut self) {
         if self.members.remove(self.config.node) {
             self.broadcast_members();
         }
     }
 
-    /// Checks whether a newcomer may join. If it has the name of an absent member, it has to wait:
-    /// it gets the name once it has answered at its address. Its hello may be old, and the member
-    /// its successor.
+    /// Checks whether a joining node must wait because it has the name of an absent member, and
+    /// returns `true` if so. The node gets the name only after it has answered at its own address,
+    /// because its hello could be an old one, and the absent member could be its successor.
     ///
     /// # Errors
     ///
-    /// The reason why it may not join.
+    /// Returns the reason for refusing the node, if the check of its address has failed.
     pub(crate) fn look_at(&mut self, hello: &Hello) -> Result<bool, String> {
         if self.members.named(&hello.name).is_none_or(|known| known.id == hello.node) {
             return Ok(false);
@@ -84,8 +84,9 @@ impl Membership {
     }
 
     pub(crate) fn member_called(&self, member: &str) -> Result<&Member, Failure> {
-        let is_it = |it: &&Member| it.name.as_str() == member || it.id.to_string() == member;
-        self.members.iter().find(is_it).ok_or_else(|| {
+        let is_match =
+            |known: &&Member| known.name.as_str() == member || known.id.to_string() == member;
+        self.members.iter().find(is_match).ok_or_else(|| {
             Failure::new(ErrorCode::NotFound, format!("no member is named {member:?}"))
                 .with_hint("see distdbctl member list")
         })
@@ -118,7 +119,8 @@ impl Membership {
         }))
     }
 
-    /// Stops this node if it was removed. Where Raft runs, that decides.
+    /// Stops this node if it was removed. In a cluster with a Raft log, this does nothing, because
+    /// Raft decides when to stop.
     pub(super) fn end_if_removed(&mut self) {
         if self.is_removed() {
             self.observe(Event::Removed);

@@ -1,12 +1,14 @@
-//! The version of a cluster without a log.
+//! How a cluster without a Raft log raises its cluster version.
 //!
 //! 1. The node that is asked to finalize checks that all members are connected to it, and support
 //!    the new version. It saves the version, and then announces it.
 //! 2. A member that hears of a later version saves it, and announces it to its own peers.
-//! 3. A hello has the sender's version as the oldest that it speaks. So a member that has missed
-//!    the change, or has just joined, is told when it connects, and an older program is refused.
+//! 3. A hello gives the sender's cluster version as the oldest protocol version that it speaks. So
+//!    a member that has missed the change, or has just joined, is sent the version when it
+//!    connects, and an older daemon is refused.
 //!
-//! The version only grows, so no agreement is needed. Where Raft runs, its log has the version.
+//! The version only grows, so no consensus is needed. A cluster with a Raft log stores its version
+//! in that log instead.
 
 use crate::cluster::hello::{Hello, PROTOCOL};
 use crate::cluster::membership::{Membership, MembershipGossip};
@@ -18,12 +20,13 @@ use crate::ops::reply::Reply;
 use crate::time::Time;
 
 impl Membership {
-    /// The cluster's version; `None` if it has a log, or this node has not joined one.
+    /// Returns the cluster version, or `None` if the cluster has a Raft log or this node has not
+    /// joined.
     pub(crate) fn version(&self) -> Option<u32> {
         (self.cluster.is_some() && !self.config.mode.has_log()).then(|| self.members.version())
     }
 
-    /// What is left to do of an upgrade, for people.
+    /// Returns a message for the operator on what remains to be done of an upgrade, if anything.
     pub(crate) fn upgrade_advice(&self) -> Option<String> {
         self.upgrade().advice(self.version()?)
     }
@@ -38,11 +41,12 @@ impl Membership {
         };
         UpgradeReadiness::of(
             self.members.version(),
-            self.members.iter().map(|it| (&it.name, version_of(it.id))),
+            self.members.iter().map(|member| (&member.name, version_of(member.id))),
         )
     }
 
-    /// Only for a node that has synced: until then, it may not have heard of all members.
+    /// Raises the cluster version to the newest one that all members support. Call this only after
+    /// the node has synced, because until then it may not know all members.
     pub(crate) fn finalize(&mut self) -> Result<Reply, Failure> {
         let version = self.upgrade().target()?;
         let changed = self.members.raise_version(version);
@@ -56,7 +60,7 @@ impl Membership {
             return;
         }
         self.is_unsaved = true;
-        // An older program was started while the change was under way.
+        // Disconnect any older daemon that was started while the version was being raised.
         let outdated = self.links.iter().filter(|(_, link)| link.version < version);
         for peer in outdated.map(|(peer, _)| peer).collect::<Vec<NodeId>>() {
             self.close(now, peer, "it does not know the cluster's version");
@@ -64,7 +68,8 @@ impl Membership {
         self.spread_version();
     }
 
-    /// Sends the version to a newly connected peer, unless its hello shows that it has it.
+    /// Sends the cluster version to a newly connected peer, unless its hello shows that it already
+    /// has that version.
     pub(super) fn send_version(&mut self, hello: &Hello) {
         let has_changed =
             |version: &u32| hello.protocol_min < *version && *version <= hello.protocol_max;

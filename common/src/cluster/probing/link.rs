@@ -1,44 +1,48 @@
-//! One link: when its peer is asked, and how much of its silence counts.
+//! The probing state of one link: when to probe the peer, and how much of its silence counts.
 
 use std::time::Duration;
 
 use crate::cluster::probing::{InboundPeerTrafficKind, PeerTiming, Probe, Rumor};
 use crate::time::Time;
 
-/// A peer that is silent for so many intervals has missed a heartbeat, or an answer is overdue.
+/// After this many heartbeat intervals of silence, a peer has missed a heartbeat, or its answer is
+/// overdue.
 const GAP_INTERVALS: u32 = 2;
 
-/// Traffic is steady once it has had no such gap for so many intervals.
+/// A peer's traffic counts as steady once it has flowed for this many heartbeat intervals without a
+/// gap longer than [`GAP_INTERVALS`].
 const STEADY_INTERVALS: u32 = 3;
 
-/// What a peer is to be sent. Each includes the ones before it.
+/// What must be sent to a peer next. Each variant includes the ones before it: a probe (`Question`)
+/// also answers, and an answer is also a sign of life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum PendingProbeMessage {
     Nothing,
-    Sign,
+    SignOfLife,
     Answer,
     Question,
 }
 
-/// Who has been notified that an answer is overdue.
+/// Which members have been notified that a peer's answer is overdue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SuspicionSpread {
     Nobody,
     Helpers,
     All,
-    /// Another member has notified all.
+    /// Another member has already notified all members.
     Known,
 }
 
 /// A probe that is not answered yet.
 #[derive(Debug)]
 struct OpenProbe {
-    /// The number of the first probe; the answer to any repetition will do.
+    /// The number of the probe's first transmission. An answer to any repetition also closes the
+    /// probe.
     number: u64,
     sent_at: Time,
-    /// From when the silence counts, unless the peer is heard later.
+    /// The time from which the peer's silence counts, unless the peer was heard later.
     since: Time,
-    /// Whether another member misses the same peer.
+    /// Whether another member has reported the same peer's answer as overdue.
     is_seconded: bool,
     spread: SuspicionSpread,
 }
@@ -47,20 +51,22 @@ struct OpenProbe {
 pub(super) struct ProbedLink {
     pace: PeerTiming,
     heard: Time,
-    /// The first and the last message of the latest traffic without a gap.
-    run: Option<(Time, Time)>,
-    /// The last probe or answer from the peer that came with its state.
+    /// The times of the first and the last message in the peer's latest uninterrupted traffic.
+    traffic_run: Option<(Time, Time)>,
+    /// When the peer last sent a probe or an answer, which carry its state.
     exchanged: Time,
     open_probe: Option<OpenProbe>,
     /// The number of this node's last probe, and when it was sent.
     sent: (u64, Time),
-    /// The highest number of the peer's probes.
+    /// The highest probe number received from the peer.
     received: u64,
-    /// The last two: a single late answer is more likely a pause than a long way.
+    /// The last two round-trip times. The smaller one is used, because a single late answer is more
+    /// likely due to a pause than to a slow network.
     round_trips: [Option<Duration>; 2],
     owed: PendingProbeMessage,
     rumors: Vec<Rumor>,
-    /// Whether it is probed at each round.
+    /// Whether the peer is probed in every round, because it has not acknowledged this node's state
+    /// or does not hear this node.
     pub(super) is_unsettled: bool,
 }
 
@@ -69,7 +75,7 @@ impl ProbedLink {
         Self {
             pace,
             heard: now,
-            run: None,
+            traffic_run: None,
             exchanged: now,
             open_probe: None,
             sent: (0, now),
@@ -92,17 +98,19 @@ impl ProbedLink {
     pub(super) fn hear(&mut self, now: Time, traffic: InboundPeerTrafficKind) {
         self.heard = now;
         if traffic != InboundPeerTrafficKind::Control {
-            let run = self.run.filter(|(_, last)| now.since(*last) <= self.gap());
-            self.run = Some((run.map_or(now, |(first, _)| first), now));
+            let traffic_run =
+                self.traffic_run.filter(|(_, last)| now.since(*last) <= self.gap_max());
+            self.traffic_run = Some((traffic_run.map_or(now, |(first, _)| first), now));
         }
     }
 
-    /// If the probe answers the open one, returns who was notified that it was overdue.
+    /// Handles a probe message from the peer. If it answers this node's open probe, returns which
+    /// members had been notified that the answer was overdue.
     pub(super) fn on_probe(&mut self, now: Time, probe: &Probe) -> Option<SuspicionSpread> {
         self.received = self.received.max(probe.number);
         if probe.number > 0 {
             self.exchanged = now;
-            self.owe(PendingProbeMessage::Answer);
+            self.schedule(PendingProbeMessage::Answer);
         }
         let open_probe =
             self.open_probe.take_if(|open_probe| open_probe.number <= probe.answers)?;
@@ -116,33 +124,36 @@ impl ProbedLink {
         self.open_probe.is_some()
     }
 
-    /// Whether its answer has been found overdue.
+    /// Returns whether the answer to the open probe has been found overdue, here or by another
+    /// member.
     pub(super) fn is_overdue(&self) -> bool {
         self.open_probe
             .as_ref()
             .is_some_and(|open_probe| open_probe.spread != SuspicionSpread::Nobody)
     }
 
-    /// Whether it was heard too recently for anybody to have missed it.
-    pub(super) fn is_fresh(&self, now: Time) -> bool {
-        now.since(self.heard) < self.gap()
+    /// Returns whether the peer was heard so recently that no member could have missed a heartbeat.
+    pub(super) fn was_just_heard(&self, now: Time) -> bool {
+        now.since(self.heard) < self.gap_max()
     }
 
     pub(super) fn is_steady(&self) -> bool {
         let least = self.pace.interval * STEADY_INTERVALS;
-        self.run.is_some_and(|(first, last)| last.since(first) >= least)
+        self.traffic_run.is_some_and(|(first, last)| last.since(first) >= least)
     }
 
-    /// When a steady peer has missed a heartbeat.
+    /// Returns when a steadily sending peer will count as having missed a heartbeat. Returns `None`
+    /// if the peer is not steady, or is already being probed.
     pub(super) fn expected_by(&self) -> Option<Time> {
-        (self.is_steady() && !self.has_open_probe()).then(|| self.heard + self.gap())
+        (self.is_steady() && !self.has_open_probe()).then(|| self.heard + self.gap_max())
     }
 
-    pub(super) fn may_take_turn(&self, now: Time) -> bool {
-        !self.has_open_probe() && now.since(self.exchanged) >= self.gap()
+    pub(super) fn is_due_for_rotation(&self, now: Time) -> bool {
+        !self.has_open_probe() && now.since(self.exchanged) >= self.gap_max()
     }
 
-    /// Whether a round, which comes once in `interval`, has to probe it out of turn.
+    /// Returns whether this round must probe the peer outside the regular rotation. `interval` is
+    /// the time between rounds.
     pub(super) fn is_due(&self, now: Time, interval: Duration) -> bool {
         let waited = now.since(self.sent.1);
         self.expected_by().is_some_and(|due| due <= now)
@@ -152,15 +163,16 @@ impl ProbedLink {
 
     /// Starts a probe, or repeats the open one.
     pub(super) fn probe_peer(&mut self, now: Time) {
-        self.owe(PendingProbeMessage::Question);
+        self.schedule(PendingProbeMessage::Question);
         if self.has_open_probe() {
             return;
         }
-        // A heartbeat would have come at most an interval before the answer is due.
-        let mut since = earlier(now + self.round_trip(), self.pace.interval);
-        if self.is_steady() && !self.is_fresh(now) {
-            since = earlier(now, self.pace.interval * STEADY_INTERVALS);
-            self.run = None;
+        // Count the silence from one interval before the answer is due, because that is the
+        // earliest that a regular heartbeat would have last arrived.
+        let mut since = saturating_sub_time(now + self.round_trip(), self.pace.interval);
+        if self.is_steady() && !self.was_just_heard(now) {
+            since = saturating_sub_time(now, self.pace.interval * STEADY_INTERVALS);
+            self.traffic_run = None;
         }
         let number = self.sent.0 + 1;
         self.open_probe = Some(OpenProbe {
@@ -172,12 +184,13 @@ impl ProbedLink {
         });
     }
 
-    /// Another member has not heard the peer for `silence`.
-    pub(super) fn second(&mut self, now: Time, silence: Duration) {
+    /// Records that another member also misses the peer, and has not heard from it for `silence`.
+    pub(super) fn confirm_suspicion(&mut self, now: Time, silence: Duration) {
         if let Some(open_probe) = &mut self.open_probe {
             open_probe.is_seconded = true;
-            open_probe.since =
-                open_probe.since.min(earlier(now, silence.min(self.pace.silence_max / 2)));
+            open_probe.since = open_probe
+                .since
+                .min(saturating_sub_time(now, silence.min(self.pace.silence_max / 2)));
         }
     }
 
@@ -187,10 +200,12 @@ impl ProbedLink {
         }
     }
 
-    /// Returns who has to be notified now that the answer is overdue.
+    /// If the peer's answer is overdue, returns which members must now be notified. `unhealthy` is
+    /// this node's local health multiplier, which extends the wait.
     pub(super) fn escalate(&mut self, now: Time, unhealthy: u32) -> Option<SuspicionSpread> {
-        // Rounds come at whole intervals, so half of one less is two rounds later.
-        let wait = (self.gap() * (1 + unhealthy)).min(self.pace.silence_max / 2);
+        // Rounds run only at whole intervals, so subtract half an interval: a wait of two intervals
+        // then ends in the second round, not the third.
+        let wait = (self.gap_max() * (1 + unhealthy)).min(self.pace.silence_max / 2);
         let is_overdue = self.has_waited(now, wait.saturating_sub(self.pace.interval / 2));
         let open_probe = self.open_probe.as_mut().filter(|_| is_overdue)?;
         open_probe.spread = match (open_probe.spread, open_probe.is_seconded) {
@@ -202,8 +217,9 @@ impl ProbedLink {
         Some(open_probe.spread)
     }
 
-    /// This node has not looked since `from`. Only `grace` of that time counts.
-    pub(super) fn excuse(&mut self, now: Time, from: Time, grace: Duration) {
+    /// Discounts a pause of this node, which has not checked the link since `from`. Only `grace` of
+    /// that time counts as the peer's silence.
+    pub(super) fn discount_pause(&mut self, now: Time, from: Time, grace: Duration) {
         if let Some(open_probe) = &mut self.open_probe {
             let unseen = now.since(from.max(open_probe.sent_at)).saturating_sub(grace);
             open_probe.since =
@@ -212,35 +228,38 @@ impl ProbedLink {
         }
     }
 
-    /// The silence that counts.
+    /// Returns the silence that counts against the peer. It is zero while no probe is open.
     pub(super) fn silence(&self, now: Time) -> Duration {
-        self.open_probe.as_ref().map_or(Duration::ZERO, |it| now.since(it.since.max(self.heard)))
+        self.open_probe
+            .as_ref()
+            .map_or(Duration::ZERO, |probe| now.since(probe.since.max(self.heard)))
     }
 
     pub(super) fn is_lost(&self, now: Time) -> bool {
         self.silence(now) > self.pace.silence_max && self.has_waited(now, self.pace.silence_max / 2)
     }
 
-    /// Whether nothing has come for `wait` since the answer was due.
+    /// Returns whether the peer has sent nothing for `wait` since its answer was due.
     fn has_waited(&self, now: Time, wait: Duration) -> bool {
         let due = self.open_probe.as_ref().map(|open_probe| open_probe.sent_at + self.round_trip());
         due.is_some_and(|due| now.since(due.max(self.heard)) >= wait)
     }
 
-    pub(super) fn owe(&mut self, owed: PendingProbeMessage) {
+    pub(super) fn schedule(&mut self, owed: PendingProbeMessage) {
         self.owed = self.owed.max(owed);
     }
 
     pub(super) fn queue_rumor(&mut self, rumor: Rumor) {
-        self.owe(PendingProbeMessage::Sign);
+        self.schedule(PendingProbeMessage::SignOfLife);
         self.rumors.push(rumor);
     }
 
-    pub(super) fn owes_something(&self) -> bool {
+    pub(super) fn has_pending_message(&self) -> bool {
         self.owed != PendingProbeMessage::Nothing
     }
 
-    /// What is owed, and whether this node's state goes with it.
+    /// Builds the message that is pending for the peer. Also returns whether this node's state must
+    /// be sent with it.
     pub(super) fn take_probe(&mut self, now: Time) -> (Probe, bool) {
         let owed = std::mem::replace(&mut self.owed, PendingProbeMessage::Nothing);
         if owed == PendingProbeMessage::Question {
@@ -256,7 +275,7 @@ impl ProbedLink {
         (probe, owed >= PendingProbeMessage::Answer)
     }
 
-    fn gap(&self) -> Duration {
+    fn gap_max(&self) -> Duration {
         self.pace.interval * GAP_INTERVALS
     }
 
@@ -265,6 +284,6 @@ impl ProbedLink {
     }
 }
 
-fn earlier(time: Time, by: Duration) -> Time {
+fn saturating_sub_time(time: Time, by: Duration) -> Time {
     Time(time.0.saturating_sub(by))
 }

@@ -24,7 +24,7 @@ fn the_number_of_probes_does_not_depend_on_the_peers_and_each_gets_its_turn() {
     for peers in [4, 50] {
         let mut rig = ProberFixture::of(peers, Duration::ZERO);
         rig.pass(TIMEOUT * 30);
-        let probed: BTreeSet<_> = rig.sent.iter().map(|(_, it)| it.to).collect();
+        let probed: BTreeSet<_> = rig.sent.iter().map(|(_, outgoing)| outgoing.to).collect();
         assert_eq!((rig.sent.len(), probed.len() as u64, rig.lost.len()), (100, peers, 0));
     }
 }
@@ -72,12 +72,12 @@ fn one_accuser_asks_only_helpers_and_a_second_one_tells_all() {
     rig.hung.insert(30);
     rig.prober.check(rig.now, NodeId(30));
     rig.pass(INTERVAL * 3);
-    assert_eq!(rig.rumors_sent(|it| matches!(it, Rumor::Overdue { .. })), HELPERS_MAX);
-    assert_eq!(rig.rumors_sent(|it| matches!(it, Rumor::Silent(_))), 0);
+    assert_eq!(rig.rumors_sent(|rumor| matches!(rumor, Rumor::Overdue { .. })), HELPERS_MAX);
+    assert_eq!(rig.rumors_sent(|rumor| matches!(rumor, Rumor::Silent(_))), 0);
     rig.rumor(Rumor::Overdue { node: NodeId(30), silent_ms: 300 });
     rig.pass(INTERVAL);
-    assert_eq!(rig.rumors_sent(|it| *it == Rumor::MissedBy(NodeId(2))), 1);
-    assert_eq!(rig.rumors_sent(|it| *it == Rumor::Silent(NodeId(30))), 49);
+    assert_eq!(rig.rumors_sent(|rumor| *rumor == Rumor::MissedBy(NodeId(2))), 1);
+    assert_eq!(rig.rumors_sent(|rumor| *rumor == Rumor::Silent(NodeId(30))), 49);
 }
 
 #[test]
@@ -97,10 +97,10 @@ fn a_peer_that_misses_this_node_is_probed_out_of_turn() {
     let mut rig = ProberFixture::of(200, Duration::ZERO);
     rig.rumor(Rumor::MissedBy(NodeId(150)));
     rig.pass(INTERVAL);
-    assert_eq!(rig.sent.iter().filter(|(_, it)| it.to == NodeId(150)).count(), 1);
+    assert_eq!(rig.sent.iter().filter(|(_, outgoing)| outgoing.to == NodeId(150)).count(), 1);
 }
 
-/// L13.
+/// L13: the time in which a node was paused does not count as its peers' silence.
 #[test]
 fn a_node_that_was_paused_gives_nobody_up() {
     let mut rig = ProberFixture::of(4, INTERVAL);
@@ -134,7 +134,7 @@ fn a_peer_whose_probes_may_wait_behind_its_data_gets_signs_of_life() {
         rig.prober.hear(rig.now, NodeId(150), InboundPeerTrafficKind::Bulk);
         rig.pass(INTERVAL);
     }
-    assert_eq!(rig.sent.iter().filter(|(_, it)| it.to == NodeId(150)).count(), 10);
+    assert_eq!(rig.sent.iter().filter(|(_, outgoing)| outgoing.to == NodeId(150)).count(), 10);
 }
 
 impl ProberFixture {
@@ -200,11 +200,15 @@ impl ProberFixture {
     }
 
     fn send(&mut self) {
-        for it in self.prober.take_outgoing(self.now) {
-            if it.probe.number > 0 && !self.hung.contains(&it.to.0) {
-                self.answers.push_back((self.now + self.round_trip, it.to, it.probe.number));
+        for outgoing in self.prober.take_outgoing(self.now) {
+            if outgoing.probe.number > 0 && !self.hung.contains(&outgoing.to.0) {
+                self.answers.push_back((
+                    self.now + self.round_trip,
+                    outgoing.to,
+                    outgoing.probe.number,
+                ));
             }
-            self.sent.push((self.now, it));
+            self.sent.push((self.now, outgoing));
         }
     }
 
@@ -218,8 +222,9 @@ impl ProberFixture {
     }
 
     /// The number of peers that were sent such a rumor.
-    fn rumors_sent(&self, is_it: impl Fn(&Rumor) -> bool) -> usize {
-        let rumors_sent = self.sent.iter().filter(|(_, it)| it.probe.rumors.iter().any(&is_it));
-        rumors_sent.map(|(_, it)| it.to).collect::<BTreeSet<_>>().len()
+    fn rumors_sent(&self, is_wanted: impl Fn(&Rumor) -> bool) -> usize {
+        let rumors_sent =
+            self.sent.iter().filter(|(_, outgoing)| outgoing.probe.rumors.iter().any(&is_wanted));
+        rumors_sent.map(|(_, outgoing)| outgoing.to).collect::<BTreeSet<_>>().len()
     }
 }

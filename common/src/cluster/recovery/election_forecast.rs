@@ -1,8 +1,8 @@
-//! Predicts whether the nodes that are left can elect a leader.
+//! Predicts whether the remaining nodes can elect a leader.
 //!
-//! A majority of the newest configuration is not enough. Each node campaigns by the configuration
-//! in its own log (thesis §4.1), gets no vote from a newer log (Raft §5.4.1), and connects only to
-//! members that it has heard of.
+//! A majority of the newest configuration is not enough. Each node campaigns with the configuration
+//! in its own log (Raft thesis §4.1), gets no vote from a node with a newer log (Raft §5.4.1), and
+//! connects only to members that it knows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +10,10 @@ use crate::cluster::survey::Knowledge;
 use crate::identity::{NodeId, NodeName};
 use crate::term::EntryId;
 
-/// The configurations in a node's log. They show what a member with an older log knows.
+/// The Raft configurations in a node's log. They show which members a node with an older log knows.
 #[derive(Debug, Clone, Default)]
 pub struct History {
-    /// Each with the first entry at which it is known to apply, in the order of the log.
+    /// The configurations in log order, each with the first entry at which it is known to apply.
     pub(crate) configurations: Vec<(EntryId, RaftConfigMembers)>,
     pub(crate) last: EntryId,
 }
@@ -32,15 +32,17 @@ impl RaftConfigMembers {
 }
 
 impl History {
-    /// The members of a log which ends with `last`; `None` if it is newer, or ends within the
-    /// snapshot. Uncommitted entries that only the other log has are taken to change no member.
+    /// Returns the configuration of another log that ends with the entry `last`. Returns `None` if
+    /// that log is newer than this one, or ends within this log's snapshot. Uncommitted entries
+    /// that only the other log has are assumed not to change the membership.
     pub(super) fn at(&self, last: EntryId) -> Option<&RaftConfigMembers> {
         let found = self.configurations.iter().rev().find(|(since, _)| *since <= last);
         found.filter(|_| last <= self.last).map(|(_, configuration)| configuration)
     }
 }
 
-/// What one of the nodes goes by. Both sets are empty if that is unknown.
+/// What one node bases an election on: its last log entry, its voters, and the members that it
+/// knows. Both sets are empty if the node's configuration is unknown.
 #[derive(Debug, Default)]
 pub(crate) struct NodeElectionKnowledge {
     last: EntryId,
@@ -66,12 +68,12 @@ impl NodeElectionKnowledge {
     }
 }
 
-/// What happens if the nodes are started.
+/// The predicted outcome of an election if the remaining nodes are started.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ElectionForecast {
     Elects,
-    /// The election depends on these nodes: they need an introduction, or their knowledge is
-    /// unknown.
+    /// The outcome depends on these nodes: they must be introduced to the others with `--join`, or
+    /// their configuration is unknown.
     Depends(BTreeSet<NodeId>),
     /// No voter can win, even if all are connected.
     Deadlocked,
@@ -98,7 +100,8 @@ impl ElectionForecast {
     }
 }
 
-/// Two nodes connect if each knows the other, and then tell each other of all that they know.
+/// Returns the nodes that would end up connected to `first`. Two nodes connect if each knows the
+/// other, and then share all members that they know.
 fn connected_to(
     first: NodeId,
     nodes: &BTreeMap<NodeId, NodeElectionKnowledge>,

@@ -54,14 +54,17 @@ fn voters_that_have_all_missed_a_demotion_are_no_majority() {
     let changes = [add(4, 4), Change::Promote(NodeId(4)), Change::Demote(NodeId(4))];
     assert_eq!(objection_after(&changes, 4, &["n2:1:12:7", "n3:1:12:7"]), None);
     let one_knows = objection_after(&changes, 4, &["n2:1:12:7", "n3:1:13:7"]);
-    assert!(one_knows.is_some_and(|it| it.is_majority_left()));
+    assert!(one_knows.is_some_and(|objection| objection.is_majority_left()));
 }
 
 #[test]
 fn the_summary_of_a_replaced_voter_does_not_count_for_its_successor() {
     let changes = [Change::Remove(NodeId(3)), add(9, 3), Change::Promote(NodeId(9))];
     assert_eq!(objection_after(&changes, 2, &["n3:1:10:7"]), None);
-    assert!(objection_after(&changes, 2, &["n3:1:12:7"]).is_some_and(|it| it.is_majority_left()));
+    assert!(
+        objection_after(&changes, 2, &["n3:1:12:7"])
+            .is_some_and(|objection| objection.is_majority_left())
+    );
 }
 
 #[test]
@@ -164,12 +167,12 @@ fn plan(own: &Knowledge, running: &[Knowledge], summaries: &[&str]) -> Plan {
     let mut survey = Survey::new(own);
     while let unasked @ [_, ..] = survey.take_unasked().as_slice() {
         for member in unasked {
-            if let Some(knowledge) = running.iter().find(|it| it.node == member.id) {
+            if let Some(knowledge) = running.iter().find(|known| known.node == member.id) {
                 survey.record(member.clone(), Response::Knows(Box::new(knowledge.clone())));
             }
         }
     }
-    let summaries: Vec<_> = summaries.iter().map(|it| it.parse().expect("a summary")).collect();
+    let summaries: Vec<_> = summaries.iter().map(|text| text.parse().expect("a summary")).collect();
     Plan::new(own, &survey, &summaries)
 }
 
@@ -187,7 +190,7 @@ fn objection_after(changes: &[Change], node: u64, summaries: &[&str]) -> Option<
     let (voters, non_voters) = members.partition(|(id, _)| latest.is_voter(*id));
     let own =
         Knowledge { last: history.last, voters, non_voters, ..knowledge(node, (0, 0), &[], &[]) };
-    let summaries: Vec<_> = summaries.iter().map(|it| it.parse().expect("a summary")).collect();
+    let summaries: Vec<_> = summaries.iter().map(|text| text.parse().expect("a summary")).collect();
     Plan::with_history(&own, &history, &Survey::new(&own), &summaries).objection().cloned()
 }
 
