@@ -2,7 +2,7 @@
 //!
 //! # The modules, from the top down
 //!
-//! Each imports only from those below it; a test compares this table with the code.
+//! Each module imports only from the modules below it; a test compares this table with the code.
 //!
 //! ```text
 //! cli: the table of commands, the parser and the dispatch; help, completion and batches
@@ -15,8 +15,9 @@
 //! ```
 //!
 //! A new command gets a file in one of the four groups of [`cmd`], and a variant in
-//! `cli/command_table.rs`. If it is a single request, it is built there, and also works in a batch.
-//! The other commands are called from `cli/dispatch.rs`.
+//! `cli/command_table.rs`. A command that sends a single request builds that request in
+//! `Command::into_request`, and then also works in a batch. All other commands are called from
+//! `cli/dispatch.rs`.
 
 mod cli;
 mod cmd;

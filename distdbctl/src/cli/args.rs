@@ -1,4 +1,4 @@
-//! The command line: the flags of all commands, and how it is read.
+//! Parses the command line, and the lines of a batch, into the global flags and a command.
 
 mod redaction;
 pub(crate) mod translation;
@@ -32,7 +32,7 @@ pub(crate) struct CliArgs {
     pub(crate) globals: GlobalFlags,
     #[command(subcommand)]
     pub(crate) command: Command,
-    /// Warnings about what may be meant otherwise.
+    /// Warnings about arguments that are valid, but that the user may have meant differently.
     #[arg(skip)]
     pub(crate) warnings: Vec<String>,
     #[arg(skip)]
@@ -42,14 +42,15 @@ pub(crate) struct CliArgs {
 /// Why a command line is not run.
 #[derive(Debug)]
 pub(crate) enum ArgsError {
-    /// What clap has to say: a mistake, or the version.
+    /// clap's error: either a usage mistake, or the version text that `--version` requests.
     Parser(clap::Error),
-    /// The command is that of another tool or lacks its group, and the error says what to type instead.
+    /// The command belongs to another tool, or lacks its group (`invite` for `member invite`). The
+    /// error says what to type instead.
     ForeignCommand(CliError),
 }
 
 impl ArgsError {
-    /// Prints the mistake, or the version.
+    /// Prints the usage error or the version, and returns the exit code.
     pub(crate) fn print(&self, is_json: bool) -> CliExitCode {
         match self {
             Self::Parser(error) if error.kind() == ErrorKind::DisplayVersion => {
@@ -63,9 +64,10 @@ impl ArgsError {
     }
 }
 
-/// Reads a command line of ours, or else one of another tool: `words` then become its translation.
+/// Parses a distdbctl command line. If the line is that of another tool, such as etcdctl, this
+/// replaces `words` with their translation, and parses that.
 pub(crate) fn read_or_translate(words: &mut Vec<OsString>) -> Result<CliArgs, ArgsError> {
-    let own = parse(words).or_else(|error| backup_to_export(words).ok_or(error));
+    let own = parse(words).or_else(|error| parse_backup_to_file_named_export(words).ok_or(error));
     let is_understood = match &own {
         Ok(CliArgs { command: Command::Help(_), .. }) => !translation::has_false_help(words),
         Ok(_) => true,
@@ -74,15 +76,17 @@ pub(crate) fn read_or_translate(words: &mut Vec<OsString>) -> Result<CliArgs, Ar
     let typed = words.get(1..).filter(|_| !is_understood);
     let Some(translation) = typed.and_then(translation::translate) else {
         return own.map_err(|error| {
-            without_group(&error, words).map_or(ArgsError::Parser(error), ArgsError::ForeignCommand)
+            missing_group_error(&error, words)
+                .map_or(ArgsError::Parser(error), ArgsError::ForeignCommand)
         });
     };
     words.splice(1.., translation.map_err(ArgsError::ForeignCommand)?);
     parse(words).map_err(ArgsError::Parser)
 }
 
-/// The error for a command such as `invite`, which exists only after another word.
-fn without_group(error: &clap::Error, words: &[OsString]) -> Option<CliError> {
+/// Returns an error that names the missing group, if the user typed a subcommand such as `invite`
+/// without its group, `member`.
+fn missing_group_error(error: &clap::Error, words: &[OsString]) -> Option<CliError> {
     let name = error.get(ContextKind::InvalidSubcommand)?.to_string();
     RewritableCommandLine::leading(words.get(1..)?).first().filter(|first| **first == *name)?;
     let mut root = CliArgs::command();
@@ -94,8 +98,9 @@ fn without_group(error: &clap::Error, words: &[OsString]) -> Option<CliError> {
     Some(CliError::usage(format!("unrecognized subcommand '{name}'")).with_hint(hint))
 }
 
-/// Without a path, `backup export` writes a backup to the file `export`, as in 0.3.0.
-fn backup_to_export(words: &[OsString]) -> Option<CliArgs> {
+/// Parses `backup export` without a path as "write a backup to the file `./export`", which is what
+/// it meant in version 0.3.0.
+fn parse_backup_to_file_named_export(words: &[OsString]) -> Option<CliArgs> {
     const FILE: &str = "./export";
     let backup = words.iter().position(|word| word == "backup")?;
     (backup..words.len()).filter(|at| words[*at] == "export").find_map(|at| {
@@ -108,20 +113,20 @@ fn backup_to_export(words: &[OsString]) -> Option<CliArgs> {
     })
 }
 
-/// Reads a command line; `Err` is what clap has to say: a mistake, or the version.
+/// Parses a command line without translating it. `Err` is a usage mistake, or the version text.
 pub(crate) fn parse(words: &[OsString]) -> Result<CliArgs, clap::Error> {
-    let definition = narrowed(words);
+    let definition = narrowed_definition(words);
     let variables = Variables::read(&definition, words, &[]);
     let mut definition = variables.apply(definition);
     let matches = definition.try_get_matches_from_mut(words).or_else(|_| {
         definition = variables.apply(CliArgs::command());
-        read_in_any_case(&mut definition, words)
+        parse_ignoring_case(&mut definition, words)
     });
     let matches = match matches.map_err(|error| variables.blame(error)) {
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
             return Ok(CliArgs {
                 globals: GlobalFlags::default(),
-                command: Command::Help(help(words)),
+                command: Command::Help(help_args(words)),
                 warnings: Vec::new(),
                 variables,
             });
@@ -137,17 +142,18 @@ pub(crate) fn parse(words: &[OsString]) -> Result<CliArgs, clap::Error> {
     }
     args.variables = variables;
     args.globals.host.take_if(|_| matches!(args.command, Command::Bridge));
-    if let Some(source) = source(&mut args.command) {
-        // Behind `--` nothing has a special meaning: `put KEY -- "$value"` must store a `-` too.
+    if let Some(source) = value_source(&mut args.command) {
+        // After `--`, no word has a special meaning: `put KEY -- "$value"` must store a `-` instead
+        // of reading stdin.
         let literals = words.iter().skip_while(|word| *word != "--").skip(1);
         source.is_literal = source.value.is_some() && literals.last() == source.value.as_ref();
     }
     Ok(args)
 }
 
-/// Enumerations ignore case. That takes building the flags of all commands, so it is done only
-/// after a value was refused.
-fn read_in_any_case(
+/// Parses `words`, accepting the values of enumerations in any letter case. Ignoring case requires
+/// building the flags of all commands, so it is tried only after a value was refused.
+fn parse_ignoring_case(
     definition: &mut clap::Command,
     words: &[OsString],
 ) -> clap::error::Result<ArgMatches> {
@@ -161,8 +167,8 @@ fn read_in_any_case(
     }
 }
 
-/// What `-h` or `--help` asks about: the commands before it.
-fn help(words: &[OsString]) -> HelpArgs {
+/// Returns the help topic for a line with `-h` or `--help`: the command names before that flag.
+fn help_args(words: &[OsString]) -> HelpArgs {
     let lenient = CliArgs::command().disable_help_flag(true).ignore_errors(true);
     let matches = lenient.try_get_matches_from(words).unwrap_or_default();
     let commands = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
@@ -170,17 +176,19 @@ fn help(words: &[OsString]) -> HelpArgs {
     HelpArgs { topic, is_short: words.iter().all(|word| word != "--help") }
 }
 
-/// Reads one command after the other, without the flags of all commands.
+/// Parses the lines of a batch: one command at a time, without the global flags.
 #[derive(Debug)]
 pub(crate) struct CommandParser {
-    /// Kept, because it takes much longer to be made than a line to be read.
+    /// clap's definition of the commands. It is reused, because building it takes much longer than
+    /// parsing a line.
     definition: clap::Command,
-    /// The warnings so far, each once, and how many of them were taken.
+    /// The distinct warnings so far. `take_warnings` has returned the first `warnings_taken` of
+    /// them.
     warnings: Vec<String>,
     warnings_taken: usize,
 }
 
-/// A script that makes one mistake makes it in each line.
+/// The most warnings for one batch: a script tends to repeat its mistake in every line.
 const WARNINGS_MAX: usize = 10;
 
 impl CommandParser {
@@ -194,13 +202,14 @@ impl CommandParser {
         }
     }
 
-    /// The warnings that are new since the last call.
+    /// Returns the warnings that were added since the last call.
     pub(crate) fn take_warnings(&mut self) -> &[String] {
         &self.warnings[std::mem::replace(&mut self.warnings_taken, self.warnings.len())..]
     }
 
     pub(crate) fn read(&mut self, words: Vec<OsString>) -> Result<Command, CliError> {
-        // Most lines are a put without a flag, and clap takes longer for one than all else does.
+        // Fast path: most lines are a `put` without flags, and clap would take longer to parse such
+        // a line than the rest of its processing takes.
         if let [name, key, value] = words.as_slice()
             && name == "put"
             && !key.as_encoded_bytes().starts_with(b"-")
@@ -208,9 +217,10 @@ impl CommandParser {
         {
             return Ok(Command::Put(PutArgs::plain(key, value)));
         }
-        let mut command = self.read_any(words)?;
-        // Stdin has the lines themselves, so a value stands in the line, and `-` is one.
-        let is_missing = match source(&mut command) {
+        let mut command = self.parse_with_clap(words)?;
+        // Stdin carries the batch itself, so a value must be given in the line, and `-` is a
+        // literal value.
+        let is_missing = match value_source(&mut command) {
             Some(source) => {
                 !std::mem::replace(&mut source.is_literal, true) && source.value.is_none()
             }
@@ -219,16 +229,17 @@ impl CommandParser {
         if is_missing { Err(CliError::usage("VALUE is missing")) } else { Ok(command) }
     }
 
-    fn read_any(&mut self, words: Vec<OsString>) -> Result<Command, CliError> {
-        let mut matches = read_in_any_case(&mut self.definition, &words);
+    fn parse_with_clap(&mut self, words: Vec<OsString>) -> Result<Command, CliError> {
+        let mut matches = parse_ignoring_case(&mut self.definition, &words);
         if matches.is_err()
             && let Some(translation) = translation::translate(&words)
         {
-            // A batch prints no hints.
-            let whole = |it: CliError| {
-                CliError::usage(format!("{it}; {}", it.hint.as_deref().unwrap_or("")))
+            // A batch prints no hints, so the hint becomes part of the message.
+            let with_inline_hint = |error: CliError| {
+                CliError::usage(format!("{error}; {}", error.hint.as_deref().unwrap_or("")))
             };
-            matches = read_in_any_case(&mut self.definition, &translation.map_err(whole)?);
+            matches =
+                parse_ignoring_case(&mut self.definition, &translation.map_err(with_inline_hint)?);
         }
         let mut matches = matches.map_err(|error| usage_error(&error))?;
         for warning in value_warnings::of(&self.definition, &matches, &Variables::default()) {
@@ -240,8 +251,8 @@ impl CommandParser {
     }
 }
 
-/// Where a command has its value from, if it takes one.
-fn source(command: &mut Command) -> Option<&mut ValueSourceArgs> {
+/// Returns the arguments that supply the command's value, or `None` if it takes no value.
+fn value_source(command: &mut Command) -> Option<&mut ValueSourceArgs> {
     if let Command::Put(PutArgs {
         source,
         put_guard: PutConditionFlags { keep_value: false, .. },
@@ -259,12 +270,14 @@ fn source(command: &mut Command) -> Option<&mut ValueSourceArgs> {
     None
 }
 
-/// The definition of only those commands that are among the words: clap would copy the flags of
-/// all commands to each. What this one refuses is read again by the whole, which explains it.
-fn narrowed(words: &[OsString]) -> clap::Command {
+/// Builds a clap definition with only the commands that occur in `words`, because clap would copy
+/// the global flags to every command. A line that this definition refuses is parsed again with the
+/// complete definition, which gives the right error message.
+fn narrowed_definition(words: &[OsString]) -> clap::Command {
     let root = GlobalFlags::augment_args(clap::Command::new("distdbctl"));
     let root = root.disable_help_subcommand(true).subcommand_required(true);
-    if let Some(command) = words.iter().take_while(|word| *word != "--").find_map(frequent) {
+    if let Some(command) = words.iter().take_while(|word| *word != "--").find_map(frequent_command)
+    {
         return root.subcommand(command);
     }
     let whole = Command::augment_subcommands(clap::Command::default());
@@ -275,8 +288,9 @@ fn narrowed(words: &[OsString]) -> clap::Command {
     root.subcommands(named)
 }
 
-/// The commands that scripts run in loops. Even a list of all others costs dozens of page faults.
-fn frequent(word: &OsString) -> Option<clap::Command> {
+/// Returns the definition of `put` or `get`, the commands that scripts run in loops. Even listing
+/// all other commands would cost dozens of page faults.
+fn frequent_command(word: &OsString) -> Option<clap::Command> {
     match word.to_str()? {
         "put" => Some(PutArgs::augment_args(clap::Command::new("put"))),
         "get" => Some(GetArgs::augment_args(clap::Command::new("get"))),
@@ -284,7 +298,7 @@ fn frequent(word: &OsString) -> Option<clap::Command> {
     }
 }
 
-/// What is wrong with a command line that clap refused, as one line.
+/// Condenses clap's error into a one-line usage error with a hint.
 pub(crate) fn usage_error(error: &clap::Error) -> CliError {
     let is_missing =
         [ErrorKind::MissingSubcommand, ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand];
@@ -303,16 +317,16 @@ pub(crate) fn usage_error(error: &clap::Error) -> CliError {
     CliError::usage(message).with_hint(tip.unwrap_or("see --help"))
 }
 
-/// Whether a command line that could not be read asks for JSON all the same.
+/// Whether a command line that failed to parse requests JSON output, so that its error is JSON too.
 pub(crate) fn wants_json(words: &[OsString]) -> bool {
     let is_json =
         |value: &OsString| value.as_encoded_bytes().trim_ascii().eq_ignore_ascii_case(b"json");
     let flags = words.iter().zip(words.iter().skip(1));
     let mut flags = flags.filter(|(flag, _)| *flag == "-o" || *flag == "--output");
     flags.any(|(_, value)| is_json(value))
-        || words
-            .iter()
-            .any(|word| ["-ojson", "--output=json"].iter().any(|it| word.eq_ignore_ascii_case(it)))
+        || words.iter().any(|word| {
+            ["-ojson", "--output=json"].iter().any(|flag| word.eq_ignore_ascii_case(flag))
+        })
         || std::env::var_os("DISTDB_OUTPUT").is_some_and(|value| is_json(&value))
 }
 

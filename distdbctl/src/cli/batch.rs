@@ -26,7 +26,7 @@ pub(crate) fn batch(
 ) -> Result<CliExitCode, CliError> {
     let mut first_failure = None;
     let mut warning = None;
-    let mut is_in_doubt = false;
+    let mut has_unknown_outcome = false;
     let mut largest_deletion = None;
     let input = pipeline::open(batch.file.as_deref())?;
     let mut client = CliNodeClient::new(globals)?;
@@ -54,14 +54,17 @@ pub(crate) fn batch(
                 exit
             }
         };
-        is_in_doubt |= exit == CliExitCode::OUTCOME_UNKNOWN;
+        has_unknown_outcome |= exit == CliExitCode::OUTCOME_UNKNOWN;
         if exit != CliExitCode::DONE {
             first_failure.get_or_insert(exit);
         }
         Ok(())
     });
-    // That error describes only the lines without a result.
-    ended.map_err(|it| if is_in_doubt { it.applied(Applied::Unknown) } else { it })?;
+    // The pipeline's error describes only the lines without a result, so add that an earlier line's
+    // outcome is unknown.
+    ended.map_err(
+        |error| if has_unknown_outcome { error.applied(Applied::Unknown) } else { error },
+    )?;
     undo_warning::if_beyond_history(&mut client, largest_deletion, output);
     if let Some(warning) = warning {
         output.flush()?;

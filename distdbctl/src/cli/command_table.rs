@@ -1,7 +1,7 @@
-//! The table of commands. The flags of each are beside its code.
+//! The table of all commands. Each command's flags are declared beside its code.
 //!
-//! With `defer`, clap builds only the flags of the command that is used. It would take the doc
-//! comment of a struct for the summary of its command, so these have none.
+//! With `defer`, clap builds only the flags of the command that is used. clap would take the doc
+//! comment of a command's argument struct as the command's summary, so those structs have none.
 
 use std::path::PathBuf;
 
@@ -209,7 +209,7 @@ pub(crate) enum Command {
     },
 }
 
-// `help`, and what `-h` and `--help` stand for.
+// The arguments of `help`. `-h` and `--help` are turned into these, too.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct HelpArgs {
     /// A command or a guide; default: the list of all
@@ -226,22 +226,23 @@ pub(crate) struct BatchArgs {
 }
 
 impl Command {
-    /// Whether it has `--binary`.
+    /// Whether the command was given `--binary`.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no such flag")]
     pub(crate) fn is_binary(&self) -> bool {
         match self {
-            Self::Put(it) => it.binary.is_on,
-            Self::Get(it) => it.binary.is_on,
-            Self::Delete(it) => it.binary.is_on,
-            Self::List(it) => it.binary.is_on,
-            Self::Watch(it) => it.binary.is_on,
-            Self::History(it) => it.binary.is_on,
+            Self::Put(put) => put.binary.is_on,
+            Self::Get(get) => get.binary.is_on,
+            Self::Delete(delete) => delete.binary.is_on,
+            Self::List(list) => list.binary.is_on,
+            Self::Watch(watch) => watch.binary.is_on,
+            Self::History(history) => history.binary.is_on,
             Self::Lease(LeaseCommand::Show { binary, .. }) => binary.is_on,
             _ => false,
         }
     }
 
-    /// The command's request, if one request is all that it takes.
+    /// Converts the command into its request. Fails for a command that is not exactly one request,
+    /// and so can't run in a batch.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others take more, or ask no node")]
     pub(crate) fn into_request(self) -> Result<PreparedRequest, CliError> {
         match self {
@@ -256,8 +257,8 @@ impl Command {
                 conflicts::list(prefix.as_deref())
             }
             Self::Conflicts(ConflictsCommand::Show { key }) => conflicts::show(&key),
-            Self::Conflicts(ConflictsCommand::Resolve(it)) if it.take.is_none() => {
-                conflicts::resolve(it)
+            Self::Conflicts(ConflictsCommand::Resolve(resolve)) if resolve.take.is_none() => {
+                conflicts::resolve(resolve)
             }
             Self::History(HistoryArgs { key: Some(key), limit: None, binary, .. }) => {
                 Ok(history::history(binary.key(&key)?))
@@ -282,7 +283,7 @@ impl Command {
             Self::Secret(SecretArgs { action: Some(action) }) => secret::manage(&action),
             Self::Init(init) => Ok(init::init(&init, None)),
             Self::Member(member) => member::member(member),
-            Self::Access(it) => access::access(it),
+            Self::Access(command) => access::access(command),
             Self::Mode(mode) => mode::mode(mode),
             Self::Upgrade(UpgradeCommand::Finalize) => Ok(upgrade::finalize()),
             Self::Explain(explain) => explain::explain(&explain),

@@ -1,4 +1,5 @@
-//! `completion`: the scripts for shells. For keys and nodes they call `distdbctl complete`.
+//! `completion`: prints a completion script for a shell. To complete keys and node names, the
+//! scripts call `distdbctl complete`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,22 +22,24 @@ use crate::term::flags::GlobalFlags;
 use crate::term::manual::ManualPage;
 use crate::term::output::CliOutputStreams;
 
-/// Somebody waits at the prompt.
+/// The time limit for looking up completions, while the user waits at the prompt.
 const TIME_MAX: Duration = Duration::from_millis(500);
 
-/// Nobody reads more words; and a page of keys takes little time.
+/// The most completions to look up. Nobody reads more, and a page of this many keys is fast.
 const WORDS_MAX: usize = 1_000;
 
-/// Stands for the word that is being typed, to see which argument it is.
+/// Replaces the word that is being typed, so that parsing the line shows which argument that word
+/// is.
 const MARK: &str = "\u{1}";
 
 pub(crate) fn script(shell: Shell, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
-    // The shell offers these words; the commands themselves take others, too.
+    // These lists are only for completion; `call` and `help` also accept other words.
     let topics: Vec<_> = pages::pages().leak().iter().map(ManualPage::topic).collect();
     let offer = |id: &'static str, words: Vec<&'static str>| {
         move |command: clap::Command| {
-            command
-                .mut_args(|it| if it.get_id() == id { it.value_parser(words.clone()) } else { it })
+            command.mut_args(
+                |arg| if arg.get_id() == id { arg.value_parser(words.clone()) } else { arg },
+            )
         }
     };
     let mut command = CliArgs::command();
@@ -61,7 +64,8 @@ pub(crate) fn script(shell: Shell, output: &mut CliOutputStreams) -> Result<CliE
     output.bytes(script.as_bytes()).map(|()| CliExitCode::DONE)
 }
 
-/// Prints what the last of the words may be. Exits with 1 if it is neither a key nor a node.
+/// Prints the completions for the last of `words`. Exits with 1 if that word is neither a key nor a
+/// node name.
 pub(crate) fn complete(
     mut words: Vec<String>,
     output: &mut CliOutputStreams,
@@ -75,35 +79,47 @@ pub(crate) fn complete(
         CliArgs::command().no_binary_name(true).ignore_errors(true).try_get_matches_from(words);
     let matches = matches.unwrap_or_default();
     let globals = GlobalFlags::from_arg_matches(&matches).ok().filter(|_| !typed.starts_with('-'));
-    // ssh may ask for a password.
-    let Some(globals) = globals.filter(|it| it.host.is_none()) else { return Ok(CliExitCode::NO) };
-    let found = match marked(&matches) {
+    // Don't complete with `--host`: ssh might prompt for a password.
+    let Some(globals) = globals.filter(|globals| globals.host.is_none()) else {
+        return Ok(CliExitCode::NO);
+    };
+    let found = match marked_argument(&matches) {
         Some("node") => {
             sockets::all(&globals).map(|all| all.iter().map(|(name, _)| name.to_string()).collect())
         }
         Some("member" | "peer" | "peers") => {
-            call(&globals, Request::Members, Deadline::after(TIME_MAX))
-                .map(|all: Members| all.members.iter().map(|it| it.name.to_string()).collect())
+            call(&globals, Request::Members, Deadline::after(TIME_MAX)).map(|all: Members| {
+                all.members.iter().map(|member| member.name.to_string()).collect()
+            })
         }
         Some("key" | "prefix" | "prefix_flag") => keys(&globals, typed),
         Some("words") if is_waited_for => keys(&globals, typed),
         Some(_) | None => return Ok(CliExitCode::NO),
     };
-    // A key that looks like a flag would be taken for one. The shell shows the others unescaped.
-    let is_fit = |it: &&String| !it.starts_with('-') && !it.contains(escape::is_unsafe);
-    for word in found.iter().flatten().filter(is_fit).filter(|it| it.starts_with(typed)) {
+    // Omit keys that would be parsed as flags, and keys with unsafe characters, which the shell
+    // would display unescaped.
+    let is_safe_to_offer =
+        |word: &&String| !word.starts_with('-') && !word.contains(escape::is_unsafe);
+    for word in
+        found.iter().flatten().filter(is_safe_to_offer).filter(|word| word.starts_with(typed))
+    {
         output.line(format!("{flag}{word}").as_bytes())?;
     }
     Ok(CliExitCode::DONE)
 }
 
-/// The argument that has the mark.
-fn marked(matches: &ArgMatches) -> Option<&str> {
-    let has_mark = |id: &&str| matches.get_raw(id).is_some_and(|mut all| all.any(|it| it == MARK));
-    matches.ids().map(clap::Id::as_str).find(has_mark).or_else(|| marked(matches.subcommand()?.1))
+/// Returns the id of the argument whose value is [`MARK`], the word that is being completed.
+fn marked_argument(matches: &ArgMatches) -> Option<&str> {
+    let has_mark =
+        |id: &&str| matches.get_raw(id).is_some_and(|mut all| all.any(|value| value == MARK));
+    matches
+        .ids()
+        .map(clap::Id::as_str)
+        .find(has_mark)
+        .or_else(|| marked_argument(matches.subcommand()?.1))
 }
 
-/// The keys that begin so, up to their next slash, like files.
+/// Returns the keys that begin with `typed`, each cut after its next slash, as shells do for paths.
 fn keys(globals: &GlobalFlags, typed: &str) -> Result<BTreeSet<String>, CliError> {
     let mut words = BTreeSet::new();
     let mut start = None;
@@ -117,16 +133,18 @@ fn keys(globals: &GlobalFlags, typed: &str) -> Result<BTreeSet<String>, CliError
         let folder =
             |key: &str| key[typed.len()..].find('/').map(|at| key[..=typed.len() + at].to_owned());
         words.extend(
-            page.items.iter().map(|it| folder(it.key.as_str()).unwrap_or(it.key.to_string())),
+            page.items.iter().map(|item| folder(item.key.as_str()).unwrap_or(item.key.to_string())),
         );
         let Some(next) = page.next else { return Ok(words) };
         let last = folder(next.as_str());
-        // The rest of a folder is skipped: 0 is the sign after the slash.
-        start =
-            Some(last.as_ref().map_or(next.to_string(), |it| format!("{}0", &it[..it.len() - 1])));
+        // Skip the rest of a folder: `0` is the character after the slash.
+        start = Some(
+            last.as_ref().map_or(next.to_string(), |name| format!("{}0", &name[..name.len() - 1])),
+        );
         words.extend(last);
     }
-    // There are more. Without this, the shell would insert what only the first ones have in common.
+    // The list is incomplete. Add two entries, or the shell would insert the common prefix of only
+    // the keys that were read.
     words.extend([typed.to_owned(), format!("{typed}...")]);
     Ok(words)
 }

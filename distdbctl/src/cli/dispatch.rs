@@ -21,8 +21,8 @@ use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 use crate::tools::{bench, check, top, trace};
 
-/// Whether the command runs unattended, and its work matters more than its messages. The others
-/// wait for a slow reader, such as a pager.
+/// Whether the command runs unattended, so that its work must not block on printing messages. All
+/// other commands wait for a slow reader, such as a pager.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others print their results")]
 pub(crate) fn is_service(args: &CliArgs) -> bool {
     match &args.command {
@@ -40,7 +40,7 @@ pub(crate) fn is_service(args: &CliArgs) -> bool {
     }
 }
 
-/// Runs a command to its end.
+/// Runs the parsed command until it ends, and returns its exit code.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are one request and one answer")]
 pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
     let globals = &args.globals;
@@ -55,7 +55,7 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
         Command::Remove(remove) => {
             add_remove::all(&mut client()?, add_remove::remove(&remove)?, output)
         }
-        Command::Conflicts(it) => conflicts::run(&mut client()?, it, output),
+        Command::Conflicts(command) => conflicts::run(&mut client()?, command, output),
         Command::History(history) => history::log::print(&mut client()?, &history, output),
         Command::Diff(diff) => diff::diff_any(globals, &diff, output),
         Command::Revert(revert) => revert::revert(globals, &revert, output),
@@ -75,15 +75,13 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
         Command::Elect(elect) => elect::elect(globals, &elect, output),
         Command::Leader(leader) => leader::show(globals, &leader, output),
         Command::Once(once) => once::once(globals, &once, output),
-        Command::Queue(queue) => {
-            queue::queue(globals, &queue, output).map_err(advise_raft_for_queues)
-        }
+        Command::Queue(queue) => queue::queue(globals, &queue, output).map_err(advise_raft_mode),
         Command::Register(register) => register::register(globals, &register, output),
         Command::Render(render) => render::render(globals, &render, output),
-        Command::Rollout(it) => rollout::show(globals, &it, output),
-        Command::Explain(it) => explain::run(&mut client()?, &it, output),
+        Command::Rollout(args) => rollout::show(globals, &args, output),
+        Command::Explain(args) => explain::run(&mut client()?, &args, output),
         Command::Upgrade(UpgradeCommand::Finalize) => upgrade::run(&mut client()?, output),
-        Command::Compact(it) => compact::run(&mut client()?, &it, output),
+        Command::Compact(args) => compact::run(&mut client()?, &args, output),
         Command::Top(top) => top::top(globals, &top, output),
         Command::Status(StatusArgs { all: true }) => status::status_of_all(globals, output),
         Command::Status(_) => status::status_of_one(globals, output),
@@ -96,12 +94,14 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
         Command::Member(MemberCommand::RotateKey { member, all }) => {
             credentials::rotate_keys(&mut client()?, member, all, output)
         }
-        Command::Member(MemberCommand::Remove(it)) => member::remove(&mut client()?, it, output),
+        Command::Member(MemberCommand::Remove(args)) => {
+            member::remove(&mut client()?, args, output)
+        }
         Command::Member(MemberCommand::Prune { down_for, dry_run }) => {
             member::prune(&mut client()?, down_for, dry_run, output)
         }
-        Command::Access(it) => access::run(&mut client()?, it, output),
-        Command::Init(it) => init::run(&mut client()?, &it, output),
+        Command::Access(command) => access::run(&mut client()?, command, output),
+        Command::Init(args) => init::run(&mut client()?, &args, output),
         Command::Member(MemberCommand::Agents) => agents::list(&mut client()?, output),
         Command::Debug(DebugCommand::Bundle { file, keys }) => {
             debug_bundle::bundle(globals, &file, keys, output)
@@ -123,8 +123,9 @@ pub(crate) fn run(args: CliArgs, output: &mut CliOutputStreams) -> Result<CliExi
     }
 }
 
-/// The node's own advice concerns only the one request of a queue that it has refused.
-fn advise_raft_for_queues(error: CliError) -> CliError {
+/// Rewords a mode mismatch for `queue`. The node's own advice concerns only the one request that it
+/// refused, but a queue needs all its keys in raft mode.
+fn advise_raft_mode(error: CliError) -> CliError {
     if error.code != CliErrorCode::Node(ErrorCode::ModeMismatch) {
         return error;
     }

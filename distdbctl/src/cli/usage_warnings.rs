@@ -1,11 +1,11 @@
 //! Warnings about an argument that is valid, but was probably meant as something else: a pattern
 //! or a file in place of a prefix, a prefix in place of a key, a file in place of a value.
 //!
-//! The command still does what it was asked, with the same output and exit code. A warning starts
-//! from a hint in the argument itself, so ordinary commands send no extra request. The node's local
-//! data must then confirm it, because keys may contain a `*` or end with a slash. If the node is
-//! unreachable, there is no warning. Hints that also occur in ordinary commands count only on a
-//! terminal. The warnings of [`stdin`] need no request.
+//! The command still runs as typed, with the same output and exit code. A warning is considered
+//! only if the argument itself looks suspicious, so ordinary commands send no extra request. The
+//! node's local data must then confirm the suspicion, because keys may contain a `*` or end with a
+//! slash. If the node is unreachable, there is no warning. Signs that also occur in ordinary
+//! commands count only on a terminal. The warnings of [`stdin`] need no request.
 
 mod rules;
 mod stdin;
@@ -28,35 +28,36 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// A warning is not worth a longer wait for a local node.
+/// The longest wait for a local node to confirm a warning.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// What may be wrong with a command line. Only the first that is confirmed is reported.
+/// The possible warnings about a command line. Before and after the command, only the first
+/// confirmed one is printed.
 pub(crate) struct UsageWarnings<'a> {
     all: Vec<UsageWarning>,
     globals: GlobalFlags,
-    /// Without the program's name.
+    /// The command line, without the program's name.
     words: &'a [OsString],
 }
 
 struct UsageWarning {
-    moment: UsageWarningTiming,
-    /// All must be true.
-    facts: Vec<UsageWarningCondition>,
+    timing: UsageWarningTiming,
+    /// The warning is printed only if all these conditions hold.
+    conditions: Vec<UsageWarningCondition>,
     message: String,
-    /// Makes the command that was probably meant out of the one that was typed.
-    meant: Option<Box<dyn Fn(RewritableCommandLine) -> RewritableCommandLine>>,
+    /// Rewrites the typed command into the one that the user probably meant.
+    suggestion: Option<Box<dyn Fn(RewritableCommandLine) -> RewritableCommandLine>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum UsageWarningTiming {
-    /// Before a command that waits, or may fail.
+    /// Warn before the command runs, because it may wait or fail.
     Start,
-    /// After any answer.
+    /// Warn after the command has finished, whatever its exit code.
     End,
-    /// After the answer that there is no such key.
+    /// Warn if the command has found no such key (exit code 1).
     Miss,
-    /// After exit code 0.
+    /// Warn if the command has exited with 0.
     Success,
 }
 
@@ -74,9 +75,10 @@ enum UsageWarningCondition {
 impl<'a> UsageWarnings<'a> {
     pub(crate) fn new(args: &CliArgs, words: &'a [OsString], output: &CliOutputStreams) -> Self {
         let globals = args.globals.clone();
-        let is_watched = output.is_terminal() && !output.is_json();
-        // Each look at a remote node is another login.
-        let setting = rules::UsageWarningContext { is_watched, is_local: globals.host.is_none() };
+        let is_interactive = output.is_terminal() && !output.is_json();
+        // With `--host`, each probe of the node costs another ssh login.
+        let setting =
+            rules::UsageWarningContext { is_interactive, is_local: globals.host.is_none() };
         let mut all = Vec::new();
         if !globals.quiet {
             all.extend(setting.warnings(&args.command));
@@ -90,22 +92,26 @@ impl<'a> UsageWarnings<'a> {
     }
 
     pub(crate) fn warn_after(&self, exit: CliExitCode, output: &CliOutputStreams) {
-        let moments: &[_] = match exit {
+        let timings: &[_] = match exit {
             CliExitCode::DONE => &[UsageWarningTiming::End, UsageWarningTiming::Success],
             CliExitCode::NO => &[UsageWarningTiming::End, UsageWarningTiming::Miss],
             _ => &[UsageWarningTiming::End],
         };
-        self.warn(moments, output);
+        self.warn(timings, output);
     }
 
-    fn warn(&self, moments: &[UsageWarningTiming], output: &CliOutputStreams) {
+    fn warn(&self, timings: &[UsageWarningTiming], output: &CliOutputStreams) {
         let mut probe =
             UsageWarningProbe { globals: &self.globals, client: None, has_failed: false };
-        let mut due = self.all.iter().filter(|warning| moments.contains(&warning.moment));
-        let is_true =
-            |warning: &&UsageWarning| warning.facts.iter().all(|it| probe.check(it) == Some(true));
-        let Some(UsageWarning { message, meant, .. }) = due.find(is_true) else { return };
-        match meant.as_ref().and_then(|meant| RewritableCommandLine::own(self.words).map(meant)) {
+        let mut due = self.all.iter().filter(|warning| timings.contains(&warning.timing));
+        let is_true = |warning: &&UsageWarning| {
+            warning.conditions.iter().all(|condition| probe.check(condition) == Some(true))
+        };
+        let Some(UsageWarning { message, suggestion, .. }) = due.find(is_true) else { return };
+        match suggestion
+            .as_ref()
+            .and_then(|suggestion| RewritableCommandLine::own(self.words).map(suggestion))
+        {
             Some(line) => output.note(&format!("{message}; did you mean: {line}")),
             None => output.note(message),
         }
@@ -113,34 +119,35 @@ impl<'a> UsageWarnings<'a> {
 }
 
 impl UsageWarning {
-    fn new(moment: UsageWarningTiming, message: String) -> Self {
-        Self { moment, facts: Vec::new(), message, meant: None }
+    fn new(timing: UsageWarningTiming, message: String) -> Self {
+        Self { timing, conditions: Vec::new(), message, suggestion: None }
     }
 
-    fn given(mut self, fact: UsageWarningCondition) -> Self {
-        self.facts.push(fact);
+    fn given(mut self, condition: UsageWarningCondition) -> Self {
+        self.conditions.push(condition);
         self
     }
 
-    fn meaning(
+    fn suggesting(
         self,
-        meant: impl Fn(RewritableCommandLine) -> RewritableCommandLine + 'static,
+        suggestion: impl Fn(RewritableCommandLine) -> RewritableCommandLine + 'static,
     ) -> Self {
-        Self { meant: Some(Box::new(meant)), ..self }
+        Self { suggestion: Some(Box::new(suggestion)), ..self }
     }
 }
 
-/// Queries the node without a retry, and leaves the session alone.
+/// Checks the conditions of warnings at the node. It never retries, and doesn't update the session.
 struct UsageWarningProbe<'a> {
     globals: &'a GlobalFlags,
     client: Option<CliNodeClient>,
-    /// A node that is silent gets only one request.
+    /// Whether a request has failed. No further ones are sent then, so a silent node costs one
+    /// wait.
     has_failed: bool,
 }
 
 impl UsageWarningProbe<'_> {
-    fn check(&mut self, fact: &UsageWarningCondition) -> Option<bool> {
-        Some(match fact {
+    fn check(&mut self, condition: &UsageWarningCondition) -> Option<bool> {
+        Some(match condition {
             UsageWarningCondition::Exists(key) => self.get(key)?.found,
             UsageWarningCondition::Missing(key) => !self.get(key)?.found,
             UsageWarningCondition::Empty(key) => answer::of(&self.get(key)?.item?).ok()?.is_empty(),

@@ -1,4 +1,4 @@
-//! Keeps secrets out of the messages about a refused command line, which end up in logs.
+//! Keeps secrets out of usage errors, which quote the refused argument and often end up in logs.
 
 use std::ffi::OsStr;
 
@@ -9,24 +9,26 @@ use crate::support::operands::excerpt;
 /// A longer word of lowercase letters is more likely a passphrase than a mistyped flag or command.
 const NAME_BYTES_MAX: usize = 24;
 
-/// How much of a refused argument is shown after its dashes. This shows `-----BEGIN` of a PEM key.
+/// How many characters of a refused argument are shown after its leading dashes. Five are enough to
+/// show the `-----BEGIN` of a PEM key.
 const SHOWN_CHARS: usize = 5;
 
-/// No duration, time, address or number is longer than this.
+/// The longest invalid flag value that is shown in full. No duration, time, address or number is
+/// longer.
 const TYPED_VALUE_BYTES_MAX: usize = 48;
 
-/// The text of the error, with only the first characters of the argument that it is about.
+/// Renders clap's error, shortening the refused argument if it could be a secret.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others repeat only the names of flags")]
 pub(super) fn render(error: &clap::Error) -> String {
     let text = error.render().to_string();
     let (context, shorten): (_, fn(&str) -> String) = match error.kind() {
-        ErrorKind::UnknownArgument => (ContextKind::InvalidArg, unless_name),
-        ErrorKind::InvalidSubcommand => (ContextKind::InvalidSubcommand, unless_name),
-        // A value such as `-oXYZ` is read as the flag `-o` with a value of its own.
+        ErrorKind::UnknownArgument => (ContextKind::InvalidArg, shorten_unless_name),
+        ErrorKind::InvalidSubcommand => (ContextKind::InvalidSubcommand, shorten_unless_name),
+        // clap reads a value such as `-oXYZ` as the flag `-o` with the value `XYZ`.
         ErrorKind::InvalidValue | ErrorKind::TooManyValues => {
-            (ContextKind::InvalidValue, unless_name)
+            (ContextKind::InvalidValue, shorten_unless_name)
         }
-        ErrorKind::ValueValidation => (ContextKind::InvalidValue, unless_typed_value),
+        ErrorKind::ValueValidation => (ContextKind::InvalidValue, shorten_unless_typed_value),
         _ => return text,
     };
     let Some(ContextValue::String(refused)) = error.get(context) else { return text };
@@ -36,7 +38,8 @@ pub(super) fn render(error: &clap::Error) -> String {
     if shown == rendered { text } else { text.replace(&rendered, &shown) }
 }
 
-/// Random tokens and the lines of a PEM key are at least this long, and few words are.
+/// The shortest word that counts as a secret. Random tokens and the lines of a PEM key are at least
+/// this long, and few ordinary words are.
 const TOKEN_BYTES_MIN: usize = 16;
 
 /// Whether a value contains what looks like a token, a generated password or a key. A suggested
@@ -51,8 +54,9 @@ pub(super) fn looks_secret(value: &OsStr) -> bool {
     bytes.starts_with(b"-----BEGIN") || bytes.split(is_separator).any(is_token)
 }
 
-/// The word itself if it looks like the name of a flag or a command, and else its beginning.
-fn unless_name(word: &str) -> String {
+/// Returns `word` unchanged if it looks like the name of a flag or command, and otherwise only its
+/// first characters.
+fn shorten_unless_name(word: &str) -> String {
     let is_name_byte = |byte: u8| byte.is_ascii_lowercase() || byte == b'-' || byte == b'_';
     if word.len() <= NAME_BYTES_MAX && word.bytes().all(is_name_byte) {
         return word.to_owned();
@@ -63,7 +67,7 @@ fn unless_name(word: &str) -> String {
     if beginning == word { beginning } else { format!("{beginning}...") }
 }
 
-fn unless_typed_value(word: &str) -> String {
+fn shorten_unless_typed_value(word: &str) -> String {
     let is_plausible = word.len() <= TYPED_VALUE_BYTES_MAX && !word.trim().contains('\n');
     if is_plausible { word.to_owned() } else { excerpt(word) }
 }

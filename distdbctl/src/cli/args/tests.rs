@@ -144,17 +144,17 @@ fn a_lock_is_claimed_as_flock_does() {
     assert_eq!(lock.command, ["sh", "-c", "x", "-n"]);
 }
 
-/// The short way of a batch leads where clap does.
+/// The fast path for a `put` in a batch gives the same result as clap.
 #[test]
 fn a_plain_put_is_read_as_any_other() {
     let mut reader = CommandParser::new();
     let words = || ["put", "k", "v w"].map(OsString::from).to_vec();
     let short = reader.read(words()).unwrap();
-    let long = reader.read_any(words()).unwrap();
+    let long = reader.parse_with_clap(words()).unwrap();
     assert_eq!(format!("{short:?}"), format!("{long:?}"));
 }
 
-/// One rule for all: who writes 5 for one flag, may write it for each.
+/// All flags follow one rule: a user who writes 5 for one duration can write it for any other.
 #[test]
 fn a_duration_without_a_unit_is_of_seconds() {
     assert_eq!(read("get k --timeout 2").globals.timeout, Duration::from_secs(2));

@@ -1,7 +1,9 @@
-//! Command lines of other tools: etcdctl (API versions 2 and 3), `consul kv` and `consul lock`.
+//! Translates the command lines of other tools: etcdctl (API versions 2 and 3), `consul kv` and
+//! `consul lock`.
 //!
-//! Only a line that distdbctl's own parser rejects comes here, so no valid line changes its
-//! meaning. A [`RewritableCommandLine`] is translated by the row of its command in [`RULES`]. The result is
+//! Only a line that distdbctl's own parser rejects is translated, so no valid line changes its
+//! meaning. The row of [`RULES`] for the line's command rewrites a [`RewritableCommandLine`]. The
+//! result is
 //!
 //! - run, if it is unambiguous and has the same effect;
 //! - shown in the error message, if it differs, or if the line may mean something else.
@@ -20,25 +22,26 @@ use crate::cli::args::translation::command_line::{CliFlagSyntax, RewritableComma
 use crate::cli::args::{parse, usage_error};
 use crate::term::error::CliError;
 
-/// The page of the manual that has the table for people.
+/// The manual page that lists other tools' commands with their distdbctl equivalents.
 pub(crate) const TOPIC: &str = "etcdctl";
 
 /// Why a line has no translation.
 #[derive(Debug)]
 enum CliTranslationError {
-    /// No rule matches, so the parser's own message is the best.
+    /// No rule fits the line, so the user gets the parser's original error.
     Unknown,
-    /// No single command of distdbctl does that.
-    Lacking(CliError),
+    /// No single distdbctl command has the same effect. The error says what to do instead.
+    NoEquivalent(CliError),
 }
 
 type CliTranslationResult = Result<(), CliTranslationError>;
 
-fn lacking(message: impl Into<String>, hint: impl Into<String>) -> CliTranslationResult {
-    Err(CliTranslationError::Lacking(CliError::usage(message).with_hint(hint)))
+fn no_equivalent(message: impl Into<String>, hint: impl Into<String>) -> CliTranslationResult {
+    Err(CliTranslationError::NoEquivalent(CliError::usage(message).with_hint(hint)))
 }
 
-/// The words of a command elsewhere, those of the closest command here, and what else must change.
+/// A command of another tool, the closest distdbctl command, and a function that rewrites the flags
+/// and operands.
 type CliTranslationRule =
     (&'static str, &'static str, fn(&mut RewritableCommandLine) -> CliTranslationResult);
 
@@ -61,16 +64,16 @@ const RULES: &[CliTranslationRule] = &[
     ("mkdir", "put", keys::make_directory),
     ("setdir", "put", keys::make_directory),
     ("updatedir", "put", keys::make_directory),
-    ("kv", "help", cluster::other),
+    ("kv", "help", cluster::unknown_subcommand),
     ("watch", "watch", watch_lock::watch),
     ("exec-watch", "watch", watch_lock::exec_watch),
     ("lock", "lock", watch_lock::lock),
     ("unlock", "lock", watch_lock::unlock),
     ("elect", "elect", watch_lock::elect),
     ("exec", "exec", watch_lock::exec),
-    ("once", "once", watch_lock::separate),
-    ("register", "register", watch_lock::separate),
-    ("queue take", "queue take", watch_lock::separate),
+    ("once", "once", watch_lock::suggest_dashes),
+    ("register", "register", watch_lock::suggest_dashes),
+    ("queue take", "queue take", watch_lock::suggest_dashes),
     ("txn", "txn", cluster::txn),
     ("batch", "batch", cluster::batch),
     ("export", "export", cluster::export),
@@ -86,22 +89,22 @@ const RULES: &[CliTranslationRule] = &[
     ("endpoint status", "status", cluster::status),
     ("endpoint health", "ready", cluster::health),
     ("endpoint hashkv", "status", cluster::hash),
-    ("endpoint", "help", cluster::other),
-    ("cluster-health", "health", same),
+    ("endpoint", "help", cluster::unknown_subcommand),
+    ("cluster-health", "health", unchanged),
     ("alarm list", "health", cluster::alarms),
     ("alarm disarm", "explain", cluster::alarms),
-    ("alarm", "help", cluster::other),
+    ("alarm", "help", cluster::unknown_subcommand),
     ("check perf", "bench", cluster::measure),
     ("check datascale", "bench", cluster::measure),
     ("member add", "member invite", cluster::add_member),
     ("member update", "members", cluster::update_member),
     ("move-leader", "member transfer", one_operand),
-    ("operator raft list-peers", "members", same),
+    ("operator raft list-peers", "members", unchanged),
     ("snapshot save", "backup", cluster::save),
-    ("snapshot status", "backup show", same),
-    ("snapshot inspect", "backup show", same),
+    ("snapshot status", "backup show", unchanged),
+    ("snapshot inspect", "backup show", unchanged),
     ("snapshot restore", "backup", cluster::restore),
-    ("snapshot", "help", cluster::other),
+    ("snapshot", "help", cluster::unknown_subcommand),
     ("backup", "backup", cluster::backup),
     ("restore", "backup", cluster::restore),
     ("auth", "access list", cluster::auth),
@@ -109,7 +112,7 @@ const RULES: &[CliTranslationRule] = &[
     ("role", "access list", cluster::role),
 ];
 
-fn same(_: &mut RewritableCommandLine) -> CliTranslationResult {
+fn unchanged(_: &mut RewritableCommandLine) -> CliTranslationResult {
     Ok(())
 }
 
@@ -117,49 +120,61 @@ fn one_operand(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if line.operands.len() == 1 { Ok(()) } else { Err(CliTranslationError::Unknown) }
 }
 
-/// Whether it is the first word of a command in the table.
+/// Whether `word` is the first word of a command that can be translated.
 pub(crate) fn is_known(word: &str) -> bool {
     RULES.iter().any(|(theirs, ..)| theirs.split(' ').next() == Some(word))
 }
 
-/// Whether clap would find `-h` within one of Consul's flags, and print the help.
+/// Whether the line has Consul's `-http-addr` or `-shell`, which clap would misread as a group of
+/// short flags that includes `-h`.
 pub(crate) fn has_false_help(words: &[OsString]) -> bool {
-    let name = |word: &OsStr| word.to_str().and_then(|it| it.split('=').next().map(str::to_owned));
+    let name =
+        |word: &OsStr| word.to_str().and_then(|text| text.split('=').next().map(str::to_owned));
     let mut names = words.iter().take_while(|word| *word != "--").filter_map(|word| name(word));
     names.any(|name| name == "-http-addr" || name == "-shell")
 }
 
-/// The words to run in place of those that were refused, or the error for the user. `None` if the
-/// line is not that of another tool. The words lack the program's name.
+/// Translates another tool's command line, given without the program's name. Returns the words to
+/// run instead, or an error that says what to type. Returns `None` if the line is not another
+/// tool's.
 pub(crate) fn translate(words: &[OsString]) -> Option<Result<Vec<OsString>, CliError>> {
     let leading = RewritableCommandLine::leading(words);
     let is_typed = |(theirs, ..): &&CliTranslationRule| {
-        (0..).zip(theirs.split(' ')).all(|(at, word)| leading.get(at).is_some_and(|it| it == word))
+        (0..)
+            .zip(theirs.split(' '))
+            .all(|(at, word)| leading.get(at).is_some_and(|typed| typed == word))
     };
-    let (mut line, change) = match RULES.iter().filter(is_typed).max_by_key(|it| it.0.len()) {
+    let (mut line, change) = match RULES.iter().filter(is_typed).max_by_key(|rule| rule.0.len()) {
         Some(&(theirs, ours, change)) => {
-            let syntax = CliFlagSyntax { theirs, ours, begins_program: watch_lock::begins(theirs) };
+            let syntax = CliFlagSyntax {
+                theirs,
+                ours,
+                begins_program: watch_lock::program_start_rule(theirs),
+            };
             (RewritableCommandLine::foreign(words, &syntax), change)
         }
         None => (
             RewritableCommandLine::own(words)?,
-            same as fn(&mut RewritableCommandLine) -> CliTranslationResult,
+            unchanged as fn(&mut RewritableCommandLine) -> CliTranslationResult,
         ),
     };
-    if line.is_foreign() && line.switch(&["-h", "--help"]) {
+    if line.is_foreign() && line.take_switch(&["-h", "--help"]) {
         return Some(Ok(vec!["help".into(), TOPIC.into()]));
     }
     let translated = common_flags::translate(&mut line).and_then(|()| change(&mut line));
-    match translated.map(|()| check_value(&mut line, words)) {
-        Ok(()) if line.is_foreign() => Some(conclude(&line)),
-        Err(CliTranslationError::Unknown) if line.is_renamed() => Some(Err(misused(&line))),
+    match translated.map(|()| suggest_if_value_lost(&mut line, words)) {
+        Ok(()) if line.is_foreign() => Some(words_or_suggestion(&line)),
+        Err(CliTranslationError::Unknown) if line.is_renamed() => {
+            Some(Err(wrong_arguments_error(&line)))
+        }
         Ok(()) | Err(CliTranslationError::Unknown) => None,
-        Err(CliTranslationError::Lacking(error)) => Some(Err(error)),
+        Err(CliTranslationError::NoEquivalent(error)) => Some(Err(error)),
     }
 }
 
-/// A flag that was taken out may have been meant as the value, which would then come from stdin.
-fn check_value(line: &mut RewritableCommandLine, words: &[OsString]) {
+/// Only suggests the translation if a removed flag follows the key. That flag may have been meant
+/// as the value, and without it the command would read the value from stdin.
+fn suggest_if_value_lost(line: &mut RewritableCommandLine, words: &[OsString]) {
     let takes_value = ["put", "queue push", "conflicts resolve"].contains(&&*line.command);
     let is_run = line.is_changed() && line.reason().is_none();
     let follows_key = matches!(line.operands.as_slice(), [key] if Some(key) != words.last());
@@ -170,20 +185,20 @@ fn check_value(line: &mut RewritableCommandLine, words: &[OsString]) {
     }
 }
 
-fn conclude(line: &RewritableCommandLine) -> Result<Vec<OsString>, CliError> {
+fn words_or_suggestion(line: &RewritableCommandLine) -> Result<Vec<OsString>, CliError> {
     let Some(reason) = line.reason() else { return Ok(line.words()) };
     check(line)?;
     Err(CliError::usage(reason).with_hint(format!("use: {line}")))
 }
 
-/// Whether our own definition accepts it.
+/// Fails unless distdbctl's own parser accepts the translated line.
 fn check(line: &RewritableCommandLine) -> Result<(), CliError> {
     let whole: Vec<_> = ["distdbctl".into()].into_iter().chain(line.words()).collect();
     parse(&whole).map(drop).map_err(|error| usage_error(&error))
 }
 
-/// A command of another tool, with operands that fit neither tool.
-fn misused(line: &RewritableCommandLine) -> CliError {
+/// The error for another tool's command whose operands fit neither that tool nor distdbctl.
+fn wrong_arguments_error(line: &RewritableCommandLine) -> CliError {
     CliError::usage(format!("wrong arguments for a command that distdbctl calls {}", line.command))
         .with_hint(format!("see distdbctl {} -h, and distdbctl help {TOPIC}", line.command))
 }

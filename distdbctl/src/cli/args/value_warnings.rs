@@ -5,10 +5,11 @@ use distdb_input::time::Clock;
 use distdb_input::variables::Variables;
 use distdb_input::{duration, flags};
 
-/// From here on, a number alone is unlikely for what is usually a part of a second.
+/// If a flag's duration is usually below a second, a number without a unit that is at least this
+/// large was probably meant as milliseconds.
 const BARE_SECONDS_MIN: u64 = 10;
 
-/// The warnings for a command line that `definition` has parsed.
+/// Returns the warnings about the values in a command line that `definition` has parsed.
 pub(super) fn of(definition: &Command, matches: &ArgMatches, variables: &Variables) -> Vec<String> {
     flags::doubts(definition, matches, variables, &of_value)
 }
@@ -16,10 +17,14 @@ pub(super) fn of(definition: &Command, matches: &ArgMatches, variables: &Variabl
 fn of_value(arg: &Arg, text: &str) -> Vec<String> {
     let is_short = || {
         let is_fault = arg.is_positional() && arg.get_id() == "duration";
-        is_fault || arg.get_default_values().iter().any(|it| it.as_encoded_bytes().ends_with(b"ms"))
+        is_fault
+            || arg
+                .get_default_values()
+                .iter()
+                .any(|default| default.as_encoded_bytes().ends_with(b"ms"))
     };
     match arg.get_value_names().and_then(|names| names.first()).map(clap::builder::Str::as_str) {
-        Some("WHEN") => Clock::system().read(text).map(|it| it.doubts).unwrap_or_default(),
+        Some("WHEN") => Clock::system().read(text).map(|parsed| parsed.doubts).unwrap_or_default(),
         Some("OFFSET" | "AGE:STEP,...") => {
             text.split([',', ':']).filter_map(duration::months_doubt).collect()
         }

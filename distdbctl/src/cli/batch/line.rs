@@ -1,4 +1,4 @@
-//! A line of input: its request, and how the answer is printed.
+//! Turns one line of a batch into a request, and prints the reply to it.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -23,24 +23,26 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::OutputFormat;
 use crate::term::output::CliOutputStreams;
 
-/// How the answer is printed. A request for a list is kept, to find out whether that was cut.
+/// How to print the reply to a line. For a list, the request is kept too, so that a truncated reply
+/// can be detected.
 pub(super) enum BatchReplyFormat {
-    /// In the command's format, after these warnings.
+    /// The line was a command: print the warnings, and then the reply in that command's format.
     Command(ReplyDecoder, Vec<String>, Option<Box<Request>>),
-    /// As it came, with the id that the line had.
+    /// The line was a JSON request: print the reply as JSON, with the line's original id.
     Line(Option<Id>, Option<Box<Request>>),
 }
 
-/// A request of the protocol, with our id in place of its own.
+/// Parses a line that is a JSON request of the protocol, and replaces its id with `id`.
 pub(super) fn request(line: &[u8], id: u64) -> Result<(Asked, BatchReplyFormat), CliError> {
     let members: Result<Map<String, Value>, _> = serde_json::from_slice(line);
-    let mut members = members.map_err(|error| wrong(format!("not a JSON object: {error}")))?;
+    let mut members =
+        members.map_err(|error| bad_request(format!("not a JSON object: {error}")))?;
     let own_id = members.insert("id".to_owned(), Value::from(id));
     let own_id = own_id.map(Id::deserialize).transpose();
-    let own_id = own_id.map_err(|error| wrong(format!("field `id`: {error}")))?;
+    let own_id = own_id.map_err(|error| bad_request(format!("field `id`: {error}")))?;
     let op = members.get("op").and_then(Value::as_str).unwrap_or_default();
     if op == "watch" || op == "cancel" {
-        return Err(wrong(format!("{op} is not allowed in a batch; use call or watch")));
+        return Err(bad_request(format!("{op} is not allowed in a batch; use call or watch")));
     }
     let mut line = serde_json::to_vec(&members).expect("it came from JSON");
     let (request, may_change) = call::understand(&line);
@@ -63,11 +65,11 @@ pub(super) fn command(
     Ok((Asked::Command(Box::new(call)), BatchReplyFormat::Command(view, warnings, list)))
 }
 
-fn wrong(message: String) -> CliError {
+fn bad_request(message: String) -> CliError {
     Failure::bad_request(message).into()
 }
 
-/// Whether a transaction succeeded. Other results lack this field.
+/// The field of a reply that says whether a transaction succeeded. Other replies lack it.
 #[derive(Deserialize)]
 struct TxnVerdict {
     succeeded: Option<bool>,
@@ -84,7 +86,9 @@ impl BatchReplyFormat {
             Self::Command(view, mut warnings, list) => {
                 let outcome = view(reply);
                 warnings.extend(list.and_then(|list| truncation::in_batch(*list, reply)));
-                warnings.extend(outcome.iter().filter_map(|it| it.warning().map(str::to_owned)));
+                warnings.extend(
+                    outcome.iter().filter_map(|answer| answer.warning().map(str::to_owned)),
+                );
                 for warning in &warnings {
                     output.note(warning);
                 }
@@ -99,7 +103,7 @@ impl BatchReplyFormat {
                 if let Some(warning) = list.and_then(|list| truncation::in_reply(*list, reply)) {
                     output.note(&warning);
                 }
-                (verdict(reply), id)
+                (exit_code_of_reply(reply), id)
             }
         };
         let reply: Result<ReplyLine<Value>, _> = serde_json::from_slice(reply);
@@ -109,7 +113,7 @@ impl BatchReplyFormat {
     }
 }
 
-fn verdict(reply: &[u8]) -> CliExitCode {
+fn exit_code_of_reply(reply: &[u8]) -> CliExitCode {
     match decode::result(reply) {
         Ok(TxnVerdict { succeeded: Some(false) }) => CliExitCode::CONDITION_FAILED,
         Ok(TxnVerdict { succeeded: Some(true) | None }) => CliExitCode::DONE,
@@ -132,7 +136,7 @@ fn print_text(
     Ok(exit)
 }
 
-/// What is printed in JSON for a line that was not sent.
+/// The JSON output for a line that was rejected before it was sent.
 #[derive(Serialize)]
 struct RejectedBatchLine {
     ok: bool,

@@ -9,11 +9,13 @@ use crate::support::{operands, prefix_warnings};
 use crate::term::client::{CliNodeClient, clock_warning};
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
-/// A look-up stalls the pipeline, and a batch may delete thousands of prefixes.
+/// How many prefix deletions of a batch are checked. Each check is a request that stalls the
+/// pipeline, and a batch may delete thousands of prefixes.
 const CHECKED_DELETES_MAX: usize = 16;
 const CHECKED_RULES_MAX: usize = 16;
 
-/// It connects when a line first needs a look-up, which may overtake the lines in flight.
+/// Prints the warnings about a batch line that need extra requests. It opens its own connection
+/// when first needed, so its requests may overtake the lines in flight.
 pub(super) struct BatchPrefixChecker {
     client: CliNodeClient,
     style: StderrMessageStyle,
@@ -39,7 +41,9 @@ impl BatchPrefixChecker {
             Command::Conflicts(ConflictsCommand::List { prefix }) => prefix,
             Command::Delete(delete) if self.deletes_left > 0 => {
                 let whole = delete.whole_prefix();
-                if let Some(prefix) = whole.filter(|it| prefix_warnings::lacks_separator(it)) {
+                if let Some(prefix) =
+                    whole.filter(|prefix| prefix_warnings::lacks_separator(prefix))
+                {
                     prefix_warnings::if_ambiguous_at_node(&mut self.client, prefix, &output());
                     self.deletes_left -= 1;
                 }

@@ -1,7 +1,7 @@
-//! The input of a batch: which lines form a command.
+//! Reads the input of a batch, and groups its lines into commands.
 //!
-//! A command is parsed only when its end is known. If that is ambiguous, the batch ends, because
-//! the next line may be a part of a value.
+//! A command is parsed only when its end is known. If the end is ambiguous, the batch stops,
+//! because the next line may be part of a value rather than a command.
 
 use std::io::{BufRead, Read};
 
@@ -21,28 +21,28 @@ use crate::support::pipeline::{
 use crate::term::error::CliError;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
-/// A value and its `--if-value`, where quoting takes up to five bytes for one, plus a margin.
+/// The longest command. It fits a value and its `--if-value`, each up to five times as long when
+/// quoted, plus a margin.
 const COMMAND_BYTES_MAX: usize = 16 * VALUE_BYTES_MAX;
 
-/// The commands of a file or stream.
+/// Reads the commands of a batch from a file or stream, and yields their requests.
 pub(super) struct BatchScript {
     input: PipelineInput,
     reader: CommandParser,
     checker: BatchPrefixChecker,
     style: StderrMessageStyle,
-    /// The number of lines that were read.
-    lines: u64,
+    lines_read: u64,
     /// Whether the last command ended with CRLF.
     is_crlf: bool,
     open: Option<PartialBatchCommand>,
 }
 
-/// A command whose end has not come yet.
+/// A command of which only the first lines have been read.
 struct PartialBatchCommand {
     first_line: u64,
     bytes: usize,
-    /// The first line that is not UTF-8.
-    foreign_line: Option<u64>,
+    /// The number of the command's first line that is not UTF-8, if any.
+    non_utf8_line: Option<u64>,
     form: BatchCommandSyntax,
 }
 
@@ -62,9 +62,11 @@ impl PipelineRequestSource for BatchScript {
         let bytes_left = COMMAND_BYTES_MAX - self.open.as_ref().map_or(0, |open| open.bytes);
         let mut line = Vec::new();
         match self.input.by_ref().take(bytes_left as u64 + 1).read_until(b'\n', &mut line) {
-            Ok(0) => self.open.take().map_or(PipelineReadOutcome::End, |open| open.cut_off()),
+            Ok(0) => {
+                self.open.take().map_or(PipelineReadOutcome::End, |open| open.unterminated_error())
+            }
             Ok(bytes) if bytes > bytes_left => {
-                let line = self.open.as_ref().map_or(self.lines + 1, |open| open.first_line);
+                let line = self.open.as_ref().map_or(self.lines_read + 1, |open| open.first_line);
                 let why =
                     "the command is longer than the limit of 16 MiB; check for an unclosed quote";
                 PipelineReadOutcome::Broken(at_line(line, why))
@@ -82,25 +84,25 @@ impl BatchScript {
         style: StderrMessageStyle,
     ) -> Self {
         let reader = CommandParser::new();
-        Self { input, reader, checker, style, lines: 0, is_crlf: false, open: None }
+        Self { input, reader, checker, style, lines_read: 0, is_crlf: false, open: None }
     }
 
     fn take(&mut self, line: &[u8], id: u64) -> PipelineReadOutcome<BatchReplyFormat> {
-        self.lines += 1;
+        self.lines_read += 1;
         let (mut open, line) = match self.open.take() {
             Some(open) => (open, line),
             None => {
                 let line = text::unmarked(line).trim_ascii_start();
-                (PartialBatchCommand::new(line, self.lines), line)
+                (PartialBatchCommand::new(line, self.lines_read), line)
             }
         };
-        match open.read(line, self.lines) {
+        match open.read(line, self.lines_read) {
             Ok(true) => {}
             Ok(false) => {
                 self.open = Some(open);
                 return PipelineReadOutcome::Nothing;
             }
-            Err(error) => return open.last(error),
+            Err(error) => return open.fatal_error(error),
         }
         if line.ends_with(b"\n") {
             self.is_crlf = line.ends_with(b"\r\n");
@@ -114,27 +116,28 @@ impl BatchScript {
         id: u64,
     ) -> PipelineReadOutcome<BatchReplyFormat> {
         let is_json = matches!(open.form, BatchCommandSyntax::Request(..));
-        let (parsed, is_in_doubt) = match open.form {
+        let (parsed, is_end_ambiguous) = match open.form {
             BatchCommandSyntax::Request(json, nesting) => {
-                // A quote within the value has ended it, and the rest of the line is its text.
+                // If the JSON is still open, an unescaped quote may have ended the value early. The
+                // following lines could then be the rest of that value.
                 let has_value = memchr::memmem::find(&json, b"\"value\"").is_some();
                 let is_cut = nesting.is_open() && !json.trim_ascii_end().ends_with(b"\"");
                 (line::request(&json, id), has_value && is_cut)
             }
             BatchCommandSyntax::Command(words) => {
-                let is_in_doubt = words.has_odd_quote();
+                let is_end_ambiguous = words.has_odd_quote();
                 let words = words.finish(self.is_crlf);
                 if words.is_empty() {
                     return PipelineReadOutcome::Nothing;
                 }
-                match open.foreign_line {
+                match open.non_utf8_line {
                     Some(line) if words.iter().any(|word| str::from_utf8(word).is_err()) => {
                         let why = format!("it is not UTF-8; {CONVERT_HINT}");
-                        (Err(at_line(line, &why)), is_in_doubt)
+                        (Err(at_line(line, &why)), is_end_ambiguous)
                     }
                     Some(_) | None => {
                         let check = |command: &_| self.checker.check(command);
-                        (line::command(&mut self.reader, check, words), is_in_doubt)
+                        (line::command(&mut self.reader, check, words), is_end_ambiguous)
                     }
                 }
             }
@@ -145,14 +148,15 @@ impl BatchScript {
                 .note(&format!("warning: line {line}: {warning}"));
         }
         match parsed {
-            // Quotes and JSON make a request at most six times as long.
+            // Only a long command can exceed the limit: quoting and JSON make its request at most
+            // six times as long.
             Ok((outgoing, _)) if open.bytes > LINE_BYTES_MAX / 8 && is_too_long(&outgoing) => {
                 let why = "the request is longer than the limit of 4,194,304 bytes";
                 let error = at_line(open.first_line, why);
                 PipelineReadOutcome::Refused(InvalidInputLine { error, is_json, is_last: false })
             }
             Ok((outgoing, format)) => PipelineReadOutcome::Request(outgoing, format),
-            Err(error) if is_in_doubt => {
+            Err(error) if is_end_ambiguous => {
                 let line = open.first_line;
                 let message = format!("line {line}: {error}; a quote may need a backslash");
                 let error = CliError { message, ..error };
@@ -171,23 +175,24 @@ impl PartialBatchCommand {
             [b'{', ..] => BatchCommandSyntax::Request(Vec::new(), JsonNesting::default()),
             _ => BatchCommandSyntax::Command(ShellWords::default()),
         };
-        Self { first_line, bytes: 0, foreign_line: None, form }
+        Self { first_line, bytes: 0, non_utf8_line: None, form }
     }
 
-    /// Takes a line, and returns whether it is the last.
+    /// Adds a line to the command, and returns whether the command is now complete.
     fn read(&mut self, line: &[u8], number: u64) -> Result<bool, CliError> {
         self.bytes += line.len();
-        self.foreign_line = self.foreign_line.or(str::from_utf8(line).err().map(|_| number));
+        self.non_utf8_line = self.non_utf8_line.or(str::from_utf8(line).err().map(|_| number));
         match &mut self.form {
             BatchCommandSyntax::Command(words) => {
-                words.read(line).map_err(|it| at_line(number, &it.to_string()))
+                words.read(line).map_err(|error| at_line(number, &error.to_string()))
             }
             BatchCommandSyntax::Request(json, nesting) => {
                 json.extend(line);
                 for byte in line {
                     nesting.take(*byte);
                 }
-                // A request that merely lacks its last bracket is refused at once.
+                // A one-line request that only lacks its closing bracket is refused at once,
+                // instead of swallowing the following lines.
                 let goes_on = number > self.first_line
                     || nesting.is_in_string()
                     || matches!(line.trim_ascii_end(), [.., b'{' | b'[' | b',']);
@@ -196,7 +201,7 @@ impl PartialBatchCommand {
         }
     }
 
-    fn cut_off(&self) -> PipelineReadOutcome<BatchReplyFormat> {
+    fn unterminated_error(&self) -> PipelineReadOutcome<BatchReplyFormat> {
         let why = match &self.form {
             BatchCommandSyntax::Request(..) => "the JSON object is never closed".to_owned(),
             BatchCommandSyntax::Command(words) => match words.open_quote() {
@@ -205,16 +210,17 @@ impl PartialBatchCommand {
                     .to_owned(),
             },
         };
-        self.last(at_line(self.first_line, &why))
+        self.fatal_error(at_line(self.first_line, &why))
     }
 
-    fn last(&self, error: CliError) -> PipelineReadOutcome<BatchReplyFormat> {
+    fn fatal_error(&self, error: CliError) -> PipelineReadOutcome<BatchReplyFormat> {
         let is_json = matches!(self.form, BatchCommandSyntax::Request(..));
         PipelineReadOutcome::Refused(InvalidInputLine { error, is_json, is_last: true })
     }
 }
 
-/// Whether the node would end the connection for it. The id and the timeout are added later.
+/// Whether the request exceeds the protocol's line limit, for which the node would close the
+/// connection. A command needs a margin, because its id and timeout are added later.
 fn is_too_long(outgoing: &Asked) -> bool {
     match outgoing {
         Asked::Command(call) => call.to_line().len() + 64 > LINE_BYTES_MAX,

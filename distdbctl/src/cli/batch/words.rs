@@ -1,23 +1,23 @@
-//! The words of one command, as a POSIX shell reads them (Shell Command Language §2.2, §2.3).
+//! Splits a command into words as a POSIX shell does (Shell Command Language §2.2, §2.3).
 //!
 //! Nothing is expanded, and there are no operators. The crates `shell-words` and `shlex` have no
 //! `$'...'`, and can't continue on the next line.
 
 use crate::formats::dollar_quote;
 
-/// A command that is read line by line.
+/// Splits one command into words, reading it line by line.
 #[derive(Debug, Default)]
 pub(super) struct ShellWords {
     words: Vec<Vec<u8>>,
-    /// Whether the last word goes on.
+    /// Whether the next byte continues the last word.
     is_in_word: bool,
     quote: Option<QuoteState>,
-    /// The word and the offset of each CR that is part of a quoted line end.
-    returns: Vec<(usize, usize)>,
+    /// The word index and byte offset of each CR that belongs to a CRLF inside quotes.
+    quoted_crs: Vec<(usize, usize)>,
     has_odd_quote: bool,
-    /// Whether the open quote is more likely a sign of the text.
-    is_stray: bool,
-    /// Whether the last word is a quoted value.
+    /// Whether the open quote is more likely ordinary punctuation, like the apostrophe in `it's`.
+    is_punctuation: bool,
+    /// Whether a quote has just closed a word in the position of a value: the third or a later one.
     is_after_value: bool,
 }
 
@@ -42,7 +42,7 @@ pub(super) enum ShellSyntaxError {
 }
 
 impl ShellWords {
-    /// Takes a line with its end, and returns whether the command is complete.
+    /// Reads one line, including its line ending, and returns whether the command is complete.
     pub(super) fn read(&mut self, line: &[u8]) -> Result<bool, ShellSyntaxError> {
         let body = line.strip_suffix(b"\r\n").or(line.strip_suffix(b"\n")).unwrap_or(line);
         let end = &line[body.len()..];
@@ -58,7 +58,8 @@ impl ShellWords {
                 (None, _) if rest.len() <= blanks => break,
                 (None, b'\r') if end.is_empty() => return Err(ShellSyntaxError::CarriageReturns),
                 (None, b'#') if !self.is_in_word => {
-                    // Up to a CR, so that the lines after it are noticed.
+                    // Skip the comment only up to a CR, so that input with CR line endings is
+                    // detected.
                     let length = memchr::memchr(b'\r', rest).filter(|_| end.is_empty());
                     &rest[length.unwrap_or(rest.len())..]
                 }
@@ -68,43 +69,48 @@ impl ShellWords {
         if self.quote.is_none() {
             return Ok(true);
         }
-        // The backslash at the end of "C:\dir\" hides its quote.
+        // In a Windows path such as "C:\dir\", the final backslash escapes the closing quote.
         let is_path = matches!(&self.word()[..], [b'A'..=b'Z', b':', b'\\', path @ .., b'"'] if !path.contains(&b'"'));
         match self.quote {
-            Some(QuoteState::Double) if self.is_stray || is_path => {
+            Some(QuoteState::Double) if self.is_punctuation || is_path => {
                 return Err(ShellSyntaxError::DoubleQuote);
             }
-            Some(_) if self.is_stray => return Err(ShellSyntaxError::Apostrophe),
+            Some(_) if self.is_punctuation => return Err(ShellSyntaxError::Apostrophe),
             Some(_) | None => {}
         }
         if end == b"\r\n" {
             let offset = self.word().len();
-            self.returns.push((self.words.len() - 1, offset));
+            self.quoted_crs.push((self.words.len() - 1, offset));
         }
         self.word().extend(end);
         Ok(false)
     }
 
-    /// The sign that would close the open quote.
+    /// Returns the character that would close the open quote, or `None` outside quotes.
     pub(super) fn open_quote(&self) -> Option<char> {
         self.quote.map(|quote| if quote == QuoteState::Double { '"' } else { '\'' })
     }
 
-    /// Whether a quote stands within a word, or text follows a quoted value, as when a quote in the
-    /// value was not escaped.
+    /// Whether a quote occurs within a word, or text follows a quoted value. Both suggest that a
+    /// quote in the value was not escaped.
     pub(super) fn has_odd_quote(&self) -> bool {
         self.has_odd_quote
     }
 
-    /// In a file with CRLF, a quoted line end stands for a newline. Elsewhere a CR is data.
+    /// Returns the words. If the file has CRLF line endings, a CRLF inside quotes becomes a
+    /// newline; in other files, the CR is kept as data.
     pub(super) fn finish(mut self, is_crlf: bool) -> Vec<Vec<u8>> {
-        let mut returns = self.returns.iter().filter(|_| is_crlf).peekable();
+        let mut quoted_crs = self.quoted_crs.iter().filter(|_| is_crlf).peekable();
         for (index, word) in self.words.iter_mut().enumerate() {
-            if returns.peek().is_some() {
+            if quoted_crs.peek().is_some() {
                 let mut offsets = 0..;
                 word.retain(|_| {
                     let offset = offsets.next();
-                    returns.next_if(|it| (it.0, Some(it.1)) == (index, offset)).is_none()
+                    quoted_crs
+                        .next_if(|(word_index, cr_offset)| {
+                            (*word_index, Some(*cr_offset)) == (index, offset)
+                        })
+                        .is_none()
                 });
             }
         }
@@ -148,9 +154,10 @@ impl ShellWords {
                 return Ok(tail);
             }
         };
-        let is_in_text = before.is_some_and(|it| it.is_ascii_alphanumeric() || !it.is_ascii());
+        let is_in_text =
+            before.is_some_and(|previous| previous.is_ascii_alphanumeric() || !previous.is_ascii());
         self.has_odd_quote |= is_in_text;
-        self.is_stray = is_in_text && is_stray(self.word(), byte, rest);
+        self.is_punctuation = is_in_text && is_punctuation(self.word(), byte, rest);
         self.quote = Some(quote);
         self.word();
         Ok(rest)
@@ -176,7 +183,7 @@ impl ShellWords {
         }
     }
 
-    /// The current word, which begins here if there is none.
+    /// Returns the current word, starting a new one if the previous word has ended.
     fn word(&mut self) -> &mut Vec<u8> {
         if !std::mem::replace(&mut self.is_in_word, true) {
             self.words.push(Vec::new());
@@ -185,9 +192,10 @@ impl ShellWords {
     }
 }
 
-/// Whether a quote between these is that of `it's`, `users'`, `O'Brien`, `l'eau` or `5"`. If it
-/// stayed open, the next quoted value would be read inside out, and its lines would run.
-fn is_stray(before: &[u8], quote: u8, after: &[u8]) -> bool {
+/// Whether the quote between `before` and `after` is punctuation, as in `it's`, `users'`,
+/// `O'Brien`, `l'eau` or `5"`. If such a quote stayed open, the next opening quote would close it,
+/// and the lines of that quoted value would run as commands.
+fn is_punctuation(before: &[u8], quote: u8, after: &[u8]) -> bool {
     let ending = after.split(|byte| !byte.is_ascii_alphabetic()).next().unwrap_or_default();
     let is_elided = matches!(before, [.., b'O' | b'D'] | [b'l' | b'd' | b'L']);
     after.first().is_none_or(u8::is_ascii_whitespace)
@@ -196,11 +204,13 @@ fn is_stray(before: &[u8], quote: u8, after: &[u8]) -> bool {
                 || is_elided && !ending.is_empty())
 }
 
-/// Whether this follows the `<<` of a here-document: one name, perhaps quoted.
+/// Whether `text`, which follows `<<`, looks like the delimiter of a here-document: one name,
+/// perhaps quoted.
 fn is_delimiter(text: &[u8]) -> bool {
     let name = text.strip_prefix(b"-").unwrap_or(text).trim_ascii_start();
     let name = name.split(u8::is_ascii_whitespace).next().unwrap_or_default();
-    !name.is_empty() && name.iter().all(|it| it.is_ascii_alphanumeric() || b"_-.'\"\\".contains(it))
+    !name.is_empty()
+        && name.iter().all(|byte| byte.is_ascii_alphanumeric() || b"_-.'\"\\".contains(byte))
 }
 
 #[cfg(test)]

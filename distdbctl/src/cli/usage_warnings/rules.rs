@@ -1,4 +1,4 @@
-//! The signs of a likely mistake, for each command.
+//! The rules that recognize a likely mistake in the arguments of each command.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{IsTerminal, stdin};
@@ -25,23 +25,24 @@ use crate::support::flags::ValueSourceArgs;
 use crate::support::operands::excerpt;
 use crate::term::quoting::quoted;
 
-/// Files whose contents are more likely to be a value than their names.
-const CONTENTS: &str = "json ndjson jsonl yaml yml toml conf cfg ini env properties xml txt csv \
-    tsv pem crt hcl";
+/// The extensions of files whose contents are more likely to be meant as a value than their names.
+const TEXT_FILE_EXTENSIONS: &str = "json ndjson jsonl yaml yml toml conf cfg ini env properties \
+    xml txt csv tsv pem crt hcl";
 
-/// Where the command runs.
+/// The circumstances of a command that decide which warnings are worth checking.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct UsageWarningContext {
-    /// Whether the output goes to a person.
-    pub(super) is_watched: bool,
+    /// Whether a person reads the output: it goes to a terminal, and is not JSON.
+    pub(super) is_interactive: bool,
     pub(super) is_local: bool,
 }
 
-/// Makes the command for all keys with a prefix out of that for one key.
+/// Rewrites a command for one key into the command for all keys with a prefix. Its arguments are
+/// the line, the key and the prefix.
 type PrefixCommandRewrite = fn(RewritableCommandLine, &str, &str) -> RewritableCommandLine;
 
 impl UsageWarningContext {
-    /// The likeliest comes first.
+    /// Returns the possible warnings about `command`, the most likely first.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others refuse a wrong guess")]
     pub(super) fn warnings(self, command: &Command) -> Vec<UsageWarning> {
         let list: PrefixCommandRewrite =
@@ -55,9 +56,9 @@ impl UsageWarningContext {
             {
                 vec![revision_zero()]
             }
-            // A probe would not understand the escapes.
+            // A probe would look up the key without decoding the escapes of `--binary`.
             _ if command.is_binary() => Vec::new(),
-            // A probe would see the present.
+            // A probe would see the current keys, not those at `--rev` or `--at`.
             Command::Get(GetArgs { when, .. }) | Command::List(ListArgs { when, .. })
                 if when.rev.is_some() || when.at.is_some() =>
             {
@@ -79,7 +80,7 @@ impl UsageWarningContext {
                 })
             }
             Command::Wait(wait) => match wait.words.as_slice() {
-                [what, key] if what == "key" => awaited(key),
+                [what, key] if what == "key" => wait_key_warnings(key),
                 _ => Vec::new(),
             },
             Command::Watch(WatchArgs { key: prefix, .. })
@@ -96,20 +97,23 @@ impl UsageWarningContext {
             }
             Command::Export(export) => self.export(export.prefix.as_deref()),
             Command::Mode(ModeCommand::Set { prefix, .. }) => {
-                pattern(prefix, UsageWarningTiming::End)
+                pattern_warnings(prefix, UsageWarningTiming::End)
             }
             Command::Access(AccessCommand::Allow { prefix: Some(prefix), .. }) => {
-                pattern(prefix.as_ref(), UsageWarningTiming::Start)
+                pattern_warnings(prefix.as_ref(), UsageWarningTiming::Start)
             }
-            Command::Put(put) => without_value(put).into_iter().chain(value(&put.source)).collect(),
+            Command::Put(put) => missing_value_warning(put)
+                .into_iter()
+                .chain(file_as_value_warning(&put.source))
+                .collect(),
             Command::Queue(QueueCommand::Push(QueuePushArgs { source, .. }))
             | Command::Conflicts(ConflictsCommand::Resolve(ResolveConflictArgs {
                 source, ..
-            })) => value(source).into_iter().collect(),
+            })) => file_as_value_warning(source).into_iter().collect(),
             Command::Txn(TxnArgs { text: Some(text), .. }) => {
-                transaction(text).into_iter().collect()
+                file_as_txn_warning(text).into_iter().collect()
             }
-            Command::Backup(backup) => verb(backup).into_iter().collect(),
+            Command::Backup(backup) => backup_verb_warning(backup).into_iter().collect(),
             _ => Vec::new(),
         }
     }
@@ -117,18 +121,19 @@ impl UsageWarningContext {
     fn list(self, list: &ListArgs) -> Vec<UsageWarning> {
         let mut warnings = self.prefix(list.prefix.as_deref(), UsageWarningTiming::End);
         let name = list.prefix.as_deref().and_then(OsStr::to_str);
-        warnings.extend(name.filter(|name| has_contents(name) && !list.count).map(output_file));
+        warnings
+            .extend(name.filter(|name| is_text_file_name(name) && !list.count).map(output_file));
         warnings
     }
 
-    /// Whether it is worth a request although the argument looks ordinary.
-    fn looks_closer(self) -> bool {
-        self.is_watched && self.is_local
+    /// Whether even an ordinary-looking argument is worth an extra request to the node.
+    fn checks_ordinary_arguments(self) -> bool {
+        self.is_interactive && self.is_local
     }
 
     fn get(self, key: &OsStr, list: PrefixCommandRewrite) -> Vec<UsageWarning> {
         let mut warnings = self.key(key, UsageWarningTiming::Miss, list);
-        if self.is_watched {
+        if self.is_interactive {
             warnings.push(UsageWarning::new(
                 UsageWarningTiming::Miss,
                 format!("there is no key {}", quoted(key)),
@@ -137,22 +142,24 @@ impl UsageWarningContext {
         warnings
     }
 
-    /// An argument that is one key.
+    /// Returns the possible warnings about an argument that the command treats as one key.
     fn key(
         self,
         word: &OsStr,
-        moment: UsageWarningTiming,
+        timing: UsageWarningTiming,
         for_prefix: PrefixCommandRewrite,
     ) -> Vec<UsageWarning> {
-        let is_odd =
+        let looks_like_prefix =
             word.as_encoded_bytes().contains(&b'*') || word.as_encoded_bytes().ends_with(b"/");
-        let Some(key) = word.to_str().filter(|_| is_odd || self.looks_closer()) else {
+        let Some(key) =
+            word.to_str().filter(|_| looks_like_prefix || self.checks_ordinary_arguments())
+        else {
             return Vec::new();
         };
         let missing = |detail: &str| {
             let warning =
-                UsageWarning::new(moment, format!("there is no key {}{detail}", quoted(word)));
-            if moment == UsageWarningTiming::Miss {
+                UsageWarning::new(timing, format!("there is no key {}{detail}", quoted(word)));
+            if timing == UsageWarningTiming::Miss {
                 warning
             } else {
                 warning.given(UsageWarningCondition::Missing(key.into()))
@@ -161,50 +168,51 @@ impl UsageWarningContext {
         let meaning = |warning: UsageWarning, prefix: &str| {
             let key = key.to_owned();
             let prefix = prefix.to_owned();
-            warning.meaning(move |line| for_prefix(line, &key, &prefix))
+            warning.suggesting(move |line| for_prefix(line, &key, &prefix))
         };
         if key.contains('*') {
             let warning = missing(", and * is not a wildcard");
-            return vec![match stem(key) {
+            return vec![match prefix_of_pattern(key) {
                 Some(stem) => meaning(warning, stem),
                 None => warning,
             }];
         }
-        let folder = if is_odd { key.to_owned() } else { format!("{key}/") };
-        let below = if is_odd && moment == UsageWarningTiming::Start {
+        let folder = if looks_like_prefix { key.to_owned() } else { format!("{key}/") };
+        let below = if looks_like_prefix && timing == UsageWarningTiming::Start {
             missing(", and without --prefix the keys below it are not watched")
         } else {
             missing(", but there are keys below it")
                 .given(UsageWarningCondition::SomeKeyBegins(folder.clone()))
         };
         let mut warnings = vec![meaning(below, &folder)];
-        if self.looks_closer() {
-            let other = other_root(key);
+        if self.checks_ordinary_arguments() {
+            let other = toggle_leading_slash(key);
             let key = key.to_owned();
             let warning = missing("").given(UsageWarningCondition::Exists(other.clone()));
-            warnings.push(warning.meaning(move |line| line.replacing(&key, &other)));
+            warnings.push(warning.suggesting(move |line| line.replacing(&key, &other)));
         }
         warnings
     }
 
-    /// An argument that is a prefix.
-    fn prefix(self, word: Option<&OsStr>, moment: UsageWarningTiming) -> Vec<UsageWarning> {
+    /// Returns the possible warnings about an argument that the command treats as a prefix.
+    fn prefix(self, word: Option<&OsStr>, timing: UsageWarningTiming) -> Vec<UsageWarning> {
         let Some(word) = word.filter(|word| !word.is_empty()) else { return Vec::new() };
-        let mut warnings = pattern(word, moment);
-        if let Some(prefix) = word.to_str().filter(|_| self.looks_closer()) {
-            let other = other_root(prefix);
+        let mut warnings = pattern_warnings(word, timing);
+        if let Some(prefix) = word.to_str().filter(|_| self.checks_ordinary_arguments()) {
+            let other = toggle_leading_slash(prefix);
             let prefix = prefix.to_owned();
-            let warning = no_key_begins(&prefix, moment, "")
+            let warning = no_key_begins(&prefix, timing, "")
                 .given(UsageWarningCondition::SomeKeyBegins(other.clone()));
-            // No warning suggests deleting everything.
-            if !other.is_empty() || moment != UsageWarningTiming::Miss {
-                warnings.push(warning.meaning(move |line| line.replacing(&prefix, &other)));
+            // Never suggest an empty prefix for `delete`, because it would match every key.
+            if !other.is_empty() || timing != UsageWarningTiming::Miss {
+                warnings.push(warning.suggesting(move |line| line.replacing(&prefix, &other)));
             }
         }
         warnings
     }
 
-    /// Nobody wants an empty export of a prefix that does not even end with a slash.
+    /// Returns the possible warnings about the prefix of `export`. If the prefix doesn't end with a
+    /// slash and the export is empty, the user probably meant an output file.
     fn export(self, word: Option<&OsStr>) -> Vec<UsageWarning> {
         let mut warnings = self.prefix(word, UsageWarningTiming::End);
         let Some(prefix) = word.and_then(OsStr::to_str) else { return warnings };
@@ -223,67 +231,76 @@ impl UsageWarningContext {
 
 fn revision_zero() -> UsageWarning {
     let message = "--rev 0 is not the latest revision, as it is in etcdctl".to_owned();
-    UsageWarning::new(UsageWarningTiming::Start, message).meaning(|line| line.without_flag("--rev"))
+    UsageWarning::new(UsageWarningTiming::Start, message)
+        .suggesting(|line| line.without_flag("--rev"))
 }
 
+/// Warns if the key of `wait key` looks like a prefix or pattern. It suggests nothing, because
 /// `wait` has no form for a prefix.
-fn awaited(key: &str) -> Vec<UsageWarning> {
+fn wait_key_warnings(key: &str) -> Vec<UsageWarning> {
     let message = format!("waiting for exactly the key {}", quoted(key.as_ref()));
     let warning = UsageWarning::new(
         UsageWarningTiming::Start,
         format!("{message}; wait has no prefixes or wildcards"),
     );
-    let is_odd = key.contains('*') || key.ends_with('/');
-    is_odd.then(|| warning.given(UsageWarningCondition::Missing(key.into()))).into_iter().collect()
+    let looks_like_prefix = key.contains('*') || key.ends_with('/');
+    looks_like_prefix
+        .then(|| warning.given(UsageWarningCondition::Missing(key.into())))
+        .into_iter()
+        .collect()
 }
 
-fn no_key_begins(prefix: &str, moment: UsageWarningTiming, detail: &str) -> UsageWarning {
+fn no_key_begins(prefix: &str, timing: UsageWarningTiming, detail: &str) -> UsageWarning {
     let message = format!("no key begins with {}{detail}", quoted(prefix.as_ref()));
-    UsageWarning::new(moment, message).given(UsageWarningCondition::NoKeyBegins(prefix.to_owned()))
+    UsageWarning::new(timing, message).given(UsageWarningCondition::NoKeyBegins(prefix.to_owned()))
 }
 
-/// A prefix that looks like the file to write to.
+/// The warning about a prefix that looks like the name of an output file.
 fn output_file(prefix: &str) -> UsageWarning {
     let file = OsString::from(prefix);
     let detail = ", so the output is empty: the argument is a prefix, not a file";
     let warning = no_key_begins(prefix, UsageWarningTiming::End, detail);
-    // No suggestion overwrites a file.
+    // Never suggest a redirection that would overwrite a file.
     if Path::new(prefix).exists() {
         return warning;
     }
-    warning.meaning(move |line| {
+    warning.suggesting(move |line| {
         let all = line.without_last_operand();
         if file == "-" { all } else { all.with_redirection('>', &file) }
     })
 }
 
-/// A prefix that looks like a pattern.
-fn pattern(word: &OsStr, moment: UsageWarningTiming) -> Vec<UsageWarning> {
-    let Some(prefix) = word.to_str().filter(|it| it.contains('*')) else { return Vec::new() };
-    let warning = no_key_begins(prefix, moment, ": * is not a wildcard in a prefix");
-    let Some(stem) = stem(prefix).map(str::to_owned) else { return vec![warning] };
+/// Returns a warning if a prefix contains `*`, and so was probably meant as a pattern.
+fn pattern_warnings(word: &OsStr, timing: UsageWarningTiming) -> Vec<UsageWarning> {
+    let Some(prefix) = word.to_str().filter(|prefix| prefix.contains('*')) else {
+        return Vec::new();
+    };
+    let warning = no_key_begins(prefix, timing, ": * is not a wildcard in a prefix");
+    let Some(stem) = prefix_of_pattern(prefix).map(str::to_owned) else { return vec![warning] };
     let prefix = prefix.to_owned();
-    vec![warning.meaning(move |line| line.replacing(&prefix, &stem))]
+    vec![warning.suggesting(move |line| line.replacing(&prefix, &stem))]
 }
 
-/// The prefix that selects the same keys as a pattern, if there is one and it is not empty.
-fn stem(pattern: &str) -> Option<&str> {
+/// Returns the non-empty prefix that selects the same keys as `pattern`, if there is one.
+fn prefix_of_pattern(pattern: &str) -> Option<&str> {
     let stem = pattern.trim_end_matches('*');
-    // As in the regular expression `cfg/.*`.
-    let stem = stem.strip_suffix('.').filter(|it| it.ends_with('/')).unwrap_or(stem);
+    // Also drop the dot of a regular expression such as `cfg/.*`.
+    let stem = stem.strip_suffix('.').filter(|stem| stem.ends_with('/')).unwrap_or(stem);
     (!stem.is_empty() && !stem.contains(['*', '?', '['])).then_some(stem)
 }
 
-/// Keys from etcd usually begin with a slash, and those from Consul never do.
-fn other_root(key: &str) -> String {
+/// Adds or removes the leading slash: keys from etcd usually have one, and keys from Consul never
+/// do.
+fn toggle_leading_slash(key: &str) -> String {
     key.strip_prefix('/').map_or_else(|| format!("/{key}"), str::to_owned)
 }
 
-/// `put KEY=VALUE` or `put FILE`. With a value on stdin, both are ordinary keys.
-fn without_value(put: &PutArgs) -> Option<UsageWarning> {
+/// Warns about `put KEY=VALUE` or `put FILE` without a value. If a pipe supplies the value, the
+/// argument is an ordinary key, and no warning is printed.
+fn missing_value_warning(put: &PutArgs) -> Option<UsageWarning> {
     let word = put.key.to_str().filter(|_| put.source.value.is_none())?;
     let pair = word.split_once('=').filter(|(key, _)| !key.is_empty());
-    if pair.is_none() && !(has_contents(word) && Path::new(word).is_file()) {
+    if pair.is_none() && !(is_text_file_name(word) && Path::new(word).is_file()) {
         return None;
     }
     let shown = match pair {
@@ -299,32 +316,35 @@ fn without_value(put: &PutArgs) -> Option<UsageWarning> {
     };
     let pair = pair.map(|(key, value)| (key.to_owned(), value.to_owned()));
     let file = put.key.clone();
-    Some(warning.meaning(move |line| match &pair {
+    Some(warning.suggesting(move |line| match &pair {
         Some((key, value)) => line.without_last_operand().with_operand(key).with_operand(value),
         None => line.with_redirection('<', &file),
     }))
 }
 
-/// Whether it is the bare name of a text or configuration file.
-fn has_contents(word: &str) -> bool {
+/// Whether `word` is the name of a text or configuration file, without a directory.
+fn is_text_file_name(word: &str) -> bool {
     let parts = word.strip_prefix("./").unwrap_or(word).rsplit_once('.');
-    parts.is_some_and(|(name, end)| !name.contains('/') && CONTENTS.split(' ').any(|it| it == end))
+    parts.is_some_and(|(name, end)| {
+        !name.contains('/') && TEXT_FILE_EXTENSIONS.split(' ').any(|known| known == end)
+    })
 }
 
-/// A value that is `@FILE`, or the bare name of a file here. A path is an ordinary value.
-fn value(source: &ValueSourceArgs) -> Option<UsageWarning> {
+/// Warns about a value that is `@FILE`, or the name of a text file in the current directory. A path
+/// with a directory is an ordinary value.
+fn file_as_value_warning(source: &ValueSourceArgs) -> Option<UsageWarning> {
     let word = source.value.as_deref().filter(|_| !source.is_literal)?;
     let text = word.to_str()?;
-    let file = text.strip_prefix('@').or(has_contents(text).then_some(text));
+    let file = text.strip_prefix('@').or(is_text_file_name(text).then_some(text));
     let file = file.filter(|file| Path::new(file).is_file())?;
     let message = format!("the value is the text {}, not the contents of that file", quoted(word));
     let file = OsString::from(file);
     let from_file =
         move |line: RewritableCommandLine| line.without_last_operand().with_redirection('<', &file);
-    Some(UsageWarning::new(UsageWarningTiming::End, message).meaning(from_file))
+    Some(UsageWarning::new(UsageWarningTiming::End, message).suggesting(from_file))
 }
 
-fn transaction(text: &OsStr) -> Option<UsageWarning> {
+fn file_as_txn_warning(text: &OsStr) -> Option<UsageWarning> {
     let is_one_word = !text.as_encoded_bytes().iter().any(u8::is_ascii_whitespace);
     let file =
         (is_one_word && text != "-" && Path::new(text).is_file()).then(|| text.to_owned())?;
@@ -332,10 +352,13 @@ fn transaction(text: &OsStr) -> Option<UsageWarning> {
         UsageWarningTiming::Start,
         format!("{} is taken as the transaction", quoted(text)),
     );
-    Some(warning.meaning(move |line| line.without_last_operand().with_flag("--file", Some(&file))))
+    Some(
+        warning
+            .suggesting(move |line| line.without_last_operand().with_flag("--file", Some(&file))),
+    )
 }
 
-fn verb(backup: &BackupArgs) -> Option<UsageWarning> {
+fn backup_verb_warning(backup: &BackupArgs) -> Option<UsageWarning> {
     let file = backup.file.as_deref()?.to_str()?;
     let message = || {
         let uncounted =
@@ -348,6 +371,6 @@ fn verb(backup: &BackupArgs) -> Option<UsageWarning> {
     };
     BACKUP_VERBS
         .split(' ')
-        .any(|it| it == file)
+        .any(|verb| verb == file)
         .then(|| UsageWarning::new(UsageWarningTiming::End, message()))
 }

@@ -1,4 +1,4 @@
-//! Warnings about a stdin that is at its end, where a command expects more of it.
+//! Warnings for commands that need data or an open stream on stdin, but find it already at its end.
 
 use std::io::stdin;
 use std::os::fd::AsFd;
@@ -27,7 +27,8 @@ pub(super) fn warning(command: &Command) -> Option<UsageWarning> {
     }
 }
 
-/// For `failing | distdbctl put KEY`, and for `distdbctl put KEY $(failing)` under cron.
+/// The warning for an empty value from stdin, as with `failing | distdbctl put KEY`, or with
+/// `distdbctl put KEY $(failing)` under cron.
 fn empty_value(subject: &str) -> UsageWarning {
     let message = format!(
         "warning: {subject} is empty, because stdin had no data; check the command that \
@@ -36,14 +37,16 @@ fn empty_value(subject: &str) -> UsageWarning {
     UsageWarning::new(UsageWarningTiming::Success, message).given(UsageWarningCondition::EmptyStdin)
 }
 
-/// For `distdbctl lock NAME &` in a script, and for cron and systemd.
+/// The warning for a lock that is held until stdin ends, if stdin ends at once. That happens with
+/// `distdbctl lock NAME &` in a script, and under cron and systemd.
 fn released_at_once(effect: &str, advice: &str) -> Option<UsageWarning> {
     let cause = why_stdin_ends_at_once()?;
     let message = format!("warning: {effect} at once, because {cause}; to keep it, {advice}");
     Some(UsageWarning::new(UsageWarningTiming::Start, message))
 }
 
-/// `None` if another process or a person decides when stdin ends. Nothing is read from stdin.
+/// Returns why stdin will end immediately, without reading from it. Returns `None` if another
+/// process or a person decides when it ends.
 fn why_stdin_ends_at_once() -> Option<&'static str> {
     let stdin = stdin();
     let file = fstat(stdin.as_fd()).ok()?;

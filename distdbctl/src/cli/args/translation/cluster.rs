@@ -5,24 +5,30 @@ use std::os::unix::ffi::OsStrExt;
 
 use crate::cli::args::redaction::looks_secret;
 use crate::cli::args::translation::command_line::RewritableCommandLine;
-use crate::cli::args::translation::{CliTranslationError, CliTranslationResult, TOPIC, lacking};
+use crate::cli::args::translation::{
+    CliTranslationError, CliTranslationResult, TOPIC, no_equivalent,
+};
 use crate::cmd::cluster::backup::flags::BACKUP_VERBS;
 use crate::term::arguments::host_of;
 use crate::term::quoting::quoted;
 
-/// A group of commands, without one that we know.
-pub(super) fn other(_: &mut RewritableCommandLine) -> CliTranslationResult {
-    lacking("distdbctl has no such command", format!("distdbctl help {TOPIC} lists what to use"))
+/// Refuses an unknown subcommand of another tool's command group, such as `endpoint` or `snapshot`.
+pub(super) fn unknown_subcommand(_: &mut RewritableCommandLine) -> CliTranslationResult {
+    no_equivalent(
+        "distdbctl has no such command",
+        format!("distdbctl help {TOPIC} lists what to use"),
+    )
 }
 
 pub(super) fn txn(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    if line.switch(&["-i", "--interactive"]) {
-        return lacking(
+    if line.take_switch(&["-i", "--interactive"]) {
+        return no_equivalent(
             "txn has no interactive mode",
             "pass the text, as in: distdbctl txn 'if absent KEY then put KEY VALUE end'",
         );
     }
-    // The line is only suggested, and the values in its transaction may be secrets.
+    // A suggested line appears in the error message, so hide a transaction that may contain
+    // secrets.
     if line.reason().is_some()
         && let [text] = line.operands.as_mut_slice()
         && looks_secret(text)
@@ -42,13 +48,13 @@ pub(super) fn batch(line: &mut RewritableCommandLine) -> CliTranslationResult {
 }
 
 pub(super) fn export(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    line.prefix();
+    line.take_prefix_flag();
     let is_format = |word: &OsStr| !word.as_bytes().contains(&b'.');
-    let named = match line.peek(&["-o", "--output"]) {
-        Some(word) if !is_format(word) => line.value(&["-o", "--output"]),
-        Some(_) | None => line.value(&["--file", "--output-file"]),
+    let named = match line.peek_value(&["-o", "--output"]) {
+        Some(word) if !is_format(word) => line.take_value(&["-o", "--output"]),
+        Some(_) | None => line.take_value(&["--file", "--output-file"]),
     };
-    let is_last = line.switch(&["-f"]) || line.operands.len() == 2;
+    let is_last = line.take_switch(&["-f"]) || line.operands.len() == 2;
     if let Some(file) = named.or_else(|| is_last.then(|| line.operands.pop())?) {
         line.append(&format!(">{}", quoted(&file)));
         line.suggest("export takes one prefix, and writes to stdout");
@@ -67,8 +73,8 @@ pub(super) fn consul_import(line: &mut RewritableCommandLine) -> CliTranslationR
         let file = operand.as_bytes().strip_prefix(b"@").map(OsStr::from_bytes);
         *operand = file.unwrap_or(operand).to_owned();
     }
-    if let Some(prefix) = line.value(&["-prefix"]).filter(|prefix| !prefix.is_empty()) {
-        // Consul joins it to the keys as a path.
+    if let Some(prefix) = line.take_value(&["-prefix"]).filter(|prefix| !prefix.is_empty()) {
+        // Consul joins the prefix and each key like parts of a path, with a slash between them.
         let prefix = format!("{}/", prefix.to_string_lossy().trim_end_matches('/'));
         line.add("--prefix", Some(prefix.as_ref()));
     }
@@ -80,7 +86,7 @@ pub(super) fn consul_import(line: &mut RewritableCommandLine) -> CliTranslationR
 }
 
 pub(super) fn mirror(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    line.prefix();
+    line.take_prefix_flag();
     let destination = line.operands.pop().ok_or(CliTranslationError::Unknown)?;
     let host = quoted(host_of(&destination.to_string_lossy()).as_ref());
     line.append(&format!("| distdbctl --host {host} import --on-conflict overwrite"));
@@ -90,46 +96,46 @@ pub(super) fn mirror(line: &mut RewritableCommandLine) -> CliTranslationResult {
 
 pub(super) fn migrate(line: &mut RewritableCommandLine) -> CliTranslationResult {
     let import = line.another("import");
-    lacking(
+    no_equivalent(
         "distdb can't read etcd's files, but imports the keys of a running etcd",
         format!("use: etcdctl get '' --prefix -w json | {import}"),
     )
 }
 
 pub(super) fn time_to_live(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    line.switch(&["--keys"]);
+    line.take_switch(&["--keys"]);
     Ok(())
 }
 
 pub(super) fn keep_alive(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    if line.switch(&["--once"]) {
+    if line.take_switch(&["--once"]) {
         line.command = "lease renew".into();
     }
     Ok(())
 }
 
 pub(super) fn compact(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    line.switch(&["--physical"]);
+    line.take_switch(&["--physical"]);
     Ok(())
 }
 
 pub(super) fn defragment(line: &mut RewritableCommandLine) -> CliTranslationResult {
     let compact = line.another("compact");
-    lacking(
+    no_equivalent(
         "distdb needs no defragmentation: nodes free disk space by themselves",
         format!("to compact the history earlier, use: {compact} --keep 10m"),
     )
 }
 
 pub(super) fn status(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    if line.switch(&["--cluster"]) {
+    if line.take_switch(&["--cluster"]) {
         line.command = "members".into();
     }
     Ok(())
 }
 
 pub(super) fn health(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    if line.switch(&["--cluster"]) {
+    if line.take_switch(&["--cluster"]) {
         line.command = "health".into();
     }
     Ok(())
@@ -151,7 +157,7 @@ pub(super) fn alarms(line: &mut RewritableCommandLine) -> CliTranslationResult {
 }
 
 pub(super) fn measure(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    if line.prefix() {
+    if line.take_prefix_flag() {
         let prefix = line.operands.pop().ok_or(CliTranslationError::Unknown)?;
         line.add("--key-prefix", Some(&prefix));
     }
@@ -163,7 +169,8 @@ pub(super) fn measure(line: &mut RewritableCommandLine) -> CliTranslationResult 
 pub(super) fn add_member(line: &mut RewritableCommandLine) -> CliTranslationResult {
     let name = line.operands.first().cloned().ok_or(CliTranslationError::Unknown)?;
     line.operands.clear();
-    // Every new node is a learner until it has caught up, and reports its address itself.
+    // distdb needs neither flag: every new node is a learner until it has caught up, and announces
+    // its own address.
     line.discard(&["--peer-urls", "--learner"]);
     line.add("--name", Some(&name));
     line.suggest("a new node joins by itself, with distdbd --join and the token of an invitation");
@@ -171,7 +178,7 @@ pub(super) fn add_member(line: &mut RewritableCommandLine) -> CliTranslationResu
 }
 
 pub(super) fn update_member(_: &mut RewritableCommandLine) -> CliTranslationResult {
-    lacking(
+    no_equivalent(
         "members announce their addresses to each other",
         "restart that member's distdbd with another --listen or --advertise",
     )
@@ -186,9 +193,10 @@ pub(super) fn save(line: &mut RewritableCommandLine) -> CliTranslationResult {
     Ok(())
 }
 
-/// Ours has no verb for saving, and that of etcdctl version 2 copies a directory.
+/// Translates `backup VERB FILE`, since distdbctl's `backup` has no verb for saving, and the
+/// `backup` of etcdctl version 2, which copies a directory.
 pub(super) fn backup(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    if let Some(directory) = line.value(&["--backup-dir"]) {
+    if let Some(directory) = line.take_value(&["--backup-dir"]) {
         line.discard(&["--data-dir", "--wal-dir", "--backup-wal-dir", "--with-v3"]);
         let name = directory.to_string_lossy();
         line.operands.push(format!("{}.backup", name.trim_end_matches('/')).into());
@@ -214,17 +222,21 @@ pub(super) fn backup(line: &mut RewritableCommandLine) -> CliTranslationResult {
 }
 
 pub(super) fn restore(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    // The usual advice for wrong arguments would name `backup`, which overwrites the file.
+    // Accept any operands here: the usual error for wrong arguments would recommend `backup`, which
+    // overwrites the file.
     let file = if let [file] = line.operands.as_slice() { file.clone() } else { "FILE".into() };
-    let node = line.value(&["--name", "--node"]).map_or("NAME".to_owned(), |it| quoted(&it));
-    let address = line.value(&["--initial-advertise-peer-urls"]).map_or("HOST:PORT".into(), |it| {
-        let first = it.to_string_lossy().split(',').next().unwrap_or_default().to_owned();
-        quoted(first.rsplit("://").next().unwrap_or_default().as_ref())
-    });
-    let directory = line.value(&["--data-dir"]).map(|it| format!(" --data-dir {}", quoted(&it)));
+    let node =
+        line.take_value(&["--name", "--node"]).map_or("NAME".to_owned(), |name| quoted(&name));
+    let address =
+        line.take_value(&["--initial-advertise-peer-urls"]).map_or("HOST:PORT".into(), |urls| {
+            let first = urls.to_string_lossy().split(',').next().unwrap_or_default().to_owned();
+            quoted(first.rsplit("://").next().unwrap_or_default().as_ref())
+        });
+    let directory =
+        line.take_value(&["--data-dir"]).map(|path| format!(" --data-dir {}", quoted(&path)));
     let directory = directory.unwrap_or_default();
     let file = quoted(&file);
-    lacking(
+    no_equivalent(
         "distdbd restores a backup into a new cluster; distdbctl help restore has all steps",
         format!("use: distdbd --node {node} --listen {address}{directory} --restore {file}"),
     )
@@ -243,19 +255,22 @@ pub(super) fn auth(line: &mut RewritableCommandLine) -> CliTranslationResult {
 
 pub(super) fn user(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.discard(&["--interactive", "--new-user-password", "--no-password", "--detail"]);
-    let words = text(&std::mem::take(&mut line.operands));
+    let words = to_strings(&std::mem::take(&mut line.operands));
     let users = "distdb has no users or passwords of its own: it uses Unix users and groups";
     match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
-        ["delete" | "remove", name] => rule(line, "access remove", &[name]),
+        ["delete" | "remove", name] => set_command(line, "access remove", &[name]),
         ["add", name] => {
             // A password may follow the name.
-            return example(line, users, name.split(':').next().unwrap_or_default());
+            return refuse_with_example(line, users, name.split(':').next().unwrap_or_default());
         }
         ["grant-role" | "revoke-role", name, role] => {
             let flag = if words[0] == "grant-role" { "--add" } else { "--delete" };
             let name = quoted(name.as_ref());
             let role = quoted(role.as_ref());
-            return lacking(users, format!("on each machine, use: gpasswd {flag} {name} {role}"));
+            return no_equivalent(
+                users,
+                format!("on each machine, use: gpasswd {flag} {name} {role}"),
+            );
         }
         _ => {}
     }
@@ -264,21 +279,23 @@ pub(super) fn user(line: &mut RewritableCommandLine) -> CliTranslationResult {
 }
 
 pub(super) fn role(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    let is_prefix = line.switch(&["--prefix"]);
-    let words = text(&std::mem::take(&mut line.operands));
+    let is_prefix = line.take_switch(&["--prefix"]);
+    let words = to_strings(&std::mem::take(&mut line.operands));
     let roles = "distdb's roles are Unix groups, and its rules are for prefixes";
     let group = format!("@{}", words.get(1).map_or("", String::as_str));
     match words.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
-        ["add", _] => return example(line, roles, &group),
-        ["delete" | "remove", _] => rule(line, "access remove", &[&group]),
+        ["add", _] => return refuse_with_example(line, roles, &group),
+        ["delete" | "remove", _] => set_command(line, "access remove", &[&group]),
         ["grant-permission", _, rights, key] if is_prefix || !key.is_empty() => {
             let rights = if *rights == "readwrite" { "read,write" } else { rights };
-            rule(line, "access allow", &[&group, rights]);
+            set_command(line, "access allow", &[&group, rights]);
             line.operands.extend((!key.is_empty()).then(|| key.into()));
         }
-        ["revoke-permission", _, key] => rule(line, "access remove", &[&group, "read,write", key]),
+        ["revoke-permission", _, key] => {
+            set_command(line, "access remove", &[&group, "read,write", key])
+        }
         ["grant-permission" | "revoke-permission" | "grant" | "revoke", _, ..] => {
-            return example(line, roles, &group);
+            return refuse_with_example(line, roles, &group);
         }
         _ => {}
     }
@@ -286,16 +303,20 @@ pub(super) fn role(line: &mut RewritableCommandLine) -> CliTranslationResult {
     Ok(())
 }
 
-fn text(words: &[OsString]) -> Vec<String> {
+fn to_strings(words: &[OsString]) -> Vec<String> {
     words.iter().map(|word| word.to_string_lossy().into_owned()).collect()
 }
 
-fn rule(line: &mut RewritableCommandLine, command: &str, operands: &[&str]) {
+fn set_command(line: &mut RewritableCommandLine, command: &str, operands: &[&str]) {
     line.command = command.to_owned();
     line.operands = operands.iter().map(OsString::from).collect();
 }
 
-fn example(line: &RewritableCommandLine, message: &str, who: &str) -> CliTranslationResult {
+fn refuse_with_example(
+    line: &RewritableCommandLine,
+    message: &str,
+    who: &str,
+) -> CliTranslationResult {
     let allow = line.another("access allow").with_operand(who).with_operand("read,write");
-    lacking(message, format!("to give permissions, use: {allow} PREFIX"))
+    no_equivalent(message, format!("to give permissions, use: {allow} PREFIX"))
 }

@@ -1,4 +1,4 @@
-//! A command line as flags and operands, which can be changed and written again.
+//! A command line split into flags and operands, which can be rewritten and turned back into words.
 
 mod scan;
 
@@ -9,50 +9,55 @@ use std::os::unix::ffi::OsStrExt;
 use crate::cli::args::redaction::looks_secret;
 use crate::term::quoting::quoted;
 
-/// How the words of a line are told apart.
+/// Tells the scanner how to split the line of another tool into command, flags and program.
 #[derive(Debug)]
 pub(super) struct CliFlagSyntax<'a> {
-    /// The words of the command as they were typed.
+    /// The other tool's command as the user typed it, such as `kv get`.
     pub(super) theirs: &'a str,
-    /// The command whose flags may be among them.
+    /// The closest distdbctl command, whose flags may also occur in the line.
     pub(super) ours: &'a str,
-    /// Whether a word after so many operands begins a program, although no `--` precedes it.
+    /// Given the number of operands so far and the next word, returns whether that word begins the
+    /// program to run, although no `--` precedes it.
     pub(super) begins_program: fn(usize, &OsStr) -> bool,
 }
 
-/// Invariant: what no method has taken out is written again, so the parser still refuses it.
+/// A command line that translation rules and usage warnings can edit.
+///
+/// Invariant: each flag and operand that no method has removed is written out again, so the parser
+/// still refuses what was not translated.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RewritableCommandLine {
-    /// The words of the command, with a space between them.
+    /// The command's name, with spaces between its words, such as `queue push`.
     pub(super) command: String,
     pub(super) operands: Vec<OsString>,
     /// The program that the command runs, and its arguments.
     pub(super) program: Vec<OsString>,
-    /// Whether no `--` stood before the program.
+    /// Whether the user omitted the `--` before `program`.
     pub(super) lacks_dashes: bool,
-    /// Shell syntax behind the words of a suggestion, such as a pipe.
+    /// Shell syntax to print after the words of a suggestion, such as a pipe.
     tail: String,
     flags: Vec<ParsedFlag>,
-    /// Whether operands stood behind `--`.
+    /// Whether the user wrote operands after `--`.
     is_literal: bool,
-    /// Whether the command has another name here.
+    /// Whether the typed command has a different name in distdbctl.
     is_renamed: bool,
     is_changed: bool,
-    /// Why it is only suggested.
+    /// Why the line is only suggested instead of run; empty if it may be run.
     reasons: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
 struct ParsedFlag {
-    /// With its dashes.
+    /// The flag's name, including its dashes.
     name: String,
     value: Option<OsString>,
-    /// Whether the value would be an operand without its `=`.
+    /// Whether the value must be written as `NAME=VALUE`, because on its own it would be an
+    /// operand.
     is_joined: bool,
 }
 
 impl RewritableCommandLine {
-    /// Another command, with the same flags of all commands.
+    /// Returns a line for `command` that keeps only this line's global flags.
     #[must_use]
     pub(crate) fn another(&self, command: &str) -> Self {
         let flags = self.flags.iter().filter(|flag| scan::is_global(&flag.name)).cloned().collect();
@@ -83,14 +88,14 @@ impl RewritableCommandLine {
         self
     }
 
-    /// Reads from a file (`<`), or writes to it (`>`).
+    /// Appends a shell redirection: `sign` is `<` to read from `file`, or `>` to write to it.
     #[must_use]
     pub(crate) fn with_redirection(mut self, sign: char, file: &OsStr) -> Self {
         self.append(&format!("{sign}{}", quoted(file)));
         self
     }
 
-    /// With `new` for each operand and each value of a flag that is `old`.
+    /// Replaces `old` with `new` wherever it is an operand, or the value of a non-global flag.
     #[must_use]
     pub(crate) fn replacing(mut self, old: &str, new: &str) -> Self {
         let own = self.flags.iter_mut().filter(|flag| !scan::is_global(&flag.name));
@@ -101,14 +106,14 @@ impl RewritableCommandLine {
         self
     }
 
-    /// Drops the operands and the command's own flags.
+    /// Changes the line to `command`, dropping the operands and all but the global flags.
     pub(super) fn become_another(&mut self, command: &str) {
         let reasons = std::mem::take(&mut self.reasons);
         let is_renamed = self.is_renamed;
         *self = Self { reasons, is_renamed, is_changed: true, ..self.another(command) };
     }
 
-    /// Whether it has anything of another tool.
+    /// Whether the line uses another tool's command name or flags.
     pub(super) fn is_foreign(&self) -> bool {
         self.is_renamed || self.is_changed
     }
@@ -121,12 +126,12 @@ impl RewritableCommandLine {
         self.is_renamed
     }
 
-    /// Makes it a line to be run, although no flag has changed.
-    pub(super) fn accept(&mut self) {
+    /// Marks the line as translated, so that it is run even though no flag has changed.
+    pub(super) fn mark_translated(&mut self) {
         self.is_changed = true;
     }
 
-    /// Makes it a suggestion, which is not run.
+    /// Marks the line as a suggestion: it is shown in an error with `reason`, and not run.
     pub(super) fn suggest(&mut self, reason: impl Into<String>) {
         self.is_changed = true;
         self.reasons.push(reason.into());
@@ -145,12 +150,13 @@ impl RewritableCommandLine {
         self.flags.iter().any(|flag| names.contains(&&*flag.name))
     }
 
-    /// The value of the last of these flags.
-    pub(super) fn peek(&self, names: &[&str]) -> Option<&OsStr> {
+    /// Returns the value of the last flag that has one of `names`, without removing the flag.
+    pub(super) fn peek_value(&self, names: &[&str]) -> Option<&OsStr> {
         self.flags.iter().rfind(|flag| names.contains(&&*flag.name))?.value.as_deref()
     }
 
-    /// Takes these flags out, whatever their values. Returns whether there was one.
+    /// Removes all flags that have one of `names`, whatever their values. Returns whether there was
+    /// any.
     pub(super) fn discard(&mut self, names: &[&str]) -> bool {
         let has_one = self.has(names);
         self.flags.retain(|flag| !names.contains(&&*flag.name));
@@ -158,42 +164,44 @@ impl RewritableCommandLine {
         has_one
     }
 
-    /// Takes out a flag with a value.
-    pub(super) fn value(&mut self, names: &[&str]) -> Option<OsString> {
-        let value = self.peek(names)?.to_owned();
+    /// Removes a flag that takes a value, and returns that value.
+    pub(super) fn take_value(&mut self, names: &[&str]) -> Option<OsString> {
+        let value = self.peek_value(names)?.to_owned();
         self.discard(names);
         Some(value)
     }
 
-    /// Takes out a flag without a value. As in Go, it may have `=true` or `=false`.
-    pub(super) fn switch(&mut self, names: &[&str]) -> bool {
-        match self.peek(names).map(OsStr::to_str) {
+    /// Removes a boolean flag, and returns whether it was on. As in Go programs, the flag may be
+    /// written with `=true` or `=false`.
+    pub(super) fn take_switch(&mut self, names: &[&str]) -> bool {
+        match self.peek_value(names).map(OsStr::to_str) {
             None | Some(Some("true")) => self.discard(names),
             Some(Some("false")) => !self.discard(names),
             Some(_) => false,
         }
     }
 
-    /// Takes out `--prefix` or its like, and leaves the prefix as the first operand.
-    pub(super) fn prefix(&mut self) -> bool {
+    /// Removes `--prefix` or one of its synonyms, and returns whether it was given. If the flag has
+    /// a value, that becomes the first operand.
+    pub(super) fn take_prefix_flag(&mut self) -> bool {
         let names = ["--prefix", "-prefix", "--recurse", "-recurse"];
         if self.flags.iter().filter(|flag| names.contains(&&*flag.name)).count() > 1 {
             return false;
         }
-        self.switch(&names)
-            || self.value(&names).map(|prefix| self.operands.insert(0, prefix)).is_some()
+        self.take_switch(&names)
+            || self.take_value(&names).map(|prefix| self.operands.insert(0, prefix)).is_some()
     }
 
-    /// Gives a flag our name for it.
+    /// Replaces another tool's boolean flag with distdbctl's name for it.
     pub(super) fn rename(&mut self, theirs: &[&str], ours: &str) {
-        if self.switch(theirs) {
+        if self.take_switch(theirs) {
             self.add(ours, None);
         }
     }
 
     /// Renames a flag that takes a value.
     pub(super) fn rename_with_value(&mut self, theirs: &[&str], ours: &str) {
-        if let Some(value) = self.value(theirs) {
+        if let Some(value) = self.take_value(theirs) {
             self.add(ours, Some(&value));
         }
     }
@@ -208,7 +216,7 @@ impl RewritableCommandLine {
         self.add("-o", Some(format.as_ref()));
     }
 
-    /// The words behind the program's name.
+    /// Returns the line as arguments for distdbctl, without the program's name.
     pub(super) fn words(&self) -> Vec<OsString> {
         let (global, own): (Vec<_>, Vec<_>) =
             self.flags.iter().partition(|flag| scan::is_global(&flag.name));
@@ -216,7 +224,8 @@ impl RewritableCommandLine {
         words.extend(self.command.split(' ').map(OsString::from));
         let own = own.into_iter().flat_map(ParsedFlag::words);
         let operands = self.operands.iter();
-        let needs_dashes = |it: &OsString| scan::is_flag(it) || (self.is_literal && is_dashed(it));
+        let needs_dashes =
+            |word: &OsString| scan::is_flag(word) || (self.is_literal && is_dashed(word));
         if self.operands.iter().any(needs_dashes) {
             words.extend(own.chain(["--".into()]).chain(operands.cloned()));
         } else {
@@ -227,7 +236,8 @@ impl RewritableCommandLine {
         words
     }
 
-    /// The values among the operands and flags that a message must not repeat.
+    /// Returns the operands and flag values that look like secrets, which a message must not
+    /// repeat.
     fn secrets(&self) -> impl Iterator<Item = &OsString> {
         let keys = if VALUE_COMMANDS.contains(&&*self.command) { 1 } else { self.operands.len() };
         let flags = self.flags.iter().filter(|flag| VALUE_FLAGS.contains(&&*flag.name));
@@ -236,16 +246,17 @@ impl RewritableCommandLine {
     }
 }
 
-/// Stands for a secret in a suggestion. If that is pasted as it is, the shell refuses to run it.
+/// Replaces a secret in a suggested command. If the user pastes the command unchanged, the shell
+/// refuses to run it.
 const PLACEHOLDER: &str = r#""${VALUE:?}""#;
 
-/// The commands whose operands are values, except for the first.
+/// The commands whose operands, except for the first, are values that may be secrets.
 const VALUE_COMMANDS: [&str; 7] =
     ["put", "add", "remove", "queue push", "conflicts resolve", "elect", "register"];
 
 const VALUE_FLAGS: [&str; 2] = ["--if-value", "--value"];
 
-/// As it is typed into a shell, for a message.
+/// Formats the line for a message, quoted for a shell and with its secrets hidden.
 impl fmt::Display for RewritableCommandLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("distdbctl")?;

@@ -1,13 +1,13 @@
-//! The flags that etcdctl and Consul take with every command.
+//! Translates the flags that etcdctl and Consul accept with every command.
 
 use std::ffi::OsStr;
 use std::net::IpAddr;
 
 use crate::cli::args::translation::command_line::RewritableCommandLine;
-use crate::cli::args::translation::{CliTranslationError, CliTranslationResult, lacking};
+use crate::cli::args::translation::{CliTranslationError, CliTranslationResult, no_equivalent};
 use crate::term::arguments::host_of;
 
-/// These flags tune the connection, and change no result.
+/// etcdctl's flags that only tune the connection. They change no result, so they are dropped.
 const TIMES_WITHOUT_EFFECT: &[&str] =
     &["--dial-timeout", "--keepalive-time", "--keepalive-timeout"];
 
@@ -37,10 +37,12 @@ const DISCOVERY: &[&str] =
     &["-d", "-D", "--discovery-srv", "--discovery-srv-name", "--insecure-discovery", "-datacenter"];
 
 pub(super) fn translate(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    // Without its value, such a flag has taken the next one.
+    // If a timeout flag lacks its value, the scanner may have taken the next flag for the value.
     let lacks_value = |name: &&str| {
         line.has(&[name])
-            && line.peek(&[name]).is_none_or(|it| it.as_encoded_bytes().starts_with(b"-"))
+            && line
+                .peek_value(&[name])
+                .is_none_or(|value| value.as_encoded_bytes().starts_with(b"-"))
     };
     if TIMES_WITHOUT_EFFECT.iter().any(lacks_value) {
         return Err(CliTranslationError::Unknown);
@@ -48,19 +50,19 @@ pub(super) fn translate(line: &mut RewritableCommandLine) -> CliTranslationResul
     line.discard(TIMES_WITHOUT_EFFECT);
     line.discard(&["--debug", "--no-sync"]);
     line.rename_with_value(&["--command-timeout", "--total-timeout"], "--timeout");
-    endpoints(line);
-    format(line);
+    translate_endpoints(line);
+    translate_output_format(line);
     if line.discard(CREDENTIALS) {
         line.suggest("distdb identifies clients by their Unix user, and takes no credentials");
     }
-    // `top` has a `-d` of its own.
+    // In `top`, `-d` is distdbctl's own flag rather than etcdctl's discovery flag.
     if line.command != "top" && line.has(DISCOVERY) {
-        return lacking(
+        return no_equivalent(
             "distdbctl does not discover clusters; it talks to the node on this machine",
             "for a node on another machine, use --host HOST",
         );
     }
-    if line.switch(&["--hex"]) {
+    if line.take_switch(&["--hex"]) {
         line.set_output("raw");
         line.append("| od -An -tx1");
         line.suggest("distdbctl has no --hex");
@@ -68,16 +70,16 @@ pub(super) fn translate(line: &mut RewritableCommandLine) -> CliTranslationResul
     Ok(())
 }
 
-/// Whether a long flag tells etcdctl how to reach its cluster.
-pub(super) fn is_of_connection(name: &str) -> bool {
+/// Whether `name` is a long flag that tells etcdctl how to reach its cluster.
+pub(super) fn is_connection_flag(name: &str) -> bool {
     let lists = [ENDPOINTS, CREDENTIALS, TIMES_WITHOUT_EFFECT, &["--command-timeout"]];
     name.starts_with("--") && lists.iter().any(|names| names.contains(&name))
 }
 
-/// Endpoints are never ignored: the command might change another cluster than the one that was
-/// meant.
-fn endpoints(line: &mut RewritableCommandLine) {
-    let Some(endpoints) = line.value(ENDPOINTS) else { return };
+/// Turns a line with endpoints into a suggestion. Silently ignoring them could make the command
+/// change a different cluster than the user meant.
+fn translate_endpoints(line: &mut RewritableCommandLine) {
+    let Some(endpoints) = line.take_value(ENDPOINTS) else { return };
     let endpoints = endpoints.to_string_lossy();
     let hosts: Option<Vec<_>> = endpoints.split(',').map(remote_host).collect();
     let is_chosen = line.has(&["--host", "-H", "--socket"]);
@@ -89,7 +91,7 @@ fn endpoints(line: &mut RewritableCommandLine) {
     }
 }
 
-/// The host in a URL or in HOST:PORT, unless it is this machine.
+/// Returns the host of a URL or HOST:PORT, or `None` if the endpoint is on this machine.
 fn remote_host(endpoint: &str) -> Option<&str> {
     let host = host_of(endpoint);
     let is_local = host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback() || ip.is_unspecified());
@@ -97,10 +99,11 @@ fn remote_host(endpoint: &str) -> Option<&str> {
     (!is_local && !is_socket && !host.is_empty() && host != "localhost").then_some(host)
 }
 
-/// A script that reads etcd's JSON would find none of its fields in ours.
-fn format(line: &mut RewritableCommandLine) {
+/// Translates the output format. A request for etcd's JSON is only suggested, because a script that
+/// reads it would find none of its fields in distdbctl's JSON.
+fn translate_output_format(line: &mut RewritableCommandLine) {
     for names in [["-w", "--write-out"], ["-o", "--output"]] {
-        match line.peek(&names).and_then(OsStr::to_str) {
+        match line.peek_value(&names).and_then(OsStr::to_str) {
             Some("simple" | "table") => {
                 line.discard(&names);
             }

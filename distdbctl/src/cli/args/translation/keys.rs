@@ -5,37 +5,41 @@ use std::os::unix::ffi::OsStrExt;
 
 use crate::cli::args::redaction::looks_secret;
 use crate::cli::args::translation::command_line::RewritableCommandLine;
-use crate::cli::args::translation::{CliTranslationError, CliTranslationResult, check, lacking};
+use crate::cli::args::translation::{
+    CliTranslationError, CliTranslationResult, check, no_equivalent,
+};
 use crate::term::quoting::quoted;
 
-/// The flags with which version 2 of etcdctl means all keys in a directory.
+/// The flags that select all keys in a directory, in version 2 of etcdctl.
 pub(super) const RECURSIVE: &[&str] = &["--recursive", "-r", "-R"];
 
-/// With one of these, two keys are surely meant as a range.
+/// Flags that only make sense for a list. With one of them, the two keys of a `get` are certainly
+/// meant as a range.
 const LIST_FLAGS: &[&str] =
     &["--keys-only", "--count-only", "--print-value-only", "--limit", "--order", "--sort-by"];
 
 pub(super) fn get(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    read_flags(line);
-    let is_prefix = line.prefix() | consul_keys(line) | directory(line);
-    let is_open = line.switch(&["--from-key"]);
+    translate_read_flags(line);
+    let is_prefix =
+        line.take_prefix_flag() | take_consul_keys_flag(line) | take_recursive_flag(line);
+    let is_open = line.take_switch(&["--from-key"]);
     match (line.operands.clone().as_slice(), is_prefix, is_open) {
         ([] | [_], true, false) => {}
-        ([start], false, true) => range(line, start, None),
+        ([start], false, true) => set_range(line, start, None),
         ([start, end], false, false) if !end.is_empty() => {
             let has_foreign_flag = line.is_foreign() || line.has(LIST_FLAGS);
             if !has_foreign_flag && !is_folder(start, end) {
                 line.suggest("get takes one key; etcdctl treats two keys as a range");
             }
-            range(line, start, Some(end));
+            set_range(line, start, Some(end));
         }
         ([key], false, false) if line.has(&["--keys-only", "--count-only"]) => {
-            // No key has a character below the space, so this range has at most one key.
-            range(line, key, Some(&[key, OsStr::new(" ")].join(OsStr::new(""))));
+            // No key has a character that sorts before the space, so this range holds only `key`.
+            set_range(line, key, Some(&[key, OsStr::new(" ")].join(OsStr::new(""))));
         }
         ([_], false, false) => {
             line.discard(&["--print-value-only", "--limit", "--order", "--sort-by"]);
-            if line.switch(&["-base64"]) {
+            if line.take_switch(&["-base64"]) {
                 line.set_output("raw");
                 line.append("| base64");
                 line.suggest("get has no -base64");
@@ -45,24 +49,26 @@ pub(super) fn get(line: &mut RewritableCommandLine) -> CliTranslationResult {
         _ => return Err(CliTranslationError::Unknown),
     }
     line.command = "list".into();
-    list_flags(line)
+    translate_list_flags(line)
 }
 
 pub(super) fn list(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    read_flags(line);
-    line.prefix();
-    // Version 2 prints only keys.
-    if (directory(line) | line.switch(&["-p"])) && !line.has(&["--keys", "--keys-only"]) {
+    translate_read_flags(line);
+    line.take_prefix_flag();
+    // The `ls` of etcdctl version 2 prints only keys.
+    if (take_recursive_flag(line) | line.take_switch(&["-p"]))
+        && !line.has(&["--keys", "--keys-only"])
+    {
         line.add("--keys", None);
     }
-    list_flags(line)
+    translate_list_flags(line)
 }
 
-fn read_flags(line: &mut RewritableCommandLine) {
-    line.switch(&["--quorum"]);
-    line.switch(&["--sort"]);
+fn translate_read_flags(line: &mut RewritableCommandLine) {
+    line.take_switch(&["--quorum"]);
+    line.take_switch(&["--sort"]);
     line.rename(&["-stale"], "--stale");
-    let read = match line.peek(&["--consistency"]).and_then(OsStr::to_str) {
+    let read = match line.peek_value(&["--consistency"]).and_then(OsStr::to_str) {
         Some("s") => Some("stale"),
         Some("l") => Some("linearizable"),
         Some(_) | None => None,
@@ -72,49 +78,52 @@ fn read_flags(line: &mut RewritableCommandLine) {
         line.add("--read", Some(read.as_ref()));
     }
     discard_zero(line, "--rev");
-    if line.switch(&["-detailed"]) {
+    if line.take_switch(&["-detailed"]) {
         line.set_output("json");
         line.suggest("revisions and leases are in the JSON output");
     }
 }
 
-/// To etcdctl, zero is the same as no flag.
+/// Removes the flag `name` if its value is 0, which etcdctl treats as if the flag were absent.
 pub(super) fn discard_zero(line: &mut RewritableCommandLine, name: &str) {
-    if line.peek(&[name]).is_some_and(|value| value == "0") {
+    if line.peek_value(&[name]).is_some_and(|value| value == "0") {
         line.discard(&[name]);
     }
 }
 
-/// Consul's `-keys` stops at the next separator, unless that is empty.
-fn consul_keys(line: &mut RewritableCommandLine) -> bool {
-    let has_keys = line.switch(&["-keys"]);
+/// Translates Consul's `-keys`, and returns whether it was given. Consul lists only one level
+/// unless `-separator` is empty, and `list` can't do that, so such a line is only suggested.
+fn take_consul_keys_flag(line: &mut RewritableCommandLine) -> bool {
+    let has_keys = line.take_switch(&["-keys"]);
     if has_keys {
         line.add("--keys", None);
-        if line.value(&["-separator"]).is_none_or(|separator| !separator.is_empty()) {
+        if line.take_value(&["-separator"]).is_none_or(|separator| !separator.is_empty()) {
             line.suggest("list prints the keys of all levels");
         }
     }
     has_keys
 }
 
-/// Takes out `--recursive`, and makes the operand the prefix of what the directory contains.
-pub(super) fn directory(line: &mut RewritableCommandLine) -> bool {
-    let is_recursive = line.switch(RECURSIVE);
-    let lacks_slash = |it: &&mut OsString| !it.is_empty() && !it.as_bytes().ends_with(b"/");
+/// Removes `--recursive`, and returns whether it was given. If so, appends a slash to the operand,
+/// which makes it the prefix of the directory's contents.
+pub(super) fn take_recursive_flag(line: &mut RewritableCommandLine) -> bool {
+    let is_recursive = line.take_switch(RECURSIVE);
+    let lacks_slash = |name: &&mut OsString| !name.is_empty() && !name.as_bytes().ends_with(b"/");
     if let Some(name) = line.operands.first_mut().filter(lacks_slash).filter(|_| is_recursive) {
         name.push("/");
     }
     is_recursive
 }
 
-/// Whether the range has exactly the keys below `start/`: 0 is the character after the slash.
+/// Whether the range is `NAME/` to `NAME0`, which holds exactly the keys with the prefix `NAME/`:
+/// `0` is the character after the slash.
 pub(super) fn is_folder(start: &OsStr, end: &OsStr) -> bool {
     let name = start.as_bytes().strip_suffix(b"/");
     name.is_some() && name == end.as_bytes().strip_suffix(b"0")
 }
 
-pub(super) fn range(line: &mut RewritableCommandLine, start: &OsStr, end: Option<&OsStr>) {
-    line.accept();
+pub(super) fn set_range(line: &mut RewritableCommandLine, start: &OsStr, end: Option<&OsStr>) {
+    line.mark_translated();
     line.operands.clear();
     for (name, key) in [("--start", Some(start)), ("--end", end)] {
         if let Some(key) = key.filter(|key| !key.is_empty()) {
@@ -123,11 +132,12 @@ pub(super) fn range(line: &mut RewritableCommandLine, start: &OsStr, end: Option
     }
 }
 
-fn list_flags(line: &mut RewritableCommandLine) -> CliTranslationResult {
+fn translate_list_flags(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.rename(&["--keys-only"], "--keys");
     line.rename(&["--count-only"], "--count");
     line.rename(&["--print-value-only"], "--values");
-    let mut upper = |name| line.value(&[name]).map(|it| it.to_string_lossy().to_uppercase());
+    let mut upper =
+        |name| line.take_value(&[name]).map(|value| value.to_string_lossy().to_uppercase());
     let target = upper("--sort-by");
     let order = upper("--order");
     let field = match target.as_deref() {
@@ -158,30 +168,31 @@ pub(super) fn put(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.rename(&["--prev-kv"], "--previous");
     line.rename(&["--ignore-lease"], "--keep-lease");
     line.rename(&["--ignore-value"], "--keep-value");
-    conditions(line);
+    translate_conditions(line);
     let Some(key) = line.operands.first().cloned() else { return Ok(()) };
     if line.has(&["-acquire", "-release", "-session"]) {
         let lock = line.another("lock").with_operand(key);
-        return lacking(
+        return no_equivalent(
             "locks are not keys in distdb, and need no session",
             format!("to hold one until stdin ends, use: {lock}"),
         );
     }
-    if let Some(file) = line.value(&["--file"]).or_else(|| file_operand(line)) {
+    if let Some(file) = line.take_value(&["--file"]).or_else(|| file_operand(line)) {
         line.append(&format!("<{}", quoted(&file)));
         line.suggest("put reads a file from stdin");
     }
-    one_value(line);
+    join_value_words(line);
     Ok(())
 }
 
-/// The operand behind `-f`, which is a switch in other commands.
+/// Removes `-f FILE`, and returns the file. The scanner took the file for an operand, because `-f`
+/// takes no value in other commands.
 fn file_operand(line: &mut RewritableCommandLine) -> Option<OsString> {
-    (line.operands.len() == 2 && line.switch(&["-f"])).then(|| line.operands.remove(1))
+    (line.operands.len() == 2 && line.take_switch(&["-f"])).then(|| line.operands.remove(1))
 }
 
-/// `put KEY = VALUE`, or a value without its quotes.
-fn one_value(line: &mut RewritableCommandLine) {
+/// Suggests a single value for `put KEY = VALUE`, or for a value of several words without quotes.
+fn join_value_words(line: &mut RewritableCommandLine) {
     if line.operands.len() > 2 {
         let words = line.operands.split_off(1);
         let words = words.strip_prefix(&["=".into()]).unwrap_or(&words);
@@ -190,12 +201,12 @@ fn one_value(line: &mut RewritableCommandLine) {
     }
 }
 
-fn conditions(line: &mut RewritableCommandLine) {
+fn translate_conditions(line: &mut RewritableCommandLine) {
     line.rename_with_value(&["--swap-with-value"], "--if-value");
     discard_zero(line, "--swap-with-index");
     discard_zero(line, "--with-index");
     if line.has(&["-modify-index"]) {
-        line.switch(&["-cas"]);
+        line.take_switch(&["-cas"]);
     }
     line.rename_with_value(
         &["--swap-with-index", "--with-index", "-modify-index"],
@@ -210,11 +221,11 @@ pub(super) fn consul_put(line: &mut RewritableCommandLine) -> CliTranslationResu
         line.operands.remove(1);
         line.add("--file", Some(&file));
     } else if line.operands.len() == 1 {
-        // Consul reads stdin only for `-`.
+        // Without a value, Consul stores an empty one; it reads stdin only for `-`.
         line.operands.push(OsString::new());
     }
     if line.has(&["-base64", "-flags"]) {
-        return lacking(
+        return no_equivalent(
             "put stores bytes as they are, without -base64 or -flags",
             "to decode a value, pipe it through base64 -d into distdbctl put KEY",
         );
@@ -228,7 +239,7 @@ pub(super) fn set(line: &mut RewritableCommandLine) -> CliTranslationResult {
 }
 
 pub(super) fn make(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    if !line.switch(&["--in-order"]) {
+    if !line.take_switch(&["--in-order"]) {
         line.add("--if-absent", None);
         return set(line);
     }
@@ -247,37 +258,40 @@ pub(super) fn update(line: &mut RewritableCommandLine) -> CliTranslationResult {
 pub(super) fn make_directory(line: &mut RewritableCommandLine) -> CliTranslationResult {
     let name = line.operands.first().ok_or(CliTranslationError::Unknown)?.to_string_lossy();
     let put = line.another("put").with_operand(format!("{}/KEY", name.trim_end_matches('/')));
-    lacking(
+    no_equivalent(
         "distdb has no directories: a slash is part of a key like any other character",
         format!("store the key directly, as in: {put} VALUE"),
     )
 }
 
-/// The most commands in a suggestion: nobody would read a longer one.
+/// The most keys for which one `delete` each is suggested: nobody would read a longer suggestion.
 const KEYS_MAX: usize = 8;
 
 pub(super) fn delete(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.rename(&["--prev-kv"], "--previous");
-    line.switch(&["--dir"]);
-    conditions(line);
-    let is_directory = directory(line);
-    let is_forced = line.switch(&["-f"]);
+    line.take_switch(&["--dir"]);
+    translate_conditions(line);
+    let is_directory = take_recursive_flag(line);
+    let is_forced = line.take_switch(&["-f"]);
     if is_directory {
         line.suggest("distdb has no directories; it deletes the keys with a prefix");
     } else if is_forced {
         line.suggest("delete has no -f, and exits with 1 if the key is missing");
     }
-    let is_prefix = line.prefix() | is_directory;
-    let is_open = line.switch(&["--from-key"]);
-    let value = line.value(&["--with-value"]);
-    // Some suggestions have the remaining flags in a second command, which is not checked later.
+    let is_prefix = line.take_prefix_flag() | is_directory;
+    let is_open = line.take_switch(&["--from-key"]);
+    let value = line.take_value(&["--with-value"]);
+    // Check the remaining flags now: some suggestions repeat them in a second command, which is not
+    // checked later.
     let mut one = line.clone();
     one.operands = Vec::from_iter((!line.has(&["--all"])).then(|| "KEY".into()));
     if line.is_foreign() || line.operands.len() > 1 {
-        check(&one).map_err(CliTranslationError::Lacking)?;
+        check(&one).map_err(CliTranslationError::NoEquivalent)?;
     }
     match (line.operands.clone().as_slice(), is_prefix, is_open) {
-        ([key], false, false) => return value.map_or(Ok(()), |it| delete_if_value(line, key, &it)),
+        ([key], false, false) => {
+            return value.map_or(Ok(()), |value| delete_if_value(line, key, &value));
+        }
         _ if value.is_some() => return Err(CliTranslationError::Unknown),
         ([all], true, false) | ([all], false, true) if all.is_empty() => {
             line.operands.clear();
@@ -289,7 +303,7 @@ pub(super) fn delete(line: &mut RewritableCommandLine) -> CliTranslationResult {
             line.suggest("delete takes one key; etcdctl treats two keys as a range");
             delete_prefix(line, start);
         }
-        ([start], false, true) => range(line, start, None),
+        ([start], false, true) => set_range(line, start, None),
         ([first, others @ ..], false, false) if others.len() < KEYS_MAX => {
             delete_each(line, first, others);
         }
@@ -304,7 +318,8 @@ fn delete_prefix(line: &mut RewritableCommandLine, prefix: &OsStr) {
     line.add("--prefix", Some(prefix));
 }
 
-/// Two keys may be etcdctl's range. The suggestion deletes only the keys that were named.
+/// Suggests one `delete` for each key. Two keys may be meant as an etcdctl range, but the suggested
+/// command deletes only the keys that were named.
 fn delete_each(line: &mut RewritableCommandLine, first: &OsStr, others: &[OsString]) {
     line.operands.clear();
     let each = others.iter().map(|key| format!("; {}", line.clone().with_operand(key)));
@@ -316,7 +331,7 @@ fn delete_each(line: &mut RewritableCommandLine, first: &OsStr, others: &[OsStri
         && !line.is_renamed()
     {
         let mut whole = line.another("delete");
-        range(&mut whole, first, Some(end));
+        set_range(&mut whole, first, Some(end));
         line.suggest(format!("etcdctl treats two keys as a range, as in {whole}"));
     }
 }
@@ -328,14 +343,14 @@ fn delete_if_value(
 ) -> CliTranslationResult {
     let (key, value) = key.to_str().zip(value.to_str()).ok_or(CliTranslationError::Unknown)?;
     let value = if looks_secret(value.as_ref()) { "VALUE" } else { value };
-    let [key, value] = [key, value].map(|it| it.replace('\\', r"\\").replace('"', r#"\""#));
+    let [key, value] = [key, value].map(|text| text.replace('\\', r"\\").replace('"', r#"\""#));
     line.become_another("txn");
     line.operands.push(format!(r#"if "{key}" = "{value}" then delete "{key}" end"#).into());
     line.suggest("delete can't compare a value, but a transaction can");
     Ok(())
 }
 
-/// Ours takes elements out of a set.
+/// Suggests `delete` for `remove KEY`, because distdbctl's `remove` takes elements out of a set.
 pub(super) fn remove(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if line.operands.len() != 1 {
         return Ok(());

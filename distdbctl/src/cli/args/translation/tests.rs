@@ -144,10 +144,14 @@ fn any_other_foreign_command_is_refused_with_a_valid_one() {
     for (theirs, ours) in rows(SUGGESTED) {
         let CliError { hint, message, .. } = refusal(theirs);
         let hint = hint.unwrap_or_default();
-        assert_eq!(hint.split_once("use: ").map(|(_, it)| it), Some(ours), "{theirs}: {message}");
+        assert_eq!(
+            hint.split_once("use: ").map(|(_, command)| command),
+            Some(ours),
+            "{theirs}: {message}"
+        );
         assert!(!message.contains("secret"), "{message}");
-        let commands = ours.split(['|', '&', '<', '>']).flat_map(|it| it.split(" ; "));
-        for command in commands.filter_map(|it| it.trim().strip_prefix("distdbctl ")) {
+        let commands = ours.split(['|', '&', '<', '>']).flat_map(|part| part.split(" ; "));
+        for command in commands.filter_map(|part| part.trim().strip_prefix("distdbctl ")) {
             assert!(parse(&words(command)).is_ok(), "{command}");
         }
     }

@@ -5,16 +5,17 @@ use std::path::Path;
 
 use crate::cli::args::translation::command_line::RewritableCommandLine;
 use crate::cli::args::translation::keys::{self, RECURSIVE};
-use crate::cli::args::translation::{CliTranslationError, CliTranslationResult, lacking};
+use crate::cli::args::translation::{CliTranslationError, CliTranslationResult, no_equivalent};
 
 const BEHIND_DASHES: &str = "put the command to run after --, and the flags of distdbctl before it";
 
-/// Where the program of a command begins, if no `--` says so.
-pub(super) fn begins(command: &str) -> fn(usize, &OsStr) -> bool {
+/// Returns the rule that finds the first word of the program that `command` runs, in a line without
+/// `--`. The rule gets the number of operands so far, and the next word.
+pub(super) fn program_start_rule(command: &str) -> fn(usize, &OsStr) -> bool {
     match command {
         "lock" | "exec" | "exec-watch" | "once" | "queue take" => |operands, _| operands == 1,
         "elect" | "register" => |operands, _| operands == 2,
-        // The second operand may also be the end of a range.
+        // The second operand of `watch` is the end of a range, unless it names a program.
         "watch" => |operands, word| operands > 0 && is_program(word),
         _ => |_, _| false,
     }
@@ -26,11 +27,12 @@ fn is_program(word: &OsStr) -> bool {
     directories.any(|directory| Path::new(&directory).join(word).is_file())
 }
 
-/// Suggests the `--` that is missing.
-pub(super) fn separate(line: &mut RewritableCommandLine) -> CliTranslationResult {
+/// If the line lacks the `--` before its program, suggests the line with `--` added.
+pub(super) fn suggest_dashes(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if line.lacks_dashes {
         line.suggest(BEHIND_DASHES);
-        // Other flags may be the program's, but `once` can't do without this one.
+        // Other flags after the program may belong to it, but `once` requires `--per`, so move that
+        // flag before the `--`.
         let at = line.program.windows(2).position(|pair| pair[0] == "--per");
         if let Some(at) = at.filter(|_| line.command == "once") {
             let period = line.program.drain(at..at + 2).next_back();
@@ -40,50 +42,54 @@ pub(super) fn separate(line: &mut RewritableCommandLine) -> CliTranslationResult
     Ok(())
 }
 
-/// The scanner has taken the value of `--prefix` for the first operand, which means the same.
+/// Translates `exec --prefix PREFIX`. The scanner has read PREFIX as the first operand, which means
+/// the same.
 pub(super) fn exec(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    line.prefix();
-    separate(line)
+    line.take_prefix_flag();
+    suggest_dashes(line)
 }
 
 pub(super) fn watch(line: &mut RewritableCommandLine) -> CliTranslationResult {
-    if line.switch(&["-i", "--interactive"]) {
-        return lacking("watch has no interactive mode", "run one watch for each key or prefix");
+    if line.take_switch(&["-i", "--interactive"]) {
+        return no_equivalent(
+            "watch has no interactive mode",
+            "run one watch for each key or prefix",
+        );
     }
     let is_version_2 = line.has(RECURSIVE) || line.has(&["--after-index"]);
-    if !line.switch(&["--forever", "-f"]) && is_version_2 && !line.has(&["--count"]) {
-        // Version 2 ends after the first change.
+    if !line.take_switch(&["--forever", "-f"]) && is_version_2 && !line.has(&["--count"]) {
+        // Without `--forever`, etcdctl version 2 exits after the first change.
         line.add("--count", Some("1".as_ref()));
     }
-    changes(line)?;
-    separate(line)
+    translate_watch_flags(line)?;
+    suggest_dashes(line)
 }
 
 pub(super) fn exec_watch(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.suggest("watch gives its command DISTDB_KEY and DISTDB_EVENT, and the value on stdin");
-    changes(line)
+    translate_watch_flags(line)
 }
 
 /// Translates the flags that select the watched changes.
-fn changes(line: &mut RewritableCommandLine) -> CliTranslationResult {
+fn translate_watch_flags(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.rename(&["--prev-kv"], "--previous");
     line.rename(&["--progress-notify"], "--progress");
     keys::discard_zero(line, "--rev");
     keys::discard_zero(line, "--after-index");
     line.rename_with_value(&["--rev"], "--from");
-    if let Some(index) = line.value(&["--after-index"]) {
+    if let Some(index) = line.take_value(&["--after-index"]) {
         let next = index.to_str().and_then(|index| index.parse::<u64>().ok()?.checked_add(1));
         line.add("--from", Some(next.ok_or(CliTranslationError::Unknown)?.to_string().as_ref()));
     }
     line.discard(&["-type"]);
-    line.operands.extend(line.peek(&["-key"]).map(OsStr::to_owned));
+    line.operands.extend(line.peek_value(&["-key"]).map(OsStr::to_owned));
     line.discard(&["-key"]);
-    let mut is_prefix = line.prefix() | keys::directory(line);
+    let mut is_prefix = line.take_prefix_flag() | keys::take_recursive_flag(line);
     if let ([start, end], false) = (line.operands.clone().as_slice(), is_prefix) {
-        line.accept();
+        line.mark_translated();
         line.operands = vec![start.clone()];
         if !keys::is_folder(start, end) {
-            keys::range(line, start, Some(end));
+            keys::set_range(line, start, Some(end));
             line.suggest("watch takes one key; etcdctl treats two keys as a range");
             return Ok(());
         }
@@ -95,7 +101,8 @@ fn changes(line: &mut RewritableCommandLine) -> CliTranslationResult {
     Ok(())
 }
 
-/// As in etcdctl and flock(1), the program may follow the name.
+/// Translates `lock NAME PROGRAM` without `--`, which etcdctl and flock(1) accept, and Consul's
+/// flags.
 pub(super) fn lock(line: &mut RewritableCommandLine) -> CliTranslationResult {
     consul_lock(line);
     if !line.lacks_dashes {
@@ -119,28 +126,34 @@ pub(super) fn lock(line: &mut RewritableCommandLine) -> CliTranslationResult {
         line.program.splice(..0, ["sh".into(), "-c".into()]);
         line.suggest("lock runs its command without a shell");
     }
-    // A flag of ours behind the program may be meant for either, unless it rules out a program.
+    // A distdbctl flag after the program could be meant for either of them, so the line is only
+    // suggested. A flag that can't be combined with a program must be the program's own.
     let excludes_program = |word: &OsStr| {
         let flags = ["-c", "--command", "--lease"];
         flags.iter().any(|flag| word.as_encoded_bytes().starts_with(flag.as_bytes()))
     };
-    if line.program.iter().any(|word| word == "--" || line.knows(word) && !excludes_program(word)) {
-        return separate(line);
+    if line
+        .program
+        .iter()
+        .any(|word| word == "--" || line.is_known_flag(word) && !excludes_program(word))
+    {
+        return suggest_dashes(line);
     }
-    line.accept();
+    line.mark_translated();
     Ok(())
 }
 
 fn consul_lock(line: &mut RewritableCommandLine) {
-    // Our `-n` is that of flock(1), and takes no number.
-    let is_number = |word: &OsString| word.to_str().is_some_and(|it| it.parse::<u32>().is_ok());
+    // Consul's `-n N` sets the number of holders. distdbctl's `-n` is that of flock(1), and takes
+    // no number, so the scanner has read N as an operand.
+    let is_number = |word: &OsString| word.to_str().is_some_and(|text| text.parse::<u32>().is_ok());
     let is_counted =
         line.lacks_dashes && line.program.len() > 1 && line.operands.first().is_some_and(is_number);
-    let mut slots = line.value(&["-n"]);
+    let mut slots = line.take_value(&["-n"]);
     if is_counted && line.discard(&["-n"]) {
         slots = line.operands.pop();
         let words = std::mem::take(&mut line.program);
-        line.read_on(&words, begins("lock"));
+        line.rescan_program(&words, program_start_rule("lock"));
     }
     if let Some(slots) = slots {
         line.add("--slots", Some(&slots));
@@ -154,7 +167,7 @@ fn consul_lock(line: &mut RewritableCommandLine) {
 
 pub(super) fn unlock(line: &mut RewritableCommandLine) -> CliTranslationResult {
     let name = line.operands.first().cloned().unwrap_or_else(|| "NAME".into());
-    lacking(
+    no_equivalent(
         "a lock is held while distdbctl lock NAME -- CMD runs, and is released when that ends; \
          after lock NAME --lease ID, it is released by lease revoke ID",
         format!("to see who holds it, use: {}", line.another("leader").with_operand(name)),
@@ -163,5 +176,5 @@ pub(super) fn unlock(line: &mut RewritableCommandLine) -> CliTranslationResult {
 
 pub(super) fn elect(line: &mut RewritableCommandLine) -> CliTranslationResult {
     line.rename(&["-l", "--listen"], "--observe");
-    separate(line)
+    suggest_dashes(line)
 }

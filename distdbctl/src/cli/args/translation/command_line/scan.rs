@@ -1,4 +1,4 @@
-//! Tells flags, their values and operands apart, in a line that the parser may refuse.
+//! Splits a command line into flags, their values and operands, even if clap would refuse the line.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
@@ -10,9 +10,10 @@ use crate::cli::args::CliArgs;
 use crate::cli::args::translation::command_line::{
     CliFlagSyntax, ParsedFlag, RewritableCommandLine,
 };
-use crate::cli::args::translation::common_flags::is_of_connection;
+use crate::cli::args::translation::common_flags::is_connection_flag;
 
-/// A batch may have many lines to translate, and the definition takes long to build.
+/// clap's definition of all commands. It is built once, because that is slow and a batch may have
+/// many lines to translate.
 static ROOT: LazyLock<Command> = LazyLock::new(|| {
     let mut root = CliArgs::command();
     root.build();
@@ -20,7 +21,7 @@ static ROOT: LazyLock<Command> = LazyLock::new(|| {
 });
 
 /// The flags of other tools that take a value.
-const VALUED: &str = "--endpoints --endpoint --peers -C -d -D --discovery-srv \
+const FOREIGN_FLAGS_WITH_VALUE: &str = "--endpoints --endpoint --peers -C -d -D --discovery-srv \
     --discovery-srv-name -w --write-out --command-timeout --total-timeout --dial-timeout \
     --keepalive-time --keepalive-timeout --cacert --cert --key --ca-file --cert-file --key-file \
     --user --username -u --password --consistency --order --sort-by --limit --rev --ttl \
@@ -31,7 +32,7 @@ const VALUED: &str = "--endpoints --endpoint --peers -C -d -D --discovery-srv \
     -separator -modify-index -flags -session -timeout -try -name -monitor-retry -type -key \
     -prefix";
 
-/// The long flags with a single dash that Consul has besides.
+/// Consul's long flags that have a single dash and take no value.
 const CONSUL_SWITCHES: &str = "-recurse -keys -detailed -base64 -cas -stale -shell -pass-stdin \
     -verbose -child-exit-code -acquire -release";
 
@@ -39,7 +40,8 @@ const CONSUL_SWITCHES: &str = "-recurse -keys -detailed -base64 -cas -stale -she
 const SHORT_SWITCHES: &str = "rfpli";
 
 impl RewritableCommandLine {
-    /// The operands, of which the first ones name the command.
+    /// Returns the words before `--` that are neither flags nor their values. The first of them
+    /// name the command.
     pub(in crate::cli::args) fn leading(words: &[OsString]) -> Vec<OsString> {
         let before_dashes = words.split(|word| word == "--").next().unwrap_or_default();
         FlagScanner { command: &ROOT, is_prefix_switch: false }
@@ -47,38 +49,39 @@ impl RewritableCommandLine {
             .operands
     }
 
-    /// A line with one of our commands. The words lack the program's name.
+    /// Scans a line with a distdbctl command; `None` if it names no command. `words` excludes the
+    /// program's name.
     pub(crate) fn own(words: &[OsString]) -> Option<Self> {
         let leading = Self::leading(words);
-        let (command, names) = find(leading.iter().map_while(|word| word.to_str()));
+        let (command, names) = find_command(leading.iter().map_while(|word| word.to_str()));
         let mut line = FlagScanner { command, is_prefix_switch: false }.scan(words, &|_, _| false);
         line.operands.drain(..names.len().min(line.operands.len()));
         (!names.is_empty()).then(|| Self { command: names.join(" "), ..line })
     }
 
-    /// A line with a command that other tools have.
+    /// Scans a line with another tool's command.
     pub(in crate::cli::args::translation) fn foreign(
         words: &[OsString],
         syntax: &CliFlagSyntax<'_>,
     ) -> Self {
-        let (command, _) = find(syntax.ours.split(' '));
+        let (command, _) = find_command(syntax.ours.split(' '));
         let length = syntax.theirs.split(' ').count();
         let begins_program = |operands: usize, word: &OsStr| {
-            operands.checked_sub(length).is_some_and(|it| (syntax.begins_program)(it, word))
+            operands.checked_sub(length).is_some_and(|count| (syntax.begins_program)(count, word))
         };
         let mut line = FlagScanner { command, is_prefix_switch: true }.scan(words, &begins_program);
         line.operands.drain(..length.min(line.operands.len()));
-        let is_renamed = find(syntax.theirs.split(' ')).1.len() < length;
+        let is_renamed = find_command(syntax.theirs.split(' ')).1.len() < length;
         Self { command: syntax.ours.to_owned(), is_renamed, ..line }
     }
 
-    /// Takes words for flags and operands that were first taken for the program.
-    pub(in crate::cli::args::translation) fn read_on(
+    /// Scans `words`, which were mistaken for the program to run, as further flags and operands.
+    pub(in crate::cli::args::translation) fn rescan_program(
         &mut self,
         words: &[OsString],
         begins_program: fn(usize, &OsStr) -> bool,
     ) {
-        let (command, _) = find(self.command.split(' '));
+        let (command, _) = find_command(self.command.split(' '));
         let rest = FlagScanner { command, is_prefix_switch: true }.scan(words, &begins_program);
         self.flags.extend(rest.flags);
         self.operands.extend(rest.operands);
@@ -86,20 +89,21 @@ impl RewritableCommandLine {
         self.lacks_dashes = rest.lacks_dashes;
     }
 
-    /// Whether a word would be a flag of this command.
-    pub(in crate::cli::args::translation) fn knows(&self, word: &OsStr) -> bool {
+    /// Whether `word` is a flag of this line's command, or one of etcdctl's connection flags.
+    pub(in crate::cli::args::translation) fn is_known_flag(&self, word: &OsStr) -> bool {
         let name = word.to_string_lossy();
         let name = name.split('=').next().unwrap_or_default();
-        let command = find(self.command.split(' ')).0;
-        let joined = name.get(..2).and_then(|short| argument(command, short));
-        argument(command, name).is_some_and(|arg| arg.get_id() != "help")
+        let command = find_command(self.command.split(' ')).0;
+        let joined = name.get(..2).and_then(|short| find_flag(command, short));
+        find_flag(command, name).is_some_and(|arg| arg.get_id() != "help")
             || joined.is_some_and(|arg| arg.get_action().takes_values())
-            || is_of_connection(name)
+            || is_connection_flag(name)
     }
 }
 
-/// The command that the first words name, and its names.
-fn find<'a>(words: impl Iterator<Item = &'a str>) -> (&'static Command, Vec<&'static str>) {
+/// Returns the innermost distdbctl command that the first `words` name, and the names leading to
+/// it.
+fn find_command<'a>(words: impl Iterator<Item = &'a str>) -> (&'static Command, Vec<&'static str>) {
     let mut command = &*ROOT;
     let mut names = Vec::new();
     for word in words {
@@ -110,25 +114,27 @@ fn find<'a>(words: impl Iterator<Item = &'a str>) -> (&'static Command, Vec<&'st
     (command, names)
 }
 
-fn argument<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
+fn find_flag<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
     command.get_arguments().find(|arg| match name.strip_prefix("--") {
         Some(long) => {
             arg.get_long() == Some(long)
-                || arg.get_all_aliases().is_some_and(|it| it.contains(&long))
+                || arg.get_all_aliases().is_some_and(|aliases| aliases.contains(&long))
         }
         None => arg.get_short().is_some_and(|short| name == format!("-{short}")),
     })
 }
 
-/// Whether it is a flag of all commands.
+/// Whether `name` is a global flag, which every command accepts.
 pub(super) fn is_global(name: &str) -> bool {
-    argument(&ROOT, name).is_some_and(Arg::is_global_set)
+    find_flag(&ROOT, name).is_some_and(Arg::is_global_set)
 }
 
-/// A single dash and a negative number are operands.
+/// Whether `word` is a flag. A single dash and a negative number count as operands.
 pub(super) fn is_flag(word: &OsStr) -> bool {
-    let is_number = word.to_str().is_some_and(|it| {
-        it.parse::<f64>().is_ok() && it.starts_with('-') && it[1..].starts_with(char::is_numeric)
+    let is_number = word.to_str().is_some_and(|text| {
+        text.parse::<f64>().is_ok()
+            && text.starts_with('-')
+            && text[1..].starts_with(char::is_numeric)
     });
     word.as_bytes().starts_with(b"-") && word.len() > 1 && !is_number
 }
@@ -139,7 +145,7 @@ fn is_among(list: &str, name: &str) -> bool {
 
 struct FlagScanner {
     command: &'static Command,
-    /// In etcdctl, `--prefix` says how the key is meant, and takes no value.
+    /// Whether `--prefix` takes no value, as in etcdctl, where it marks the key as a prefix.
     is_prefix_switch: bool,
 }
 
@@ -159,7 +165,7 @@ impl FlagScanner {
                 line.operands.extend(words.by_ref());
             } else if is_flag(&word) {
                 let mut flags = self.flags(&word);
-                if let Some(last) = flags.last_mut().filter(|it| self.takes_value(&it.name)) {
+                if let Some(last) = flags.last_mut().filter(|flag| self.takes_value(&flag.name)) {
                     last.value = last.value.take().or_else(|| words.next());
                     last.is_joined = false;
                 }
@@ -175,27 +181,27 @@ impl FlagScanner {
     }
 
     fn takes_value(&self, name: &str) -> bool {
-        match argument(self.command, name) {
+        match find_flag(self.command, name) {
             _ if name == "--prefix" && self.is_prefix_switch => false,
             Some(arg) => arg.get_action().takes_values(),
-            None => is_among(VALUED, name),
+            None => is_among(FOREIGN_FLAGS_WITH_VALUE, name),
         }
     }
 
-    /// The flags in a word: a long one, or several short ones.
+    /// Splits one word into its flags: either a long flag, or a group of short ones.
     fn flags(&self, word: &OsStr) -> Vec<ParsedFlag> {
         let mut parts = word.as_bytes().splitn(2, |byte| *byte == b'=');
         let name = String::from_utf8_lossy(parts.next().unwrap_or_default()).into_owned();
         let value = parts.next().map(|value| OsStr::from_bytes(value).to_owned());
         let is_whole = name.starts_with("--")
             || name.len() <= 2
-            || is_among(VALUED, &name)
+            || is_among(FOREIGN_FLAGS_WITH_VALUE, &name)
             || is_among(CONSUL_SWITCHES, &name);
         let short = if is_whole { None } else { self.short_flags(word.as_bytes()) };
         short.unwrap_or_else(|| vec![ParsedFlag { name, value, is_joined: true }])
     }
 
-    /// `None` if a letter is unknown.
+    /// Splits a group of short flags, such as `-rf`. Returns `None` if a letter is no known flag.
     fn short_flags(&self, word: &[u8]) -> Option<Vec<ParsedFlag>> {
         let mut flags = Vec::new();
         for (at, letter) in word.iter().map(|byte| char::from(*byte)).enumerate().skip(1) {
@@ -207,7 +213,7 @@ impl FlagScanner {
                 flags.push(ParsedFlag { name, value, is_joined: false });
                 break;
             }
-            if argument(self.command, &name).is_none() && !SHORT_SWITCHES.contains(letter) {
+            if find_flag(self.command, &name).is_none() && !SHORT_SWITCHES.contains(letter) {
                 return None;
             }
             flags.push(ParsedFlag { name, value: None, is_joined: false });
