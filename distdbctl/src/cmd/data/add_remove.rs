@@ -32,14 +32,14 @@ pub(crate) struct SetElementsArgs {
     pub(crate) writing: WriteFlags,
 }
 
-/// A request for each element.
+/// Prepares one `add` request for each element.
 pub(crate) fn add(add: &SetElementsArgs) -> Result<Vec<PreparedRequest>, CliError> {
-    each(add, |element| PreparedRequest::new(Request::Add(element), items::written))
+    prepare_each(add, |element| PreparedRequest::new(Request::Add(element), items::written))
 }
 
-/// A request for each element.
+/// Prepares one `remove` request for each element.
 pub(crate) fn remove(remove: &SetElementsArgs) -> Result<Vec<PreparedRequest>, CliError> {
-    each(remove, |element| {
+    prepare_each(remove, |element| {
         PreparedRequest::new(Request::Remove(element), |reply: reply::Delete| {
             let is_any = reply.deleted > 0;
             CommandOutput::new(TextOutput::Extra(reply.written.revision.to_string()), reply)
@@ -48,7 +48,7 @@ pub(crate) fn remove(remove: &SetElementsArgs) -> Result<Vec<PreparedRequest>, C
     })
 }
 
-fn each(
+fn prepare_each(
     elements: &SetElementsArgs,
     prepare: impl Fn(Element) -> PreparedRequest,
 ) -> Result<Vec<PreparedRequest>, CliError> {
@@ -64,13 +64,13 @@ fn each(
     requests.collect()
 }
 
-/// Fails unless there is just one request.
+/// Returns the only request, or fails if there are several: a batch line is a single request.
 pub(crate) fn only(mut requests: Vec<PreparedRequest>) -> Result<PreparedRequest, CliError> {
     let one = requests.pop().filter(|_| requests.is_empty());
     one.ok_or_else(|| CliError::usage("only one element per line is allowed in a batch"))
 }
 
-/// Sends the requests in turn. Exits 0 if any of them does.
+/// Sends the requests one after the other. The exit code is 0 if at least one of them gives 0.
 pub(crate) fn all(
     client: &mut CliNodeClient,
     requests: Vec<PreparedRequest>,
@@ -79,7 +79,8 @@ pub(crate) fn all(
     let mut exit = CliExitCode::NO;
     for (done, prepared) in requests.into_iter().enumerate() {
         let element = OsStr::from_bytes(prepared.request.value().map_or(b"", Value::as_bytes));
-        let line = prepared.send(client).map_err(|error| half_done(error, done, element))?;
+        let line =
+            prepared.send(client).map_err(|error| with_partial_progress(error, done, element))?;
         if output.answer(&*(prepared.view)(&line)?)? == CliExitCode::DONE {
             exit = CliExitCode::DONE;
         }
@@ -87,8 +88,8 @@ pub(crate) fn all(
     Ok(exit)
 }
 
-/// Adds to a failure that the earlier elements were applied.
-fn half_done(error: CliError, done: usize, element: &OsStr) -> CliError {
+/// Adds to `error` that the `done` elements before the failed one were applied.
+fn with_partial_progress(error: CliError, done: usize, element: &OsStr) -> CliError {
     if done == 0 {
         return error;
     }
@@ -107,8 +108,11 @@ mod tests {
     #[test]
     fn what_was_half_done_is_never_called_surely_not_applied() {
         let error = || CliError::from(Failure::new(ErrorCode::NotReady, "it syncs"));
-        assert_eq!(half_done(error(), 0, OsStr::new("a")).exit(), CliExitCode::UNAVAILABLE);
-        let half = half_done(error(), 2, OsStr::new("c"));
+        assert_eq!(
+            with_partial_progress(error(), 0, OsStr::new("a")).exit(),
+            CliExitCode::UNAVAILABLE
+        );
+        let half = with_partial_progress(error(), 2, OsStr::new("c"));
         assert_eq!(half.exit(), CliExitCode::OUTCOME_UNKNOWN);
         assert!(half.message.contains("at \"c\" after 2 elements"), "{half}");
     }

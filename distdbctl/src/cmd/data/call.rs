@@ -36,7 +36,7 @@ pub(crate) fn call(
     call: &CallArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let members = members(call)?;
+    let members = request_fields(call)?;
     let mut line = serde_json::to_vec(&members).expect("it came from JSON");
     line.push(b'\n');
     let deadline = client.deadline();
@@ -50,21 +50,23 @@ pub(crate) fn call(
     loop {
         output.line(&reply)?;
         output.flush()?;
-        let outline: ReplyStatusFields =
+        let status: ReplyStatusFields =
             serde_json::from_slice(&reply).map_err(|error| decode::unreadable(&error))?;
-        if let Some(failure) = outline.error {
-            // The reply is on stdout already; only the warning is added.
+        if let Some(failure) = status.error {
+            // The reply with the error is already on stdout, so stderr gets only the warning, if
+            // any.
             let error = CliError::from(failure);
             if let Some(warning) = error.warning() {
                 output.note(&format!("{error}; {warning}"));
             }
             return Ok(error.exit());
         }
-        if call.op != "watch" || outline.ok == Some(false) || outline.end == Some(true) {
+        if call.op != "watch" || status.ok == Some(false) || status.end == Some(true) {
             return Ok(CliExitCode::DONE);
         }
         let connection = client.connect(Awaits::Nobody, deadline)?;
-        // A node reads nothing after a watch without an id, so it would answer no probe.
+        // After a watch without an id, the node reads nothing more from the connection, so it would
+        // not answer a liveness probe.
         connection.set_probing(members.get("id").is_some_and(|id| !id.is_null()));
         reply = loop {
             if let Some(line) = client.receive_ready()? {
@@ -75,14 +77,15 @@ pub(crate) fn call(
     }
 }
 
-/// The request of a line, and whether it may have an effect. One that we can't parse is assumed to.
+/// Parses a request line, and also returns whether the request may change data. A line that can't
+/// be parsed is assumed to do so.
 pub(crate) fn understand(line: &[u8]) -> (Option<requests::Request>, bool) {
     let request = requests::Call::parse(line).ok().map(|call| call.request);
     let may_change = request.as_ref().is_none_or(requests::Request::may_change);
     (request, may_change)
 }
 
-fn members(call: &CallArgs) -> Result<Map<String, Value>, CliError> {
+fn request_fields(call: &CallArgs) -> Result<Map<String, Value>, CliError> {
     let json = call.json.as_deref().map(|json| text::unmarked(json.as_bytes()));
     let mut members = match json.map(serde_json::from_slice) {
         None => Map::new(),

@@ -1,4 +1,4 @@
-//! `conflicts`: concurrent values, which are all kept until somebody resolves them.
+//! `conflicts`: lists and resolves concurrent values (siblings), which are all kept until resolved.
 
 use std::ffi::{OsStr, OsString};
 
@@ -55,7 +55,7 @@ pub(crate) struct ResolveConflictArgs {
     pub(crate) context: Option<Context>,
 }
 
-/// A write, as siblings are shown with it.
+/// Parses `NODE:COUNTER`, the id of a write as `conflicts show` prints it beside each sibling.
 pub(crate) fn dot(text: &str) -> Result<Dot, String> {
     let context = text.parse::<Context>().ok().filter(|_| text.contains(':'));
     let mut dots = context.iter().flat_map(Context::iter);
@@ -80,7 +80,8 @@ pub(crate) fn list(prefix: Option<&OsStr>) -> Result<PreparedRequest, CliError> 
     }))
 }
 
-/// Outside a batch, `resolve` has `--take`, and `list` says if it saw only a part.
+/// Runs `conflicts` outside a batch. Only here does `resolve` support `--take`, and `list` warn if
+/// the user may read only some of the keys.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     command: ConflictsCommand,
@@ -98,7 +99,7 @@ pub(crate) fn run(
         }
         ConflictsCommand::Show { key } => show(&key)?.run(client, output),
         ConflictsCommand::Resolve(ResolveConflictArgs { key, take: Some(dot), .. }) => {
-            take(client, (&key, dot), output)
+            resolve_to_sibling(client, (&key, dot), output)
         }
         ConflictsCommand::Resolve(args) => resolve(args)?.run(client, output),
     }
@@ -116,8 +117,9 @@ pub(crate) fn resolve(resolve: ResolveConflictArgs) -> Result<PreparedRequest, C
     Ok(PreparedRequest::new(request, items::written))
 }
 
-/// Replaces the current siblings with one of them. A sibling written meanwhile is kept.
-fn take(
+/// Replaces the current siblings with the value that the write `dot` stored. A sibling that is
+/// written meanwhile is kept.
+fn resolve_to_sibling(
     client: &mut CliNodeClient,
     (key, dot): (&OsStr, Dot),
     output: &mut CliOutputStreams,

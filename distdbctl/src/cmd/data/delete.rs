@@ -24,13 +24,13 @@ use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// The flags of `delete` that stand for its key.
-const MANY: [&str; 4] = ["prefix", "all", "start", "end"];
+/// The flags of `delete` that select several keys, and so replace the KEY operand.
+const MULTI_KEY_FLAGS: [&str; 4] = ["prefix", "all", "start", "end"];
 
 #[derive(Debug, ClapArgs)]
 pub(crate) struct DeleteArgs {
     /// The key
-    #[arg(required_unless_present_any = MANY, conflicts_with_all = MANY)]
+    #[arg(required_unless_present_any = MULTI_KEY_FLAGS, conflicts_with_all = MULTI_KEY_FLAGS)]
     pub(crate) key: Option<OsString>,
     /// Delete all keys with this prefix; it must not be empty (use --all for all keys)
     #[arg(long)]
@@ -49,7 +49,7 @@ pub(crate) struct DeleteArgs {
 }
 
 impl DeleteArgs {
-    /// The prefix, unless bounds select only a part of it.
+    /// Returns `--prefix`, unless `--start` or `--end` selects only some of its keys.
     pub(crate) fn whole_prefix(&self) -> Option<&str> {
         self.prefix.as_deref().filter(|_| !self.bounds.are_given())?.to_str()
     }
@@ -85,12 +85,15 @@ pub(crate) fn delete(delete: DeleteArgs) -> Result<PreparedRequest, CliError> {
     check_acks(operation.takes_consensus(), operation.acks)?;
     let previous = operation.previous;
     let once = delete.writing.once;
-    Ok(PreparedRequest::trying(Request::Delete(operation), move |reply| deleted(reply, previous))
+    Ok(PreparedRequest::trying(Request::Delete(operation), move |reply| to_output(reply, previous))
         .once(once))
 }
 
-/// How many there were, or the value before.
-fn deleted(reply: reply::Delete, previous: bool) -> Result<CommandOutput<reply::Delete>, CliError> {
+/// Formats the reply: the number of deleted keys and, with `--previous`, the deleted value.
+fn to_output(
+    reply: reply::Delete,
+    previous: bool,
+) -> Result<CommandOutput<reply::Delete>, CliError> {
     let count = reply.deleted.to_string();
     let is_any = reply.deleted > 0;
     let text = if previous {
@@ -104,7 +107,7 @@ fn deleted(reply: reply::Delete, previous: bool) -> Result<CommandOutput<reply::
     Ok(CommandOutput::new(text, reply).or(is_any, CliExitCode::NO))
 }
 
-/// Outside a batch, a prefix may span several modes.
+/// Runs `delete` outside a batch, where a prefix may span several replication modes.
 pub(crate) fn delete_any(
     client: &mut CliNodeClient,
     delete: DeleteArgs,
@@ -123,8 +126,8 @@ pub(crate) fn delete_any(
             if error.code == CliErrorCode::Node(ErrorCode::ModeMismatch)
                 && prepared.once.is_none() =>
         {
-            let reply = delete_of_modes(client, &prepared.request, error, output)?;
-            output.answer(&deleted(reply, false)?)
+            let reply = delete_across_modes(client, &prepared.request, error, output)?;
+            output.answer(&to_output(reply, false)?)
         }
         line => {
             let line = line?;
@@ -134,9 +137,10 @@ pub(crate) fn delete_any(
     }
 }
 
-/// Deletes the keys one by one: a prefix that spans modes can't be deleted in one request, nor with
-/// `once`.
-fn delete_of_modes(
+/// Deletes the keys with a prefix that spans several modes, one request for each key. The node
+/// refuses such a prefix in a single request, so `--once` can't be supported. Returns `refusal` if
+/// the request is not such a deletion.
+fn delete_across_modes(
     client: &mut CliNodeClient,
     request: &Request,
     refusal: CliError,

@@ -48,7 +48,7 @@ enum ExportFormat {
     Env,
 }
 
-/// Page by page, all as of one revision where the mode has such.
+/// Runs `export`. It reads page by page; in raft mode, all pages are as of the same revision.
 pub(crate) fn export(
     client: &mut CliNodeClient,
     export: &ExportArgs,
@@ -68,7 +68,7 @@ pub(crate) fn export(
     let mut lines = 0;
     let mut without_ttl = 0_u64;
     let mut is_causal = false;
-    let torn = read_all(client, range, |items| {
+    let why_inconsistent = read_all(client, range, |items| {
         lookup.find_ttls(&items)?;
         for item in items {
             for line in lookup.lines(item)? {
@@ -83,7 +83,7 @@ pub(crate) fn export(
     output.json(&ExportTrailer { end: true, lines })?;
     prefix_warnings::if_ambiguous_at_node(client, &prefix, output);
     prefix_warnings::if_partly_hidden(client, &prefix, output);
-    if let Some(why) = torn {
+    if let Some(why) = why_inconsistent {
         output.note(&format!("the export is not a point-in-time snapshot: {why}"));
     }
     if without_ttl > 0 {
@@ -103,37 +103,41 @@ pub(crate) fn export(
     Ok(CliExitCode::DONE)
 }
 
-/// Reads the text keys, and then the binary ones. Returns why they may be of several moments.
+/// Passes the text keys, and then the binary keys, to `take`. Returns the reason if they are not a
+/// snapshot of a single moment.
 fn read_all(
     client: &mut CliNodeClient,
     range: Range,
     mut take: impl FnMut(Vec<Item>) -> Result<(), CliError>,
 ) -> Result<Option<&'static str>, CliError> {
     let prefix = range.prefix.clone();
-    let mut is_torn = false;
+    let mut spans_revisions = false;
     let mut revision = None;
     client.pages(Request::List(range), |header, page: List| {
-        is_torn |= page.more && header.mode != Some(Mode::Raft);
+        spans_revisions |= page.more && header.mode != Some(Mode::Raft);
         revision = revision.or(header.term.and(header.revision));
         take(page.items)
     })?;
-    let torn = is_torn.then_some("some keys are in causal or broadcast mode");
-    let Some(at) = revision.map(Moment::Revision) else { return Ok(torn) };
+    let why_inconsistent = spans_revisions.then_some("some keys are in causal or broadcast mode");
+    let Some(at) = revision.map(Moment::Revision) else { return Ok(why_inconsistent) };
     let (has_binary, at) = match binary_keys::has_any(client, &prefix, Some(at)) {
-        // Only a list that is under way outlasts a compaction.
+        // The revision was compacted meanwhile. Only a list that has already begun survives that,
+        // so read the current binary keys instead.
         Err(CliError { floor: Some(_), .. }) => {
             (binary_keys::has_any(client, &prefix, None)?, None)
         }
         outcome => (outcome?, Some(at)),
     };
     if !has_binary {
-        return Ok(torn);
+        return Ok(why_inconsistent);
     }
     binary_keys::pages(client, &prefix, at, take)?;
-    Ok(torn.or(at.is_none().then_some("history was compacted, so its binary keys are newer")))
+    Ok(why_inconsistent
+        .or(at.is_none().then_some("history was compacted, so its binary keys are newer")))
 }
 
-/// Nothing marks such a file as complete, so it is printed only when all is read.
+/// Exports the keys as a .env file. That format has no end marker, so nothing is printed until all
+/// keys have been read.
 fn export_variables(
     client: &mut CliNodeClient,
     range: Range,
@@ -155,7 +159,7 @@ fn export_variables(
     output.bytes(text.as_bytes()).map(|()| CliExitCode::DONE)
 }
 
-/// The warning about keys of which only one value was exported, if there are any.
+/// Returns a warning if some keys have siblings, because only one value of each was exported.
 fn lost_siblings(client: &mut CliNodeClient, prefix: String) -> Option<String> {
     let mut count = 0;
     let mut first = None;
@@ -175,7 +179,7 @@ fn lost_siblings(client: &mut CliNodeClient, prefix: String) -> Option<String> {
     ))
 }
 
-/// Looks up what a page lacks: the modes of keys, the elements of sets, and TTLs.
+/// Looks up what an export needs but a list reply lacks: modes, the elements of sets, and TTLs.
 struct KeyMetadataLookup {
     client: CliNodeClient,
     read: Option<Read>,
@@ -184,8 +188,8 @@ struct KeyMetadataLookup {
 }
 
 impl KeyMetadataLookup {
-    /// Reads the leases again if a key has a new one. One that is not there has just ended, unless
-    /// the user may not see it.
+    /// Lists the leases again if one of `items` has a lease whose TTL is not known yet. A lease
+    /// that is missing from the list has just ended, or the user is not allowed to see it.
     fn find_ttls(&mut self, items: &[Item]) -> Result<(), CliError> {
         let Self { client, read, ttls, .. } = self;
         let leases = items.iter().filter_map(|item| item.lease);
@@ -194,11 +198,13 @@ impl KeyMetadataLookup {
         }
         let all = Request::LeaseList(LeaseList { read: *read, ..LeaseList::new() });
         let listed = client.pages(all, |_, page: Leases| {
-            ttls.extend(page.leases.iter().map(|it| (it.lease, it.remaining_ms.max(TTL_MS_MIN))));
+            ttls.extend(
+                page.leases.iter().map(|lease| (lease.lease, lease.remaining_ms.max(TTL_MS_MIN))),
+            );
             Ok(())
         });
-        listed.or_else(|it| {
-            if it.code == CliErrorCode::Node(ErrorCode::Denied) { Ok(()) } else { Err(it) }
+        listed.or_else(|error| {
+            if error.code == CliErrorCode::Node(ErrorCode::Denied) { Ok(()) } else { Err(error) }
         })?;
         for item in items {
             let Some(lease) = item.lease.filter(|lease| !ttls.contains_key(lease)) else {
@@ -222,7 +228,7 @@ impl KeyMetadataLookup {
         let element = rule.resolver() == Some(Resolver::Set);
         let values = if element {
             let set: Get = self.client.call(&Request::get(item.key.clone(), self.read))?;
-            set.siblings.into_iter().map(|it| (it.value, it.value_b64)).collect()
+            set.siblings.into_iter().map(|sibling| (sibling.value, sibling.value_b64)).collect()
         } else {
             vec![(item.value, item.value_b64)]
         };

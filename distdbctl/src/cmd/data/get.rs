@@ -48,7 +48,7 @@ pub(crate) fn get(get: GetArgs) -> Result<PreparedRequest, CliError> {
     })
 }
 
-/// The value and a newline; of a set the elements, a line each.
+/// Prints the value and a newline. For a set, prints one element per line.
 impl PrintableAnswer for reply::Get {
     fn text(&self) -> Result<TextOutput, CliError> {
         let Some(item) = &self.item else { return Ok(TextOutput::NOTHING) };

@@ -41,19 +41,19 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// What was done.
+/// The outcome of an import: how many keys were stored, skipped and refused.
 #[derive(Debug, Default, Serialize)]
 struct ImportSummary {
     stored: u64,
     skipped: u64,
-    /// Keys that don't take such a value, or no put at all.
+    /// The number of keys that the node refused, because of their value or their mode.
     refused: u64,
-    /// Why the first was refused.
+    /// The error for the first refused key.
     #[serde(skip)]
     refusal: Option<CliError>,
     #[serde(skip)]
     remarks: ImportWarnings,
-    /// See [`ImportTarget::has_fixed_mode`].
+    /// Whether the cluster's modes can't be changed; copied from [`ImportTarget::has_fixed_mode`].
     #[serde(skip)]
     has_fixed_mode: bool,
 }
@@ -89,10 +89,14 @@ pub(crate) fn import(
         output.note(&warning);
     }
     let bytes = file.and_then(|path| fs::metadata(path).ok()).map(|data| data.len());
-    let bar = progress(bytes, output);
+    let bar = progress_bar(bytes, output);
     let shared = Arc::new(Mutex::new((ImportDocumentReader::new(import.from, entries), target)));
-    let source =
-        KeyImporter { documents, shared: shared.clone(), bar: bar.clone(), is_over: false };
+    let source = KeyImporter {
+        documents,
+        shared: shared.clone(),
+        bar: bar.clone(),
+        is_input_finished: false,
+    };
     let mut done = ImportSummary { has_fixed_mode, ..ImportSummary::default() };
     let outcome = pipeline::run(globals, source, output, |outcome, _| match outcome {
         PipelineLineOutcome::Answered(pending, reply) => done.take(&pending, &reply, on_conflict),
@@ -124,13 +128,14 @@ pub(crate) fn import(
     })
 }
 
-/// The steps from the input to requests.
+/// Turns the input into requests, as the source of the pipeline.
 struct KeyImporter {
     documents: ImportDocumentSplitter,
-    /// Reported on at the end, when the sender may still wait for input. It holds no lock then.
+    /// Shared with the main thread, which reads the warnings at the end. The sending thread may
+    /// still be waiting for input then, but holds no lock while it waits.
     shared: Arc<Mutex<(ImportDocumentReader, ImportTarget)>>,
     bar: ProgressBar,
-    is_over: bool,
+    is_input_finished: bool,
 }
 
 impl PipelineRequestSource for KeyImporter {
@@ -141,7 +146,7 @@ impl PipelineRequestSource for KeyImporter {
     }
 
     fn next(&mut self, _: u64) -> PipelineReadOutcome<InFlightImportKey> {
-        // Nothing behind a bad entry is stored.
+        // An invalid entry ends the import: nothing after it is stored.
         let last = |error| {
             PipelineReadOutcome::Refused(InvalidInputLine { error, is_json: false, is_last: true })
         };
@@ -159,7 +164,7 @@ impl KeyImporter {
                 PipelineReadOutcome::Request(outgoing, pending)
             }));
         }
-        if self.is_over {
+        if self.is_input_finished {
             return Ok(PipelineReadOutcome::End);
         }
         match self.documents.next()? {
@@ -170,7 +175,7 @@ impl KeyImporter {
             DocumentSplitOutcome::Nothing => {}
             DocumentSplitOutcome::End => {
                 shared().0.finish();
-                self.is_over = true;
+                self.is_input_finished = true;
             }
         }
         Ok(PipelineReadOutcome::Nothing)
@@ -180,13 +185,13 @@ impl KeyImporter {
 impl ImportSummary {
     fn take(
         &mut self,
-        InFlightImportKey { line: number, key, moved }: &InFlightImportKey,
+        InFlightImportKey { line: number, key, mode_change }: &InFlightImportKey,
         reply: &[u8],
         on_conflict: ImportConflictPolicy,
     ) -> Result<(), CliError> {
         let Err(error) = decode::result::<reply::Written>(reply) else {
             self.stored += 1;
-            if let Some((from, to)) = *moved {
+            if let Some((from, to)) = *mode_change {
                 let warning = if self.has_fixed_mode {
                     ImportWarning::MovedForGood { from }
                 } else {
@@ -196,14 +201,14 @@ impl ImportSummary {
             }
             return Ok(());
         };
-        let is_there = error.code == CliErrorCode::Node(ErrorCode::ConditionFailed);
-        if is_there && on_conflict == ImportConflictPolicy::Skip {
+        let key_exists = error.code == CliErrorCode::Node(ErrorCode::ConditionFailed);
+        if key_exists && on_conflict == ImportConflictPolicy::Skip {
             self.skipped += 1;
             return Ok(());
         }
         let message = format!("line {number}, key {key}: {error}");
         let error = CliError { message, ..error };
-        if is_about_the_key(&error) {
+        if concerns_only_one_key(&error) {
             self.refused += 1;
             self.refusal.get_or_insert(error);
             return Ok(());
@@ -217,12 +222,12 @@ impl ImportSummary {
 }
 
 /// Whether the failure concerns only this line, so that the import can continue.
-fn is_about_the_key(error: &CliError) -> bool {
+fn concerns_only_one_key(error: &CliError) -> bool {
     let lasting = [ErrorCode::ModeMismatch, ErrorCode::BadRequest, ErrorCode::TooLarge];
     lasting.map(CliErrorCode::Node).contains(&error.code)
 }
 
-fn progress(bytes: Option<u64>, output: &CliOutputStreams) -> ProgressBar {
+fn progress_bar(bytes: Option<u64>, output: &CliOutputStreams) -> ProgressBar {
     let bar = ProgressBar::with_draw_target(bytes, ProgressDrawTarget::stderr());
     if !output.has_spectator() {
         bar.set_draw_target(ProgressDrawTarget::hidden());

@@ -1,4 +1,4 @@
-//! `lease`: keys that expire together unless they are kept alive.
+//! `lease`: manages leases, whose keys expire together unless the lease is kept alive.
 
 use std::time::{Duration, Instant};
 
@@ -87,11 +87,11 @@ pub(crate) fn revoke(lease: LeaseId) -> PreparedRequest {
 
 pub(crate) fn show(lease: LeaseId, binary: BinaryKeysFlag) -> PreparedRequest {
     let show = if binary.is_on { LeaseShow::from_bytes(lease, b"") } else { LeaseShow::new(lease) };
-    PreparedRequest::new(Request::LeaseShow(show), shown)
+    PreparedRequest::new(Request::LeaseShow(show), format_lease)
 }
 
-/// How long it lasts, and the keys, a line each.
-fn shown(lease: reply::Lease) -> CommandOutput<reply::Lease> {
+/// Formats a lease: one line with its id and times, and then one line for each key.
+fn format_lease(lease: reply::Lease) -> CommandOutput<reply::Lease> {
     let keys = lease.keys.iter().flatten().map(|key| vec![key.as_bytes().into()]);
     let row = row(&lease).into_iter().map(String::into_bytes).collect();
     let lines = [row].into_iter().chain(keys).collect();
@@ -114,19 +114,19 @@ pub(crate) fn show_all(
         Ok(())
     })?;
     let all = all.expect("there is one page at least");
-    if !binary.is_on && all.keys.as_ref().is_some_and(|it| (it.len() as u64) < all.keys_count) {
+    if !binary.is_on && all.keys.as_ref().is_some_and(|keys| (keys.len() as u64) < all.keys_count) {
         output.note("not all of its keys are listed; --binary includes binary keys");
     }
-    output.answer(&shown(all))
+    output.answer(&format_lease(all))
 }
 
 pub(crate) fn list() -> PreparedRequest {
     PreparedRequest::new(Request::LeaseList(LeaseList::new()), |Leases { leases, .. }: Leases| {
-        listed(leases)
+        format_leases(leases)
     })
 }
 
-fn listed(leases: Vec<reply::Lease>) -> CommandOutput<reply::Lease> {
+fn format_leases(leases: Vec<reply::Lease>) -> CommandOutput<reply::Lease> {
     let rows = leases.iter().map(row).collect();
     CommandOutput::each(TextOutput::Table(&["lease", "ttl", "remaining", "keys"], rows), leases)
 }
@@ -141,7 +141,7 @@ pub(crate) fn list_all(
         leases.extend(page.leases);
         Ok(())
     })?;
-    output.answer(&listed(leases))
+    output.answer(&format_leases(leases))
 }
 
 fn row(lease: &reply::Lease) -> Vec<String> {
@@ -150,24 +150,24 @@ fn row(lease: &reply::Lease) -> Vec<String> {
     vec![lease.lease.to_string(), duration(lease.ttl_ms), duration(lease.remaining_ms), keys]
 }
 
-/// Renews it again and again, each time when a third of its time is over.
+/// Renews the lease after each third of its TTL, until the user interrupts or the lease is lost.
 pub(crate) fn keep(client: &mut CliNodeClient, id: LeaseId) -> Result<CliExitCode, CliError> {
     let renew = |client: &mut CliNodeClient| client.call::<reply::Lease>(&renew(id).request);
     let cluster = |client: &mut CliNodeClient| {
         client.call::<Hello>(&Request::Hello).map(|hello| hello.cluster)
     };
     let mut ttl = Duration::from_millis(renew(client)?.ttl_ms);
-    let mut kept = Instant::now();
+    let mut renewed_at = Instant::now();
     let mut pause = ttl / 3;
-    let ours = cluster(client)?;
+    let original_cluster = cluster(client)?;
     loop {
         if interrupt::pause(pause).is_err() {
-            return Ok(CliExitCode::DONE); // Ctrl-C: it was asked to.
+            return Ok(CliExitCode::DONE); // Ctrl-C is the normal way to stop.
         }
         let sent_at = Instant::now();
-        // One that was founded anew may have a lease of the same name.
-        let kept_on = cluster(client).and_then(|its| {
-            if its.is_none() || its == ours {
+        // Check the cluster's id first: a recreated cluster may have another lease with this id.
+        let renewal = cluster(client).and_then(|current| {
+            if current.is_none() || current == original_cluster {
                 renew(client)
             } else {
                 Err(Failure::new(
@@ -177,17 +177,18 @@ pub(crate) fn keep(client: &mut CliNodeClient, id: LeaseId) -> Result<CliExitCod
                 .into())
             }
         });
-        match kept_on {
+        match renewal {
             Ok(reply) => {
-                kept = sent_at;
+                renewed_at = sent_at;
                 ttl = Duration::from_millis(reply.ttl_ms);
                 pause = ttl / 3;
             }
             Err(error) if error.code == CliErrorCode::Node(ErrorCode::LeaseLost) => {
                 return Err(error);
             }
-            // The node may be about to come back, or the lease to be kept by it all the same.
-            Err(error) if kept.elapsed() >= ttl => {
+            // Give up only after a full TTL without a renewal. Until then, the node may come back,
+            // or may have renewed the lease despite the error.
+            Err(error) if renewed_at.elapsed() >= ttl => {
                 let message = format!("the lease could not be kept alive in time: {error}");
                 return Err(CliError {
                     code: CliErrorCode::Node(ErrorCode::LeaseLost),
@@ -200,5 +201,5 @@ pub(crate) fn keep(client: &mut CliNodeClient, id: LeaseId) -> Result<CliExitCod
     }
 }
 
-/// When to try again where nobody has answered.
+/// The pause before a failed renewal is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);

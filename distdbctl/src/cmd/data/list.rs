@@ -72,8 +72,8 @@ struct KeyCountOutput {
     count: u64,
 }
 
-/// However long the list, the memory it takes is a page's. In raft mode all pages are as of the
-/// revision of the first.
+/// Prepares the request for `list`. Pages are printed as they arrive, so a long list needs only the
+/// memory of one page. In raft mode, all pages are as of the revision of the first.
 pub(crate) fn list(list: &ListArgs) -> Result<PreparedRequest, CliError> {
     let sort = list.sort_by.map_or(Sort::Key, Sort::from);
     let values = list.values;
@@ -97,7 +97,7 @@ pub(crate) fn list(list: &ListArgs) -> Result<PreparedRequest, CliError> {
         prefix: prefix(list.prefix.as_deref())?,
         start: list.start.as_deref().map(arguments::prefix).transpose()?,
         end: list.end.as_deref().map(arguments::prefix).transpose()?,
-        // As etcdctl has it, 0 is no limit.
+        // As in etcdctl, a limit of 0 means no limit.
         limit: list.limit.filter(|limit| *limit > 0),
         keys_only: list.keys,
         count_only: list.count,
@@ -117,7 +117,7 @@ fn counted(count: u64) -> CommandOutput<KeyCountOutput> {
     CommandOutput::new(TextOutput::plain(count), KeyCountOutput { count })
 }
 
-/// Outside a batch, it also says what it leaves out.
+/// Runs `list` outside a batch, and also warns if binary keys were omitted.
 pub(crate) fn list_any(
     globals: &GlobalFlags,
     list: &ListArgs,

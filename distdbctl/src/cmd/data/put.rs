@@ -38,7 +38,7 @@ pub(crate) struct PutArgs {
 }
 
 impl PutArgs {
-    /// One without a flag.
+    /// Returns the arguments of `put KEY VALUE` without any flags.
     pub(crate) fn plain(key: &OsStr, value: &OsStr) -> Self {
         let source = ValueSourceArgs { value: Some(value.into()), is_literal: false };
         Self {
@@ -52,7 +52,7 @@ impl PutArgs {
     }
 }
 
-/// The value is read last, after all arguments have been checked.
+/// Prepares the request for `put`. The value is read last, after all arguments have been checked.
 pub(crate) fn put(put: PutArgs) -> Result<PreparedRequest, CliError> {
     let guard = put.put_guard;
     let previous = put.guard.previous;

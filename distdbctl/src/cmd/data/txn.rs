@@ -39,7 +39,7 @@ pub(crate) struct TxnArgs {
 }
 
 impl TxnArgs {
-    /// Whether neither a word nor a file has it.
+    /// Whether the transaction is read from stdin, because no argument or file supplies it.
     pub(crate) fn is_from_stdin(&self) -> bool {
         let is_stdin = |text: &OsStr| text == "-";
         self.text.as_deref().is_none_or(is_stdin)
@@ -47,7 +47,8 @@ impl TxnArgs {
     }
 }
 
-/// A transaction has no more bytes than a line of the protocol, but its text may have escapes.
+/// The longest text of a transaction. The request must fit one protocol line, but escapes can make
+/// its text longer.
 const TEXT_BYTES_MAX: u64 = 4 * common::sizes::LINE_BYTES_MAX as u64;
 
 pub(crate) fn txn(txn: TxnArgs) -> Result<PreparedRequest, CliError> {
@@ -68,7 +69,7 @@ pub(crate) fn txn(txn: TxnArgs) -> Result<PreparedRequest, CliError> {
     let blamed = request.clone();
     let view = move |line: &[u8]| results::answer(&sent, line, is_etcdctl_syntax);
     let prepared = PreparedRequest::viewing(request, Box::new(view));
-    let prepared = prepared.explaining(move |error| blame_version(&blamed, error));
+    let prepared = prepared.explaining(move |error| explain_old_version(&blamed, error));
     Ok(PreparedRequest { once, warnings, ..prepared })
 }
 
@@ -84,8 +85,9 @@ fn fenced(request: &Request, token: u64) -> Result<Request, CliError> {
     Ok(client::txn::request(&transaction, false, Some(token))?)
 }
 
-/// A daemon that knows only version 1 takes a later condition for a malformed one.
-fn blame_version(request: &Request, error: CliError) -> CliError {
+/// Rewords an error that is caused by an old daemon, so that it recommends an upgrade. A daemon
+/// that knows only cluster version 1 reports a newer kind of condition as malformed.
+fn explain_old_version(request: &Request, error: CliError) -> CliError {
     if error.code == CliErrorCode::Node(ErrorCode::UnknownOp) {
         return error.with_hint("upgrade all members, then run distdbctl upgrade finalize");
     }
@@ -98,7 +100,7 @@ fn blame_version(request: &Request, error: CliError) -> CliError {
     }
 }
 
-/// A text form, or the JSON object of the protocol. Also returns warnings.
+/// Parses a transaction, given as text or as the protocol's JSON object. Also returns warnings.
 fn parse(text: &str) -> Result<(Call, Vec<String>), CliError> {
     if !is_json(text) {
         let parsed = dialect::parse(text).map_err(|error| Failure::bad_request(error.to_string()));
@@ -125,7 +127,7 @@ fn is_json(text: &str) -> bool {
 fn warning_of_json(request: &Request) -> Option<String> {
     let Request::Txn(txn) = request else { return None };
     let at = txn.compares.iter().position(|Compare { relation, target, .. }| {
-        matches!(target, Target::Value(value) if grammar::orders_digits(*relation, value))
+        matches!(target, Target::Value(value) if grammar::orders_number_as_bytes(*relation, value))
     })?;
     Some(format!(
         "if[{at}] compares bytes, so 10 is less than 9; to compare numbers, write \
@@ -139,7 +141,7 @@ fn read(txn: &TxnArgs) -> Result<String, CliError> {
             return Err(CliError::usage("the transaction is missing, and stdin is a terminal")
                 .with_hint("pass it as an argument, or with --file FILE"));
         }
-        // "$(cat FILE)" brings the file's byte order mark.
+        // An argument such as "$(cat FILE)" may begin with the file's byte order mark.
         (Some(typed), _) if !txn.is_from_stdin() => {
             let typed = typed.to_str().ok_or_else(|| {
                 Failure::bad_request("the transaction is not UTF-8")

@@ -46,7 +46,7 @@ pub(crate) fn watch(
     if !watch.command.is_empty() {
         inherited::close_all();
     }
-    let (selection, span) = watched(watch)?;
+    let (selection, span) = watched_keys(watch)?;
     let mut client = CliNodeClient::lasting(globals)?;
     let mut cursor = match &watch.cursor {
         Some(path) => Some(WatchCursorFile::open(path, &mut client)?),
@@ -65,28 +65,30 @@ pub(crate) fn watch(
     }
     let is_initial = watch.initial && from.is_none();
     if is_initial {
-        // A cursor has no place amid what is there: that is delivered as a whole.
-        consumer.is_whole = cursor.is_some();
+        // A cursor can't record a position within the initial keys, so they are all delivered, even
+        // beyond `--count`.
+        consumer.is_indivisible = cursor.is_some();
         match take_initial(&mut client, &spec, &mut consumer, output)? {
-            InitialWatchKeysOutcome::At(revision) => from = Some(revision + 1),
+            InitialWatchKeysOutcome::DeliveredAt(revision) => from = Some(revision + 1),
             InitialWatchKeysOutcome::Over(end) => return Ok(end.reach()),
         }
-        consumer.is_whole = false;
+        consumer.is_indivisible = false;
     }
-    // With --host, another connection would be another login.
+    // With --host, skip the check for binary keys: its connection would be another ssh login.
     let other = globals.host.is_none().then(|| client.another());
     let (mut stream, begun) = ResumingWatch::begin(client, spec, from)
-        .map_err(|it| if is_initial { after_initial(it) } else { it })?;
+        .map_err(|error| if is_initial { with_initial_hint(error) } else { error })?;
     if let Some(cursor) = &mut cursor {
         let last = cursor.last().cloned();
         stream.pass_over(last.clone());
-        // Whatever comes next must be delivered after a restart, even if nothing was before.
+        // Save the position now, so that a restart delivers all later changes even if none has been
+        // handled yet.
         cursor.advance(stream.delivered_revision(), last)?;
     }
     if let Some(mut other) = other.filter(|_| begun.mode.is_none()) {
         binary_keys::note_omitted(&mut other, &range, &[None], output);
     }
-    if let Some(how) = stream::as_it_is(&begun.state).filter(|_| !watch.initial) {
+    if let Some(how) = stream::current_values_note(&begun.state).filter(|_| !watch.initial) {
         output.note(&format!("starting {how}"));
     } else if output.is_verbose() {
         output.note(&format!("watching from revision {}", begun.from));
@@ -94,9 +96,10 @@ pub(crate) fn watch(
     RunningWatch { watch, stream, consumer, cursor }.follow(output).map(ProcessTermination::reach)
 }
 
-/// Corrects the hint of a watch that can't begin after the initial keys. Only version 0.1 refuses
-/// it without a compaction revision, in the modes that have no history.
-fn after_initial(error: CliError) -> CliError {
+/// Corrects the hint of a watch that fails to start after the initial keys were delivered. A
+/// `compacted` error without a compaction revision comes only from version 0.1, in the modes that
+/// have no history.
+fn with_initial_hint(error: CliError) -> CliError {
     if error.code != CliErrorCode::Node(ErrorCode::Compacted) || error.floor.is_some() {
         return error;
     }
@@ -106,8 +109,8 @@ fn after_initial(error: CliError) -> CliError {
     )
 }
 
-/// Fails if the cluster is behind the revision already handled. It was then restored from an older
-/// copy, and its next revisions don't continue ours.
+/// Fails if the cluster is behind the revision `handled`. That means that it was restored from an
+/// older backup, so its next revisions don't continue those that this watch has seen.
 fn check_reached(
     client: &mut CliNodeClient,
     spec: &WatchRequestSpec,
@@ -116,17 +119,18 @@ fn check_reached(
 ) -> Result<(), CliError> {
     match client.call_until::<IgnoredAny>(&has_reached(&spec.selection, handled), deadline) {
         Err(error) if error.code == CliErrorCode::Node(ErrorCode::BadRequest) => {
-            // A node that does not know this read can't tell.
-            let hello = client.call_until(&Request::Hello, deadline).ok().and_then(|it| it.result);
+            // An older node refuses this kind of read too, which says nothing about its revision.
+            let hello =
+                client.call_until(&Request::Hello, deadline).ok().and_then(|reply| reply.result);
             let is_known = hello.is_none_or(|hello| !session::lacks_seen(&hello));
-            if is_known { Err(error.with_hint(spec.anew.clone())) } else { Ok(()) }
+            if is_known { Err(error.with_hint(spec.start_over_hint.clone())) } else { Ok(()) }
         }
         Ok(_) | Err(_) => Ok(()), // A node that is behind, or cut off, is waited for by the watch.
     }
 }
 
-/// The keys, and their span if it takes a `watch_range`.
-fn watched(watch: &WatchArgs) -> Result<(Selection, Option<Span>), CliError> {
+/// Returns the key or prefix to watch, and the exact span if that needs a `watch_range` request.
+fn watched_keys(watch: &WatchArgs) -> Result<(Selection, Option<Span>), CliError> {
     let WatchArgs { key, bounds, binary, .. } = watch;
     let span = match key.as_deref() {
         Some(key) if !watch.prefix => Span::Key(binary.key(key)?),
@@ -138,22 +142,22 @@ fn watched(watch: &WatchArgs) -> Result<(Selection, Option<Span>), CliError> {
     Ok((span.cover(), (binary.is_on || bounds.are_given()).then_some(span)))
 }
 
-/// The watch to request, from any node.
+/// What to watch. The request is built from this, for the first node and for any later one.
 struct WatchRequestSpec {
     selection: Selection,
-    /// A range within the selection.
+    /// The exact range within `selection`, if the watch needs a `watch_range` request.
     span: Option<Span>,
     previous: bool,
     only: Option<Vec<EventKind>>,
     requires_quorum: bool,
     /// The hint for starting over if the history has been compacted.
-    anew: String,
+    start_over_hint: String,
 }
 
 impl WatchRequestSpec {
     fn new(selection: Selection, span: Option<Span>, watch: &WatchArgs) -> Self {
         let only: Vec<_> = watch.only.iter().copied().map(EventKind::from).collect();
-        let anew = watch.cursor.as_ref().map_or_else(
+        let start_over_hint = watch.cursor.as_ref().map_or_else(
             || "start again with --initial".to_owned(),
             |path| format!("remove {} and start again with --initial", path.display()),
         );
@@ -163,11 +167,12 @@ impl WatchRequestSpec {
             previous: watch.previous,
             only: (!only.is_empty()).then_some(only),
             requires_quorum: watch.require_quorum,
-            anew,
+            start_over_hint,
         }
     }
 
-    /// Requests all kinds of changes: to detect missed deletions we must know which keys existed.
+    /// Builds the watch request. It asks for all kinds of changes, even with `--only`, because
+    /// detecting missed deletions requires knowing which keys existed.
     fn request(&self, from: Option<u64>) -> Request {
         if let Some(span) = self.span.clone() {
             let mut watch = WatchRange::new(span);
@@ -188,14 +193,14 @@ impl WatchRequestSpec {
 
 /// The outcome of delivering the initial keys.
 enum InitialWatchKeysOutcome {
-    /// All up to this revision was delivered.
-    At(u64),
-    /// More is not wanted, or was not handled.
+    /// All initial keys were delivered, as of this revision.
+    DeliveredAt(u64),
+    /// The watch must end: `--count` is reached, the command has failed, or a signal has arrived.
     Over(ProcessTermination),
 }
 
-/// Delivers the existing keys of raft mode, page by page, all as of one revision. The other modes'
-/// keys come with the watch.
+/// Delivers the existing keys in raft mode, page by page, all as of one revision. The keys in other
+/// modes arrive through the watch itself.
 fn take_initial(
     client: &mut CliNodeClient,
     spec: &WatchRequestSpec,
@@ -213,10 +218,11 @@ fn take_initial(
             return Ok(InitialWatchKeysOutcome::Over(end));
         }
     }
-    Ok(InitialWatchKeysOutcome::At(initial.revision()))
+    Ok(InitialWatchKeysOutcome::DeliveredAt(initial.revision()))
 }
 
-/// A running watch.
+/// A watch after its start: it passes changes from the stream to the consumer, and saves the
+/// cursor.
 struct RunningWatch<'a> {
     watch: &'a WatchArgs,
     stream: ResumingWatch,
@@ -224,10 +230,11 @@ struct RunningWatch<'a> {
     cursor: Option<WatchCursorFile>,
 }
 
-/// Waiting changes that are delivered at once; more are left to the node, and to the socket.
+/// The most pending changes that are collected for one delivery. The rest wait in the socket and at
+/// the node.
 const EVENTS_MAX: usize = 10_000;
 
-/// The most bytes of waiting changes, as received, that are delivered at once.
+/// The most bytes of pending changes, as received, that are collected for one delivery.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 impl RunningWatch<'_> {
@@ -296,12 +303,11 @@ impl RunningWatch<'_> {
             delivery::print_progress(revision, output)?;
         }
         let delivered_revision = self.stream.delivered_revision();
-        self.cursor
-            .as_mut()
-            .map_or(Ok(()), |cursor| cursor.advance_now_and_then(delivered_revision))
+        self.cursor.as_mut().map_or(Ok(()), |cursor| cursor.advance_if_due(delivered_revision))
     }
 
-    /// Waits for input. Returns a terminating signal if one came.
+    /// Waits for input from the node, or for the stream's next timer. Returns a terminating signal
+    /// if one has arrived.
     fn wait(&mut self) -> Result<Option<Signal>, CliError> {
         let Some(signals) = self.consumer.signals() else {
             waiting::for_reader(self.stream.as_fd().as_slice(), self.stream.wake_at())?;

@@ -10,21 +10,22 @@ use crate::formats::json_nesting::JsonNesting;
 use crate::support::pipeline::{self, PipelineInput};
 use crate::term::error::CliError;
 
-/// A document is in memory as a whole, and so are its keys. Lines of JSON have no limit in all.
+/// The largest document, since a document and its keys are held in memory. An input of JSON lines
+/// has no limit on its total size, because each line is a document.
 const DOCUMENT_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// The documents of an input.
+/// Reads an input, and yields one document at a time.
 pub(super) struct ImportDocumentSplitter {
     input: PipelineInput,
-    /// The line at which the input goes on.
+    /// The number of the input line that is read next.
     line: u64,
-    /// `None` until the input has shown it.
+    /// Whether the input is JSON; `None` until its first non-blank byte has been read.
     is_json: Option<bool>,
     nesting: JsonNesting,
     open: Option<ImportDocument>,
 }
 
-/// What one read has brought.
+/// The result of one read from the input: a complete document, none yet, or the end of the input.
 pub(super) enum DocumentSplitOutcome {
     Document(ImportDocument),
     Nothing,
@@ -32,7 +33,8 @@ pub(super) enum DocumentSplitOutcome {
 }
 
 impl ImportDocumentSplitter {
-    /// With `is_text`, the input is not JSON, whatever it begins with.
+    /// Creates a splitter. With `is_text`, the input is never treated as JSON, whatever it begins
+    /// with.
     pub(super) fn new(input: PipelineInput, is_text: bool) -> Self {
         let is_json = is_text.then_some(false);
         Self { input, line: 1, is_json, nesting: JsonNesting::default(), open: None }
@@ -42,7 +44,8 @@ impl ImportDocumentSplitter {
         !self.input.buffer().is_empty()
     }
 
-    /// Waits for the input once at most. A document that is cut off is left to its parser.
+    /// Reads on, blocking at most once. A truncated last document is returned too, so that its
+    /// parser reports the error.
     pub(super) fn next(&mut self) -> Result<DocumentSplitOutcome, CliError> {
         let text = self.input.fill_buf().map_err(|error| pipeline::unreadable(&error))?;
         if text.is_empty() {
@@ -53,7 +56,8 @@ impl ImportDocumentSplitter {
         }
         let (count, is_complete) = match &mut self.open {
             Some(document) => {
-                let end = if document.is_json { end(&mut self.nesting, text) } else { None };
+                let end =
+                    if document.is_json { document_end(&mut self.nesting, text) } else { None };
                 let count = end.unwrap_or(text.len());
                 if document.text.len() + count > DOCUMENT_BYTES_MAX {
                     return Err(too_long(document.line));
@@ -62,7 +66,7 @@ impl ImportDocumentSplitter {
                 (count, end.is_some())
             }
             None => {
-                let count = blanks(text, self.is_json == Some(true));
+                let count = leading_blank_bytes(text, self.is_json == Some(true));
                 if count == 0 {
                     let is_json = *self.is_json.get_or_insert(matches!(text[0], b'{' | b'['));
                     if is_json && !matches!(text[0], b'{' | b'[') {
@@ -82,8 +86,9 @@ impl ImportDocumentSplitter {
     }
 }
 
-/// The length up to the end of the document. No string has a newline, so one ends it, too.
-fn end(nesting: &mut JsonNesting, text: &[u8]) -> Option<usize> {
+/// Returns how many bytes of `text` complete the JSON document, or `None` if it continues. A
+/// newline inside a string also ends the document, because valid JSON has none there.
+fn document_end(nesting: &mut JsonNesting, text: &[u8]) -> Option<usize> {
     let last = text.iter().position(|byte| {
         nesting.take(*byte);
         !nesting.is_open() || (*byte == b'\n' && nesting.is_in_string())
@@ -91,9 +96,11 @@ fn end(nesting: &mut JsonNesting, text: &[u8]) -> Option<usize> {
     last.map(|last| last + 1)
 }
 
-/// The length of what may stand before a document. Files that `cat` has joined have marks there.
-fn blanks(text: &[u8], is_json: bool) -> usize {
-    let is_blank = |it: &u8| it.is_ascii_whitespace() || (is_json && MARK.as_bytes().contains(it));
+/// Returns the length of the white space and byte order marks at the start of `text`. Files that
+/// were joined with `cat` can have such marks between documents.
+fn leading_blank_bytes(text: &[u8], is_json: bool) -> usize {
+    let is_blank =
+        |byte: &u8| byte.is_ascii_whitespace() || (is_json && MARK.as_bytes().contains(byte));
     let rest = common::text::unmarked(text);
     text.len() - rest.len() + rest.iter().take_while(|byte| is_blank(byte)).count()
 }

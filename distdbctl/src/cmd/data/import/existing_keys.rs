@@ -1,5 +1,5 @@
-//! Finds a conflict before its request is sent. Requests are pipelined, so when the node reports
-//! one, it has already stored the keys behind it.
+//! Detects that a key exists before `import` sends its request. Requests are pipelined, so by the
+//! time the node reports a conflict, it has already stored the later keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,13 +14,16 @@ use common::ops::span::Span;
 use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 
-/// The keys with a prefix. Only the pages that the import touches are read.
+/// A cache of the existing keys with a prefix. It reads only the pages that imported keys fall
+/// into.
 pub(super) struct ExistingKeyLookup {
     prefix: String,
-    /// The start of each page that was read, and that of the next one.
+    /// Maps the first key of each page that was read to the first key of the next page. `None`
+    /// stands for the start or the end of the prefix.
     pages: BTreeMap<Option<Key>, Option<Key>>,
     keys: BTreeSet<Key>,
-    /// Whether the pages include binary keys. An older daemon could not answer that.
+    /// Whether the pages include binary keys. They are requested only when needed, because an older
+    /// daemon can't list them.
     is_binary: bool,
 }
 
@@ -29,7 +32,8 @@ impl ExistingKeyLookup {
         Self { prefix, pages: BTreeMap::new(), keys: BTreeSet::new(), is_binary: false }
     }
 
-    /// Adds a key, and returns whether it is new.
+    /// Records `key` as existing, and returns whether it is new: neither stored nor imported
+    /// before.
     pub(super) fn insert(
         &mut self,
         client: &mut CliNodeClient,
@@ -58,7 +62,8 @@ impl ExistingKeyLookup {
         Ok(())
     }
 
-    /// The keys from `first` on, and the one at which they go on.
+    /// Fetches one page of keys from `first` on, and returns it with the first key of the next
+    /// page.
     fn page(
         &self,
         client: &mut CliNodeClient,

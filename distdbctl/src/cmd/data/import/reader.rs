@@ -1,7 +1,8 @@
 //! Recognises the format of each document, and turns it into entries.
 //!
-//! An object with `key` and `value` is always one entry. An object without either is a flat one
-//! only if it is all of the input: among others, it is more likely an entry with wrong names.
+//! An object with the fields `key` and `value` is always one entry. An object with neither is read
+//! as "flat", with each field as a key, only if it is the entire input. Among other objects, it is
+//! more likely an entry with wrong field names.
 
 use common::text::CONVERT_HINT;
 use serde::Deserialize;
@@ -17,20 +18,23 @@ use crate::formats::json_object::{self, OrderedJsonObject};
 use crate::formats::tree;
 use crate::term::error::CliError;
 
-/// What the documents so far have shown.
+/// Turns documents into entries, and remembers what earlier documents have shown about the format.
 pub(super) struct ImportDocumentReader {
     from: Option<ImportFormat>,
     entries: ImportEntries,
     documents: u64,
-    /// The line of a flat object, whose entries wait for the end of the input.
+    /// The line of an object that is assumed to be flat (each field is a key). Its entries are held
+    /// back until the end of the input confirms that it is the only document.
     flat_line: Option<u64>,
-    /// Whether lines in the shape of etcd's or Consul's are in base64. The first one decides.
+    /// Whether the records that look like etcd's or Consul's are in base64. The first record that
+    /// shows this decides for all.
     is_encoded: Option<bool>,
-    /// Whether a plain line has not looked like base64.
+    /// Whether an earlier record did not look like base64. After that, a plain record that happens
+    /// to look like base64 gets no warning.
     has_had_text: bool,
-    /// The lines of an export whose last line has not come yet.
-    unfinished: u64,
-    /// Whether etcd's last answer says that there are further keys.
+    /// The number of lines read from an export whose end marker has not been seen yet.
+    unterminated_lines: u64,
+    /// Whether etcd's last response says that it omitted further keys.
     has_more: bool,
 }
 
@@ -43,27 +47,27 @@ impl ImportDocumentReader {
             flat_line: None,
             is_encoded: None,
             has_had_text: false,
-            unfinished: 0,
+            unterminated_lines: 0,
             has_more: false,
         }
     }
 
-    /// After an error, no entry may be taken.
+    /// Parses a document, and queues its entries. After an error, the caller must not take any
+    /// entry.
     pub(super) fn read(&mut self, document: &ImportDocument) -> Result<(), CliError> {
         self.documents += 1;
         if let Some(line) = self.flat_line {
-            return Err(no_record(line));
+            return Err(not_a_record_error(line));
         }
         match (self.from, document.is_json) {
-            (_, true) => self.json(document),
+            (_, true) => self.read_json(document),
             (None | Some(ImportFormat::Env), false) => dotenv::read(document, &mut self.entries),
-            (Some(from), false) => {
-                Err(wrong(document.line, "expected a JSON object or array").with_hint(source(from)))
-            }
+            (Some(from), false) => Err(wrong(document.line, "expected a JSON object or array")
+                .with_hint(source_hint(from))),
         }
     }
 
-    /// The input has ended.
+    /// Handles the end of the input, which releases the entries of a flat object.
     pub(super) fn finish(&mut self) {
         self.flat_line = None;
     }
@@ -87,15 +91,15 @@ impl ImportDocumentReader {
         self.entries.remarks.warnings().chain(empty.map(str::to_owned))
     }
 
-    /// Why the input is not all of an export.
+    /// Returns why the input is an incomplete export, or `None` if nothing seems to be missing.
     pub(super) fn incomplete(&self) -> Option<&'static str> {
         let more = self
             .has_more
             .then_some("etcd has more keys than were exported, because of --limit or --count-only");
-        (self.unfinished > 0).then_some("it is truncated, or lines are missing").or(more)
+        (self.unterminated_lines > 0).then_some("it is truncated, or lines are missing").or(more)
     }
 
-    fn json(&mut self, document: &ImportDocument) -> Result<(), CliError> {
+    fn read_json(&mut self, document: &ImportDocument) -> Result<(), CliError> {
         let text = str::from_utf8(&document.text).map_err(|error| {
             let line = document.line + newlines(&document.text[..error.valid_up_to()]);
             wrong(line, "it is not UTF-8").with_hint(CONVERT_HINT)
@@ -107,11 +111,11 @@ impl ImportDocumentReader {
         for element in parse::<Vec<&RawValue>>(text, document.line)? {
             let (object, line) = lines.object(element)?;
             if self.from == Some(ImportFormat::Flat) {
-                self.flat(&object, &mut lines)?;
-            } else if is_of_etcd(&object) {
-                self.etcd(&object, &mut lines)?;
-            } else if !self.is_trailer(&object, element.get()) {
-                self.record(&ImportRecord::new(object, line), true)?;
+                self.read_flat(&object, &mut lines)?;
+            } else if is_etcd_response(&object) {
+                self.read_etcd_response(&object, &mut lines)?;
+            } else if !self.take_trailer(&object, element.get()) {
+                self.read_record(&ImportRecord::new(object, line), true)?;
             }
         }
         Ok(())
@@ -128,45 +132,47 @@ impl ImportDocumentReader {
         let line = lines.line;
         let from = self.from;
         match from {
-            Some(ImportFormat::Flat) => self.flat(&object, lines),
-            _ if has_key && has_value => self.record(&ImportRecord::new(object, line), false),
-            None | Some(ImportFormat::Etcd) if is_of_etcd(&object) => self.etcd(&object, lines),
-            _ if self.is_trailer(&object, text) => Ok(()),
-            Some(ImportFormat::Json) if !has_key => self.flat(&object, lines),
+            Some(ImportFormat::Flat) => self.read_flat(&object, lines),
+            _ if has_key && has_value => self.read_record(&ImportRecord::new(object, line), false),
+            None | Some(ImportFormat::Etcd) if is_etcd_response(&object) => {
+                self.read_etcd_response(&object, lines)
+            }
+            _ if self.take_trailer(&object, text) => Ok(()),
+            Some(ImportFormat::Json) if !has_key => self.read_flat(&object, lines),
             Some(ImportFormat::Json) if self.documents == 1 && object.names().count() > 1 => {
                 self.flat_line = Some(line);
-                self.flat(&object, lines)
+                self.read_flat(&object, lines)
             }
-            _ if has_key => self.record(&ImportRecord::new(object, line), false),
+            _ if has_key => self.read_record(&ImportRecord::new(object, line), false),
             None if self.documents == 1 && !has_value => {
                 self.flat_line = Some(line);
-                self.flat(&object, lines)
+                self.read_flat(&object, lines)
             }
-            None => Err(no_record(line)),
-            Some(from) => {
-                Err(wrong(line, "expected an object with `key` and `value`")
-                    .with_hint(source(from)))
-            }
+            None => Err(not_a_record_error(line)),
+            Some(from) => Err(wrong(line, "expected an object with `key` and `value`")
+                .with_hint(source_hint(from))),
         }
     }
 
-    /// Takes the object if it is the last line of an export.
-    fn is_trailer(&mut self, object: &OrderedJsonObject, text: &str) -> bool {
+    /// Returns whether `object` is the end marker of an export. If its line count is right, the
+    /// export is recorded as complete.
+    fn take_trailer(&mut self, object: &OrderedJsonObject, text: &str) -> bool {
         let trailer =
             object.get("end").and_then(|_| serde_json::from_str::<ExportTrailer>(text).ok());
-        if trailer.as_ref().is_some_and(|trailer| trailer.lines == self.unfinished) {
-            self.unfinished = 0;
+        if trailer.as_ref().is_some_and(|trailer| trailer.lines == self.unterminated_lines) {
+            self.unterminated_lines = 0;
         }
         trailer.is_some()
     }
 
-    fn record(&mut self, record: &ImportRecord, is_in_array: bool) -> Result<(), CliError> {
+    fn read_record(&mut self, record: &ImportRecord, is_in_array: bool) -> Result<(), CliError> {
         let (dialect, guess) = match (self.from, record.shape()) {
             (Some(ImportFormat::Etcd), _) => (ImportRecordDialect::Etcd, None),
             (Some(ImportFormat::Consul), _) => (ImportRecordDialect::Consul, None),
             (Some(_), _) | (None, ImportRecordDialect::Plain) => (ImportRecordDialect::Plain, None),
             (None, ImportRecordDialect::Consul) if is_in_array => {
-                // Until a value has decoded to text, they may all be plain.
+                // Until one value has decoded to text, the values may all be plain rather than
+                // base64.
                 let is_encoded = record.is_encoded(ImportRecordDialect::Consul);
                 if matches!(is_encoded, Ok(Some(true))) {
                     self.is_encoded = Some(true);
@@ -187,7 +193,7 @@ impl ImportDocumentReader {
             }
         };
         let key = record.read(dialect, &mut self.entries)?;
-        self.unfinished += u64::from(record.is_exported());
+        self.unterminated_lines += u64::from(record.is_exported());
         let may_be_encoded =
             self.from.is_none() && dialect == ImportRecordDialect::Plain && !self.has_had_text;
         if let Some(guess) = guess {
@@ -200,8 +206,8 @@ impl ImportDocumentReader {
         Ok(())
     }
 
-    /// An answer to a range request. It leaves out what is empty, zero or false.
-    fn etcd(
+    /// Reads etcd's response to a range request, which omits fields that are empty, zero or false.
+    fn read_etcd_response(
         &mut self,
         answer: &OrderedJsonObject,
         lines: &mut LineLocator,
@@ -210,7 +216,8 @@ impl ImportDocumentReader {
             Some(kvs) => parse(kvs.get(), lines.of(kvs))?,
             None => Vec::new(),
         };
-        let is_counted = answer.get("count").is_some_and(|it| it.get().trim_matches('"') != "0");
+        let is_counted =
+            answer.get("count").is_some_and(|count| count.get().trim_matches('"') != "0");
         self.has_more = answer.get("more").is_some_and(|more| more.get() == "true")
             || (kvs.is_empty() && is_counted);
         let mut empty = Some(Vec::new());
@@ -229,7 +236,7 @@ impl ImportDocumentReader {
         Ok(())
     }
 
-    fn flat(
+    fn read_flat(
         &mut self,
         object: &OrderedJsonObject,
         lines: &mut LineLocator,
@@ -260,7 +267,7 @@ impl ImportDocumentReader {
     }
 }
 
-/// Finds the lines of the parts of a document, from its start to its end.
+/// Finds the line numbers of the parts of a document. The parts must be passed in document order.
 struct LineLocator<'a> {
     rest: &'a str,
     line: u64,
@@ -288,7 +295,7 @@ fn newlines(text: &[u8]) -> u64 {
     memchr::memchr_iter(b'\n', text).count() as u64
 }
 
-/// `text` begins in this line of the input.
+/// Parses JSON that begins on `line` of the input, so that an error names the right line.
 fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: u64) -> Result<T, CliError> {
     serde_json::from_str(text).map_err(|error| {
         if error.is_eof() {
@@ -297,7 +304,7 @@ fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: u64) -> Result<T, CliError
         let why = error.to_string();
         let why = shown(why.rsplit_once(" at line ").map_or(&*why, |(why, _)| why));
         let why = tree::json::extension_at(text, &error).unwrap_or(&why);
-        // Column 0 is the newline before a line.
+        // serde_json reports column 0 for the newline that ends the previous line.
         let later = (error.line() as u64).saturating_sub(1 + u64::from(error.column() == 0));
         let begin = if later > 0 {
             format!(", in the JSON value that begins on line {line}")
@@ -311,21 +318,22 @@ fn parse<'a, T: Deserialize<'a>>(text: &'a str, line: u64) -> Result<T, CliError
     })
 }
 
-fn is_of_etcd(object: &OrderedJsonObject) -> bool {
+fn is_etcd_response(object: &OrderedJsonObject) -> bool {
     let header = object
         .get("header")
-        .and_then(|it| serde_json::from_str::<OrderedJsonObject>(it.get()).ok());
+        .and_then(|header| serde_json::from_str::<OrderedJsonObject>(header.get()).ok());
     let has_kvs = object.get("kvs").is_some_and(|kvs| kvs.get().starts_with('['));
-    !object.has_any(&["key"]) && (has_kvs || header.is_some_and(|it| it.has_any(&["cluster_id"])))
+    !object.has_any(&["key"])
+        && (has_kvs || header.is_some_and(|header| header.has_any(&["cluster_id"])))
 }
 
-fn no_record(line: u64) -> CliError {
+fn not_a_record_error(line: u64) -> CliError {
     wrong(line, "expected an object with `key` and `value`")
         .with_hint("if each field is a key, add --from flat")
 }
 
-/// Where a format comes from.
-fn source(from: ImportFormat) -> &'static str {
+/// Returns a hint that names the command whose output `--from` expects.
+fn source_hint(from: ImportFormat) -> &'static str {
     match from {
         ImportFormat::Etcd => "--from etcd reads the output of etcdctl get --prefix PREFIX -w json",
         ImportFormat::Consul => "--from consul reads the output of consul kv export",

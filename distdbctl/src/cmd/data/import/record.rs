@@ -1,7 +1,7 @@
 //! One object with a key and a value: a line of `export` or `list`, or an entry of etcd or Consul.
 //!
-//! The two stores write base64, and nothing in an entry says so. The other fields identify the
-//! format:
+//! etcd and Consul write base64, but no field of an entry says so. The set and order of the fields
+//! identify the format:
 //!
 //! ```text
 //! Consul   {"key":"a","flags":0,"value":BASE64}
@@ -18,17 +18,17 @@ use crate::formats::import_warnings::{ImportWarning, shown};
 use crate::formats::json_object::{self, OrderedJsonObject, decoded};
 use crate::term::error::CliError;
 
-/// The fields that are read.
+/// The fields of a plain record that `import` uses.
 const OWN_FIELDS: [&str; 8] =
     ["key", "key_b64", "value", "value_b64", "mode", "element", "ttl_ms", "lease"];
 
-/// The other fields in the output of `list`, `get` and etcd.
+/// The fields in the output of `list`, `get` and etcd that `import` ignores without a warning.
 const HISTORY_FIELDS: [&str; 4] = ["create_revision", "mod_revision", "version", "found"];
 
 const ETCD_FIELDS: [&str; 6] =
     ["key", "value", "lease", "create_revision", "mod_revision", "version"];
 
-/// The fields of `consul kv export`, and of the HTTP API.
+/// The fields that `consul kv export` and Consul's HTTP API write.
 const CONSUL_FIELDS: [&str; 9] = [
     "key",
     "value",
@@ -41,7 +41,7 @@ const CONSUL_FIELDS: [&str; 9] = [
     "session",
 ];
 
-/// Who has written a record.
+/// Which program's format a record has. `Plain` is distdb's own, whose `key` and `value` are text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ImportRecordDialect {
     Plain,
@@ -49,7 +49,7 @@ pub(super) enum ImportRecordDialect {
     Consul,
 }
 
-/// An object, and the line where it begins.
+/// A JSON object that describes one key, and the input line on which it begins.
 pub(super) struct ImportRecord<'a> {
     object: OrderedJsonObject<'a>,
     line: u64,
@@ -61,7 +61,8 @@ impl<'a> ImportRecord<'a> {
         Self { object, line }
     }
 
-    /// The dialect that its fields suggest. The values may still speak against it.
+    /// Returns the dialect that the field names suggest. The values may still rule that dialect
+    /// out.
     pub(super) fn shape(&self) -> ImportRecordDialect {
         let has_only = |known: &[&str]| self.object.names().all(|name| known.contains(&name));
         if self.count("flags") > 0 && has_only(&CONSUL_FIELDS) {
@@ -76,7 +77,8 @@ impl<'a> ImportRecord<'a> {
         }
     }
 
-    /// Whether a record of this shape is in base64; `None` if it makes no difference.
+    /// Returns whether the record, whose fields suggest `shape`, is in base64, or `None` if that
+    /// makes no difference. Fails if the record is ambiguous.
     pub(super) fn is_encoded(&self, shape: ImportRecordDialect) -> Result<Option<bool>, CliError> {
         let key = self.object.get("key").and_then(decoded);
         let value = self.object.get("value");
@@ -100,12 +102,12 @@ impl<'a> ImportRecord<'a> {
         Err(wrong(self.line, &why).with_hint(hint))
     }
 
-    /// Whether `export` has written it.
+    /// Whether `distdbctl export` has written the record; only that adds the field `mode`.
     pub(super) fn is_exported(&self) -> bool {
         self.object.get("mode").is_some()
     }
 
-    /// Adds its entry, and returns its key.
+    /// Adds the record to `entries`, reading it as `dialect`, and returns its key.
     pub(super) fn read(
         &self,
         dialect: ImportRecordDialect,
@@ -139,7 +141,8 @@ impl<'a> ImportRecord<'a> {
         Ok(key)
     }
 
-    /// Whether the value is text in base64, as in an entry of etcd or Consul that jq has trimmed.
+    /// Whether the value looks like base64-encoded text, as in an entry of etcd or Consul from
+    /// which jq has removed the identifying fields.
     pub(super) fn looks_encoded(&self) -> bool {
         let is_listed = self.is_set("version") && !self.is_base64("key");
         !self.is_exported() && !is_listed && self.is_base64("value")
@@ -214,7 +217,8 @@ impl<'a> ImportRecord<'a> {
         json_object::text(key).map_err(|why| wrong(self.line, &format!("the key {why}")))
     }
 
-    /// `export` writes it as `key_b64`, and `list --binary` as an object.
+    /// Returns the record's key if it is binary. `export` writes such a key as `key_b64`, and
+    /// `list --binary` as an object.
     fn binary_key(&self) -> Result<Option<Vec<u8>>, CliError> {
         let wrong = |why| wrong(self.line, why);
         match (self.object.get("key"), self.object.get("key_b64")) {
@@ -230,7 +234,8 @@ impl<'a> ImportRecord<'a> {
         }
     }
 
-    /// etcd leaves out an empty value, and Consul's HTTP API writes null.
+    /// Decodes the base64 field `name`. A missing or null field is empty: etcd omits an empty
+    /// value, and Consul's HTTP API writes null.
     fn base64(&self, name: &str) -> Result<Vec<u8>, CliError> {
         self.object.get(name).map_or(Some(Vec::new()), decoded).ok_or_else(|| {
             let key = shown(self.object.get("key").map_or("", RawValue::get));
@@ -239,7 +244,8 @@ impl<'a> ImportRecord<'a> {
         })
     }
 
-    /// Spreadsheets and other programs also write "5000" and 5000.0.
+    /// Reads `ttl_ms`, also accepting "5000" and 5000.0, which spreadsheets and other programs
+    /// write.
     fn ttl_ms(&self) -> Result<Option<u64>, CliError> {
         let text = self.object.get("ttl_ms").and_then(|value| json_object::text(value).ok());
         let whole = text.and_then(|text| text.strip_suffix(".0").unwrap_or(&text).parse().ok());
@@ -255,15 +261,16 @@ impl<'a> ImportRecord<'a> {
         })
     }
 
-    /// Whether the field is there, and not at its default.
+    /// Whether the field `name` is present, with a value other than empty, zero or "default".
     fn is_set(&self, name: &str) -> bool {
-        let is_default =
-            |it: &RawValue| matches!(it.get().trim_matches('"'), "" | "0" | "0.0" | "default");
+        let is_default = |value: &RawValue| {
+            matches!(value.get().trim_matches('"'), "" | "0" | "0.0" | "default")
+        };
         self.object.get(name).is_some_and(|value| !is_default(value))
     }
 
     fn count(&self, name: &str) -> usize {
-        self.object.names().filter(|its| *its == name).count()
+        self.object.names().filter(|field| *field == name).count()
     }
 
     fn begins_with(&self, names: [&str; 2]) -> bool {
@@ -271,8 +278,9 @@ impl<'a> ImportRecord<'a> {
     }
 }
 
-/// Few words are, by chance, the base64 of such bytes.
+/// Whether decoded bytes are printable text. That is good evidence of base64, because few ordinary
+/// words decode to text by chance.
 fn is_text(bytes: &[u8]) -> bool {
-    let is_printable = |it: char| !it.is_control() || it.is_ascii_whitespace();
+    let is_printable = |character: char| !character.is_control() || character.is_ascii_whitespace();
     !bytes.is_empty() && str::from_utf8(bytes).is_ok_and(|text| text.chars().all(is_printable))
 }

@@ -12,17 +12,20 @@ use crate::term::answer;
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 
-/// The sets that were skipped.
+/// The existing sets that `import` has skipped, and how many of the input's elements each is
+/// missing.
 #[derive(Default)]
 pub(super) struct SkippedSets {
-    /// The number of elements of the input that each set lacks. Sets that lack none are left out.
+    /// For each set, how many elements of the input it doesn't contain. Sets with all of them are
+    /// omitted.
     lacking: BTreeMap<Key, usize>,
-    /// The set that was read last, with its elements. An export lists those one after the other.
+    /// The set that was read last, with its elements. One set is enough as a cache, because an
+    /// export lists a set's elements consecutively.
     current: Option<(Key, BTreeSet<Vec<u8>>)>,
 }
 
 impl SkippedSets {
-    /// Counts those of `elements` that the set `key` lacks.
+    /// Counts the `elements` that the existing set `key` doesn't contain.
     pub(super) fn compare(
         &mut self,
         client: &mut CliNodeClient,

@@ -1,4 +1,4 @@
-//! The request that stores an entry, which depends on the mode of its key.
+//! Builds the request that stores an imported entry, which depends on the mode of the entry's key.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ use crate::formats::entries::ImportEntry;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
 
-/// The cluster that takes the keys.
+/// The cluster into which keys are imported: its modes, and the keys that it already has.
 pub(super) struct ImportTarget {
     client: CliNodeClient,
     on_conflict: ImportConflictPolicy,
@@ -38,12 +38,12 @@ pub(super) struct ImportTarget {
     pub(super) has_fixed_mode: bool,
 }
 
-/// What a request is about.
+/// The entry that a pipelined request stores, kept for the messages about its reply.
 pub(super) struct InFlightImportKey {
     pub(super) line: u64,
     pub(super) key: Key,
-    /// The mode in which it was exported, and the mode here, if they differ.
-    pub(super) moved: Option<(Mode, Mode)>,
+    /// The key's mode in the export and its mode in this cluster, if the two differ.
+    pub(super) mode_change: Option<(Mode, Mode)>,
 }
 
 impl ImportTarget {
@@ -65,8 +65,12 @@ impl ImportTarget {
                 existing_at_start.extend(page.items.into_iter().map(|item| item.key));
                 Ok(())
             });
-            listed.or_else(|it| {
-                if it.code == CliErrorCode::Node(ErrorCode::Denied) { Ok(()) } else { Err(it) }
+            listed.or_else(|error| {
+                if error.code == CliErrorCode::Node(ErrorCode::Denied) {
+                    Ok(())
+                } else {
+                    Err(error)
+                }
             })?;
         }
         Ok(Self {
@@ -82,12 +86,13 @@ impl ImportTarget {
         })
     }
 
-    /// The number of entries that took no request.
+    /// Returns the number of entries that were skipped without sending a request.
     pub(super) fn skipped(&self) -> u64 {
         self.skipped
     }
 
-    /// Whether a conflict is known before the request is sent.
+    /// Whether `key` is known to exist before its request is sent. In raft mode this is checked
+    /// only for `--on-conflict fail`; for `skip`, the request's condition is enough.
     fn is_conflict(&mut self, key: &Key, mode: Mode) -> Result<bool, CliError> {
         if mode != Mode::Raft {
             return Ok(self.existing_at_start.contains(key));
@@ -96,7 +101,7 @@ impl ImportTarget {
             && !self.existing.insert(&mut self.client, key)?)
     }
 
-    /// `None` if the entry is skipped.
+    /// Builds the request that stores `entry`, or returns `None` if the entry is skipped.
     pub(super) fn request(
         &mut self,
         entry: ImportEntry,
@@ -117,7 +122,8 @@ impl ImportTarget {
         let request = if element {
             Request::Add(Element::new(key.clone(), value))
         } else if is_set {
-            // `list` shows a set as lines. The pipeline takes one request for each key.
+            // `list` prints a set as one element per line. The pipeline takes one request for each
+            // entry, so all elements but the last are added directly.
             let part = |line: &[u8]| Value::try_from(line.to_vec()).expect("it is a part of one");
             let add = |line| Request::Add(Element::new(key.clone(), part(line)));
             let mut lines = value.as_bytes().split(|byte| *byte == b'\n');
@@ -141,10 +147,10 @@ impl ImportTarget {
                 .with_hint("import again with --on-conflict skip or overwrite")
                 .into());
         };
-        let moved = mode.map(|from| (from, rule.mode())).filter(|(from, to)| from != to);
+        let mode_change = mode.map(|from| (from, rule.mode())).filter(|(from, to)| from != to);
         Ok(Some((
             Asked::Command(Box::new(Call::new(request))),
-            InFlightImportKey { line, key, moved },
+            InFlightImportKey { line, key, mode_change },
         )))
     }
 }

@@ -1,27 +1,29 @@
 //! Distinguishes distdb's text form from the input of `etcdctl txn`, and parses the latter.
 //!
-//! That input has three sections with one item per line, and an empty line after each: the
-//! conditions, the operations if they hold, and the operations if not.
+//! etcdctl's input has three sections with one item per line, and an empty line after each: the
+//! conditions, the operations to run if they hold, and the operations to run if not.
 
 use common::ops::request::Request;
 
 use super::grammar::{TxnBranch, TxnOpSeparators, TxnParser};
 use super::lexer::{LINE_ENDS, TxnDiagnostic, TxnDialect};
 
-/// How the prompts of `etcdctl txn -i` begin, which its documentation shows with the input.
+/// The beginnings of the prompts of `etcdctl txn -i`. etcd's documentation shows them among the
+/// input, so users paste them too.
 const PROMPTS: [&str; 3] = ["compares:", "success requests (", "failure requests ("];
 
-/// Reads a transaction in either form. Also returns warnings.
+/// Parses a transaction in distdb's or etcdctl's text form. Also returns warnings.
 pub(super) fn parse(text: &str) -> Result<(Request, Vec<TxnDiagnostic>), TxnDiagnostic> {
     let mut parser = TxnParser::new(text);
     if is_etcdctl_syntax(text) {
         return etcd(text, parser.words.next());
     }
-    // A text such as `list # ; get a` is valid without comments, and keeps that meaning.
+    // For compatibility, a text that is valid with `#` as an ordinary word, such as
+    // `list # ; get a`, is not read as having a comment.
     let mut plain = TxnParser::new(text);
     plain.words.resume(text, 0, TxnDialect::Uncommented);
     if text.contains('#') && plain.txn().is_ok() && plain.separators().line_ends == 0 {
-        if let Some((start, _)) = lines(text).find(|(_, it)| it.trim_start().starts_with('#')) {
+        if let Some((start, _)) = lines(text).find(|(_, line)| line.trim_start().starts_with('#')) {
             let what = "# is read as a part of a word here; for a comment, write a space after it";
             plain.words.warn(start, what.to_owned());
         }
@@ -40,7 +42,7 @@ pub(super) fn is_etcdctl_syntax(text: &str) -> bool {
     is_condition || PROMPTS.contains(&first)
 }
 
-/// Reads etcdctl's form from the line that has the offset `first`.
+/// Parses etcdctl's form, starting with the line that contains the byte offset `first`.
 fn etcd(text: &str, first: usize) -> Result<(Request, Vec<TxnDiagnostic>), TxnDiagnostic> {
     let mut parser = TxnParser::new(text);
     let mut section = 0;
@@ -49,7 +51,9 @@ fn etcd(text: &str, first: usize) -> Result<(Request, Vec<TxnDiagnostic>), TxnDi
             if section == 0 { TxnDialect::EtcdCondition } else { TxnDialect::EtcdOperation };
         parser.words.resume(&text[..start + line.len()], start, dialect);
         section += usize::from(line.trim().is_empty());
-        if !parser.words.is_at_end() && !PROMPTS.iter().any(|it| line.trim().starts_with(it)) {
+        if !parser.words.is_at_end()
+            && !PROMPTS.iter().any(|prompt| line.trim().starts_with(prompt))
+        {
             etcd_line(&mut parser, section)?;
         }
     }
@@ -74,8 +78,8 @@ fn etcd_line(parser: &mut TxnParser<'_>, section: usize) -> Result<(), TxnDiagno
     if parser.words.is_at_end() { Ok(()) } else { Err(parser.words.expected(expected)) }
 }
 
-/// Without conditions, etcdctl's form is an empty line and two groups of operations, of which only
-/// the first is done. In distdb's form both would be, so such a text is refused.
+/// Refuses a text that means different things to etcdctl and distdb: an empty line, and then two
+/// groups of operations. etcdctl would run only the first group, and distdb both.
 fn check_unambiguous(text: &str, parser: &mut TxnParser<'_>) -> Result<(), TxnDiagnostic> {
     let mut empty = lines(text).filter(|(_, line)| line.trim().is_empty()).map(|(start, _)| start);
     let (Some(0), Some(between), true) = (empty.next(), empty.next(), parser.is_plain()) else {
@@ -86,16 +90,16 @@ fn check_unambiguous(text: &str, parser: &mut TxnParser<'_>) -> Result<(), TxnDi
         the empty first line; to run only those above, write 'else' here";
     let is_all_else = text[..between].trim().is_empty();
     if line_ends > usize::from(!is_all_else) {
-        return Err(parser.words.remark(between, what));
+        return Err(parser.words.diagnostic_at(between, what));
     }
-    // Released scripts may begin with two empty lines.
+    // Only warn: scripts written for earlier releases may begin with two empty lines.
     if is_all_else && !has_semicolon {
         parser.words.warn(between, what.to_owned());
     }
     Ok(())
 }
 
-/// Each line without its end, and its offset.
+/// Returns the byte offset and the text of each line, without its line ending.
 fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut next = 0;
     std::iter::from_fn(move || {

@@ -1,7 +1,8 @@
-//! Backslashes in quoted words.
+//! Interprets the backslashes in a transaction's double-quoted words.
 
-/// The text between double quotes. `\n`, `\t`, `\\`, `\"` and `\'` are escapes; any other backslash
-/// stays, as regular expressions need it. Also returns a warning if more or less was probably meant.
+/// Unescapes the text between double quotes. `\n`, `\t`, `\\`, `\"` and `\'` are escapes; any other
+/// backslash is kept, because regular expressions need it. Also returns a warning if the user
+/// probably expected more or fewer escapes to be replaced.
 pub(super) fn double_quoted(body: &str) -> (String, Option<String>) {
     let mut text = String::new();
     let mut rest = body;
@@ -49,8 +50,11 @@ fn meaning(escape: char) -> &'static str {
 
 /// Whether the text after a backslash is a common escape of C, JSON or a shell.
 fn is_escape_elsewhere(after: &str) -> bool {
-    let is_hex =
-        |count| after.get(1..=count).is_some_and(|it| it.bytes().all(|it| it.is_ascii_hexdigit()));
+    let is_hex = |count| {
+        after
+            .get(1..=count)
+            .is_some_and(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
+    };
     after.starts_with(['r', '0', '$', '`', '/', '!', ';', ' ', '\n', '\r'])
         || after.starts_with("e[")
         || (after.starts_with('x') && is_hex(2))

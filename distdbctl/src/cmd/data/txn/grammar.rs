@@ -35,7 +35,7 @@ use common::value::Value;
 
 use super::lexer::{TxnDiagnostic, TxnDialect, TxnLexer, TxnWord};
 
-/// The words that begin a line without belonging to the operation before it.
+/// The keywords that, at the start of a line, never count as an argument of the previous operation.
 const KEYWORDS: [&str; 10] =
     ["put", "get", "delete", "del", "list", "ls", "incr", "then", "else", "end"];
 
@@ -49,30 +49,32 @@ const RELATIONS: [(&str, Relation); 7] = [
     (">=", Relation::AtLeast),
 ];
 
-/// A transaction while it is read.
+/// Parses the text form of a transaction, and holds the part that has been read so far.
 #[derive(Debug)]
 pub(super) struct TxnParser<'a> {
     pub(super) words: TxnLexer<'a>,
-    /// Within a nested transaction, it is that one.
+    /// The transaction being built. While a nested transaction is parsed, this is the nested one.
     transaction: Transaction,
-    /// Whether the text names a range by its bounds.
+    /// Whether the text gives a range by its start or end key, which requires a general
+    /// transaction.
     has_bounds: bool,
-    /// The number of transactions around the current one.
+    /// How many transactions enclose the one that is being parsed.
     depth: usize,
     separators: TxnOpSeparators,
-    /// Whether the verb of the current operation has upper-case letters.
-    is_shouted: bool,
+    /// Whether the verb of the current operation has upper-case letters. If so, upper-case keywords
+    /// are recognized where an argument could stand, too.
+    is_verb_uppercase: bool,
 }
 
-/// What stands between the operations of a text.
+/// How the operations of a text are separated. This helps to tell distdb's form from etcdctl's.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct TxnOpSeparators {
-    /// The most line ends that separate two operations without a `;`.
+    /// The largest number of line endings between two operations that have no `;` between them.
     pub(super) line_ends: usize,
     pub(super) has_semicolon: bool,
 }
 
-/// Where an operation belongs.
+/// The branch of a transaction to which an operation is added.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum TxnBranch {
     Then,
@@ -87,16 +89,16 @@ impl<'a> TxnParser<'a> {
             has_bounds: false,
             depth: 0,
             separators: TxnOpSeparators::default(),
-            is_shouted: false,
+            is_verb_uppercase: false,
         }
     }
 
-    /// The transaction, and the warnings.
+    /// Returns the request for the parsed transaction, and the warnings.
     pub(super) fn finish(self) -> (Request, Vec<TxnDiagnostic>) {
         (self.request().expect("it was checked after each part"), self.words.into_warnings())
     }
 
-    /// Whether it has neither conditions nor an else branch.
+    /// Whether the transaction has neither conditions nor an else branch.
     pub(super) fn is_plain(&self) -> bool {
         self.transaction.compares.is_empty() && self.transaction.otherwise.is_empty()
     }
@@ -149,13 +151,15 @@ impl<'a> TxnParser<'a> {
         self.check(start)
     }
 
-    /// Blames the part at `start`, which was just added, if the transaction has become invalid.
+    /// Fails if the condition or operation that was just added has made the transaction invalid.
+    /// The error points at `start`, the offset of that part.
     fn check(&self, start: usize) -> Result<(), TxnDiagnostic> {
-        self.request().map(drop).map_err(|failure| self.words.remark(start, failure.message))
+        self.request().map(drop).map_err(|failure| self.words.diagnostic_at(start, failure.message))
     }
 
     fn request(&self) -> Result<Request, Failure> {
-        // A nested transaction has the limits of the general one around it.
+        // A nested transaction is checked against the limits of a general transaction (`transact`),
+        // because the outer one is sent as such.
         txn::request(&self.transaction, self.has_bounds || self.depth > 0, None)
     }
 
@@ -195,7 +199,8 @@ impl<'a> TxnParser<'a> {
         Ok(Comparison::new(span, relation, target))
     }
 
-    /// A key, in parentheses or not, or a range in parentheses; and how it was typed.
+    /// Parses a condition's operand: a key, with or without parentheses, or a range in parentheses.
+    /// Also returns its text for messages.
     fn operand(&mut self) -> Result<(Span, &'a str), TxnDiagnostic> {
         let has_parentheses = self.words.take("(");
         if has_parentheses && let Some(span) = self.range_operand()? {
@@ -214,8 +219,8 @@ impl<'a> TxnParser<'a> {
         found.ok_or_else(|| self.words.expected("'=', '!=', '<', '>', '<=' or '>='"))
     }
 
-    /// Objects to ordering the bytes of a key and a number. Released scripts use `<` and `>` for
-    /// that, so these only get a warning.
+    /// Rejects `<=` and `>=` between a key's bytes and a number, because 10 would be less than 9.
+    /// `<` and `>` only get a warning, because scripts written for earlier releases use them so.
     fn check_order(
         &mut self,
         start: usize,
@@ -223,7 +228,7 @@ impl<'a> TxnParser<'a> {
         (sign, relation): (&str, Relation),
         value: &Value,
     ) -> Result<(), TxnDiagnostic> {
-        if !orders_digits(relation, value) {
+        if !orders_number_as_bytes(relation, value) {
             return Ok(());
         }
         let number = String::from_utf8_lossy(value.as_bytes().trim_ascii());
@@ -232,7 +237,7 @@ impl<'a> TxnParser<'a> {
              number({key}) {sign} {number}; if you mean bytes, bytes({key})"
         );
         if matches!(relation, Relation::AtMost | Relation::AtLeast) {
-            return Err(self.words.remark(start, what));
+            return Err(self.words.diagnostic_at(start, what));
         }
         self.words.warn(start, what);
         Ok(())
@@ -262,10 +267,11 @@ impl<'a> TxnParser<'a> {
         }
     }
 
-    /// Warns if the comment behind an operation has further ones.
+    /// Warns if the comment after an operation seems to contain further operations.
     fn check_comment(&mut self, gap: &str) {
         let comment = gap.lines().next().unwrap_or_default();
-        let mut verbs = comment.split(';').skip(1).filter_map(|it| it.split_whitespace().next());
+        let mut verbs =
+            comment.split(';').skip(1).filter_map(|part| part.split_whitespace().next());
         if verbs.any(|verb| verb != "then" && KEYWORDS.contains(&verb)) {
             let what = "# begins a comment, so the rest of the line is ignored; quote a word that \
                 contains #";
@@ -346,10 +352,10 @@ impl<'a> TxnParser<'a> {
             let key = self.key_of(&word)?;
             return Ok(self.delete_range(key.into()));
         }
-        // As the command has it: a variable that is empty must not mean all.
+        // As in the `delete` command, an empty shell variable must not select all keys.
         if word.bytes.is_empty() {
             let what = "the prefix is empty; to delete all keys, write delete --all";
-            return Err(self.words.remark(word.start, what));
+            return Err(self.words.diagnostic_at(word.start, what));
         }
         self.prefix_of(&word).map(|prefix| self.delete_range(Span::prefix(&prefix)))
     }
@@ -364,32 +370,35 @@ impl<'a> TxnParser<'a> {
         self.words.take("--previous") || self.words.take("--prev-kv")
     }
 
-    /// Whether the optional argument of an operation follows.
+    /// Whether the next word is the optional argument of the current operation.
     fn has_argument(&self) -> bool {
         let (next, after) = self.words.look_ahead();
         if next == "if"
-            && after.is_some_and(|it| it != ';')
+            && after.is_some_and(|character| character != ';')
             && self.words.begins_line(self.words.next())
         {
             return false;
         }
-        // In `list END`, END is a prefix.
-        let is_shouted = self.is_shouted && self.words.is_at(&["else", "end"]);
-        let is_over = self.words.is_at_end() || [";", "else", "end"].contains(&next) || is_shouted;
+        // `END` is a keyword after `LIST`, but a prefix after `list`.
+        let is_verb_uppercase = self.is_verb_uppercase && self.words.is_at(&["else", "end"]);
+        let is_over =
+            self.words.is_at_end() || [";", "else", "end"].contains(&next) || is_verb_uppercase;
         !is_over && !self.begins_next_part(self.words.next())
     }
 
     fn begins_next_part(&self, offset: usize) -> bool {
         let word = self.words.bare(offset);
-        self.words.begins_line(offset) && KEYWORDS.iter().any(|it| it.eq_ignore_ascii_case(word))
+        self.words.begins_line(offset)
+            && KEYWORDS.iter().any(|keyword| keyword.eq_ignore_ascii_case(word))
     }
 
-    /// A word that is required. If it was forgotten, the next line does not stand in for it.
+    /// Parses a required argument. If it is missing, a keyword that begins the next line is not
+    /// taken in its place.
     fn argument(&mut self, what: &str) -> Result<TxnWord<'a>, TxnDiagnostic> {
         let start = self.words.next_required();
-        // After `put`, `GET` is a value.
+        // After a lower-case `put`, an upper-case `GET` is a value rather than a keyword.
         let word = self.words.bare(start);
-        if (self.is_shouted || KEYWORDS.contains(&word)) && self.begins_next_part(start) {
+        if (self.is_verb_uppercase || KEYWORDS.contains(&word)) && self.begins_next_part(start) {
             return Err(self.words.missing(what));
         }
         let is_etcd = self.words.dialect() == TxnDialect::EtcdOperation;
@@ -410,25 +419,27 @@ impl<'a> TxnParser<'a> {
     }
 
     fn key_of(&self, word: &TxnWord<'_>) -> Result<Key, TxnDiagnostic> {
-        Key::try_from(self.text_of(word)?).map_err(|error| self.words.remark(word.start, error))
+        Key::try_from(self.text_of(word)?)
+            .map_err(|error| self.words.diagnostic_at(word.start, error))
     }
 
     fn prefix_of(&self, word: &TxnWord<'_>) -> Result<String, TxnDiagnostic> {
         let prefix = self.text_of(word)?;
-        check_prefix(prefix).map_err(|error| self.words.remark(word.start, error))?;
+        check_prefix(prefix).map_err(|error| self.words.diagnostic_at(word.start, error))?;
         Ok(prefix.to_owned())
     }
 
     fn text_of<'w>(&self, word: &'w TxnWord<'_>) -> Result<&'w str, TxnDiagnostic> {
         let text = std::str::from_utf8(&word.bytes);
         text.map_err(|_| {
-            self.words.remark(word.start, "this word is not UTF-8; only values may be binary")
+            self.words
+                .diagnostic_at(word.start, "this word is not UTF-8; only values may be binary")
         })
     }
 
     fn value(&mut self) -> Result<Value, TxnDiagnostic> {
         let TxnWord { start, bytes, .. } = self.argument("a value")?;
-        Value::try_from(bytes).map_err(|error| self.words.remark(start, error))
+        Value::try_from(bytes).map_err(|error| self.words.diagnostic_at(start, error))
     }
 
     fn number<T: FromStr>(&mut self, what: &str) -> Result<T, TxnDiagnostic> {
@@ -455,7 +466,8 @@ fn scan(span: Span) -> Step {
     Step::Scan(Scan::new(span))
 }
 
-/// Whether comparing bytes with this value is probably meant to compare numbers, and would differ.
-pub(super) fn orders_digits(relation: Relation, value: &Value) -> bool {
+/// Whether a condition orders bytes against a number, which the user probably meant as a numeric
+/// comparison.
+pub(super) fn orders_number_as_bytes(relation: Relation, value: &Value) -> bool {
     !matches!(relation, Relation::Equal | Relation::NotEqual) && Number::is_valid(value.as_bytes())
 }

@@ -6,7 +6,7 @@ use std::fmt;
 use super::{dollar_quote, escapes};
 use crate::support::operands::excerpt;
 
-/// An error or a warning, and the position in the text that it is about. Both numbers begin at 1.
+/// An error or warning about a position in a transaction's text. Line and column count from 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct TxnDiagnostic {
     pub(super) line: usize,
@@ -20,29 +20,30 @@ impl fmt::Display for TxnDiagnostic {
     }
 }
 
-/// A key, a value or a number.
+/// An argument in a transaction's text: a key, a value or a number.
 #[derive(Debug)]
 pub(super) struct TxnWord<'a> {
     /// The word's offset in the text.
     pub(super) start: usize,
-    /// With its quotes.
+    /// The word as the user typed it, including any quotes.
     pub(super) typed: &'a str,
     pub(super) bytes: Vec<u8>,
 }
 
-/// How words are written.
+/// The rules for quoting, comments and word boundaries that the lexer applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TxnDialect {
     Own,
     /// distdb's form, but `#` is an ordinary word.
     Uncommented,
-    /// Double quotes have the escapes of Go.
+    /// A condition in etcdctl's form: double quotes have the escapes of Go.
     EtcdCondition,
-    /// Double quotes have the escapes of Go, and only white space ends a word.
+    /// An operation in etcdctl's form: double quotes have the escapes of Go, and only white space
+    /// ends a word.
     EtcdOperation,
 }
 
-/// What is left of a text.
+/// Reads the words of a transaction's text one at a time, and collects warnings.
 #[derive(Debug)]
 pub(super) struct TxnLexer<'a> {
     text: &'a str,
@@ -54,10 +55,10 @@ pub(super) struct TxnLexer<'a> {
     warnings: Vec<TxnDiagnostic>,
 }
 
-/// The signs, longer ones first.
+/// The operators and punctuation. Longer ones come first, so that `<=` is not read as `<`.
 const SIGNS: [&str; 11] = ["&&", "!=", "==", "<=", ">=", "=", "<", ">", ";", "(", ")"];
 
-/// More would bury the output.
+/// The most warnings for one transaction; more would bury its output.
 const WARNINGS_MAX: usize = 8;
 
 pub(super) const LINE_ENDS: [char; 2] = ['\n', '\r'];
@@ -73,7 +74,7 @@ impl<'a> TxnLexer<'a> {
         }
     }
 
-    /// Goes on at the offset `start` of a longer text.
+    /// Continues at the offset `start` of `text`, which replaces the lexer's text, in `dialect`.
     pub(super) fn resume(&mut self, text: &'a str, start: usize, dialect: TxnDialect) {
         self.text = text;
         self.at = start;
@@ -88,12 +89,14 @@ impl<'a> TxnLexer<'a> {
         self.warnings
     }
 
-    /// The offset of the next word, where none is required.
+    /// Returns the offset of the next word, at a point where the line may end, so `# ` begins a
+    /// comment.
     pub(super) fn next(&self) -> usize {
         self.skip(true)
     }
 
-    /// The offset of a word that is required. It may be `#`, unless that begins a line.
+    /// Returns the offset of the next word, at a point where one is required. There, `#` is a word
+    /// unless it begins a line.
     pub(super) fn next_required(&self) -> usize {
         self.skip(false)
     }
@@ -118,7 +121,7 @@ impl<'a> TxnLexer<'a> {
         before.is_empty() || before.ends_with(LINE_ENDS)
     }
 
-    /// The sign or the unquoted word at an offset; empty if there is none.
+    /// Returns the operator or unquoted word at `offset`, or "" if there is none.
     pub(super) fn bare(&self, offset: usize) -> &'a str {
         let rest = &self.text[offset..];
         let is_end = |c: char| c.is_whitespace() || "&!=<>;()\"'".contains(c);
@@ -126,32 +129,35 @@ impl<'a> TxnLexer<'a> {
         sign.unwrap_or_else(|| &rest[..rest.find(is_end).unwrap_or(rest.len())])
     }
 
-    /// The next word if it is not quoted, and the first character after it that is no white space.
+    /// Returns the next word ("" if it is quoted), and the first non-blank character after it.
     pub(super) fn look_ahead(&self) -> (&'a str, Option<char>) {
         let start = self.next();
         let word = self.bare(start);
         (word, self.text[start + word.len()..].trim_start().chars().next())
     }
 
-    /// Whether the next word is one of these keywords, in any letter case, or signs or flags.
+    /// Whether the next word is one of `keywords`. Letter case is ignored, except in flags.
     pub(super) fn is_at(&self, keywords: &[&str]) -> bool {
         let word = self.bare(self.next());
-        // `--ALL` is a key.
+        // Flags are case-sensitive, so `--ALL` is a key.
         let is_flag = word.starts_with('-');
-        keywords.iter().any(|it| *it == word || (!is_flag && it.eq_ignore_ascii_case(word)))
+        keywords
+            .iter()
+            .any(|keyword| *keyword == word || (!is_flag && keyword.eq_ignore_ascii_case(word)))
     }
 
-    /// Takes the next word if it is this keyword, sign or flag.
+    /// Consumes the next word if it is `keyword`, and returns whether it was.
     pub(super) fn take(&mut self, keyword: &str) -> bool {
-        let is_it = self.is_at(&[keyword]);
-        if is_it {
+        let is_next = self.is_at(&[keyword]);
+        if is_next {
             self.skip_gap();
             self.at += keyword.len();
         }
-        is_it
+        is_next
     }
 
-    /// Takes a word that is no sign. `what` is what the grammar expects.
+    /// Consumes the next word, which must not be an operator. `what` describes it for the error
+    /// message.
     pub(super) fn word(&mut self, what: &str) -> Result<TxnWord<'a>, TxnDiagnostic> {
         let start = self.next_required();
         let rest = &self.text[start..];
@@ -171,7 +177,7 @@ impl<'a> TxnLexer<'a> {
             if bare.ends_with(';') {
                 let what =
                     "in etcdctl's syntax, ';' is part of the word; remove it, or quote the word";
-                return Err(self.remark(start + bare.len() - 1, what));
+                return Err(self.diagnostic_at(start + bare.len() - 1, what));
             }
             (bare.len(), bare.into())
         };
@@ -179,7 +185,7 @@ impl<'a> TxnLexer<'a> {
         Ok(TxnWord { start, typed: &rest[..length], bytes })
     }
 
-    /// The error if the next word is not what the grammar expects.
+    /// Returns the error "expected `what`, found ..." for the next word.
     pub(super) fn expected(&self, what: &str) -> TxnDiagnostic {
         self.expected_at(self.next(), what)
     }
@@ -193,17 +199,17 @@ impl<'a> TxnLexer<'a> {
             Some(sign) if bare.is_empty() => format!("{sign}; quote a word that contains it"),
             Some(_) => format!("{:?}", excerpt(bare)),
         };
-        self.remark(offset, format!("expected {what}, found {found}"))
+        self.diagnostic_at(offset, format!("expected {what}, found {found}"))
     }
 
-    /// The error if something is missing after the last word.
+    /// Returns the error for `what` being missing after the last word that was consumed.
     pub(super) fn missing(&self, what: &str) -> TxnDiagnostic {
         let is_all = self.dialect == TxnDialect::Own && self.is_at_end();
         let end = if is_all { "the end" } else { "the end of the line" };
-        self.remark(self.at, format!("expected {what}, found {end}"))
+        self.diagnostic_at(self.at, format!("expected {what}, found {end}"))
     }
 
-    pub(super) fn remark(&self, offset: usize, what: impl ToString) -> TxnDiagnostic {
+    pub(super) fn diagnostic_at(&self, offset: usize, what: impl ToString) -> TxnDiagnostic {
         let before = &self.text[..offset];
         let line = 1 + before.matches(LINE_ENDS).count() - before.matches("\r\n").count();
         let column = 1 + before.chars().rev().take_while(|c| !LINE_ENDS.contains(c)).count();
@@ -212,7 +218,7 @@ impl<'a> TxnLexer<'a> {
 
     pub(super) fn warn(&mut self, offset: usize, what: String) {
         if self.warnings.len() < WARNINGS_MAX {
-            self.warnings.push(self.remark(offset, what));
+            self.warnings.push(self.diagnostic_at(offset, what));
         }
     }
 
@@ -221,8 +227,8 @@ impl<'a> TxnLexer<'a> {
         self.at = word;
     }
 
-    /// The offset after white space and comments. A comment is a line that begins with `#`; and if
-    /// the line `may_end`, its rest after `# `.
+    /// Returns the offset after the next white space and comments. A line that begins with `#` is a
+    /// comment. If the line `may_end` here, so is the rest of the line after `# `.
     fn skip(&self, may_end: bool) -> usize {
         let mut rest = &self.text[self.at..];
         loop {
@@ -238,7 +244,7 @@ impl<'a> TxnLexer<'a> {
         }
     }
 
-    /// The length and the bytes of the quoted word at `start`.
+    /// Reads the quoted word at `start`. Returns its length in the text, and its unescaped bytes.
     fn quoted(&mut self, start: usize) -> Result<(usize, Vec<u8>), TxnDiagnostic> {
         self.go_to(start);
         let rest = &self.text[start..];
@@ -253,9 +259,9 @@ impl<'a> TxnLexer<'a> {
         let body = &after[..end.ok_or_else(|| {
             let is_hidden = after.contains(&format!("\\{mark}"));
             let why = if is_hidden { "; a quote after a backslash is escaped" } else { "" };
-            self.remark(start, format!("missing closing {mark}{why}"))
+            self.diagnostic_at(start, format!("missing closing {mark}{why}"))
         })?];
-        // A file means the same with either line end.
+        // Convert CRLF to LF, so that a file means the same with either line ending.
         let lines = if self.has_crlf { body.replace("\r\n", "\n") } else { body.to_owned() };
         let bytes = match (opening, self.dialect) {
             ("'", _) => lines.into_bytes(),
@@ -269,7 +275,7 @@ impl<'a> TxnLexer<'a> {
             (_, _) => dollar_quote::unescape_all(lines.as_bytes()).map_err(|_| {
                 let offset = dollar_quote::unescape_all(body.as_bytes()).err().unwrap_or(0);
                 let what = "unknown escape; write \\\\ for a backslash";
-                self.remark(start + opening.len() + offset, what)
+                self.diagnostic_at(start + opening.len() + offset, what)
             })?,
         };
         Ok((opening.len() + body.len() + 1, bytes))

@@ -1,4 +1,4 @@
-//! The part of the text form that needs a general transaction:
+//! Parses ranges, nesting and kept values, which need the general operation `transact`:
 //!
 //! ```text
 //! bounds     = "--start" KEY [ "--end" KEY ] | "--end" KEY
@@ -9,7 +9,8 @@
 //!            | "if" condition { "&&" condition } "then" ops [ "else" ops ] "end"
 //! ```
 //!
-//! `put KEY --keep-value` stores that word, as it always has; so keeping a value has its own verb.
+//! For compatibility, `put KEY --keep-value` stores the word `--keep-value`. Keeping a value
+//! therefore has its own verb, `touch`.
 
 use common::ops::span::Span;
 use common::ops::transaction::{Assign, DEPTH_MAX, Step};
@@ -17,10 +18,11 @@ use common::ops::transaction::{Assign, DEPTH_MAX, Step};
 use super::{TxnDiagnostic, TxnDialect, TxnParser, TxnWord};
 
 impl TxnParser<'_> {
-    /// Begins an operation, and reads it if it is `touch` or a nested transaction.
+    /// Parses the next operation if it is `touch` or a nested transaction. For any other operation,
+    /// it only notes the verb's letter case, and returns `None`.
     pub(super) fn general_op(&mut self) -> Result<Option<Step>, TxnDiagnostic> {
         let (verb, _) = self.words.look_ahead();
-        self.is_shouted = verb.contains(char::is_uppercase);
+        self.is_verb_uppercase = verb.contains(char::is_uppercase);
         if self.words.take("touch") {
             let mut put = Assign::new(self.key()?);
             put.keep_value = true;
@@ -32,7 +34,7 @@ impl TxnParser<'_> {
         self.depth += 1;
         if self.depth == DEPTH_MAX {
             let what = format!("a transaction is limited to {DEPTH_MAX} levels");
-            return Err(self.words.remark(self.words.next(), what));
+            return Err(self.words.diagnostic_at(self.words.next(), what));
         }
         let outer = std::mem::take(&mut self.transaction);
         self.branches()?;
@@ -56,7 +58,8 @@ impl TxnParser<'_> {
         Ok(is_range.then(|| Span::Range { start: start.unwrap_or_default(), end }))
     }
 
-    /// The value of a flag. Without a value, the word is a key.
+    /// Parses the flag `name` if it comes next, and returns its value. If no value follows, the
+    /// word is left to be read as a key.
     fn flag(&mut self, name: &str) -> Result<Option<String>, TxnDiagnostic> {
         let (_, after) = self.words.look_ahead();
         if matches!(after, None | Some(';' | ')')) || !self.words.take(name) {
@@ -64,10 +67,13 @@ impl TxnParser<'_> {
         }
         self.words.take("=");
         let word = self.argument("a key")?;
-        // With an empty variable, the next keyword would become the bound of a deletion.
-        if ["if", "then", "else", "end"].iter().any(|it| word.typed.eq_ignore_ascii_case(it)) {
+        // If a shell variable was empty, the next keyword would become the bound of a deletion.
+        if ["if", "then", "else", "end"]
+            .iter()
+            .any(|keyword| word.typed.eq_ignore_ascii_case(keyword))
+        {
             let what = format!("{name} needs a value; if it is {}, put it in quotes", word.typed);
-            return Err(self.words.remark(word.start, what));
+            return Err(self.words.diagnostic_at(word.start, what));
         }
         self.bound_of(&word).map(Some)
     }
@@ -92,7 +98,8 @@ impl TxnParser<'_> {
         Ok(Some(Span::Range { start: self.bound_of(first)?, end }))
     }
 
-    /// An empty variable must not mean all keys.
+    /// Converts `word` to the bound of a range. An empty bound is refused, so that an empty shell
+    /// variable can't select all keys.
     fn bound_of(&self, word: &TxnWord<'_>) -> Result<String, TxnDiagnostic> {
         self.key_of(word).map(|key| key.to_string())
     }

@@ -14,7 +14,7 @@ use crate::term::client::decode;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 
-/// JSON output has the form of the operation that was sent.
+/// The JSON output of `txn`, whose form depends on the operation that was sent.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum TxnJsonOutput {
@@ -22,7 +22,8 @@ enum TxnJsonOutput {
     General(Transacted),
 }
 
-/// A script that was written for etcdctl looks for the word `FAILURE`, and not at the exit code.
+/// The warning for scripts written for etcdctl, which look for the word `FAILURE` instead of
+/// checking the exit code.
 const FALSE_IN_ETCDCTL_SYNTAX: &str = "warning: the condition was false; unlike etcdctl, txn prints \
     neither SUCCESS nor FAILURE on stdout, so check for exit code 3";
 
@@ -39,9 +40,9 @@ pub(super) fn answer(
     let done = txn::result(request, line)?;
     let mut lines = Vec::new();
     let operation = txn::general(request).expect("only valid transactions are sent");
-    add(operation.branch(done.succeeded), &done.results, &mut lines)?;
+    add_lines(operation.branch(done.succeeded), &done.results, &mut lines)?;
     let mut warnings = Vec::from_iter(truncation::in_results(&done.results));
-    // Released scripts get a success for the first keys of a list in a `txn`.
+    // For compatibility, a truncated list in a simple `txn` still exits with success.
     let is_ok = warnings.is_empty() || matches!(json, TxnJsonOutput::Simple(_));
     if is_etcdctl_syntax && !done.succeeded {
         warnings.insert(0, FALSE_IN_ETCDCTL_SYNTAX.to_owned());
@@ -52,8 +53,9 @@ pub(super) fn answer(
     Ok(Box::new(printed.or(is_ok, CliExitCode::BAD_DATA).with_warning(warning)))
 }
 
-/// A line for each step: the name of its command, and what that would print.
-fn add(
+/// Adds one line for each step to `lines`: the name of its command, and what that command would
+/// print.
+fn add_lines(
     steps: &[Step],
     results: &[StepDone],
     lines: &mut Vec<Vec<Vec<u8>>>,
@@ -74,7 +76,7 @@ fn add(
         let head = [name.into()].into_iter().chain(summary.map(String::into_bytes));
         lines.push(head.chain(cells).collect());
         if let (Step::Transact(inner), StepDone::Transact { succeeded, results }) = (step, result) {
-            add(inner.branch(*succeeded), results, lines)?;
+            add_lines(inner.branch(*succeeded), results, lines)?;
         }
     }
     Ok(())

@@ -39,7 +39,7 @@ fn what_need_not_be_said_may_be_left_out() {
 #[test]
 fn lease_0_is_none() {
     let txn = quiet("if lease(k) = 0 && lease(k) = '' then put k v --lease 0");
-    assert!(txn.compares.iter().all(|it| it.target == Target::Lease(None)));
+    assert!(txn.compares.iter().all(|compare| compare.target == Target::Lease(None)));
     assert_eq!(txn.then, [put("k", "v")]);
 }
 
@@ -78,7 +78,7 @@ fn a_backslash_that_may_be_meant_otherwise_gets_a_warning() {
     ] {
         let (txn, warnings) = parse(&format!("put k \"{typed}\"")).expect(typed);
         assert_eq!(txn.then, [put("k", stored)], "{typed}");
-        assert!(matches!(&*warnings, [it] if it.what.contains(warning)), "{warnings:?}");
+        assert!(matches!(&*warnings, [only] if only.what.contains(warning)), "{warnings:?}");
     }
 }
 

@@ -18,38 +18,38 @@ use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::state_file::StateFile;
 
 /// How often an idle watch saves its position, so that compaction does not overtake it.
-const QUIET: Duration = Duration::from_secs(10);
+const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The file and its content.
+/// An open, locked cursor file, with the position that it currently stores.
 #[derive(Debug)]
 pub(super) struct WatchCursorFile {
     state_file: StateFile,
-    /// Kept open to hold the lock.
+    /// The cursor file, kept open to hold the lock on it.
     file: File,
     stored: StoredWatchCursor,
     is_new: bool,
     written_at: Instant,
 }
 
-/// The content of the file.
+/// The JSON content of a cursor file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredWatchCursor {
-    /// Whose revisions these are.
+    /// The id of the cluster to which `revision` belongs.
     cluster: String,
-    /// All up to it is handled.
+    /// All changes up to and including this revision have been handled.
     revision: u64,
-    /// And the next one up to this key.
+    /// If the next revision has been handled in part, the last key of it that was handled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     last: Option<Key>,
 }
 
 impl WatchCursorFile {
-    /// Opens the file, or makes one, for the cluster that answers.
+    /// Opens or creates the cursor file. Fails if it belongs to another cluster than `client`'s.
     pub(super) fn open(path: &Path, client: &mut CliNodeClient) -> Result<Self, CliError> {
         let hello = client.call::<Hello>(&Request::Hello)?;
-        let unfounded =
+        let not_joined =
             || Failure::new(ErrorCode::NotReady, "the node has not joined a cluster yet");
-        let cluster = hello.cluster.ok_or_else(unfounded)?;
+        let cluster = hello.cluster.ok_or_else(not_joined)?;
         Self::open_for(path, &cluster.to_string())
     }
 
@@ -85,17 +85,18 @@ impl WatchCursorFile {
         Ok(Self { state_file, file, stored, is_new, written_at: Instant::now() })
     }
 
-    /// The last revision that was handled, if any was.
+    /// Returns the last revision that was completely handled, or `None` for a new cursor.
     pub(super) fn position(&self) -> Option<u64> {
         (!self.is_new).then_some(self.stored.revision)
     }
 
-    /// Up to which key the next one was handled, too.
+    /// Returns the last handled key of the revision after `position`, if that was handled in part.
     pub(super) fn last(&self) -> Option<&Key> {
         self.stored.last.as_ref()
     }
 
-    /// Notes that all up to `revision` is handled, and the next one up to `last`.
+    /// Records that all changes up to `revision` are handled, and those of the next revision up to
+    /// the key `last`.
     pub(super) fn advance(&mut self, revision: u64, last: Option<Key>) -> Result<(), CliError> {
         let has_advanced = revision > self.stored.revision
             || revision == self.stored.revision && last.is_some() && last != self.stored.last;
@@ -111,9 +112,13 @@ impl WatchCursorFile {
         Ok(())
     }
 
-    /// Like `advance`, but at most once per [`QUIET`].
-    pub(super) fn advance_now_and_then(&mut self, revision: u64) -> Result<(), CliError> {
-        if self.written_at.elapsed() >= QUIET { self.advance(revision, None) } else { Ok(()) }
+    /// Like `advance`, but at most once per [`IDLE_SAVE_INTERVAL`].
+    pub(super) fn advance_if_due(&mut self, revision: u64) -> Result<(), CliError> {
+        if self.written_at.elapsed() >= IDLE_SAVE_INTERVAL {
+            self.advance(revision, None)
+        } else {
+            Ok(())
+        }
     }
 }
 

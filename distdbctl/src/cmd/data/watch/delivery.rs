@@ -23,13 +23,13 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// A longer pause would delay recovery once the cause is fixed.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// All changes of one revision, or of several that wait together.
+/// Changes that are delivered together: those of one revision, or of several pending revisions.
 #[derive(Debug, Clone)]
 pub(super) struct WatchChangeBatch {
     pub(super) events: Vec<WatchEvent>,
-    /// The last of them.
+    /// The last revision whose changes are completely included.
     revision: u64,
-    /// If the next revision is only partly included, its last key that is.
+    /// If the revision after `revision` is included in part, the last of its keys that is included.
     last: Option<Key>,
 }
 
@@ -53,22 +53,24 @@ impl WatchChangeBatch {
     }
 }
 
-/// What came of a batch.
+/// The result of delivering a batch: how far it was handled, and whether the watch ends.
 #[derive(Debug)]
 pub(super) struct WatchDeliveryOutcome {
-    /// All up to this revision is handled, and the next up to a key.
+    /// The new position for the cursor: the last completely handled revision, and the last handled
+    /// key of the next one. `None` leaves the cursor unchanged.
     pub(super) handled: Option<(u64, Option<Key>)>,
-    /// How we end, if this was the last one.
+    /// How the process ends, if the watch stops after this batch.
     pub(super) end: Option<ProcessTermination>,
 }
 
-/// Takes changes, and knows how many more are wanted.
+/// Prints changes or passes them to the user's command, and counts them for `--count`.
 pub(super) struct WatchChangeConsumer<'a> {
     watch: &'a WatchArgs,
     runner: Option<ChildCommandRunner<'a>>,
     left: Option<u64>,
-    /// What comes is taken as a whole, even if it is more than is wanted.
-    pub(super) is_whole: bool,
+    /// Whether batches are delivered completely even beyond `--count`. This is set for the initial
+    /// keys, within which a cursor can't record a position.
+    pub(super) is_indivisible: bool,
 }
 
 impl<'a> WatchChangeConsumer<'a> {
@@ -76,15 +78,15 @@ impl<'a> WatchChangeConsumer<'a> {
         let words = watch.command.as_slice();
         let is_run = !words.is_empty();
         let runner = is_run.then(|| ChildCommandRunner::new(words, output.style())).transpose()?;
-        Ok(Self { watch, runner, left: watch.count, is_whole: false })
+        Ok(Self { watch, runner, left: watch.count, is_indivisible: false })
     }
 
-    /// The signals that are caught because a command is run.
+    /// Returns the reader of caught signals. Signals are caught only if the watch runs a command.
     pub(super) fn signals(&self) -> Option<&UnixSignalReader> {
         self.runner.as_ref().map(|runner| runner.signals)
     }
 
-    /// Whether no more is wanted.
+    /// Whether as many changes have been delivered as `--count` asks for.
     pub(super) fn is_done(&self) -> bool {
         self.left == Some(0)
     }
@@ -94,7 +96,7 @@ impl<'a> WatchChangeConsumer<'a> {
         mut batch: WatchChangeBatch,
         output: &mut CliOutputStreams,
     ) -> Result<WatchDeliveryOutcome, CliError> {
-        if let Some(left) = self.left.filter(|_| !self.is_whole) {
+        if let Some(left) = self.left.filter(|_| !self.is_indivisible) {
             batch.truncate(usize::try_from(left).unwrap_or(usize::MAX));
         }
         self.left = self.left.map(|left| left.saturating_sub(batch.events.len() as u64));
@@ -111,13 +113,13 @@ impl<'a> WatchChangeConsumer<'a> {
                 if !is_all {
                     delivered.truncate(handled);
                 }
-                // Of what is there at the beginning a part can't be noted.
-                let is_noted = is_all || handled > 0 && !self.is_whole;
+                // A cursor can't record that only some of the initial keys were handled.
+                let is_noted = is_all || handled > 0 && !self.is_indivisible;
                 let handled = is_noted.then_some((delivered.revision, delivered.last));
                 WatchDeliveryOutcome { handled, end: Some(end) }
             }
             None => {
-                let is_over = self.is_done() && !self.is_whole;
+                let is_over = self.is_done() && !self.is_indivisible;
                 let end = is_over.then_some(ProcessTermination::With(CliExitCode::DONE));
                 WatchDeliveryOutcome { handled: Some((delivered.revision, delivered.last)), end }
             }
@@ -125,14 +127,14 @@ impl<'a> WatchChangeConsumer<'a> {
     }
 }
 
-/// No more changes are to be delivered.
+/// The decision to end the watch, after a run of the user's command.
 struct StopWatchDelivery {
     end: ProcessTermination,
     /// Whether the change was handled before stopping.
     is_handled: bool,
 }
 
-/// Runs a command for one batch.
+/// Runs the user's command for the changes of one batch.
 struct WatchCommandRunner<'a> {
     watch: &'a WatchArgs,
     runner: &'a ChildCommandRunner<'a>,
@@ -140,7 +142,8 @@ struct WatchCommandRunner<'a> {
 }
 
 impl WatchCommandRunner<'_> {
-    /// If the watch must stop, returns how, and how many changes were handled.
+    /// Runs the command for `batch`. If the watch must stop, returns how the process ends, and how
+    /// many changes were handled.
     fn handle(
         &self,
         batch: WatchChangeBatch,
@@ -162,14 +165,19 @@ impl WatchCommandRunner<'_> {
             let Some(StopWatchDelivery { end, is_handled }) = self.run_for(event)? else {
                 continue;
             };
-            // Of the latest of each key, those are handled that come before the next.
-            let next =
-                if is_handled { events.peek().map(|it| it.1.revision) } else { Some(revision) };
+            // With `--deliver latest`, only the changes before the revision of the next unhandled
+            // one count as handled.
+            let next = if is_handled {
+                events.peek().map(|(_, next)| next.revision)
+            } else {
+                Some(revision)
+            };
             let handled = match (self.watch.deliver, next) {
                 (_, None) => all,
                 (WatchExecGranularity::Each, Some(_)) => before + usize::from(is_handled),
                 (_, Some(next)) => {
-                    // Other modes count by themselves, so they need not be in order.
+                    // Search linearly: the other modes count their own revisions, so the list may
+                    // be unsorted.
                     revisions.iter().position(|revision| *revision >= next).unwrap_or(all)
                 }
             };
@@ -201,7 +209,8 @@ impl WatchCommandRunner<'_> {
         self.run(&variables, &lines)
     }
 
-    /// Runs the command, and reruns it after failures if that was asked for.
+    /// Runs the command, and applies `--on-error` if it fails. Returns `Some` if the watch must
+    /// stop.
     fn run(
         &self,
         variables: &[(&str, String)],
@@ -243,7 +252,7 @@ impl WatchCommandRunner<'_> {
                     let shown = humantime::format_duration(pause);
                     self.output
                         .note(&format!("the command exited with {code}; retrying in {shown}"));
-                    if let Some(signal) = self.rest(pause) {
+                    if let Some(signal) = self.sleep_unless_signalled(pause) {
                         return Ok(Some(StopWatchDelivery {
                             end: ProcessTermination::By(signal),
                             is_handled: false,
@@ -255,8 +264,8 @@ impl WatchCommandRunner<'_> {
         }
     }
 
-    /// Sleeps. Returns early with a terminating signal if one comes.
-    fn rest(&self, pause: Duration) -> Option<Signal> {
+    /// Sleeps for `pause`. If a terminating signal arrives, returns it at once.
+    fn sleep_unless_signalled(&self, pause: Duration) -> Option<Signal> {
         let until = Instant::now() + pause;
         while Instant::now() < until {
             waiting::until_readable_by([self.runner.signals.as_fd()], Some(until));
@@ -289,13 +298,14 @@ impl PrintableAnswer for WatchEvent {
         let value = answer::value(&self.value, &self.value_b64)?;
         let previous = answer::value(&self.previous, &self.previous_b64)?;
         let name = [self.kind.as_str().as_bytes(), self.key.as_bytes()].map(<[u8]>::to_vec);
-        // The value before stands in the fourth cell, whatever the third is.
+        // The previous value is always the fourth cell, so a missing value becomes an empty third
+        // one.
         let value = value.or(previous.as_ref().map(|_| Vec::new()));
         Ok(TextOutput::Cells(vec![name.into_iter().chain(value).chain(previous).collect()]))
     }
 }
 
-/// A mark between changes.
+/// The JSON output of `--progress`: the revision up to which all changes have been printed.
 #[derive(Serialize)]
 struct WatchProgressLine {
     progress: u64,
@@ -342,7 +352,7 @@ mod tests {
         assert_eq!(summary(&last_of_each_key(events)), [("b", 1), ("a", 2), ("c", 3)]);
     }
 
-    /// What is handled is a whole number of revisions.
+    /// A revision counts as handled only if all its changes are.
     #[test]
     fn a_revision_that_is_cut_is_not_handled() {
         let mut batch = WatchChangeBatch::new(vec![put("a", 4), put("b", 5), put("c", 5)], 5);

@@ -69,7 +69,7 @@ words! {
     }
 }
 
-/// What becomes of a watch whose command fails.
+/// What a watch does when its command fails: the values of `--on-error`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum WatchCommandErrorPolicy {
     /// Retry it, with increasing delays
@@ -81,7 +81,7 @@ pub(crate) enum WatchCommandErrorPolicy {
     Stop,
 }
 
-/// What a command is run for.
+/// For which changes a watch runs its command: the values of `--deliver`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum WatchExecGranularity {
     /// For each change

@@ -13,15 +13,16 @@ use serde::Deserialize;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
 
-/// A list of what is there.
+/// Reads the existing keys for `watch --initial`, one page at a time.
 pub(super) struct InitialWatchKeysPager {
     /// The request for the next page, if there is one.
     next: Option<Request>,
-    /// As of when; known once the first page is there, and 0 where no key is in raft mode.
+    /// The revision of all pages. It is `None` before the first page, and 0 if no key is in raft
+    /// mode.
     revision: Option<u64>,
 }
 
-/// What `get` and `list` find.
+/// The items in the reply to either `get` or `list`.
 #[derive(Deserialize)]
 struct GetOrListReply {
     #[serde(default)]
@@ -40,12 +41,12 @@ impl InitialWatchKeysPager {
         Self { next: Some(next), revision: None }
     }
 
-    /// The revision that all pages are of.
+    /// Returns the revision as of which all pages are read. Panics before the first page.
     pub(super) fn revision(&self) -> u64 {
         self.revision.expect("the first page has told it")
     }
 
-    /// The next page, as changes to what was empty before.
+    /// Returns the next page of keys as put events, or `None` after the last page.
     pub(super) fn page(
         &mut self,
         client: &mut CliNodeClient,
@@ -57,7 +58,8 @@ impl InitialWatchKeysPager {
         let of_raft = header.term.and(header.revision).unwrap_or(0);
         let revision = *self.revision.get_or_insert(of_raft);
         if is_first && header.mode != Some(Mode::Raft) {
-            // Of several modes, raft's are requested by revision.
+            // The reply is not purely of raft mode. Request a list again at a revision, which
+            // returns only the keys in raft mode.
             if let Request::List(range) = &mut request
                 && revision > 0
             {

@@ -1,4 +1,4 @@
-//! Wraps the library's watch, and reports its state to the user.
+//! Wraps the client library's watch, and reports outages and resumptions to the user.
 
 use std::os::fd::BorrowedFd;
 use std::time::Instant;
@@ -17,16 +17,17 @@ use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::outage::OutageReporter;
 use crate::term::output::CliOutputStreams;
 
-/// An element of the stream.
+/// What a watch yields: changes, or a progress notification.
 #[derive(Debug)]
 pub(super) enum WatchStreamItem {
-    /// All changes of one revision, or part of a very large one. Complete up to `revision`.
+    /// All changes of one revision, or part of a very large one. With these, the stream is complete
+    /// up to `revision`.
     Events { events: Vec<WatchEvent>, revision: u64, bytes: usize },
     /// Everything up to this revision was delivered.
     Progress(u64),
 }
 
-/// A watch, over one connection after the other.
+/// A watch that reconnects after a lost connection, and resumes where it stopped.
 pub(super) struct ResumingWatch {
     client: CliNodeClient,
     watches: Watches,
@@ -42,12 +43,13 @@ impl ResumingWatch {
         from: Option<u64>,
     ) -> Result<(Self, WatchBegun), CliError> {
         let request = spec.request(from);
-        let begun: WatchBegun = client.call(&request).map_err(|it| missed(it, from, &spec))?;
+        let begun: WatchBegun =
+            client.call(&request).map_err(|error| with_resume_hint(error, from, &spec))?;
         let watches = Watches::begun(Clock::Monotonic.now(), request, &begun, client.policy());
         Ok((Self { client, watches, outage: OutageReporter::default(), spec }, begun))
     }
 
-    /// The last completely delivered revision of raft mode.
+    /// Returns the last revision of raft mode whose changes have all been delivered.
     pub(super) fn delivered_revision(&self) -> u64 {
         self.resume().saturating_sub(1)
     }
@@ -56,7 +58,8 @@ impl ResumingWatch {
         self.watches.resume(0).expect("it has begun")
     }
 
-    /// Skips the first revision up to this key, which was already handled.
+    /// Skips the changes of the first revision up to the key `last`, which an earlier run has
+    /// handled.
     pub(super) fn pass_over(&mut self, last: Option<Key>) {
         if let Some(last) = last {
             self.watches.pass_over(0, last);
@@ -67,19 +70,19 @@ impl ResumingWatch {
         self.client.as_fd()
     }
 
-    /// When there is something to do, even if nothing has come.
+    /// Returns when `ready` must be called again even if no input has arrived.
     pub(super) fn wake_at(&self) -> Option<Instant> {
         self.watches.wake_at().map(|at| Clock::Monotonic.instant(at))
     }
 
-    /// The next item, without blocking.
+    /// Returns the next item without blocking, or `None` if none has arrived.
     pub(super) fn ready(
         &mut self,
         output: &CliOutputStreams,
     ) -> Result<Option<WatchStreamItem>, CliError> {
         loop {
             let event = self.client.turn(&mut self.watches, Clock::Monotonic);
-            match event.map_err(|error| self.missed(error))? {
+            match event.map_err(|error| self.with_resume_hint(error))? {
                 None => return Ok(None),
                 Some(Event::Changes(_, Changes { mut events, revision, bytes, .. })) => {
                     events.retain(|event| self.spec.has(event.kind));
@@ -99,7 +102,7 @@ impl ResumingWatch {
                     let then = format!("to resume from revision {}", self.resume());
                     let tolerated =
                         self.outage.tolerate(error.into(), &then, &self.client.globals, output);
-                    tolerated.map_err(|error| self.missed(error))?;
+                    tolerated.map_err(|error| self.with_resume_hint(error))?;
                 }
                 Some(Event::Silent) => self.on_silence(output)?,
                 Some(Event::Responding) => {
@@ -109,11 +112,11 @@ impl ResumingWatch {
         }
     }
 
-    /// Another node, or the same one after a restart, has taken the watch.
+    /// Reports that the watch has resumed, at another node or at the same one after a restart.
     fn on_resumed(&mut self, begun: &WatchBegun, output: &CliOutputStreams) {
         if self.outage.end() || !begun.state.is_empty() {
             let from = format!("from revision {}", self.resume());
-            output.note(&format!("resuming {}", as_it_is(&begun.state).unwrap_or(from)));
+            output.note(&format!("resuming {}", current_values_note(&begun.state).unwrap_or(from)));
         }
     }
 
@@ -124,35 +127,40 @@ impl ResumingWatch {
              and missing changes"
         );
         if self.spec.requires_quorum {
-            return Err(self.missed(Failure::new(ErrorCode::NoQuorum, message).into()));
+            return Err(self.with_resume_hint(Failure::new(ErrorCode::NoQuorum, message).into()));
         }
         output.note(&message);
         Ok(())
     }
 
-    /// A revision of this cluster means nothing in the one that has replaced it.
-    fn missed(&self, error: CliError) -> CliError {
+    /// Adds a hint on how to resume, unless resuming can't work. For example, a revision of this
+    /// cluster means nothing in a cluster that has replaced it.
+    fn with_resume_hint(&self, error: CliError) -> CliError {
         let is_futile = matches!(
             error.code,
             CliErrorCode::Node(ErrorCode::BadRequest) | CliErrorCode::Own(LocalErrorCode::Protocol)
         );
-        if is_futile { error } else { missed(error, Some(self.resume()), &self.spec) }
+        if is_futile { error } else { with_resume_hint(error, Some(self.resume()), &self.spec) }
     }
 }
 
-/// How a watch goes on with keys of modes without history, if there are any.
-pub(super) fn as_it_is(state: &[Mode]) -> Option<String> {
+/// Returns the note that a watch continues with the current values in the modes `state`, which keep
+/// no history. Returns `None` if there are no such modes.
+pub(super) fn current_values_note(state: &[Mode]) -> Option<String> {
     let modes: Vec<_> = state.iter().map(|mode| mode.as_str()).collect();
     let what = "with the current value of each key: no history is kept in";
     (!modes.is_empty()).then(|| format!("{what} {} mode", modes.join(" and ")))
 }
 
 /// Adds a hint on how to resume a watch that ended early.
-fn missed(error: CliError, resume: Option<u64>, spec: &WatchRequestSpec) -> CliError {
+fn with_resume_hint(error: CliError, resume: Option<u64>, spec: &WatchRequestSpec) -> CliError {
     let Some(resume) = resume else { return error };
     let go_on = if error.code == CliErrorCode::Node(ErrorCode::Compacted) {
         let floor = error.floor.map_or_else(String::new, |floor| format!(" to {floor}"));
-        format!("changes from revision {resume}{floor} are no longer kept; {}", spec.anew)
+        format!(
+            "changes from revision {resume}{floor} are no longer kept; {}",
+            spec.start_over_hint
+        )
     } else {
         format!("resume with --from {resume}")
     };

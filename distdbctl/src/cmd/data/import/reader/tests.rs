@@ -56,7 +56,10 @@ fn the_entries_of_consul_are_decoded() {
         for from in [None, Some(ImportFormat::Consul)] {
             let read = read(&input, from);
             assert!(read.starts_with("app/host=db1|app/none=|app/zero=\0|"), "{read}");
-            assert!(["folders", "flags", "namespace"].iter().all(|it| read.contains(it)), "{read}");
+            assert!(
+                ["folders", "flags", "namespace"].iter().all(|word| read.contains(word)),
+                "{read}"
+            );
         }
     }
 }

@@ -14,9 +14,8 @@ use crate::process::waiting;
 use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 
-/// A node that says these lines over one connection after the other, each time after the request,
-/// and then closes it; over the last it goes on. Which `from` it was asked for comes from the
-/// channel.
+/// Starts a mock node. For each connection, it reads the request, sends that connection's lines,
+/// and closes it, except for the last. The channel reports the `from` of each request.
 fn node(connections: Vec<Vec<Value>>) -> (TempDir, Receiver<Option<u64>>) {
     let directory = tempfile::tempdir().unwrap();
     let listener = UnixListener::bind(directory.path().join("s")).unwrap();
@@ -35,7 +34,7 @@ fn node(connections: Vec<Vec<Value>>) -> (TempDir, Receiver<Option<u64>>) {
             }
             open = Some(stream);
         }
-        // Until the test is over.
+        // Keep the last connection open until the test is over.
         let _ = BufReader::new(open.unwrap()).read_line(&mut String::new());
     });
     (directory, from)
@@ -68,7 +67,7 @@ fn begin_by(globals: &GlobalFlags, from: Option<u64>) -> Result<ResumingWatch, C
         previous: false,
         only: None,
         requires_quorum: false,
-        anew: "begin anew".to_owned(),
+        start_over_hint: "begin anew".to_owned(),
     };
     ResumingWatch::begin(client, spec, from).map(|(stream, _)| stream)
 }
@@ -132,7 +131,7 @@ fn silence_is_reported_after_three_intervals_and_not_before() {
     assert!(began.elapsed() > PROGRESS * 2, "{:?}", began.elapsed());
 }
 
-/// Whoever named a time waits no longer for a node that does not come back.
+/// With an explicit timeout, the watch waits no longer than that for its node to come back.
 #[test]
 fn a_watch_whose_node_stays_away_ends_after_the_timeout_that_was_given() {
     let directory = tempfile::tempdir().unwrap();
