@@ -19,7 +19,8 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// The source is in memory as a whole. This is four times what one transaction can change.
+/// The largest file or directory, since it is read into memory completely. This is four times what
+/// one transaction can change.
 const SOURCE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 #[derive(Debug, ClapArgs)]
@@ -49,8 +50,8 @@ pub(crate) fn apply(
 ) -> Result<CliExitCode, CliError> {
     let path = &args.path;
     let prefix = args.prefix.read()?;
-    // With `app`, it would write `appport`, and prune `apple/`.
-    if prefix.ends_with(|it: char| it.is_alphanumeric() || it == '*') {
+    // Require a separator at the end: the prefix `app` would write `appport`, and prune `apple/`.
+    if prefix.ends_with(|last: char| last.is_alphanumeric() || last == '*') {
         let hint = if Path::new(&prefix).is_file() && !path.exists() && path != Path::new("-") {
             "the file comes first: apply PATH PREFIX".to_owned()
         } else {
@@ -85,7 +86,7 @@ pub(crate) fn apply(
     }
     let mut wanted = if args.prune { BTreeMap::new() } else { now.settings.clone() };
     for (key, value) in values {
-        let lease = now.settings.get(&key).and_then(|it| it.lease);
+        let lease = now.settings.get(&key).and_then(|current| current.lease);
         if lease.is_some() {
             output.note(&format!("warning: {key} keeps its lease, and expires with it"));
         }

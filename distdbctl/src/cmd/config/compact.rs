@@ -41,7 +41,7 @@ pub(crate) fn compact(compact: &CompactArgs) -> Result<PreparedRequest, CliError
     Ok(PreparedRequest::new(Request::Compact(keep), to_output))
 }
 
-/// Outside a batch, it also warns of the rollouts that needed the history.
+/// Runs `compact` outside a batch, and also warns about rollouts that needed the deleted history.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     args: &CompactArgs,

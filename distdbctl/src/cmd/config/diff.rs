@@ -1,4 +1,4 @@
-//! `diff`: the keys that differ between two revisions or times.
+//! `diff`: prints the keys that differ between two revisions or times.
 
 use std::ffi::OsString;
 
@@ -33,7 +33,7 @@ pub(crate) struct DiffArgs {
 }
 
 impl DiffArgs {
-    /// `None` if it has a time.
+    /// Returns FROM and TO as revisions, or `None` if either is a time.
     fn revisions(&self) -> Option<(u64, Option<u64>)> {
         match (self.from.moment, self.to.as_ref().map(|to| to.moment)) {
             (Moment::Revision(from), None) => Some((from, None)),
@@ -54,7 +54,7 @@ pub(crate) fn diff(diff: &DiffArgs) -> Result<PreparedRequest, CliError> {
     }))
 }
 
-/// Outside a batch, it also takes times, and says what it leaves out.
+/// Runs `diff` outside a batch, where it also accepts times, and warns about keys that it omits.
 pub(crate) fn diff_any(
     globals: &GlobalFlags,
     diff: &DiffArgs,
@@ -72,7 +72,8 @@ pub(crate) fn diff_any(
     Ok(exit)
 }
 
-/// A node compares only revisions, so both states are read.
+/// Compares two moments of which at least one is a time. A node can compare only revisions, so both
+/// states are read and compared here.
 fn diff_times(
     client: &mut CliNodeClient,
     diff: &DiffArgs,

@@ -27,7 +27,8 @@ use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 use crate::term::{answer, arguments};
 
-/// Editors add to the name for their own files, and a name has at most 255 bytes.
+/// How much of the key goes into the temporary file's name. A file name has at most 255 bytes, and
+/// editors add to it for their swap and backup files.
 const NAME_BYTES_MAX: usize = 100;
 
 #[derive(Debug, ClapArgs)]
@@ -48,19 +49,20 @@ pub(crate) fn edit(
     if mode != Mode::Raft {
         return Err(prefix_update::needs_raft(key.as_str(), mode));
     }
-    // The connection might not outlast the editor.
+    // Use a new connection for the write: the old one might be closed while the editor runs.
     client = client.another();
     let old = item.as_ref().map(answer::of).transpose()?.unwrap_or_default();
-    let (mut folder, path) =
-        draft(&key, &old).map_err(|it| unwritable(&std::env::temp_dir(), &it))?;
-    let exit = ChildCommandRunner::new(&editor(&path), output.style())?.run_interactively()?;
+    let (mut folder, path) = write_temporary_file(&key, &old)
+        .map_err(|error| unwritable(&std::env::temp_dir(), &error))?;
+    let exit =
+        ChildCommandRunner::new(&editor_command(&path), output.style())?.run_interactively()?;
     let new = fs::read(&path).map(|new| without_added_newline(new, &old));
     if new.as_ref().is_ok_and(|new| *new == old) {
         output.note("the text is unchanged; nothing was stored");
         return Ok(exit);
     }
     folder.disable_cleanup(true);
-    let new = new.map_err(|it| pipeline::unreadable(&it))?;
+    let new = new.map_err(|error| pipeline::unreadable(&error))?;
     let kept = format!("your text is in {}", path.display());
     if exit != CliExitCode::DONE {
         output.note(&format!("the editor failed, so nothing was stored; {kept}"));
@@ -76,29 +78,34 @@ pub(crate) fn edit(
     output.answer(&items::written(written))
 }
 
-/// A private folder also hides the editor's own copies. The file's name tells it the syntax.
-fn draft(key: &Key, value: &[u8]) -> io::Result<(TempDir, PathBuf)> {
+/// Writes `value` to a temporary file for the editor. Its private folder also hides the editor's
+/// own copies. The file is named after the key, so that the editor can detect the syntax.
+fn write_temporary_file(key: &Key, value: &[u8]) -> io::Result<(TempDir, PathBuf)> {
     let folder = tempfile::Builder::new()
         .prefix("distdb-edit-")
         .permissions(Permissions::from_mode(0o700))
         .tempdir()?;
-    let name = key.as_str().replace(|it: char| !it.is_ascii_alphanumeric() && it != '.', "-");
+    let name = key
+        .as_str()
+        .replace(|character: char| !character.is_ascii_alphanumeric() && character != '.', "-");
     let path =
         folder.path().join(format!("key-{}", &name[name.len().saturating_sub(NAME_BYTES_MAX)..]));
     File::options().write(true).create_new(true).mode(0o600).open(&path)?.write_all(value)?;
     Ok((folder, path))
 }
 
-/// As for git, the variable is a line of the shell, such as `code --wait`.
-fn editor(path: &Path) -> Vec<OsString> {
-    let chosen = |name| std::env::var(name).ok().filter(|it| !it.trim().is_empty());
+/// Returns the command that edits `path`. As in git, `$VISUAL` or `$EDITOR` is a shell command
+/// line, such as `code --wait`.
+fn editor_command(path: &Path) -> Vec<OsString> {
+    let chosen = |name| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
     let editor = chosen("VISUAL").or_else(|| chosen("EDITOR")).unwrap_or_else(|| "vi".to_owned());
-    // Ctrl-C is for the editor; the shell must not die of it.
+    // Ctrl-C is meant for the editor, and must not kill the shell that runs it.
     let shell = child::shell(&format!("trap : INT QUIT; {editor} \"$@\""));
     shell.into_iter().chain(["sh".into(), path.into()]).collect()
 }
 
-/// Most editors end the last line, which would change a value such as a password.
+/// Removes a final newline that the old value didn't have. Most editors add one, which would change
+/// a value such as a password.
 fn without_added_newline(mut new: Vec<u8>, old: &[u8]) -> Vec<u8> {
     if !old.ends_with(b"\n") && new.pop_if(|last| *last == b'\n').is_some() && !old.ends_with(b"\r")
     {

@@ -1,4 +1,4 @@
-//! `history`: the past values of keys.
+//! `history`: prints the past values of keys.
 
 pub(crate) mod log;
 
@@ -31,13 +31,13 @@ pub(crate) struct HistoryArgs {
     pub(crate) binary: BinaryKeysFlag,
 }
 
-/// For a batch, which has only one request for it.
+/// Prepares `history KEY` as a single request, for a batch. Elsewhere, [`log::print`] is used.
 pub(crate) fn history(key: Key) -> PreparedRequest {
     let request = Request::History(keys::History::new(key));
     PreparedRequest::trying(request, |reply: reply::History| {
         let lines = reply.versions.iter().map(cells).collect::<Result<_, _>>()?;
         Ok(CommandOutput::each(TextOutput::Cells(lines), reply.versions)
-            .with_warning(log::cut_at(reply.floor)))
+            .with_warning(log::compaction_warning(reply.floor)))
     })
 }
 

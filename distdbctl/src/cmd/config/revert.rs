@@ -53,7 +53,7 @@ pub(crate) fn revert(
     args: &RevertArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    // clap fills the operands from the left.
+    // clap fills operands from the left, so with `--prefix` the revision arrives in `key`.
     let words = Vec::from_iter([&args.prefix, &args.key, &args.revision].into_iter().flatten());
     let (name, at) = match (words.as_slice(), args.when.moment()) {
         (&[name], Some(at)) => (name, at),
@@ -70,7 +70,7 @@ pub(crate) fn revert(
                      one to undo",
                     quoted(prefix)
                 )),
-                (_, Some(key)) if lacks_revision => advise(globals, key),
+                (_, Some(key)) if lacks_revision => missing_revision_hint(globals, key),
                 _ => None,
             };
             let usual = || "--rev or --at may stand for REVISION".to_owned();
@@ -79,14 +79,15 @@ pub(crate) fn revert(
     };
     let client = &mut CliNodeClient::new(globals)?;
     if args.prefix.is_some() {
-        all(client, &arguments::prefix(name)?, at, args.dry_run, output)
+        revert_prefix(client, &arguments::prefix(name)?, at, args.dry_run, output)
     } else {
-        one(client, &arguments::key(name)?, at, args, output)
+        revert_key(client, &arguments::key(name)?, at, args, output)
     }
 }
 
-/// For a command without a revision. Its error must not wait for a node.
-fn advise(globals: &GlobalFlags, name: &OsStr) -> Option<String> {
+/// Returns a hint that names the revision to undo the last change of the key, for a `revert` that
+/// lacks its revision. The timeout is short, because a usage error must not wait for a node.
+fn missing_revision_hint(globals: &GlobalFlags, name: &OsStr) -> Option<String> {
     let timeout = globals.timeout.min(ADVICE_TIME_MAX);
     let mut client =
         CliNodeClient::new(&GlobalFlags { timeout, quiet: true, ..globals.clone() }).ok()?;
@@ -99,21 +100,22 @@ fn how_to_undo(client: &mut CliNodeClient, key: &Key) -> Option<String> {
     Some(format!("to undo its last change, run distdbctl revert {key} {revision}"))
 }
 
-fn all(
+fn revert_prefix(
     client: &mut CliNodeClient,
     prefix: &str,
     at: Moment,
     is_dry_run: bool,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    // It is what a script passes if its variable is not set.
+    // A script passes an empty prefix if its variable is not set.
     if prefix.is_empty() {
         let error = CliError::usage("an empty --prefix would revert every key");
         return Err(error.with_hint("name a prefix, such as app/"));
     }
     let mut then = PrefixSnapshot::read(client, prefix, Some(at))?;
     let mut now = PrefixSnapshot::read(client, prefix, None)?;
-    // It must undo the deletion of a prefix, which includes binary keys.
+    // Include binary keys: `delete --prefix` deletes them too, and `revert` must be able to undo
+    // that.
     if then.omits_any(client)? || now.omits_any(client)? {
         then.add_binary(client)?;
         now.add_binary(client)?;
@@ -132,14 +134,14 @@ fn all(
         let now = now.settings.get(&key);
         let setting = restored(client, &then, now, &mut usable)?;
         if now.is_none() && then.lease.is_some() && setting.lease.is_none() {
-            // It may be the registration of a service that is gone.
+            // Don't make the key permanent: it may be the registration of a service that is gone.
             warnings.push(format!(
                 "{key} is not restored, because its lease has ended, or is another user's"
             ));
             continue;
         }
         if now.is_none_or(|now| now.value != then.value) {
-            warnings.extend(lost_ttl(&key, &then, now, &setting));
+            warnings.extend(lost_ttl_warning(&key, &then, now, &setting));
         } else if now.is_some_and(|now| now.lease.is_some() != then.lease.is_some()) {
             warnings.push(format!("{key} differs only in its lease; revert it by itself"));
         }
@@ -152,8 +154,9 @@ fn all(
     Ok(exit)
 }
 
-/// The write is conditional on the revision that was read, so it undoes no concurrent write.
-fn one(
+/// Reverts one key. Unless `--once` is given, the write is conditional on the revision that was
+/// read, so that it undoes no concurrent write.
+fn revert_key(
     client: &mut CliNodeClient,
     key: &Key,
     at: Moment,
@@ -168,11 +171,12 @@ fn one(
         .map(|then| restored(client, then, now.as_ref(), &mut BTreeMap::new()))
         .transpose()?;
     let warning = match (then.as_ref().zip(wanted.as_ref()), &now) {
-        (Some((then, wanted)), _) => lost_ttl(key, then, now.as_ref(), wanted),
+        (Some((then, wanted)), _) => lost_ttl_warning(key, then, now.as_ref(), wanted),
         (None, Some(_)) => Some(format!("{key} did not exist then, so reverting deletes it")),
         (None, None) => {
             refuse_prefix(client, key, at)?;
-            let advice = how_to_undo(client, key).map(|it| format!("; {it}")).unwrap_or_default();
+            let advice =
+                how_to_undo(client, key).map(|hint| format!("; {hint}")).unwrap_or_default();
             Some(format!("nothing to change: {key} does not exist, and did not exist then{advice}"))
         }
     };
@@ -184,7 +188,8 @@ fn one(
         return output.answer(&differences::listed(Vec::from_iter(change))?.with_warning(warning));
     }
     let once = args.once.once.as_ref();
-    // Done once it is the same whenever it is tried: it must not name what is seen this time.
+    // With `--once`, every retry must be the same request, so it can't contain the revision that
+    // this attempt has read.
     let if_revision = once.is_none().then(|| item.map_or(0, |item| item.mod_revision));
     let conditions = Conditions { if_revision, ..Conditions::default() };
     let written = if let Some(ValueWithLease { value, lease }) = wanted {
@@ -198,7 +203,8 @@ fn one(
     output.answer(&items::written(written).with_warning(warning))
 }
 
-/// The oldest value that `history` shows may have been written at a compacted revision.
+/// Reads `key` at `at`. A compacted revision is accepted if it wrote the oldest value that
+/// `history` still shows.
 fn old_item(client: &mut CliNodeClient, key: &Key, at: Moment) -> Result<Option<Item>, CliError> {
     match (log::item_at(client, key, at), at) {
         (Err(error), Moment::Revision(revision)) if error.floor.is_some() => {
@@ -209,8 +215,9 @@ fn old_item(client: &mut CliNodeClient, key: &Key, at: Moment) -> Result<Option<
     }
 }
 
-/// A key that had a lease keeps its current one, or else gets the old one, if that still exists.
-/// `usable` remembers that: many keys may share a lease, and each answer lists its keys.
+/// Returns the old value with the lease to restore it on. A key that had a lease keeps its current
+/// lease, or else gets the old one if that is still usable. `usable` caches that check, because
+/// many keys may share a lease, and each reply lists all its keys.
 fn restored(
     client: &mut CliNodeClient,
     then: &ValueWithLease,
@@ -231,14 +238,16 @@ fn restored(
 
 fn is_usable(client: &mut CliNodeClient, lease: LeaseId) -> Result<bool, CliError> {
     match client.call::<reply::Lease>(&Request::LeaseShow(LeaseShow::new(lease))) {
-        Err(it) if it.is_lease_over() || it.code == CliErrorCode::Node(ErrorCode::Denied) => {
+        Err(error)
+            if error.is_lease_over() || error.code == CliErrorCode::Node(ErrorCode::Denied) =>
+        {
             Ok(false)
         }
         shown => shown.map(|_| true),
     }
 }
 
-fn lost_ttl(
+fn lost_ttl_warning(
     key: &Key,
     then: &ValueWithLease,
     now: Option<&ValueWithLease>,
@@ -252,7 +261,7 @@ fn lost_ttl(
     Some(format!("warning: {key} becomes permanent, because {why}; put --ttl makes it expire"))
 }
 
-/// Fails if the name of a key that never existed is that of a folder.
+/// Fails with a hint to use `--prefix` if `key`, which doesn't exist, has keys below it.
 fn refuse_prefix(client: &mut CliNodeClient, key: &Key, at: Moment) -> Result<(), CliError> {
     let prefix = format!("{}/", key.as_str().trim_end_matches(['/', '*']));
     let has_keys = |at| {

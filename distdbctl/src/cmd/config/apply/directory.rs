@@ -1,4 +1,4 @@
-//! A directory as keys: the path of each file is a key, and its bytes are the value.
+//! Reads a directory as keys: the path of each file is a key, and its bytes are the value.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -33,7 +33,7 @@ pub(super) fn read(
         for entry in fs::read_dir(&folder).map_err(failed)? {
             let entry = entry.map_err(failed)?;
             let path = entry.path();
-            if is_of_git(&entry.file_name()) {
+            if is_git_metadata(&entry.file_name()) {
                 continue;
             }
             if entry.file_type().map_err(failed)?.is_dir() {
@@ -41,13 +41,14 @@ pub(super) fn read(
                 continue;
             }
             let (key, value) =
-                file(&root, &path, prefix, trims).map_err(|it| in_file(&path, it))?;
+                read_file(&root, &path, prefix, trims).map_err(|error| in_file(&path, error))?;
             bytes += key.as_str().len() + value.as_bytes().len();
             check_size(bytes)?;
             values.insert(key, value);
         }
     }
-    let mut ended = values.iter().filter(|(_, value)| !trims && is_ended_line(value.as_bytes()));
+    let mut ended =
+        values.iter().filter(|(_, value)| !trims && is_one_line_with_newline(value.as_bytes()));
     if let Some((first, _)) = ended.next() {
         output.note(&format!(
             "warning: one-line values that keep the final newline of their file: {} (first: \
@@ -58,23 +59,32 @@ pub(super) fn read(
     Ok(values)
 }
 
-/// In a file of several lines, such as a certificate, the final newline is meant.
-fn is_ended_line(bytes: &[u8]) -> bool {
-    str::from_utf8(bytes).is_ok_and(|it| it.ends_with('\n') && !it.trim_end().contains('\n'))
+/// Whether `bytes` is a single line of text that ends with a newline, which is probably unintended.
+/// In a file of several lines, such as a certificate, the final newline is intended.
+fn is_one_line_with_newline(bytes: &[u8]) -> bool {
+    str::from_utf8(bytes).is_ok_and(|text| text.ends_with('\n') && !text.trim_end().contains('\n'))
 }
 
-fn file(root: &Path, path: &Path, prefix: &str, trims: bool) -> Result<(Key, Value), CliError> {
-    // Whoever can commit a link must not get other files of this machine into the keys.
+fn read_file(
+    root: &Path,
+    path: &Path,
+    prefix: &str,
+    trims: bool,
+) -> Result<(Key, Value), CliError> {
+    // Follow links only within the directory. Otherwise anyone who can commit a link could copy
+    // other files of this machine into the keys.
     let real = path.canonicalize().map_err(|error| unreadable(&error))?;
-    if !real.is_file() || !real.strip_prefix(root).is_ok_and(|it| !it.iter().any(is_of_git)) {
+    if !real.is_file()
+        || !real.strip_prefix(root).is_ok_and(|relative| !relative.iter().any(is_git_metadata))
+    {
         let why = "it is neither a regular file nor a link to one within the directory";
         return Err(Failure::bad_request(why).into());
     }
     let mut key = OsString::from(prefix);
     let mut bytes = Vec::new();
     key.push(path.strip_prefix(root).expect("it was found below it"));
-    let read = File::open(real).and_then(|it| {
-        it.take((RAFT_VALUE_BYTES_MAX + "\r\n".len() + 1) as u64).read_to_end(&mut bytes)
+    let read = File::open(real).and_then(|file| {
+        file.take((RAFT_VALUE_BYTES_MAX + "\r\n".len() + 1) as u64).read_to_end(&mut bytes)
     });
     read.map_err(|error| unreadable(&error))?;
     if trims && bytes.pop_if(|last| *last == b'\n').is_some() {
@@ -83,6 +93,8 @@ fn file(root: &Path, path: &Path, prefix: &str, trims: bool) -> Result<(Key, Val
     Ok((arguments::key(&key)?, operands::checked_value(bytes)?))
 }
 
-fn is_of_git(name: &OsStr) -> bool {
-    [".git", ".gitattributes", ".gitignore", ".gitkeep", ".gitmodules"].iter().any(|it| name == *it)
+fn is_git_metadata(name: &OsStr) -> bool {
+    [".git", ".gitattributes", ".gitignore", ".gitkeep", ".gitmodules"]
+        .iter()
+        .any(|git_name| name == *git_name)
 }

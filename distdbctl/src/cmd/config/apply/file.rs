@@ -1,4 +1,5 @@
-//! A file of settings as keys. Nested names are joined with `/`, and a list is one value in JSON.
+//! Reads a file of settings as keys. Nested names are joined with `/`, and a list is one JSON
+//! value.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -29,9 +30,12 @@ pub(super) enum ConfigFileFormat {
 }
 
 impl ConfigFileFormat {
-    /// By the last ending that names one, as in `.env.production`.
+    /// Returns the format of the last extension that names one, so that `.env.production` is `Env`.
     fn of(path: &Path) -> Option<Self> {
-        path.file_name()?.to_string_lossy().rsplit('.').find_map(|it| Self::from_str(it, true).ok())
+        path.file_name()?
+            .to_string_lossy()
+            .rsplit('.')
+            .find_map(|extension| Self::from_str(extension, true).ok())
     }
 }
 
@@ -107,9 +111,10 @@ fn flatten(
     entries: &mut ImportEntries,
 ) -> Result<(), CliError> {
     for (name, value) in fields {
-        let own = name.as_scalar().filter(|it| !it.is_empty());
+        let own = name.as_scalar().filter(|text| !text.is_empty());
         let key = format!("{above}{}", own.ok_or_else(|| wrong(name.line, "a name is empty"))?);
-        // YAML takes it for a part of the name, so the key would move to another level.
+        // YAML treats unusual white space as part of the name rather than as indentation, so the
+        // key would end up at another level.
         if matches!(&name.shape, ConfigTreeValue::Bare(text) if text.starts_with(char::is_whitespace))
         {
             let why = "it is indented with a no-break space or the like; use plain spaces";
@@ -129,8 +134,9 @@ fn flatten(
 }
 
 fn json(tree: &ConfigTreeNode) -> String {
-    let string =
-        |it: &ConfigTreeNode| serde_json::to_string(&it.as_scalar()).expect("any string is JSON");
+    let string = |node: &ConfigTreeNode| {
+        serde_json::to_string(&node.as_scalar()).expect("any string is JSON")
+    };
     match &tree.shape {
         ConfigTreeValue::Bare(text) => tree::json::literal(text).unwrap_or_else(|| string(tree)),
         ConfigTreeValue::Text(_) => string(tree),
@@ -138,7 +144,8 @@ fn json(tree: &ConfigTreeNode) -> String {
             format!("[{}]", Vec::from_iter(items.iter().map(json)).join(","))
         }
         ConfigTreeValue::Map(fields) => {
-            let fields = fields.iter().map(|(name, it)| format!("{}:{}", string(name), json(it)));
+            let fields =
+                fields.iter().map(|(name, value)| format!("{}:{}", string(name), json(value)));
             format!("{{{}}}", Vec::from_iter(fields).join(","))
         }
     }

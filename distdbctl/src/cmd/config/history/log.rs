@@ -1,4 +1,5 @@
-//! `history`: the kept changes, after the values that the keys had when history begins.
+//! `history` outside a batch: prints the values that the keys had at the start of the retained
+//! history, and then the retained changes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -24,21 +25,24 @@ use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// How often a read follows the start of history, which moves while the cluster is written to.
+/// How many times a read at the oldest revision is tried. Compaction keeps moving that revision
+/// while the cluster is written to.
 const ATTEMPTS_MAX: usize = 10;
 
-/// How soon a node says that it has no further changes.
-const PROGRESS: Duration = Duration::from_millis(100);
+/// The progress interval of the watch that replays history: how soon the node reports that there
+/// are no further changes.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The requests that are sent at once. With the longest keys, they still fit into a socket.
-const BATCH: usize = 64;
+/// How many history requests are sent at once. Even with the longest keys, this many fit into a
+/// socket's buffer.
+const REQUESTS_PER_BATCH: usize = 64;
 
-/// The rows that are copied for printing at once. On a terminal, their columns are aligned.
+/// How many rows are printed at once. On a terminal, columns are aligned within each such group.
 const ALIGNED_ROWS: usize = 256;
 
 #[derive(Serialize)]
 struct HistoryRow {
-    /// Only with `--prefix`.
+    /// The key that has changed; set only with `--prefix`.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<Key>,
     #[serde(flatten)]
@@ -50,12 +54,12 @@ pub(crate) fn print(
     args: &HistoryArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let limit = args.limit.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
+    let limit = args.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
     let (floor, rows) = match &args.key {
-        Some(key) => of_key(client, &args.binary.key(key)?, limit)?,
+        Some(key) => rows_of_key(client, &args.binary.key(key)?, limit)?,
         None => {
             let prefix = operands::prefix(args.prefix.as_deref())?;
-            let (floor, rows) = of_prefix(client, &prefix, limit)?;
+            let (floor, rows) = rows_of_prefix(client, &prefix, limit)?;
             binary_keys::note_omitted(
                 client,
                 &Span::prefix(&prefix),
@@ -69,7 +73,7 @@ pub(crate) fn print(
     let shown = &rows[rows.len().saturating_sub(limit)..];
     let may_be_cut =
         shown.len() < limit || shown.first().is_some_and(|row| row.version.revision < floor);
-    if may_be_cut && let Some(warning) = &cut_at(floor) {
+    if may_be_cut && let Some(warning) = &compaction_warning(floor) {
         output.note(warning);
     }
     for page in shown.chunks(ALIGNED_ROWS) {
@@ -84,29 +88,30 @@ pub(crate) fn print(
     Ok(CliExitCode::DONE)
 }
 
-/// The revision of the value that the last change of a key has replaced, if the history shows one.
+/// Returns the revision of the value that the last change of `key` replaced, if history has one.
 pub(crate) fn previous_put(client: &mut CliNodeClient, key: &Key) -> Option<u64> {
-    let (_, rows) = of_key(client, key, 2).ok()?;
+    let (_, rows) = rows_of_key(client, key, 2).ok()?;
     let previous = &rows.iter().nth_back(1)?.version;
     (previous.kind == EventKind::Put).then_some(previous.revision)
 }
 
-pub(super) fn cut_at(floor: u64) -> Option<String> {
+pub(super) fn compaction_warning(floor: u64) -> Option<String> {
     (floor > 1)
         .then(|| format!("history begins at revision {floor}; earlier changes were compacted"))
 }
 
-/// The first kept revision, and at least the last `limit` rows.
-fn of_key(
+/// Returns the oldest retained revision, and at least the last `limit` rows of the history of
+/// `key`.
+fn rows_of_key(
     client: &mut CliNodeClient,
     key: &Key,
     limit: usize,
 ) -> Result<(u64, Vec<HistoryRow>), CliError> {
-    let (mut floor, mut versions) = versions(client, key, limit)?;
+    let (mut floor, mut versions) = last_versions(client, key, limit)?;
     if floor > 1 && versions.len() < limit {
         let oldest;
         (floor, oldest) = at_oldest(floor, |at| item_at(client, key, at))?;
-        // A key without any kept change has no row: scripts test for that.
+        // A key without any retained change gets no row at all, because scripts test for that.
         let first = versions.front().map_or(0, |first| first.revision);
         if let Some(item) = oldest.filter(|item| item.mod_revision < first) {
             versions.push_front(last_put(item));
@@ -115,7 +120,7 @@ fn of_key(
     Ok((floor, versions.into_iter().map(|version| HistoryRow { key: None, version }).collect()))
 }
 
-fn of_prefix(
+fn rows_of_prefix(
     client: &mut CliNodeClient,
     prefix: &str,
     limit: usize,
@@ -128,11 +133,11 @@ fn of_prefix(
     let last = prefix_update::latest(client, prefix)?;
     let older = items.into_iter().filter(|item| item.mod_revision < first);
     let mut rows = Vec::from_iter(
-        older.map(|it| HistoryRow { key: Some(it.key.clone()), version: last_put(it) }),
+        older.map(|item| HistoryRow { key: Some(item.key.clone()), version: last_put(item) }),
     );
     rows.sort_by_key(|row| row.version.revision);
-    let (floor, events) = events(client.another(), prefix, (first, last), limit)?;
-    let times = times(client, &events)?;
+    let (floor, events) = replay_events(client.another(), prefix, (first, last), limit)?;
+    let times = revision_times(client, &events)?;
     rows.extend(events.into_iter().map(
         |WatchEvent { kind, key, value, value_b64, revision, by, .. }| {
             let unix_ms = times.get(&revision).copied();
@@ -145,8 +150,9 @@ fn of_prefix(
     Ok((floor, rows))
 }
 
-/// The time of each revision. A watch does not report it, but the history of any of its keys does.
-fn times(
+/// Returns the time of each revision in `events`. A watch does not report times, so each is read
+/// from the history of one key that changed in that revision.
+fn revision_times(
     client: &mut CliNodeClient,
     events: &[WatchEvent],
 ) -> Result<BTreeMap<u64, u64>, CliError> {
@@ -157,21 +163,26 @@ fn times(
     };
     let revisions = Vec::from_iter(events.chunk_by(|one, next| one.revision == next.revision));
     let mut times = BTreeMap::new();
-    for batch in revisions.chunks(BATCH) {
+    for batch in revisions.chunks(REQUESTS_PER_BATCH) {
         for line in client.call_all(&Vec::from_iter(batch.iter().copied().map(request)))? {
             match decode::result::<reply::History>(&line) {
-                // It was compacted meanwhile.
+                // The revision was compacted meanwhile, so its time stays unknown.
                 Err(CliError { floor: Some(_), .. }) => {}
-                page => times
-                    .extend(page?.versions.first().and_then(|it| Some((it.revision, it.unix_ms?)))),
+                page => times.extend(
+                    page?
+                        .versions
+                        .first()
+                        .and_then(|version| Some((version.revision, version.unix_ms?))),
+                ),
             }
         }
     }
     Ok(times)
 }
 
-/// The first revision that was read, and the last `limit` changes.
-fn events(
+/// Replays the changes from `first` to `last`. Returns the first revision that was still available,
+/// and the last `limit` changes.
+fn replay_events(
     mut client: CliNodeClient,
     prefix: &str,
     (first, last): (u64, u64),
@@ -179,7 +190,7 @@ fn events(
 ) -> Result<(u64, Vec<WatchEvent>), CliError> {
     let mut watch = WatchRange::new(Span::prefix(prefix));
     watch.from = Some(first);
-    watch.progress = Some(PROGRESS);
+    watch.progress = Some(PROGRESS_INTERVAL);
     let requests = vec![Request::WatchRange(watch)];
     let mut watches = Watches::replay(Clock::Monotonic.now(), requests, client.policy());
     let mut changes = VecDeque::new();
@@ -203,8 +214,9 @@ fn events(
     Ok((first.max(watches.skipped_to()), changes.into()))
 }
 
-/// The first kept revision, and the last `limit` changes. Finding them takes reading all.
-fn versions(
+/// Returns the oldest retained revision, and the last `limit` changes of `key`. Finding those
+/// requires reading its entire history.
+fn last_versions(
     client: &mut CliNodeClient,
     key: &Key,
     limit: usize,
@@ -223,7 +235,8 @@ fn versions(
     Ok((floor.unwrap_or(1), latest))
 }
 
-/// Reads at `revision`, or else at the first later one that is kept, which it also returns.
+/// Calls `read` at `revision` or, if that was compacted, at the oldest retained revision. Also
+/// returns the revision that was used.
 pub(crate) fn at_oldest<T>(
     mut revision: u64,
     mut read: impl FnMut(Moment) -> Result<T, CliError>,
@@ -246,7 +259,8 @@ pub(crate) fn item_at(
     client.call(&get).map(|reply: reply::Get| reply.item)
 }
 
-/// What a key itself knows of a compacted change.
+/// Reconstructs the last put of a key from its item, for a put that was compacted. Its author and
+/// time are unknown.
 fn last_put(Item { value, value_b64, mod_revision, version, .. }: Item) -> Version {
     let version = Some(version);
     Version {
