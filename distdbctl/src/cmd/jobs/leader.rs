@@ -28,15 +28,15 @@ pub(crate) struct LeaderArgs {
     pub(crate) name: OsString,
 }
 
-/// A node may be cut off without noticing while we wait. So we ask again after this long, at
-/// another node if there is one.
-const POLL: Duration = Duration::from_secs(10);
+/// How long one request waits for a new leader. The node may be cut off without noticing, so the
+/// request is then repeated, at another node if there is one.
+const POLL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) fn leader(leader: &LeaderArgs) -> Result<PreparedRequest, CliError> {
     Ok(PreparedRequest::trying(request(&arguments::key(&leader.name)?, None), to_output))
 }
 
-/// Outside a batch, any of the named nodes may answer.
+/// Runs `leader` outside a batch, where any of the nodes named with `--node` may answer.
 pub(crate) fn show(
     globals: &GlobalFlags,
     leader: &LeaderArgs,
@@ -50,7 +50,7 @@ fn request(name: &Key, after: Option<u64>) -> Request {
     Request::Leader(locks::Leader { after, ..locks::Leader::new(name.clone()) })
 }
 
-/// The value of a holder, if there is one.
+/// Formats the holder's value. Without a holder, nothing is printed and the exit code is 1.
 fn to_output(holder: Holder) -> Result<CommandOutput<Holder>, CliError> {
     let value = answer::value(&holder.value, &holder.value_b64)?;
     let is_found = holder.found;
@@ -63,7 +63,7 @@ fn print(holder: Holder, output: &mut CliOutputStreams) -> Result<(), CliError> 
     output.flush()
 }
 
-/// Prints each leader's value, until nobody reads it.
+/// Prints the value of the current leader and of each new one, until stdout is closed.
 pub(crate) fn observe(
     globals: &GlobalFlags,
     name: &Key,
@@ -72,11 +72,12 @@ pub(crate) fn observe(
     let mut client = CliNodeClient::lasting(globals)?;
     let mut outage = OutageReporter::default();
     let first: Holder = client.call(&request(name, None))?;
-    // With no token, the next request is answered at once; zero was never anybody's.
+    // Without a leader, wait for one after token 0, which no holder ever has. A request without a
+    // token would be answered at once.
     let mut token = first.token.unwrap_or(0);
     print(first, output)?;
     loop {
-        match next(&mut client, name, token) {
+        match next_holder(&mut client, name, token) {
             Ok(holder) => {
                 outage.end();
                 let next = holder.token.unwrap_or(0);
@@ -99,12 +100,12 @@ pub(crate) fn observe(
     }
 }
 
-/// The holder after the one of `token`.
-fn next(client: &mut CliNodeClient, name: &Key, token: u64) -> Result<Holder, CliError> {
+/// Waits for the holder that follows the one with `token`, and returns it.
+fn next_holder(client: &mut CliNodeClient, name: &Key, token: u64) -> Result<Holder, CliError> {
     let asked_at = Instant::now();
-    let call = Call { timeout: Some(POLL), ..Call::new(request(name, Some(token))) };
+    let call = Call { timeout: Some(POLL_TIMEOUT), ..Call::new(request(name, Some(token))) };
     client.send(&call, client.deadline())?;
-    let give_up_at = asked_at + POLL + client.timeout();
+    let give_up_at = asked_at + POLL_TIMEOUT + client.timeout();
     loop {
         if let Some(line) = client.receive_ready()? {
             return decode::result(&line);

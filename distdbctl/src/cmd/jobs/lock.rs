@@ -1,4 +1,4 @@
-//! `lock`: holds a lock while a command runs, or leaves it to a lease.
+//! `lock`: holds a lock while a command runs, or for as long as a given lease lasts.
 
 mod on_lease;
 mod withdrawable_claim;
@@ -61,7 +61,8 @@ impl LockArgs {
         self.command.is_empty() && self.line.is_none() && self.lease.is_none()
     }
 
-    /// A user who types `lock list` would otherwise wait for a lock of that name, and hold it.
+    /// Whether the user typed `lock list`, probably to list the locks. Without this check, the
+    /// command would acquire a lock named `list`.
     fn asks_for_list(&self) -> bool {
         self.has_no_holder() && ["list", "ls"].iter().any(|name| self.name == *name)
     }
@@ -95,7 +96,7 @@ pub(crate) fn lock(
     hold(globals, spec, &lock.claim, UserCommand::job(&command), output)
 }
 
-/// The words that flock(1) runs for `-c`.
+/// Returns the command that runs `line` in the user's shell, as flock(1) does for `-c`.
 fn in_users_shell(line: &OsStr) -> Vec<OsString> {
     let shell = std::env::var_os("SHELL").filter(|shell| !shell.is_empty());
     vec![shell.unwrap_or_else(|| "/bin/sh".into()), "-c".into(), line.to_owned()]

@@ -1,8 +1,9 @@
 //! `once`: all machines start a job, and only one runs it.
 //!
-//! `once/NAME` is a lock. Two keys are read and written under it, and each begins with the start of
-//! a [`period`]: `once/NAME` has the last one with a successful run, and `once/NAME/tried` the last
-//! one with any run. Version 0.2.0 knows only the first, and interprets it in the same way.
+//! `once/NAME` is a lock. Its holder reads and writes two keys, whose values begin with the start
+//! time of a [`period`]. The key `once/NAME` names the last period with a successful run, and
+//! `once/NAME/tried` the last period with any run. Version 0.2.0 knows only the first key, and
+//! interprets it in the same way.
 
 mod period;
 
@@ -86,9 +87,9 @@ fn run_if_due(
     let mut client = held.held_lease.another_client();
     let done = read(&mut client, name)?;
     let tried = read(&mut client, &tried_key)?;
-    let record = LastRunPeriods { done: start_in(&done), tried: start_in(&tried) };
+    let record = LastRunPeriods { done: period_start_in(&done), tried: period_start_in(&tried) };
     let Some(period) = record.due(per, called, SystemTime::now()) else {
-        // Cron would send it as a mail from all other machines.
+        // Stay silent in scripts: cron would mail this note from every machine that skips the job.
         if output.has_spectator() || output.is_verbose() {
             output.note(&format!("{} has already run in this period: {done}", once.name));
         }
@@ -98,33 +99,35 @@ fn run_if_due(
     };
     let period = format!("{} ", format_rfc3339_millis(period));
     let period = [period.as_bytes(), locking::host_and_pid().as_bytes()].concat();
-    // Without the permission or the space to store its result, the job would run at every call.
-    write(held, name, done.into_bytes())?;
-    write(held, &tried_key, period.clone())?;
+    // Test that the result can be stored, by rewriting the old one. Without the permission or the
+    // space for that, the job would run at every call.
+    write_fenced(held, name, done.into_bytes())?;
+    write_fenced(held, &tried_key, period.clone())?;
     held.held_lease.freshen()?;
     if let Some(signal) = held.signals.ending() {
         return Ok(ChildOutcome::Ended(CliExitCode::of_signal(signal as i32)));
     }
     let ending = held.run(UserCommand::job(&once.command), output.style())?;
     if ending == ChildOutcome::Ended(CliExitCode::DONE) {
-        write(held, name, period).map_err(|error| locking::unrecorded(&error))?;
+        write_fenced(held, name, period).map_err(|error| locking::unrecorded(&error))?;
     }
     Ok(ending)
 }
 
-/// Empty if the key is missing.
+/// Returns the value of `key` as text, or "" if the key is missing.
 fn read(client: &mut CliNodeClient, key: &Key) -> Result<String, CliError> {
     let read: Get = client.call(&Request::get(key.clone(), None))?;
     let value = read.item.as_ref().map(answer::of).transpose()?.unwrap_or_default();
     Ok(String::from_utf8_lossy(&value).into_owned())
 }
 
-fn start_in(value: &str) -> Option<SystemTime> {
+fn period_start_in(value: &str) -> Option<SystemTime> {
     parse_rfc3339(value.split(' ').next()?).ok()
 }
 
-/// Fails if somebody has got the lock after us.
-fn write(held: &AcquiredLock, key: &Key, value: Vec<u8>) -> Result<(), CliError> {
+/// Writes `key` with the lock's fencing token, so the write fails if another process has acquired
+/// the lock since.
+fn write_fenced(held: &AcquiredLock, key: &Key, value: Vec<u8>) -> Result<(), CliError> {
     let conditions = Conditions { fence: Some(held.token), ..Conditions::default() };
     let put = Put { conditions, ..Put::new(key.clone(), operands::checked_value(value)?) };
     held.held_lease.conclude::<Written>(&Request::Put(put)).map(drop)

@@ -9,11 +9,11 @@
 //! | `ready/LEASE` | the ticket of a worker that is about to claim an item: see [`assignment`] |
 //! | `sleep/RANDOM` | an idle worker: see [`position`] |
 //!
-//! A busy worker writes three log entries for an item: its ticket, the claim and the removal. One
-//! that was idle writes three more: it gets a lease, ends it, and rejoins the idle workers.
+//! A busy worker writes three log entries for an item: its ticket, the claim and the removal. A
+//! worker that was idle writes three more: it gets a lease, ends it, and rejoins the idle workers.
 //!
-//! Workers of 0.2.0 know neither of the last two keys. They take items without a ticket, which is
-//! safe.
+//! Workers of version 0.2.0 know neither `ready/` nor `sleep/`. They take items without a ticket,
+//! which is safe.
 
 mod assignment;
 pub(crate) mod flags;
@@ -63,10 +63,10 @@ pub(crate) fn queue(
 /// The value of `taken/ID` while a failed item waits for its next try.
 const DELAYED: &str = "--retry-after";
 
-/// Ids have leading zeros, so that they sort as their numbers do.
+/// The width to which item ids are padded with zeros, so that their keys sort in numeric order.
 const ID_DIGITS: usize = 12;
 
-/// The keys of a queue.
+/// Builds and parses the names of one queue's keys, which are below `queue/NAME/`.
 #[derive(Clone)]
 struct QueueKeys {
     prefix: String,
@@ -90,17 +90,18 @@ impl QueueKeys {
         Range { prefix: format!("{}{part}", self.prefix), ..Range::new() }
     }
 
-    /// The part to which a key of this queue belongs, such as `items/`.
+    /// Returns the folder of this queue that `key` is in, such as `items/` or `taken/`.
     fn part<'a>(&self, key: &'a Key) -> Option<&'a str> {
         key.as_str().strip_prefix(&self.prefix)?.split_inclusive('/').next()
     }
 
-    /// The id in the key of an item. Those of the other parts are as long.
+    /// Returns the id in a key below `items/`, `taken/` or `tries/`, whose names have the same
+    /// length.
     fn id<'a>(&self, key: &'a Key) -> &'a str {
         &key.as_str()[self.prefix.len() + "items/".len()..]
     }
 
-    /// An id that sorts after all earlier ones.
+    /// Allocates an item id that sorts after all earlier ones.
     fn next_id(&self, client: &mut CliNodeClient) -> Result<String, CliError> {
         let count: Count = client.call(&Request::Incr(Incr::new(self.key("last", ""))))?;
         Ok(Self::id_of(count.value))
@@ -110,7 +111,7 @@ impl QueueKeys {
         format!("{number:0ID_DIGITS$}")
     }
 
-    /// The values of a part, by id.
+    /// Reads all values in the folder `part`, such as `tries/`, and returns them by item id.
     fn values(
         &self,
         client: &mut CliNodeClient,
@@ -142,11 +143,12 @@ fn push(
 ) -> Result<CliExitCode, CliError> {
     let queue = QueueKeys::named(&push.name);
     let value = operands::value(&push.source)?;
-    // An id that is lost costs nothing.
+    // Report a failure here as not applied: at worst an id is skipped, which does no harm.
     let id = queue.next_id(client).map_err(|error| error.applied(Applied::No))?;
-    // Taking an item needs space, too: a queue that filled the quota could never be emptied.
+    // Keep 10% of the quota free. Taking an item needs space too, so a queue that filled the quota
+    // could never be emptied.
     let raft = client.call::<Status>(&Request::Status)?.raft;
-    let used = raft.and_then(|it| Some((it.quota_used_bytes, it.quota_bytes?)));
+    let used = raft.and_then(|raft| Some((raft.quota_used_bytes, raft.quota_bytes?)));
     if used.is_some_and(|(used, quota)| used + value.as_bytes().len() as u64 > quota / 10 * 9) {
         let failure = Failure::new(
             ErrorCode::Quota,
@@ -165,9 +167,9 @@ fn push(
 struct QueueItemRow<'a> {
     id: &'a str,
     tries: u64,
-    /// HOST:PID, while it is taken.
+    /// The HOST:PID of the worker that has taken the item, if any.
     worker: Option<&'a String>,
-    /// Whether it waits for the end of `--retry-after`.
+    /// Whether the item has failed, and is waiting for its `--retry-after` delay to end.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     delayed: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -189,11 +191,11 @@ fn list(
         for item @ Item { value, value_b64, .. } in &page.items {
             let id = queue.id(&item.key);
             let tries = tries.get(id).and_then(|tries| tries.parse().ok()).unwrap_or(0);
-            let delayed = taken.get(id).is_some_and(|it| it == DELAYED);
+            let delayed = taken.get(id).is_some_and(|value| value == DELAYED);
             let worker = taken.get(id).filter(|_| !delayed);
             let row = QueueItemRow { id, tries, worker, delayed, value, value_b64 };
             let state = if delayed { "delayed" } else { "waiting" };
-            let state = worker.map_or(state.to_owned(), |it| format!("taken by {it}"));
+            let state = worker.map_or(state.to_owned(), |worker| format!("taken by {worker}"));
             let mut cells =
                 Vec::from([id.to_owned(), state, tries.to_string()].map(String::into_bytes));
             cells.extend(answer::value(value, value_b64)?);

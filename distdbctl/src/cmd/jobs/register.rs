@@ -1,8 +1,9 @@
-//! `register`: runs a service, and keeps its entry while it is healthy.
+//! `register`: runs a service, and keeps its entry, a key below `services/`, while it is healthy.
 //!
-//! The service does not depend on its entry: it runs on while distdb is down. So one thread attends
-//! to the service, one to the [`entry`], one watches its key and one runs the [`health_check`],
-//! and none waits for another. Only [`draining`] waits for the entry, and for a limited time.
+//! The service does not depend on its entry: it keeps running while distdb is down. So there are
+//! four threads, and none waits for another: one supervises the service, one maintains the
+//! [`entry`], one watches its key, and one runs the [`health_check`]. Only [`draining`] waits for
+//! the entry, and only for a limited time.
 
 mod draining;
 mod entry;
@@ -82,7 +83,7 @@ pub(crate) struct RegisterArgs {
     pub(crate) command: Vec<OsString>,
 }
 
-/// With `--start-anyway`, a daemon that is slower than this does not hold up the service.
+/// With `--start-anyway`, how long to wait for the daemon before starting the service without it.
 const HELLO_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) fn register(
@@ -142,7 +143,8 @@ pub(crate) fn register(
     end?.exit_without_lease()
 }
 
-/// The last part of the key, and the daemon's answer unless the service starts without one.
+/// Returns the instance name, which is the last part of the key, and the daemon's `hello` reply.
+/// The reply is `None` if the service starts without a daemon.
 fn identify(
     client: &mut CliNodeClient,
     args: &RegisterArgs,
@@ -151,7 +153,7 @@ fn identify(
     let first = nodes.iter().find(|node| !node.is_empty());
     if !args.start_anyway {
         let hello: Hello = client.call(&Request::Hello)?;
-        // Of several nodes, the one that answers may be another machine's.
+        // With several nodes, use the first name: the node that answers may be on another machine.
         let named = args.instance.as_ref().or(first.filter(|_| nodes.len() > 1));
         return Ok((named.cloned().unwrap_or_else(|| hello.node.to_string()), Some(hello)));
     }
@@ -162,7 +164,7 @@ fn identify(
         Err(error) if client.may_pass(&error, Patience::Lasting) => None,
         Err(error) => return Err(error),
     };
-    // The key is the same whether or not the daemon was up first.
+    // Ignore the daemon's node name, so that the key is the same whether or not the daemon was up.
     let host = || nix::unistd::gethostname().unwrap_or_default().display().to_string();
     Ok((args.instance.as_ref().or(first).cloned().unwrap_or_else(host), hello))
 }

@@ -1,7 +1,7 @@
 //! `lock --lease`: acquires a lock on the user's lease, and exits while the lease holds it.
 //!
-//! The lease is renewed before the claim, while it waits, and before the token is printed. It is
-//! never revoked or replaced, and a lock that it holds is never released.
+//! The lease is renewed before the lock is requested, during the wait, and before the token is
+//! printed. The lease is never revoked or replaced, and a lock that it holds is never released.
 
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// Enough for a failover. However long `--timeout` is, giving up must not look like a hang.
+/// The longest wait for the cluster to withdraw a claim, which is enough for a failover. However
+/// long `--timeout` is, giving up must not look like a hang.
 const WITHDRAWAL_MAX: Duration = Duration::from_secs(10);
 
 pub(super) fn acquire(
@@ -42,7 +43,7 @@ pub(super) fn acquire(
     let wait = flags.wait.filter(|_| !no_wait);
     let give_up_at = wait.map(|wait| BootClockInstant::now() + wait);
     let held_lease = HeldLease::adopt(CliNodeClient::lasting(globals)?, lease, give_up_at)?;
-    // From here on a signal has to wait until the claim is withdrawn.
+    // Catch signals from here on, so that the claim is withdrawn before the process exits.
     let signals = UnixSignalReader::catch()?;
     let mut waiter = LockWaiter { spec, no_wait, give_up_at, held_lease, signals };
     let acquired = waiter.acquire(output);
@@ -81,7 +82,8 @@ struct LockWaiter<'a> {
 }
 
 impl LockWaiter<'_> {
-    /// Returns the token. An error says `applied: unknown` if the lease may be left with a claim.
+    /// Acquires the lock, and returns its fencing token. An error says `applied: unknown` if the
+    /// lease may still hold the lock or wait for it.
     fn acquire(&mut self, output: &CliOutputStreams) -> Result<u64, CliError> {
         loop {
             match self.claim(output)? {
@@ -100,10 +102,10 @@ impl LockWaiter<'_> {
         }
     }
 
-    /// Joins the queue, and waits for the decision.
+    /// Joins the lock's queue of waiters, and waits until the cluster has decided the claim.
     fn claim(&mut self, output: &CliOutputStreams) -> Result<ClaimDecision, CliError> {
         let alarm = BootClockTimer::new()?;
-        // Separate from the lease's client, whose keep-alives must not be blocked.
+        // The claim gets its own connection, so that it doesn't block the lease's keep-alives.
         let mut client = self.held_lease.another_client();
         let mut reconnects = self.held_lease.reconnects();
         let mut claim = self.new_claim(&client);
@@ -111,7 +113,8 @@ impl LockWaiter<'_> {
         let mut was_overdue = false;
         loop {
             if self.held_lease.turn().is_err() {
-                // Keep-alives also fail if they are denied, although the lease and its claim last.
+                // A keep-alive also fails if it is denied, although the lease and its claim still
+                // exist. Renew again to learn the cause.
                 self.renew().map_err(leaving_claim)?;
             }
             if reconnects != self.held_lease.reconnects() {
@@ -149,7 +152,8 @@ impl LockWaiter<'_> {
         let now = Clock::Boot.now();
         let request = self.spec.claim(self.held_lease.id, self.no_wait);
         let client_id = u128::from(raw::random()) << 64 | u128::from(raw::random());
-        // Even with `no_wait`, a node waits for a claim that an earlier run has left in the queue.
+        // A deadline is needed even with `no_wait`: if an earlier run has left a claim in the
+        // queue, the node waits for that claim.
         let decide_by = self.no_wait.then(|| now + client.timeout());
         WithdrawableClaim::new(now, request, client_id, decide_by, client.policy())
     }
@@ -166,8 +170,9 @@ impl LockWaiter<'_> {
         Ok(())
     }
 
-    /// A repeated claim keeps the sharing mode of the first one, which no reply shows. So the token
-    /// for an exclusive claim may be that of an earlier run with `--shared` or `--slots`.
+    /// Fails if an exclusive lock was requested, but the lock has several holders. A repeated claim
+    /// keeps the sharing mode of the first one, which no reply shows, so the token may come from an
+    /// earlier run with `--shared` or `--slots`.
     fn check_exclusive(&self) -> Result<(), CliError> {
         let LockSpec { name, sharing, .. } = self.spec;
         if *sharing != Sharing::Exclusive {
@@ -197,7 +202,8 @@ impl LockWaiter<'_> {
     }
 }
 
-/// Marks an error after which the claim remains, unless the error says that its lease has ended.
+/// Marks `error` as `applied: unknown`, because the claim remains, unless the error says that the
+/// lease has ended.
 fn leaving_claim(error: CliError) -> CliError {
     if error.is_lease_over() { error } else { error.applied(Applied::Unknown) }
 }

@@ -27,11 +27,13 @@ use serde::Deserialize;
 const LOCK_ID: Id = Id::Unsigned(1);
 const CANCEL_ID: Id = Id::Unsigned(2);
 
-/// The time between an attempt and its `cancel`, and between two of those. A node drops a cancelled
-/// request that it has not yet given to the leader, and then says nothing about earlier attempts.
+/// The time between an attempt and its `cancel`, and between two `cancel`s. The node needs this
+/// time to pass the attempt to the leader. If the attempt is cancelled earlier, the node just drops
+/// it, and its reply says nothing about earlier attempts.
 const CANCEL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// While giving up, a node that is silent for this long is left for another one, if there is one.
+/// While a claim is being withdrawn, the client switches to another node, if it has one, after this
+/// long without an answer.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
 /// How the cluster has decided a claim.
@@ -45,7 +47,8 @@ pub(super) enum ClaimDecision {
     Ended,
 }
 
-/// Sends a `lock` request until the cluster decides it. Its one event is that decision.
+/// A state machine that repeats a `lock` request until the cluster decides it. Its only event is
+/// that decision.
 ///
 /// Invariant: an error says `applied: unknown` if any attempt may have reached the log.
 #[derive(Debug)]
@@ -75,7 +78,8 @@ struct ReplyId {
 }
 
 impl WithdrawableClaim {
-    /// `client` must be random. With `decide_by`, the claim is given up from the start.
+    /// Creates a claim. `client` becomes part of the request id, and must be random. With
+    /// `decide_by`, the claim is withdrawn unless it is granted at once.
     pub(super) fn new(
         now: Time,
         request: Request,
@@ -106,7 +110,8 @@ impl WithdrawableClaim {
         }
     }
 
-    /// The driver has closed the connection, because its node did not answer keep-alives.
+    /// Schedules a new attempt, after the caller has closed the connection because its node did not
+    /// answer keep-alives.
     pub(super) fn on_moved(&mut self, now: Time) {
         self.may_be_queued = self.may_exist();
         self.attempt = ClaimAttempt::Due { at: now };
@@ -140,7 +145,8 @@ impl WithdrawableClaim {
             return Err(error.with_applied(applied));
         }
         if !self.may_be_queued {
-            // The cluster remembers a refusal under its request id, and would only repeat it.
+            // Use a new request id: the cluster remembers the refusal under the old one, and would
+            // only repeat it.
             self.request_id.seq += 1;
         }
         self.attempt = ClaimAttempt::Due { at: now + self.policy.pause_after(now, &error) };

@@ -1,13 +1,13 @@
-//! Which period a call of `once` belongs to.
+//! Decides which period a call of `once` belongs to, and whether the job must run.
 //!
 //! A period begins with the first call that finds the job due, whether or not its run succeeds.
 //! Takeovers and retries belong to that period, so however late they succeed, the next period
-//! begins on time. All times are the callers' wall clocks, which their timers also use. The lease
-//! clock is unsuitable, because it stands still while the cluster is down.
+//! begins on time. All times come from the callers' wall clocks, which their timers also use. The
+//! lease clock is unsuitable, because it stands still while the cluster is down.
 
 use std::time::{Duration, SystemTime};
 
-/// The starts of two periods, as the cluster has stored them.
+/// The start times of the last successful and the last attempted period, as stored in the cluster.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LastRunPeriods {
     /// The last period with a successful run.
@@ -17,24 +17,29 @@ pub(super) struct LastRunPeriods {
 }
 
 impl LastRunPeriods {
-    /// The start of the period that a run counts for if it begins `now`; `None` if none is due.
+    /// Returns the start of the period for which a run that begins `now` counts, or `None` if the
+    /// job has already succeeded in it. `called` is when `once` started, before it waited for the
+    /// lock.
     pub(super) fn due(
         &self,
         per: Duration,
         called: SystemTime,
         now: SystemTime,
     ) -> Option<SystemTime> {
-        // A timer may fire a little early. A start far in the future is that of a wrong clock, and
-        // must not block the job until then.
-        let most = per.mul_f64(0.9);
-        let covers = |start: &SystemTime| called < *start + most && *start < now + most;
+        // A run covers only 90% of its period, because the next timer may fire a little early. A
+        // start far in the future comes from a wrong clock, and must not block the job until then.
+        let covered_span = per.mul_f64(0.9);
+        let covers =
+            |start: &SystemTime| called < *start + covered_span && *start < now + covered_span;
         if self.done.as_ref().is_some_and(covers) {
             return None;
         }
-        // A success must leave time in its period, or the next machine would repeat it at once.
+        // A retry joins the failed period only during its first 70%. After a later success, the
+        // period would be almost over, and the next machine would repeat the job at once.
         let is_retry = |start: &SystemTime| covers(start) && called < *start + per.mul_f64(0.7);
         let start = self.tried.filter(is_retry).unwrap_or(called);
-        // Periods that have passed during the wait are not made up for, one run after the other.
+        // Skip the periods that passed while waiting for the lock, instead of running once for
+        // each.
         let waited = now.duration_since(start).unwrap_or_default();
         let into_period = u64::try_from(waited.as_nanos() % per.as_nanos());
         let into_period = Duration::from_nanos(into_period.expect("a period is at most a year"));

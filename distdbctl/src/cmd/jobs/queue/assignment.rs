@@ -1,9 +1,9 @@
 //! The front of a queue at one revision, and the assignment of its items to workers.
 //!
-//! Workers don't race for the oldest item. Each draws a ticket, and the holder of the nth ticket
-//! claims the nth free item. A claim removes a ticket and a free item together, so the other
-//! workers' items stay the same, and all can claim at the same time. Tickets only avoid conflicts:
-//! the claim's own conditions keep an item from being taken twice.
+//! Workers don't race for the oldest item. Each draws a ticket, which is a key below `ready/`, and
+//! the holder of the nth ticket claims the nth free item. A claim removes a ticket and a free item
+//! together, so the other workers' items stay the same, and all can claim at the same time. Tickets
+//! only avoid conflicts: the claim's own conditions keep an item from being taken twice.
 
 use common::key::Key;
 use common::modes::Mode;
@@ -15,21 +15,22 @@ use crate::cmd::jobs::queue::{QueueKeys, free_items};
 use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 
-/// Each list has the oldest first.
+/// A snapshot of a queue's free items, and of the workers that wait for them. Each list has the
+/// oldest first.
 #[derive(Debug, Default)]
 pub(super) struct QueueItemsAndWaiters {
-    /// The keys of free items: one more than there are tickets and sleepers, if there are so many.
+    /// The keys of the oldest free items: at most one more than there are tickets and idle workers.
     pub(super) free: Vec<Key>,
     pub(super) tickets: Vec<Key>,
     /// The keys of the idle workers.
-    pub(super) sleepers: Vec<Key>,
-    /// `None` outside raft mode.
+    pub(super) idle_workers: Vec<Key>,
+    /// The revision of the snapshot; `None` outside raft mode.
     pub(super) revision: Option<u64>,
 }
 
 impl QueueItemsAndWaiters {
     pub(super) fn read(client: &mut CliNodeClient, queue: &QueueKeys) -> Result<Self, CliError> {
-        // `ready/` and `sleep/`.
+        // One range covers the tickets (`ready/`) and the idle workers (`sleep/`).
         let start = Some(queue.range("ready/").prefix);
         let end = Some(queue.range("taken/").prefix);
         let range = Range { start, end, keys_only: true, ..queue.range("") };
@@ -40,16 +41,17 @@ impl QueueItemsAndWaiters {
             waiters.extend(page.items);
             Ok(())
         })?;
-        waiters.sort_by_key(|it| it.create_revision);
+        waiters.sort_by_key(|waiter| waiter.create_revision);
         let part = |part| {
-            let keys = waiters.iter().map(|it| &it.key);
+            let keys = waiters.iter().map(|waiter| &waiter.key);
             keys.filter(|key| queue.part(key) == Some(part)).cloned().collect()
         };
         let free = free_items::oldest(client, queue, revision, waiters.len() + 1)?;
-        Ok(Self { free, tickets: part("ready/"), sleepers: part("sleep/"), revision })
+        Ok(Self { free, tickets: part("ready/"), idle_workers: part("sleep/"), revision })
     }
 
-    /// Of the `assigned` item and those that no ticket is for, the oldest with the fewest attempts.
+    /// Returns the oldest item with the fewest attempts, choosing among `assigned` and the free
+    /// items that are not assigned to any ticket.
     pub(super) fn least_tried(
         &self,
         client: &mut CliNodeClient,
@@ -57,17 +59,17 @@ impl QueueItemsAndWaiters {
         assigned: &Key,
     ) -> Result<Key, CliError> {
         let tries = queue.values(client, "tries/")?;
-        // So many include one that was never tried, if there is any.
+        // Reading this many items is enough to include one that was never tried, if there is any.
         let wanted = tries.len() + self.tickets.len() + 1;
         let free = free_items::oldest(client, queue, self.revision, wanted)?;
-        let attempts = |key: &&Key| tries.get(queue.id(key)).and_then(|it| it.parse().ok());
+        let attempts = |key: &&Key| tries.get(queue.id(key)).and_then(|count| count.parse().ok());
         let candidates = [assigned].into_iter().chain(free.iter().skip(self.tickets.len()));
         let least = candidates.min_by_key(|key| attempts(key).unwrap_or(0_u64));
         Ok(least.unwrap_or(assigned).clone())
     }
 
-    /// The free items that no ticket is for.
-    pub(super) fn spare(&self) -> &[Key] {
+    /// Returns the free items that are not assigned to any worker's ticket.
+    pub(super) fn unassigned_items(&self) -> &[Key] {
         self.free.get(self.tickets.len()..).unwrap_or_default()
     }
 }

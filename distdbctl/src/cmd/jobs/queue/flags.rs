@@ -61,7 +61,8 @@ pub(crate) struct QueueTakeArgs {
     pub(crate) command: Vec<OsString>,
 }
 
-/// A delay is a lease, and the cluster grants no shorter one.
+/// The shortest `--retry-after`. A delay is implemented as a lease, and the cluster grants no
+/// shorter lease.
 const DELAY_MIN: Duration = Duration::from_millis(100);
 
 fn delay(text: &str) -> Result<Duration, String> {

@@ -1,7 +1,7 @@
 //! An idle worker's copy of the front of a quiet queue, which the events of its watch keep current.
 //!
-//! The copy only tells the worker when to read the queue. It never lacks a free item, but may have
-//! one too many, such as a deleted item whose delay has ended.
+//! The worker uses the copy only to decide when to read the queue. The copy never lacks a free
+//! item, but may have one too many, such as a deleted item whose delay has ended.
 
 use std::time::{Duration, Instant};
 
@@ -11,8 +11,8 @@ use common::ops::watching::{EventKind, WatchEvent};
 use crate::cmd::jobs::queue::QueueKeys;
 use crate::cmd::jobs::queue::assignment::QueueItemsAndWaiters;
 
-/// A queue is busy if it has more bytes of events in a [`PERIOD`], as about 20 small items do.
-/// Reading it now and then costs less than following it.
+/// A queue counts as busy if its events exceed this many bytes in a [`PERIOD`], as those of about
+/// 20 small items do. Reading a busy queue now and then costs less than following its events.
 const QUIET_BYTES_MAX: usize = 32 * 1024;
 
 const PERIOD: Duration = Duration::from_secs(1);
@@ -20,14 +20,15 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub(super) struct FollowedQueue {
     queue: QueueKeys,
     view: QueueItemsAndWaiters,
-    /// The view was read with all events up to this revision.
+    /// The revision at which `view` was read. Events up to this revision are already included.
     read_revision: u64,
     period_began: Instant,
     period_bytes: usize,
 }
 
 impl FollowedQueue {
-    /// The view must have all free items, as that of a worker with nothing to take does.
+    /// Starts following a queue; `None` if `view` has no revision. `view` must contain all free
+    /// items, which is the case if the worker found nothing to take.
     pub(super) fn new(queue: QueueKeys, view: QueueItemsAndWaiters, now: Instant) -> Option<Self> {
         let read_revision = view.revision?;
         Some(Self { queue, view, read_revision, period_began: now, period_bytes: 0 })
@@ -37,7 +38,8 @@ impl FollowedQueue {
         &self.view
     }
 
-    /// The copy after these events, which came in so many bytes; `None` if the queue is busy.
+    /// Applies `events`, which took `bytes` on the wire. Returns `None` if the queue has become too
+    /// busy to follow.
     pub(super) fn after(
         mut self,
         events: &[WatchEvent],
@@ -48,15 +50,18 @@ impl FollowedQueue {
             self.period_began = now;
             self.period_bytes = 0;
         }
-        // One large item does not make a queue busy.
+        // Cap the size, so that a single large item does not make the queue count as busy.
         self.period_bytes += bytes.min(QUIET_BYTES_MAX / 2);
         if self.period_bytes > QUIET_BYTES_MAX {
             return None;
         }
         let mut events: Vec<_> =
-            events.iter().filter(|it| it.revision > self.read_revision).collect();
-        // An item that goes together with its `taken/ID` has not become free.
-        events.sort_by_key(|it| (it.revision, it.kind != EventKind::Put && self.is_item(&it.key)));
+            events.iter().filter(|event| event.revision > self.read_revision).collect();
+        // Within a revision, apply the deletion of an item last. Otherwise the deletion of its
+        // `taken/ID` would mark the finished item as free.
+        events.sort_by_key(|event| {
+            (event.revision, event.kind != EventKind::Put && self.is_item(&event.key))
+        });
         for event in events {
             self.apply(event);
         }
@@ -73,7 +78,7 @@ impl FollowedQueue {
             Some("items/") => self.set_free(key.clone(), exists),
             Some("taken/") => self.set_free(self.queue.key("items/", self.queue.id(key)), !exists),
             Some("ready/") => set_in_line(&mut self.view.tickets, key, exists),
-            Some("sleep/") => set_in_line(&mut self.view.sleepers, key, exists),
+            Some("sleep/") => set_in_line(&mut self.view.idle_workers, key, exists),
             Some(_) | None => {}
         }
     }
@@ -89,7 +94,7 @@ impl FollowedQueue {
 
 fn set_in_line(line: &mut Vec<Key>, key: &Key, exists: bool) {
     if !exists {
-        line.retain(|it| it != key);
+        line.retain(|waiter| waiter != key);
     } else if !line.contains(key) {
         line.push(key.clone());
     }
@@ -136,7 +141,7 @@ mod tests {
             event("put", "ready/c", 15),
         ];
         let view = view_after(&events);
-        assert_eq!(view.sleepers, [key("sleep/b"), key("sleep/a")]);
+        assert_eq!(view.idle_workers, [key("sleep/b"), key("sleep/a")]);
         assert_eq!(view.tickets, [key("ready/c")]);
     }
 
@@ -146,7 +151,7 @@ mod tests {
         let large = 1 << 20;
         let follows = |pause| {
             let mut pushes = (0..3).map(|count| now + pause * count);
-            pushes.try_fold(followed(now), |it, at| it.after(&[], large, at)).is_some()
+            pushes.try_fold(followed(now), |copy, at| copy.after(&[], large, at)).is_some()
         };
         assert_eq!([PERIOD, Duration::ZERO].map(follows), [true, false]);
     }

@@ -4,8 +4,8 @@
 //! them, so a range of ids with as many items as `taken/` keys is skipped. Any other range is
 //! halved until it is worth listing.
 //!
-//! Limit: a `taken/` key without an item and a `tries/` key hides one free item until it expires.
-//! Only a manual deletion of both leaves one.
+//! Limit: a `taken/` key that has neither an item nor a `tries/` key hides one free item until it
+//! expires. That happens only if somebody deletes both of those keys by hand.
 
 use common::key::Key;
 use common::ops::failure::ErrorCode;
@@ -19,10 +19,12 @@ use crate::cmd::jobs::queue::{ID_DIGITS, QueueKeys};
 use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 
-/// So many taken items are listed for each free one. That costs as much as a few more halvings.
+/// A range is listed, rather than halved, if it has at most this many taken items for each free
+/// item to be found. Listing them costs as much as a few more halvings.
 const LISTED_MAX: u64 = 48;
 
-/// The keys of up to `wanted` free items, oldest first, at `revision` if it is still kept.
+/// Returns the keys of up to `wanted` free items, oldest first. They are read at `revision`, unless
+/// that has been compacted.
 pub(super) fn oldest(
     client: &mut CliNodeClient,
     queue: &QueueKeys,
@@ -31,7 +33,8 @@ pub(super) fn oldest(
 ) -> Result<Vec<Key>, CliError> {
     let mut search = FreeItemSearch { client, queue, revision, wanted, found: Vec::new() };
     match search.run() {
-        // Lists at different revisions cost a lost claim at worst.
+        // Search the current state instead. Lists at different revisions can at worst cause one
+        // failed claim.
         Err(error) if error.code == CliErrorCode::Node(ErrorCode::Compacted) => {
             search.revision = None;
             search.found.clear();
@@ -57,7 +60,7 @@ struct IdRange {
     end: Option<String>,
 }
 
-/// The number of keys in a range of ids.
+/// The numbers of `items/` and `taken/` keys in a range of ids.
 #[derive(Clone, Copy)]
 struct KeyCounts {
     items: u64,
@@ -70,7 +73,7 @@ impl FreeItemSearch<'_> {
         let head: List =
             self.client.call(&Request::List(Range { limit: Some(LISTED_MAX), ..all }))?;
         let next = head.next.map(|key| self.queue.id(&key).to_owned());
-        let taken: Vec<_> = head.items.into_iter().map(|it| it.key).collect();
+        let taken: Vec<_> = head.items.into_iter().map(|item| item.key).collect();
         self.list_except(&IdRange { start: String::new(), end: next.clone() }, &taken)?;
         let Some(start) = next.filter(|_| self.missing() > 0) else { return Ok(()) };
         let Some(end) = self.end_of_taken()? else {
@@ -82,9 +85,9 @@ impl FreeItemSearch<'_> {
         self.list_except(&IdRange { start: end, end: None }, &[])
     }
 
-    /// The id after the last taken one; `None` if counts can't be used.
+    /// Returns the id after the last taken item, or `None` if the search by counting can't be used.
     fn end_of_taken(&mut self) -> Result<Option<String>, CliError> {
-        // Counts at different revisions can't be compared.
+        // Without a fixed revision, the counts of different requests can't be compared.
         if self.revision.is_none() {
             return Ok(None);
         }
@@ -96,17 +99,18 @@ impl FreeItemSearch<'_> {
         scan.read = Some(Read::Session);
         scan.min_revision = self.revision;
         let page: Page = match self.client.call(&Request::Scan(scan)) {
-            // A daemon of 0.2.0 has no scans.
+            // A daemon of version 0.2.0 doesn't support `scan`.
             Err(CliError { code: CliErrorCode::Node(ErrorCode::UnknownOp), .. }) => {
                 return Ok(None);
             }
             outcome => outcome?,
         };
-        let last = page.items.first().and_then(|it| number_of(self.queue.id(&it.key)));
-        Ok(last.map(|it| QueueKeys::id_of(it + 1)).filter(|it| it.len() == ID_DIGITS))
+        let last = page.items.first().and_then(|item| number_of(self.queue.id(&item.key)));
+        Ok(last.map(|number| QueueKeys::id_of(number + 1)).filter(|id| id.len() == ID_DIGITS))
     }
 
-    /// Each call halves the range, so there are at most 40 levels.
+    /// Adds the free items in `ids` to `found`. Each recursive call halves the range, so the depth
+    /// is at most 40.
     fn search(&mut self, ids: &IdRange, counts: KeyCounts) -> Result<(), CliError> {
         if self.missing() == 0 || self.is_all_taken(ids, counts)? {
             return Ok(());
@@ -126,8 +130,8 @@ impl FreeItemSearch<'_> {
     }
 
     fn is_all_taken(&mut self, ids: &IdRange, counts: KeyCounts) -> Result<bool, CliError> {
-        // If somebody deletes only `items/ID` of a delayed item, its `taken/ID` makes up for a free
-        // item. The `tries/ID` that it has also left behind shows that.
+        // Equal counts can mislead: if somebody deletes only `items/ID` of a delayed item, its
+        // `taken/ID` cancels out a free item. The leftover `tries/ID` reveals that case.
         Ok(counts.items == counts.taken && self.count("tries/", ids)? <= counts.items)
     }
 
@@ -136,7 +140,8 @@ impl FreeItemSearch<'_> {
         self.list_except(ids, &taken)
     }
 
-    /// Adds the items of a range that have none of these keys, which are in order.
+    /// Lists the items in `ids`, and adds those without a key in `taken` to `found`. `taken` must
+    /// be sorted.
     fn list_except(&mut self, ids: &IdRange, taken: &[Key]) -> Result<(), CliError> {
         let missing = self.missing();
         if missing == 0 {
@@ -145,8 +150,9 @@ impl FreeItemSearch<'_> {
         let limit = Some((taken.len() + missing) as u64);
         let items = self.keys(Range { limit, ..self.range("items/", ids) })?;
         let queue = self.queue;
-        let is_free =
-            |key: &Key| taken.binary_search_by_key(&queue.id(key), |it| queue.id(it)).is_err();
+        let is_free = |key: &Key| {
+            taken.binary_search_by_key(&queue.id(key), |taken_key| queue.id(taken_key)).is_err()
+        };
         self.found.extend(items.into_iter().filter(is_free).take(missing));
         Ok(())
     }
@@ -169,7 +175,7 @@ impl FreeItemSearch<'_> {
     fn keys(&mut self, range: Range) -> Result<Vec<Key>, CliError> {
         let mut keys = Vec::new();
         self.client.pages(Request::List(range), |_, page: List| {
-            keys.extend(page.items.into_iter().map(|it| it.key));
+            keys.extend(page.items.into_iter().map(|item| item.key));
             Ok(())
         })?;
         Ok(keys)
@@ -182,7 +188,7 @@ impl FreeItemSearch<'_> {
             end: ids.end.as_ref().map(|end| format!("{}{end}", all.prefix)),
             keys_only: true,
             at: self.revision.map(Moment::Revision),
-            // A node that has the revision need not ask the leader.
+            // A session read is enough: a node that has the revision need not contact the leader.
             read: self.revision.map(|_| Read::Session),
             min_revision: self.revision,
             ..all
@@ -205,8 +211,9 @@ impl IdRange {
     }
 }
 
-/// `None` for an id that `push` would not give out, which may not sort as its number does.
+/// Parses an item id. Returns `None` for an id that `push` would not create, because such an id may
+/// not sort in numeric order.
 fn number_of(id: &str) -> Option<i64> {
-    let is_regular = id.len() == ID_DIGITS && id.bytes().all(|it| it.is_ascii_digit());
+    let is_regular = id.len() == ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_digit());
     id.parse().ok().filter(|_| is_regular)
 }

@@ -1,5 +1,5 @@
-//! A worker without an item. It joins the line of idle workers, and watches the keys that its
-//! position in the line calls for.
+//! A queue worker without an item. It joins the line of idle workers, and watches either the whole
+//! queue or the worker ahead of it, depending on its position.
 
 use std::time::{Duration, Instant};
 
@@ -23,26 +23,30 @@ use crate::term::error::{CliError, CliErrorCode};
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// A key that stays behind delays one item by a second or two; that is worth no longer wait.
+/// How long an exiting worker tries to delete its key in the line of idle workers. A leftover key
+/// only delays one item by a second or two, so a longer wait isn't worth it.
 const LEAVE_MAX: Duration = Duration::from_secs(1);
 
-/// What fits in a txn beside a ticket and the worker's own key.
+/// The most keys of overtaken workers that are removed at once: as many as fit in one transaction
+/// beside the ticket and the worker's own key.
 const OVERTAKEN_MAX: usize = TXN_OPS_MAX - 2;
 
 pub(super) struct IdleQueueWorker {
     key: Key,
-    /// `Some` while the key may exist.
+    /// The worker's position in the line of idle workers; `Some` while its key there may exist.
     position: Option<IdleWorkerPosition>,
-    /// The watch of the whole queue. It also waits out outages.
+    /// The watch of the whole queue. It is also used to wait until an outage is over.
     queue: KeyChangeWatcher,
-    /// What that watch has made of the last view, unless it has missed something.
+    /// The last snapshot of the queue, kept current by its watch; `None` if events may have been
+    /// missed.
     followed: Option<FollowedQueue>,
-    /// The watch that is used instead: of the worker ahead, and until when.
+    /// While the worker ahead in line is watched instead of the queue: that worker's key, the
+    /// watch, and when to stop waiting.
     ahead: Option<(Key, KeyChangeWatcher, Instant)>,
 }
 
 impl IdleQueueWorker {
-    /// Fails if there is no daemon.
+    /// Creates an idle worker that is not in line yet. Fails if there is no daemon.
     pub(super) fn new(globals: &GlobalFlags, queue: &QueueKeys) -> Result<Self, CliError> {
         let key = queue.key("sleep/", &format!("{:016x}", rand::random::<u64>()));
         let queue = KeyChangeWatcher::new(globals, vec![Selection::Prefix(queue.prefix.clone())])?;
@@ -53,29 +57,31 @@ impl IdleQueueWorker {
         self.queue.client.another()
     }
 
-    /// What to do without a ticket. A worker that is not in line takes any spare item.
+    /// Decides what a worker without a ticket does next. A worker that is not in the line of idle
+    /// workers takes any unassigned item.
     pub(super) fn plan(&mut self, view: &QueueItemsAndWaiters) -> IdleWorkerAction {
         match &mut self.position {
             Some(position) => position.plan(view, Instant::now()),
-            None if view.spare().is_empty() => IdleWorkerAction::WatchQueue,
+            None if view.unassigned_items().is_empty() => IdleWorkerAction::WatchQueue,
             None => IdleWorkerAction::Take { overtaken: Vec::new() },
         }
     }
 
-    /// Joins the line, unless it is in it. Returns whether that has changed the line.
+    /// Joins the line of idle workers, unless this worker is in it. Returns whether the line
+    /// changed.
     pub(super) fn join(
         &mut self,
         client: &mut CliNodeClient,
         view: &QueueItemsAndWaiters,
     ) -> Result<bool, CliError> {
-        if self.position.is_some() && view.sleepers.contains(&self.key) {
+        if self.position.is_some() && view.idle_workers.contains(&self.key) {
             return Ok(false);
         }
         let began = Instant::now();
         let outcome =
             client.call::<Written>(&Request::put(self.key.clone(), locking::host_and_pid()));
         let commit = if outcome.is_ok() { began.elapsed() } else { Duration::ZERO };
-        // Without space for its key, a worker counts as the last in line.
+        // If the quota leaves no space for its key, the worker behaves as the last in line.
         self.position.get_or_insert_with(|| IdleWorkerPosition::new(self.key.clone(), commit));
         match outcome {
             Err(error) if error.code == CliErrorCode::Node(ErrorCode::Quota) => Ok(false),
@@ -83,21 +89,21 @@ impl IdleQueueWorker {
         }
     }
 
-    /// The operations that take this worker out of the line, and those that it has overtaken.
+    /// Returns the deletions that remove this worker, and the `overtaken` ones, from the line.
     pub(super) fn removal(&self, overtaken: Vec<Key>) -> impl Iterator<Item = Request> {
         let own = self.position.as_ref().map(|_| self.key.clone());
         let keys = overtaken.into_iter().take(OVERTAKEN_MAX).chain(own);
         keys.map(|key| Request::delete(Selection::Key(key)))
     }
 
-    /// The removal was done. Nobody would read the watches from here on.
+    /// Records that this worker has left the line, and stops its watches, which nobody would read.
     pub(super) fn on_removed(&mut self) {
         self.position = None;
         self.ahead = None;
         self.stop_watching_queue();
     }
 
-    /// Tries to leave the line, before the worker exits.
+    /// Tries to leave the line of idle workers, before the worker exits.
     pub(super) fn leave(&self, client: &mut CliNodeClient) {
         for request in self.removal(Vec::new()) {
             let _ = client.call_until::<Delete>(&request, Deadline::after(LEAVE_MAX));
@@ -122,7 +128,7 @@ impl IdleQueueWorker {
         Ok(())
     }
 
-    /// Waits until the queue is worth another look.
+    /// Waits until the worker should read the queue again, or until a terminating signal arrives.
     pub(super) fn wait(
         &mut self,
         signals: &UnixSignalReader,
@@ -134,7 +140,8 @@ impl IdleQueueWorker {
         }
     }
 
-    /// Plans with the followed queue, and so reads nothing while the items are for other workers.
+    /// Waits by applying watch events to the local copy of the queue, so that the worker sends no
+    /// reads while new items are for other workers.
     fn follow_queue(
         &mut self,
         signals: &UnixSignalReader,
@@ -147,7 +154,8 @@ impl IdleQueueWorker {
                 if let Event::Changes(_, changes) = event {
                     let before = followed.take().filter(|_| changes.mode.is_none());
                     let now = Instant::now();
-                    *followed = before.and_then(|it| it.after(&changes.events, changes.bytes, now));
+                    *followed =
+                        before.and_then(|copy| copy.after(&changes.events, changes.bytes, now));
                 } else if let Event::Begun(..) = event {
                     *followed = None;
                 }
@@ -166,14 +174,16 @@ impl IdleQueueWorker {
         }
     }
 
-    /// `None` if the queue is not followed, or this worker has to join the line again.
+    /// Decides the next action from the local copy of the queue. Returns `None` if there is no
+    /// copy, or if this worker has to join the line again.
     fn plan_followed(&mut self) -> Option<IdleWorkerAction> {
         let view = self.followed.as_ref()?.view();
-        let position = self.position.as_mut().filter(|_| view.sleepers.contains(&self.key))?;
+        let position = self.position.as_mut().filter(|_| view.idle_workers.contains(&self.key))?;
         Some(position.plan(view, Instant::now()))
     }
 
-    /// Makes the next wait a pause if the error is transient.
+    /// Returns `error` unless it is transient. After a transient error, the next `wait` just
+    /// pauses.
     pub(super) fn tolerate(
         &mut self,
         error: CliError,
@@ -194,7 +204,7 @@ impl IdleQueueWorker {
     fn stop_watching_queue(&mut self) {
         self.followed = None;
         self.queue.rest(Duration::ZERO);
-        // The node sends events for as long as the connection is open.
+        // Replace the client to close its connection: the node sends events while that is open.
         self.queue.client = self.another_client();
     }
 }

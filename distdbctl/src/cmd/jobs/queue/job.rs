@@ -1,4 +1,5 @@
-//! An item that a worker has claimed. Its command runs as under a lock, and its outcome is stored.
+//! A queue item that a worker has claimed. The user's command runs for it under the worker's lease,
+//! as under a lock, and the outcome is stored.
 
 use std::time::Duration;
 
@@ -26,7 +27,8 @@ use crate::term::exit::CliExitCode;
 use crate::term::inherited;
 use crate::term::output::CliOutputStreams;
 
-/// A delay stops growing here, so that an item with many tries is not put off for years.
+/// The retry delay stops doubling at this value, so that an item with many tries is not put off for
+/// years.
 const DELAY_MAX: Duration = Duration::from_secs(3_600);
 
 pub(super) struct ClaimedJob<'a> {
@@ -34,21 +36,23 @@ pub(super) struct ClaimedJob<'a> {
     queue: QueueKeys,
     pub(super) id: String,
     value: Vec<u8>,
-    /// The number of this attempt.
-    count: i64,
-    /// The revision of the claim.
+    /// The number of this attempt, counting from 1.
+    attempt: i64,
+    /// The revision at which the item was claimed.
     revision: u64,
 }
 
 impl<'a> ClaimedJob<'a> {
-    /// Trades the lease's ticket for an item. If another worker was faster, the ticket stays.
+    /// Claims `item`, and removes the worker's ticket in the same transaction. Returns `None`,
+    /// keeping the ticket, if another worker was faster.
     pub(super) fn claim(
         client: &mut CliNodeClient,
         take: &'a QueueTakeArgs,
         item: &Key,
         held_lease: &HeldLease,
     ) -> Result<Option<Self>, CliError> {
-        // Not in the txn, whose answer the cluster would have to remember.
+        // Read the value outside the transaction, or the cluster would have to remember it as part
+        // of the transaction's reply.
         let read: Get = client.call(&Request::get(item.clone(), None))?;
         let Some(item) = &read.item else { return Ok(None) };
         let queue = QueueKeys::named(&take.name);
@@ -56,8 +60,8 @@ impl<'a> ClaimedJob<'a> {
         let taken = queue.key("taken/", &id);
         let lease = Some(held_lease.id);
         let compares = vec![
-            is(item.key.clone(), Target::Mod(item.mod_revision)),
-            is(taken.clone(), Target::Create(0)),
+            equals(item.key.clone(), Target::Mod(item.mod_revision)),
+            equals(taken.clone(), Target::Create(0)),
         ];
         let then = vec![
             Request::Incr(Incr::new(queue.key("tries/", &id))),
@@ -65,19 +69,19 @@ impl<'a> ClaimedJob<'a> {
             Request::delete(Selection::Key(queue.ticket(held_lease.id))),
         ];
         let done: TxnDone = client.call(&Request::Txn(Txn { compares, then, ..Txn::new() }))?;
-        let Some(OpDone::Incr(count)) = done.results.first() else { return Ok(None) };
+        let Some(OpDone::Incr(tries)) = done.results.first() else { return Ok(None) };
         let value = answer::of(item)?;
-        let count = count.value;
+        let attempt = tries.value;
         let revision = done.revision;
-        Ok(Some(Self { take, queue, id, value, count, revision }))
+        Ok(Some(Self { take, queue, id, value, attempt, revision }))
     }
 
-    /// Whether the worker of its last try has died.
+    /// Whether the item has no tries left, which happens if the worker of its last try has died.
     pub(super) fn is_exhausted(&self) -> bool {
-        self.count > self.take.tries.into()
+        self.attempt > self.take.tries.into()
     }
 
-    /// Runs the command, and stores what came of it.
+    /// Runs the user's command for the item, and stores the outcome in the queue.
     pub(super) fn work(
         &self,
         held_lease: &mut HeldLease,
@@ -91,7 +95,7 @@ impl<'a> ClaimedJob<'a> {
         let stored = if exit == CliExitCode::DONE {
             self.if_still_ours(held_lease, self.removal())
         } else if signals.ending().is_some() {
-            // That the worker is stopped is not the item's fault.
+            // Don't count this try: the worker was stopped, which is not the item's fault.
             let uncount = Incr { delta: -1, ..Incr::new(self.key("tries/")) };
             self.if_still_ours(held_lease, vec![Request::Incr(uncount)])
         } else {
@@ -100,7 +104,7 @@ impl<'a> ClaimedJob<'a> {
         stored.map(|()| exit).map_err(|error| locking::unrecorded(&error))
     }
 
-    /// Moves the item to the queue of failed ones.
+    /// Moves the item to the queue `NAME.failed`.
     pub(super) fn give_up(
         &self,
         held_lease: &HeldLease,
@@ -121,7 +125,8 @@ impl<'a> ClaimedJob<'a> {
         signals: &UnixSignalReader,
         output: &CliOutputStreams,
     ) -> Result<CliExitCode, CliError> {
-        let variables = [("DISTDB_ITEM", self.id.clone()), ("DISTDB_TRY", self.count.to_string())];
+        let variables =
+            [("DISTDB_ITEM", self.id.clone()), ("DISTDB_TRY", self.attempt.to_string())];
         let deadlines = held_lease.deadlines();
         let style = output.style();
         let command = UserCommand::job(&self.take.command);
@@ -140,29 +145,29 @@ impl<'a> ClaimedJob<'a> {
         output: &CliOutputStreams,
     ) -> Result<(), CliError> {
         let id = &self.id;
-        let count = self.count;
+        let attempt = self.attempt;
         let tries = self.take.tries;
         let code = exit.code();
         let failed =
-            format!("item {id} failed with exit code {code}, in attempt {count} of {tries}");
-        if count >= tries.into() {
+            format!("item {id} failed with exit code {code}, in attempt {attempt} of {tries}");
+        if attempt >= tries.into() {
             output.note(&failed);
             return self.give_up(held_lease, output);
         }
-        let Some(delay) = self.take.retry_after.map(|first| delay(first, count)) else {
+        let Some(delay) = self.take.retry_after.map(|first| delay(first, attempt)) else {
             output.note(&failed);
             return Ok(());
         };
         output.note(&format!("{failed}; retrying in {}", humantime::format_duration(delay)));
-        // The item stays taken, under a lease that nobody renews. That needs no common clock, and
-        // workers of 0.2.0 respect it, too.
+        // To delay the item, leave it taken under a lease that nobody renews. That needs no common
+        // clock, and workers of version 0.2.0 respect it too.
         let lease: Lease =
             held_lease.conclude(&Request::LeaseGrant(LeaseGrant::new(millis(delay))))?;
         let put = Put::new(self.key("taken/"), operands::checked_value(DELAYED.into())?);
         match self
             .if_still_ours(held_lease, vec![Request::Put(Put { lease: Some(lease.lease), ..put })])
         {
-            // A short delay has passed already, or the item has gone to another worker.
+            // Either a short delay has already passed, or another worker has taken the item.
             Err(error) if error.is_lease_over() => Ok(()),
             outcome => outcome,
         }
@@ -177,9 +182,10 @@ impl<'a> ClaimedJob<'a> {
         ["items/", "taken/", "tries/"].map(delete).into()
     }
 
-    /// Does that unless somebody has taken the item after us.
+    /// Runs the operations `then` in a transaction, which fails if another worker has claimed the
+    /// item since.
     fn if_still_ours(&self, held_lease: &HeldLease, then: Vec<Request>) -> Result<(), CliError> {
-        let compares = vec![is(self.key("tries/"), Target::Mod(self.revision))];
+        let compares = vec![equals(self.key("tries/"), Target::Mod(self.revision))];
         let done: TxnDone =
             held_lease.conclude(&Request::Txn(Txn { compares, then, ..Txn::new() }))?;
         let lost = Failure::new(ErrorCode::LeaseLost, "another worker has taken over the item");
@@ -187,13 +193,13 @@ impl<'a> ClaimedJob<'a> {
     }
 }
 
-/// The delay after the try with this number. It doubles with each.
-fn delay(first: Duration, count: i64) -> Duration {
-    let factor = 1 << (count.clamp(1, 32) - 1);
+/// Returns the delay after the try number `count`. It starts at `first`, and doubles with each try.
+fn delay(first: Duration, attempt: i64) -> Duration {
+    let factor = 1 << (attempt.clamp(1, 32) - 1);
     first.saturating_mul(factor).min(DELAY_MAX.max(first))
 }
 
-fn is(key: Key, target: Target) -> Compare {
+fn equals(key: Key, target: Target) -> Compare {
     Compare { key, relation: Relation::Equal, target }
 }
 
@@ -203,8 +209,8 @@ mod tests {
 
     #[test]
     fn a_delay_doubles_up_to_an_hour_and_never_shrinks() {
-        let seconds = |first, count| delay(Duration::from_secs(first), count).as_secs();
-        let delays = [1, 2, 3, 9, 10, i64::MAX].map(|count| seconds(10, count));
+        let seconds = |first, attempt| delay(Duration::from_secs(first), attempt).as_secs();
+        let delays = [1, 2, 3, 9, 10, i64::MAX].map(|attempt| seconds(10, attempt));
         assert_eq!(delays, [10, 20, 40, 2_560, 3_600, 3_600]);
         assert_eq!(seconds(7_200, 3), 7_200);
     }

@@ -1,7 +1,8 @@
 //! An idle worker's position in the line of idle workers, which decides who wakes for a new item.
 //!
-//! The first in line watches the queue, and each other one watches the worker ahead of it. Once the
-//! queue is quiet, all watch it, and [follow](super::followed_queue) it without reading.
+//! The first in line watches the queue, and each other worker watches the one ahead of it. Once the
+//! queue is quiet, all workers watch the queue, and [follow](super::followed_queue) its events
+//! without sending reads.
 //!
 //! The keys of the line have no leases, so that idle workers write nothing. The key of a dead
 //! worker therefore stays, until a worker behind it sees that an item remains unclaimed, takes it,
@@ -13,23 +14,24 @@ use common::key::Key;
 
 use crate::cmd::jobs::queue::assignment::QueueItemsAndWaiters;
 
-/// How long an item is left to the workers ahead, on a cluster that commits at once.
+/// How long a worker leaves an item to the workers ahead of it, before it assumes that they are
+/// dead. A slow cluster's commit time is added to this.
 const OVERTAKE_DELAY: Duration = Duration::from_secs(1);
 
-/// Added for each worker ahead, so that not all step in together.
+/// Added to the overtake delay for each worker ahead, so that not all workers overtake at once.
 const STAGGER: Duration = Duration::from_millis(20);
 
-/// Limits the delay behind a long line of dead workers.
+/// The limit on the sum of [`STAGGER`] delays, behind a long line of dead workers.
 const STAGGER_MAX: Duration = Duration::from_secs(1);
 
 /// What an idle worker does next.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum IdleWorkerAction {
-    /// Draw a ticket, and remove these workers from the line.
+    /// Draw a ticket to claim an item, and remove the `overtaken` workers from the line.
     Take { overtaken: Vec<Key> },
     /// Wait for any change of the queue.
     WatchQueue,
-    /// Wait until this worker leaves the line, at most until then.
+    /// Wait until the worker with this key leaves the line, or until the given time.
     WatchAhead(Key, Instant),
 }
 
@@ -37,33 +39,34 @@ pub(super) enum IdleWorkerAction {
 pub(super) struct IdleWorkerPosition {
     key: Key,
     overtake_delay: Duration,
-    /// The first in line and the oldest spare item, and since when they are the same.
+    /// The first worker in line and the oldest unassigned item, and since when both are unchanged.
     front: Option<((Key, Option<Key>), Instant)>,
 }
 
 impl IdleWorkerPosition {
-    /// `commit` is how long a write takes. The first in line needs two before it has a ticket.
+    /// Creates a position. `commit` is how long one write takes; the first worker in line needs two
+    /// writes before it has a ticket.
     pub(super) fn new(key: Key, commit: Duration) -> Self {
         Self { key, overtake_delay: OVERTAKE_DELAY + commit * 4, front: None }
     }
 
     pub(super) fn plan(&mut self, view: &QueueItemsAndWaiters, now: Instant) -> IdleWorkerAction {
-        let ahead = view.sleepers.split(|it| *it == self.key).next().unwrap_or_default();
-        if view.spare().len() > ahead.len() {
+        let ahead = view.idle_workers.split(|key| *key == self.key).next().unwrap_or_default();
+        if view.unassigned_items().len() > ahead.len() {
             return IdleWorkerAction::Take { overtaken: Vec::new() };
         }
         let (Some(first), Some(last)) = (ahead.first(), ahead.last()) else {
             return IdleWorkerAction::WatchQueue;
         };
-        let front = (first.clone(), view.spare().first().cloned());
+        let front = (first.clone(), view.unassigned_items().first().cloned());
         self.front.take_if(|(before, _)| *before != front);
         let (_, since) = self.front.get_or_insert((front, now));
         let stagger = STAGGER.saturating_mul(u32::try_from(ahead.len()).unwrap_or(u32::MAX));
         let until = *since + self.overtake_delay + stagger.min(STAGGER_MAX);
         if now < until {
             IdleWorkerAction::WatchAhead(last.clone(), until)
-        } else if view.spare().is_empty() {
-            // On a quiet queue, a watch costs less than looking again and again.
+        } else if view.unassigned_items().is_empty() {
+            // On a quiet queue, a watch costs less than polling.
             IdleWorkerAction::WatchQueue
         } else {
             IdleWorkerAction::Take { overtaken: ahead.to_vec() }
@@ -91,9 +94,8 @@ mod tests {
         let view = view(&["1"], &[], &["a", "b", "c"]);
         let now = Instant::now();
         let mut position = position("c");
-        assert!(
-            matches!(position.plan(&view, now), IdleWorkerAction::WatchAhead(it, _) if it == key("b"))
-        );
+        assert!(matches!(position.plan(&view, now), IdleWorkerAction::WatchAhead(ahead, _)
+                if ahead == key("b")));
         let overtaken = vec![key("a"), key("b")];
         assert_eq!(position.plan(&view, now + LATER), IdleWorkerAction::Take { overtaken });
     }
@@ -113,12 +115,12 @@ mod tests {
         IdleWorkerPosition::new(key(name), Duration::ZERO)
     }
 
-    fn view(free: &[&str], tickets: &[&str], sleepers: &[&str]) -> QueueItemsAndWaiters {
+    fn view(free: &[&str], tickets: &[&str], idle_workers: &[&str]) -> QueueItemsAndWaiters {
         let keys = |names: &[&str]| names.iter().copied().map(key).collect();
         QueueItemsAndWaiters {
             free: keys(free),
             tickets: keys(tickets),
-            sleepers: keys(sleepers),
+            idle_workers: keys(idle_workers),
             ..QueueItemsAndWaiters::default()
         }
     }

@@ -1,4 +1,4 @@
-//! `queue take`: gets one item after the other, under a lease that lasts while there is work.
+//! `queue take`: claims items one after the other, under a lease that lasts while there is work.
 
 use std::time::{Duration, Instant};
 
@@ -26,15 +26,16 @@ use crate::term::flags::GlobalFlags;
 use crate::term::inherited;
 use crate::term::output::CliOutputStreams;
 
-/// How long a loop without `--retry-after` keeps an item that has failed, so that a short outage
-/// does not use up its tries.
-const PAUSE: Duration = Duration::from_secs(1);
+/// How long `--loop` without `--retry-after` keeps a failed item before releasing it, so that a
+/// short outage does not use up the item's tries.
+const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
-/// After more consecutive failures than one item has tries by default, the cause is probably not
-/// in the items.
+/// The number of consecutive failures after which a worker slows down. An item has this many tries
+/// by default, so with more failures, the cause is probably not in the items.
 const FAILURES_AT_FULL_SPEED: u32 = 5;
 
-/// The default of `--max-pause`. It does not apply to `-n`, for whose end a script is waiting.
+/// The default of `--max-pause`. It does not apply with `-n`, because a script is then waiting for
+/// the worker to exit.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 pub(super) fn take(
@@ -74,14 +75,14 @@ struct QueueWorker<'a> {
     signals: &'static UnixSignalReader,
     output: &'a CliOutputStreams,
     idle: IdleQueueWorker,
-    /// The lease of its ticket or item.
+    /// The lease that holds the worker's ticket or claimed item; `None` while it has neither.
     held_lease: Option<HeldLease>,
-    /// Whether it has slowed down since its last item. The cause may be in the items, too, so it
-    /// then takes the one with the fewest attempts.
+    /// Whether the worker has paused for repeated failures since its last item. The items may be
+    /// the cause after all, so it then takes the item with the fewest attempts.
     has_paused: bool,
 }
 
-/// What came of one look at the queue.
+/// The result of reading the queue once and acting on it.
 enum QueuePollOutcome<'a> {
     Claimed(ClaimedJob<'a>),
     LookAgain,
@@ -93,7 +94,7 @@ impl<'a> QueueWorker<'a> {
         let take = self.take;
         let output = self.output;
         let mut when_empty = None;
-        // The failures in a row, and the item of the first.
+        // The number of consecutive failures, and the id of the item that failed first.
         let mut streak: Option<(u32, String)> = None;
         loop {
             let claimed = self.claim();
@@ -109,13 +110,15 @@ impl<'a> QueueWorker<'a> {
                 Ok(Some(job)) => {
                     let fail = |error| CliOutputStreams::with_style(output.style()).fail(&error);
                     let exit = self.work(&job).unwrap_or_else(fail);
-                    when_empty = when_empty.filter(|it| *it != CliExitCode::DONE).or(Some(exit));
+                    when_empty =
+                        when_empty.filter(|earlier| *earlier != CliExitCode::DONE).or(Some(exit));
                     let (failures, first) = streak.get_or_insert_with(|| (0, job.id.clone()));
                     *failures = failures.saturating_add(1);
                     if exit == CliExitCode::DONE {
                         streak = None;
                     } else if *first != job.id {
-                        // One bad item is no outage, however many tries it has.
+                        // Slow down only if several items fail: one bad item is no outage, however
+                        // many tries it has.
                         self.slow_down(*failures);
                     }
                     continue;
@@ -133,14 +136,14 @@ impl<'a> QueueWorker<'a> {
         }
     }
 
-    /// An item that is ready to be worked on; none after a terminating signal.
+    /// Claims the next item. Returns `None` if none is free, or after a terminating signal.
     fn claim(&mut self) -> Result<Option<ClaimedJob<'a>>, CliError> {
-        let mut unmoved = None;
+        let mut move_error = None;
         while self.signals.ending().is_none() {
-            match self.step(&mut unmoved) {
+            match self.step(&mut move_error) {
                 Ok(QueuePollOutcome::Claimed(job)) => return Ok(Some(job)),
                 Ok(QueuePollOutcome::LookAgain) => {}
-                Ok(QueuePollOutcome::NoneFree) => return unmoved.map_or(Ok(None), Err),
+                Ok(QueuePollOutcome::NoneFree) => return move_error.map_or(Ok(None), Err),
                 Err(error) if error.is_lease_over() => self.abandon(),
                 Err(error) => return Err(error),
             }
@@ -148,12 +151,17 @@ impl<'a> QueueWorker<'a> {
         Ok(None)
     }
 
-    /// `unmoved` is why an item without tries left could not be moved. It must not block the next.
-    fn step(&mut self, unmoved: &mut Option<CliError>) -> Result<QueuePollOutcome<'a>, CliError> {
+    /// Reads the queue, and takes one step towards claiming an item. If an item without tries left
+    /// can't be moved to `NAME.failed`, the error goes into `move_error`, so that it doesn't block
+    /// the next item.
+    fn step(
+        &mut self,
+        move_error: &mut Option<CliError>,
+    ) -> Result<QueuePollOutcome<'a>, CliError> {
         let view = QueueItemsAndWaiters::read(&mut self.client, &self.queue)?;
-        let ticket = self.held_lease.as_ref().map(|it| self.queue.ticket(it.id));
-        let rank = view.tickets.iter().position(|it| Some(it) == ticket.as_ref());
-        let mut item = rank.and_then(|it| view.free.get(it)).cloned();
+        let ticket = self.held_lease.as_ref().map(|lease| self.queue.ticket(lease.id));
+        let rank = view.tickets.iter().position(|key| Some(key) == ticket.as_ref());
+        let mut item = rank.and_then(|rank| view.free.get(rank)).cloned();
         if let Some(assigned) = item.as_mut().filter(|_| self.has_paused) {
             *assigned = view.least_tried(&mut self.client, &self.queue, assigned)?;
         }
@@ -167,7 +175,7 @@ impl<'a> QueueWorker<'a> {
                 return held_lease.freshen().map(|()| QueuePollOutcome::Claimed(job));
             }
             if let Err(error) = job.give_up(held_lease, self.output) {
-                *unmoved = Some(error).filter(|it| !it.is_lease_over());
+                *move_error = Some(error).filter(|error| !error.is_lease_over());
             }
             return Ok(QueuePollOutcome::LookAgain);
         }
@@ -176,7 +184,7 @@ impl<'a> QueueWorker<'a> {
                 self.draw_ticket(overtaken).map(|()| QueuePollOutcome::LookAgain)
             }
             IdleWorkerAction::WatchQueue | IdleWorkerAction::WatchAhead(..)
-                if self.take.nonblock || unmoved.is_some() =>
+                if self.take.nonblock || move_error.is_some() =>
             {
                 Ok(QueuePollOutcome::NoneFree)
             }
@@ -223,7 +231,7 @@ impl<'a> QueueWorker<'a> {
         }
         let is_delayed = outcome.is_ok() && self.take.retry_after.is_some();
         if self.take.repeats && !is_delayed {
-            self.pause(PAUSE);
+            self.pause(FAILURE_PAUSE);
         }
         if outcome.is_ok() {
             self.release();
@@ -233,12 +241,13 @@ impl<'a> QueueWorker<'a> {
         outcome
     }
 
-    /// Pauses twice as long after each further failure. Other workers can take the items meanwhile.
+    /// Pauses after too many consecutive failures, twice as long for each further one. Other
+    /// workers can take the items meanwhile.
     fn slow_down(&mut self, failures: u32) {
         let excess = failures.saturating_sub(FAILURES_AT_FULL_SPEED);
         let default = if self.take.nonblock { Duration::ZERO } else { PAUSE_MAX };
         let longest = self.take.max_pause.unwrap_or(default);
-        let pause = PAUSE.saturating_mul(2_u32.saturating_pow(excess)).min(longest);
+        let pause = FAILURE_PAUSE.saturating_mul(2_u32.saturating_pow(excess)).min(longest);
         if excess > 0 && !pause.is_zero() && self.signals.ending().is_none() {
             let text = humantime::format_duration(pause);
             self.output.note(&format!("{failures} failures in a row; pausing for {text}"));
@@ -254,7 +263,7 @@ impl<'a> QueueWorker<'a> {
         }
     }
 
-    /// Ends the lease, which frees its ticket or item.
+    /// Revokes the worker's lease, which frees its ticket or item.
     fn release(&mut self) {
         if let Some(held_lease) = self.held_lease.take() {
             locking::release_lease(held_lease, None, self.output);

@@ -17,9 +17,9 @@ const NOT_DRAINED: &str = "warning: the command ended before --drain was over, p
 
 pub(super) struct ServiceDrain {
     sender: Sender<ServiceEvent>,
-    /// Ends when the entry is gone.
+    /// A pipe that reaches end of file once the service's entry has been removed.
     has_left: PipeReader,
-    /// How long to wait for that: a service must also stop while distdb is down.
+    /// How long to wait for the entry's removal: a service must also stop while distdb is down.
     leave_timeout: Duration,
     drain: Duration,
     stage: ServiceDrainStage,
@@ -28,7 +28,8 @@ pub(super) struct ServiceDrain {
 #[derive(Clone, Copy)]
 enum ServiceDrainStage {
     Serving,
-    /// Each with the signal that is held back, and the time at which the stage ends.
+    /// Waiting for the entry's removal. This stage and `Draining` hold the delayed signal, and the
+    /// time at which the stage ends.
     Leaving(ReceivedSignal, Instant),
     Draining(ReceivedSignal, Instant),
     Stopping,
@@ -66,8 +67,8 @@ impl ServiceDrain {
         }
     }
 
-    /// Passes on a signal that is still held back, so that the command's descendants get the time
-    /// of a stop.
+    /// Handles a command that has ended while its stop signal was still delayed. The signal is
+    /// passed on now, so that the command's descendants get the usual time to stop.
     fn on_command_ended(self, service: &mut GuardedCommand, output: &CliOutputStreams) {
         let mut held = match self.stage {
             ServiceDrainStage::Leaving(held, _) | ServiceDrainStage::Draining(held, _) => {
@@ -76,16 +77,16 @@ impl ServiceDrain {
             ServiceDrainStage::Serving | ServiceDrainStage::Stopping => return,
         };
         service.poll(|| held.take());
-        // On a terminal, signals are meant to reach the whole job.
+        // Don't warn on a terminal, where signals are meant to reach the whole job.
         if !self.drain.is_zero() && !terminal::exists() {
             output.note(NOT_DRAINED);
         }
     }
 
-    /// The next signal that the service is to get now.
+    /// Returns the next signal to forward to the service now, if any.
     fn next(&mut self, signals: &UnixSignalReader) -> Option<ReceivedSignal> {
         while let Some(received) = signals.next() {
-            if !received.asks_to_stop() || !self.holds_back(received) {
+            if !received.asks_to_stop() || !self.delay_stop_signal(received) {
                 return Some(received);
             }
         }
@@ -101,16 +102,17 @@ impl ServiceDrain {
         })
     }
 
-    /// Takes note of a signal that asks to stop.
-    fn holds_back(&mut self, received: ReceivedSignal) -> bool {
+    /// Handles a stop signal, and starts removing the entry. Returns whether the signal is delayed.
+    fn delay_stop_signal(&mut self, received: ReceivedSignal) -> bool {
         let _ = self.sender.send(ServiceEvent::Leaving);
         self.stage = match self.stage {
-            // The service has got it, too.
+            // The terminal has sent the signal to the service too, so it can't be delayed.
             _ if received.is_from_terminal => ServiceDrainStage::Stopping,
             ServiceDrainStage::Serving => {
                 ServiceDrainStage::Leaving(received, Instant::now() + self.leave_timeout)
             }
-            // A repetition is no call to hurry: timeout(1), for one, sends its signal twice.
+            // A repeated signal doesn't cut the drain short: timeout(1), for example, sends its
+            // signal twice.
             ServiceDrainStage::Leaving(held, _) | ServiceDrainStage::Draining(held, _)
                 if held.signal == received.signal =>
             {

@@ -4,8 +4,8 @@
 //! each only fills the key if it is free. The entry of a killed process is replaced at once. The
 //! entry of a running one is replaced after a trial period, and restored when the newer one exits.
 //!
-//! It is restored only if both share a machine and a network namespace (see `lease_marker`), and
-//! then also when the newer one's check fails.
+//! The replaced entry is restored only if both processes share a machine and a network namespace
+//! (see `lease_marker`). In that case it is also restored when the newer process's check fails.
 
 use std::io::PipeWriter;
 use std::sync::mpsc::{Receiver, Sender};
@@ -39,18 +39,19 @@ use crate::term::error::{CliError, CliErrorCode};
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// The pause before the entry is tried again.
+/// The pause before a failed update of the entry, or a failed start of its watch, is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// A service that was started twice by mistake has failed by then, as its port is taken.
-const TRIAL: Duration = Duration::from_secs(2);
+/// How long a new process waits before it replaces the entry of a running one. A service that was
+/// started twice by mistake has failed by then, because its port is taken.
+const TRIAL_PERIOD: Duration = Duration::from_secs(2);
 
 const TAKEN: CliErrorCode = CliErrorCode::Node(ErrorCode::ConditionFailed);
 
 const COLLISION: &str = "another process has registered it (machines that share a node or a \
     host name, as with --host, each need their own --instance NAME; see distdbctl help agents)";
 
-/// What has become of the service, or of its key.
+/// An event about the service or its key, for the thread that maintains the entry.
 pub(super) enum ServiceEvent {
     Healthy(bool),
     KeyChanged,
@@ -66,10 +67,10 @@ pub(super) struct ServiceEntry {
     value: Value,
     ttl: Duration,
     lease: Option<LeaseId>,
-    presence: Option<LocalLeaseMarker>,
+    lease_marker: Option<LocalLeaseMarker>,
     was_put: bool,
     trial_ends_at: Instant,
-    /// The entry that ours has replaced, if its process was running.
+    /// The lease and value of the entry that this one has replaced, if its process was running.
     displaced: Option<(LeaseId, Value)>,
 }
 
@@ -81,7 +82,7 @@ impl ServiceEntry {
         value: Value,
         ttl: Duration,
     ) -> Self {
-        let trial_ends_at = Instant::now() + TRIAL;
+        let trial_ends_at = Instant::now() + TRIAL_PERIOD;
         Self {
             client: UnloggedLeaseClient::new(client, ttl),
             cluster,
@@ -89,16 +90,17 @@ impl ServiceEntry {
             value,
             ttl,
             lease: None,
-            presence: None,
+            lease_marker: None,
             was_put: false,
             trial_ends_at,
             displaced: None,
         }
     }
 
-    /// Fails before the service starts if the entry could never be made, as for lack of rights.
+    /// Makes the first update of the entry, before the service starts. Fails only if the entry
+    /// could never be stored, as when a permission is missing.
     pub(super) fn begin(&mut self, is_healthy: bool) -> Result<(), CliError> {
-        let outcome = if is_healthy { self.keep() } else { self.clear() };
+        let outcome = if is_healthy { self.renew_and_store() } else { self.delete_stale_entry() };
         match outcome {
             Err(error)
                 if !self.client.inner().may_pass(&error, Patience::Lasting)
@@ -108,14 +110,14 @@ impl ServiceEntry {
                 Err(error)
             }
             Ok(()) | Err(_) => {
-                self.trial_ends_at = Instant::now() + TRIAL;
+                self.trial_ends_at = Instant::now() + TRIAL_PERIOD;
                 Ok(())
             }
         }
     }
 
-    /// Makes the entry follow the events, until the service has ended. Closes `leaving` once the
-    /// entry is gone for good.
+    /// Stores or removes the entry according to `events`, until the service has ended. Closes
+    /// `leaving` once the entry has been removed because the service is stopping.
     pub(super) fn follow(
         mut self,
         mut is_healthy: bool,
@@ -129,17 +131,18 @@ impl ServiceEntry {
         let mut is_leaving = false;
         let mut leaving = Some(leaving);
         'service: loop {
-            // A request may have taken long; only the last outcome of the check counts.
+            // Take all waiting events: after a slow request, only the latest check result counts.
             for event in events.recv_timeout(pause).into_iter().chain(events.try_iter()) {
                 match event {
-                    ServiceEvent::Healthy(is) => is_healthy = is,
+                    ServiceEvent::Healthy(has_passed) => is_healthy = has_passed,
                     ServiceEvent::KeyChanged => {}
                     ServiceEvent::Leaving => is_leaving = true,
                     ServiceEvent::Ended => break 'service,
                 }
             }
             let began = Instant::now();
-            let outcome = if is_healthy && !is_leaving { self.keep() } else { self.remove() };
+            let outcome =
+                if is_healthy && !is_leaving { self.renew_and_store() } else { self.remove() };
             leaving.take_if(|_| is_leaving && outcome.is_ok());
             match (&outcome, is_failing) {
                 (Err(error), false) => {
@@ -149,7 +152,7 @@ impl ServiceEntry {
                 (Ok(()), false) | (Err(_), true) => {}
             }
             is_failing = outcome.is_err();
-            // The watch reports when a taken key is free again.
+            // Don't poll a key that another process has taken: the watch reports when it is free.
             let needs_retry = outcome.is_err_and(|error| error.code != TAKEN);
             pause = if needs_retry { RETRY_PAUSE } else { renewals.pause(Clock::Boot.now().0) };
             if !self.was_put && began < self.trial_ends_at {
@@ -161,13 +164,12 @@ impl ServiceEntry {
         }
     }
 
-    /// How long a request may take.
     pub(super) fn request_timeout(&self) -> Duration {
         self.client.request_timeout()
     }
 
-    /// Renews the lease, and puts the key if it is missing.
-    fn keep(&mut self) -> Result<(), CliError> {
+    /// Renews the lease, or grants a new one, and stores the key if it is missing.
+    fn renew_and_store(&mut self) -> Result<(), CliError> {
         if self.cluster.is_none() {
             self.cluster = self.client.call::<Hello>(&Request::Hello)?.cluster;
         }
@@ -177,7 +179,7 @@ impl ServiceEntry {
             None => self.client.call(&Request::LeaseGrant(LeaseGrant::new(millis(self.ttl))))?,
         };
         if self.lease.replace(lease) != Some(lease) {
-            self.presence = LocalLeaseMarker::show(self.cluster, lease);
+            self.lease_marker = LocalLeaseMarker::show(self.cluster, lease);
         }
         if keys_count == 0 {
             return self.put();
@@ -188,14 +190,15 @@ impl ServiceEntry {
 
     fn put(&mut self) -> Result<(), CliError> {
         let old = if self.was_put { None } else { self.read()? };
-        if let Some((old, lease)) = old.as_ref().and_then(|it| Some((it, self.owner_of(it)?))) {
+        if let Some((old, lease)) = old.as_ref().and_then(|item| Some((item, self.owner_of(item)?)))
+        {
             if Instant::now() < self.trial_ends_at {
                 return Ok(());
             }
             self.displaced = Some((lease, operands::checked_value(answer::of(old)?)?));
         }
         let if_absent = old.is_none();
-        let if_revision = old.map(|it| it.mod_revision);
+        let if_revision = old.map(|item| item.mod_revision);
         let conditions = Conditions { if_absent, if_revision, ..Conditions::default() };
         let put =
             Put { conditions, lease: self.lease, ..Put::new(self.key.clone(), self.value.clone()) };
@@ -207,8 +210,8 @@ impl ServiceEntry {
         Ok(())
     }
 
-    /// Deletes what a killed predecessor has left.
-    fn clear(&mut self) -> Result<(), CliError> {
+    /// Deletes the entry that a killed predecessor has left, but not that of a running process.
+    fn delete_stale_entry(&mut self) -> Result<(), CliError> {
         if self.read()?.is_some_and(|old| self.owner_of(&old).is_some()) {
             return Ok(());
         }
@@ -216,15 +219,16 @@ impl ServiceEntry {
     }
 
     fn remove(&mut self) -> Result<(), CliError> {
-        self.put_back();
+        self.restore_displaced();
         self.client.on_lease::<IgnoredAny>(self.lease, Request::LeaseRevoke)?;
         self.lease = None;
-        self.presence = None;
+        self.lease_marker = None;
         Ok(())
     }
 
-    /// Swaps our entry for the one that it has replaced, so that the key is never missing.
-    fn put_back(&mut self) {
+    /// Restores the entry that this one has replaced, if its process is still running. One
+    /// transaction swaps the two, so that the key is never missing.
+    fn restore_displaced(&mut self) {
         let is_running =
             |(lease, _): &(LeaseId, Value)| LocalLeaseMarker::is_shown(self.cluster, *lease);
         let Some((lease, value)) = self.displaced.take().filter(is_running) else { return };
@@ -232,7 +236,7 @@ impl ServiceEntry {
         let target = Target::Lease(self.lease);
         let then = vec![Request::Put(Put { lease: Some(lease), ..Put::new(key.clone(), value) })];
         let compares = vec![Compare { key, relation: Relation::Equal, target }];
-        // If this fails, its process finds the key free, and fills it.
+        // A failure is harmless: the other process then finds the key free, and stores it again.
         let _ = self.client.call::<IgnoredAny>(&Request::Txn(Txn { compares, then, ..Txn::new() }));
     }
 
@@ -240,17 +244,17 @@ impl ServiceEntry {
         Ok(self.client.call::<Get>(&Request::get(self.key.clone(), None))?.item)
     }
 
-    /// The lease of an entry, if its process is known to be running.
+    /// Returns the lease of `entry`, if the process that owns it is known to be running.
     fn owner_of(&self, entry: &Item) -> Option<LeaseId> {
         entry.lease.filter(|lease| LocalLeaseMarker::is_shown(self.cluster, *lease))
     }
 }
 
-/// Starts a thread that reports changes of the key, so that a missing entry is put again at once.
+/// Starts a thread that reports changes of `key`, so that a missing entry is stored again at once.
 pub(super) fn watch(globals: &GlobalFlags, key: Key, sender: Sender<ServiceEvent>) {
     let globals = GlobalFlags { quiet: true, ..globals.clone() };
     thread::spawn(move || {
-        // Until the daemon is there. Meanwhile, the next renewal of the lease notices.
+        // Retry until the daemon is up. Until then, the next lease renewal notices a missing key.
         let mut changes = loop {
             match KeyChangeWatcher::without_outage_reports(&globals, Selection::Key(key.clone())) {
                 Ok(changes) => break changes,

@@ -13,13 +13,14 @@ pub(super) struct ServiceHealthCheck {
     pub(super) line: String,
     pub(super) pause: Duration,
     pub(super) timeout: Duration,
-    /// So many failures in a row make a healthy service unhealthy.
+    /// How many consecutive failed checks make a healthy service unhealthy.
     pub(super) failures: u32,
     pub(super) style: StderrMessageStyle,
 }
 
 impl ServiceHealthCheck {
-    /// Reports each change of the service's health, until `stop` ends.
+    /// Runs the check repeatedly, and reports each change of health, until the pipe `stop` is
+    /// closed.
     pub(super) fn repeat(&self, sender: &Sender<ServiceEvent>, stop: BorrowedFd<'_>) {
         let mut check = RepeatedCheck::new(self.line.clone(), self.timeout, self.style);
         let mut before = None;

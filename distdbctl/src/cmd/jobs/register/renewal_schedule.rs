@@ -1,5 +1,6 @@
-//! When a registration renews its lease. Those of one node and TTL renew at the same moments, so
-//! that their requests share packets, and one round of the leader confirms them all.
+//! Decides when a registration renews its lease. Registrations with the same node and TTL renew at
+//! the same moments, so that their requests share packets, and one round of the leader confirms
+//! them all.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
@@ -8,7 +9,8 @@ use common::time::millis;
 
 pub(super) struct RenewalSchedule {
     period_ms: u64,
-    /// Differs between nodes, so that machines that have booted together don't renew together.
+    /// The offset of the renewals within the period. It differs between nodes, so that machines
+    /// that have booted together don't renew together.
     phase_ms: u64,
 }
 
