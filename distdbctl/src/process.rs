@@ -1,9 +1,10 @@
 //! Runs and supervises users' commands, and waits for signals and timers.
 //!
 //! A command should behave as if it were run directly: it gets its caller's file descriptors and
-//! signals ([`helper`], [`forward`]). [`stopping`] has the rules by which it ends, and the
+//! signals ([`helper`], [`forward`]). [`stopping`] has the rules for ending a command, and the
 //! command's parent applies them with [`run`]. That parent is either this process ([`direct`]), or
-//! a [guard](helper::guard) that outlives this process, and is controlled through [`guarded`].
+//! a [guard](helper::guard): a helper process that outlives this one, and is controlled through
+//! [`guarded`].
 
 pub(crate) mod boottime;
 pub(crate) mod check;

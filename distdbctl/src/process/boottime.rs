@@ -22,14 +22,14 @@ impl BootClockInstant {
         Clock::Boot.now().into()
     }
 
-    /// The time left; zero if it has passed.
+    /// Returns the time until this instant, or zero if it has passed.
     pub(crate) fn remaining(self) -> Duration {
         self - Self::now()
     }
 }
 
 impl From<Time> for BootClockInstant {
-    /// For a time of [`Clock::Boot`].
+    /// Converts a time that was read from [`Clock::Boot`].
     fn from(time: Time) -> Self {
         Self(nanoseconds(time.0))
     }
@@ -46,7 +46,7 @@ impl Add<Duration> for BootClockInstant {
 impl Sub for BootClockInstant {
     type Output = Duration;
 
-    /// Zero if `before` is later.
+    /// Returns the time since `before`, or zero if `before` is later.
     fn sub(self, before: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(before.0))
     }
@@ -56,7 +56,8 @@ fn nanoseconds(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Becomes readable at a given time, or on resume if the machine was suspended then.
+/// A timer whose file descriptor becomes readable at a given time, or on resume if the machine was
+/// suspended at that time.
 #[derive(Debug)]
 pub(crate) struct BootClockTimer(TimerFd);
 
@@ -67,9 +68,9 @@ impl BootClockTimer {
         timer.map(Self).map_err(|errno| CliError::broken(errno, "a timer"))
     }
 
-    /// Replaces any earlier setting.
+    /// Sets the timer to expire at `at`, replacing any earlier setting.
     pub(crate) fn set(&self, at: BootClockInstant) -> Result<(), Errno> {
-        // At zero it would never ring.
+        // A time of zero would disarm the timer.
         let at = TimeSpec::from(Duration::from_nanos(at.0.max(1)));
         self.0.set(Expiration::OneShot(at), TimerSetTimeFlags::TFD_TIMER_ABSTIME)
     }

@@ -17,8 +17,8 @@ use crate::process::stopping::{CommandKind, KillDeadlines};
 use crate::term::helper_processes;
 use crate::term::output::StderrMessageStyle;
 
-/// A check that runs below a guard. The guard kills the check and its descendants at the timeout,
-/// and at once if the guard's stdin ends, as it does when we die.
+/// A health check that runs as the child of a guard process. The guard kills the check and its
+/// descendants at the timeout, or at once if its own stdin is closed, as when this process dies.
 pub(crate) struct RunningCheck {
     guard: Child,
     kill_at: BootClockInstant,
@@ -55,10 +55,11 @@ impl RunningCheck {
         self.guard.stdin = None;
     }
 
-    /// Waits for the end of the check, and says why it has failed.
+    /// Waits until the check has ended. `Err` says why it has failed.
     pub(crate) fn outcome(mut self) -> Result<(), String> {
         let _instructions = self.guard.stdin.take();
-        // The guard may have been reaped with our orphans, so only its report has the exit code.
+        // The guard may already have been reaped along with orphaned processes, so the exit code is
+        // taken from its report.
         let _ = self.guard.wait();
         let reports = self.guard.stdout.take().expect("it was piped");
         let mut lines = BufReader::new(reports).lines().map_while(Result::ok);

@@ -1,4 +1,4 @@
-//! Runs users' commands.
+//! Checks that a user's command can be started, and runs hooks and editors.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -22,8 +22,9 @@ use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
-/// Warns if systemd expects notifications from this process. It would take the command's for a
-/// stranger's, or with `NotifyAccess=all`, the command's restart for the end of the service.
+/// Warns if systemd expects notifications from this process. systemd would ignore the command's
+/// notifications as another process's. With `NotifyAccess=all`, it would take a restart of the
+/// command for the end of the service.
 pub(crate) fn warn_of_notify_socket(output: &CliOutputStreams) {
     if env::var_os("NOTIFY_SOCKET").is_some_and(|socket| !socket.is_empty()) {
         output.note(
@@ -35,28 +36,29 @@ pub(crate) fn warn_of_notify_socket(output: &CliOutputStreams) {
 
 /// Fails if `program` is missing or not executable, with the error that its start would give.
 pub(crate) fn check(program: &OsStr) -> Result<(), CliError> {
-    find(program, env::var_os("PATH")).map(drop)
+    find_executable(program, env::var_os("PATH")).map(drop)
 }
 
-/// Fails if a command could not be started with these variables.
+/// Fails if the command `words` could not be started with `variables` in its environment.
 pub(crate) fn check_start(
     words: &[OsString],
     variables: &BTreeMap<String, OsString>,
     style: StderrMessageStyle,
 ) -> Result<(), CliError> {
-    let file = find(&words[0], variables.get("PATH").cloned().or_else(|| env::var_os("PATH")))?;
-    // The kernel reads no more of a script's first line.
+    let file =
+        find_executable(&words[0], variables.get("PATH").cloned().or_else(|| env::var_os("PATH")))?;
+    // Check a script's interpreter too. The kernel reads only 256 bytes of the `#!` line.
     let mut head = Vec::new();
     let _ = File::open(file).and_then(|file| file.take(256).read_to_end(&mut head));
     let line = head.strip_prefix(b"#!").and_then(|rest| rest.split(|byte| *byte == b'\n').next());
     let mut line_words = line.unwrap_or_default().split(|byte| b" \t".contains(byte));
     if let Some(interpreter) = line_words.find(|word| !word.is_empty()) {
-        find(OsStr::from_bytes(interpreter), Some(".".into()))?;
+        find_executable(OsStr::from_bytes(interpreter), Some(".".into()))?;
     }
     dry_run(&ChildSetup::apart(style), words, variables).map_err(|error| not_run(&words[0], &error))
 }
 
-fn find(program: &OsStr, path: Option<OsString>) -> Result<PathBuf, CliError> {
+fn find_executable(program: &OsStr, path: Option<OsString>) -> Result<PathBuf, CliError> {
     let path = path.unwrap_or_else(|| "/bin:/usr/bin".into());
     let is_path = program.as_encoded_bytes().contains(&b'/');
     let mut errno = Errno::ENOENT;
@@ -70,7 +72,7 @@ fn find(program: &OsStr, path: Option<OsString>) -> Result<PathBuf, CliError> {
     Err(not_run(program, &errno.into()))
 }
 
-/// The words that run a line of the shell.
+/// Returns the arguments that run `line` with `/bin/sh`.
 pub(crate) fn shell(line: &str) -> [OsString; 3] {
     ["/bin/sh".into(), "-c".into(), line.into()]
 }
@@ -98,21 +100,22 @@ impl<'a> ChildCommandRunner<'a> {
         let setup = ChildSetup::new(self.style);
         let mut hook = self.start(self.words, setup, variables, Stdio::piped())?;
         if let Some(mut stdin) = hook.take_stdin() {
-            // A command may close its stdin without reading the input; that is no failure. Nor is
-            // the write waited for, because a process that the command leaves may hold stdin open.
+            // A command may close its stdin without reading the input, which is no failure. The
+            // write is not waited for, because a process that the command leaves behind may hold
+            // stdin open.
             thread::spawn(move || stdin.write_all(&input));
         }
         Ok(hook.finish())
     }
 
-    /// Runs the command once, with our stdin.
+    /// Runs the command once, with the stdin of this process.
     pub(crate) fn run_interactively(&self) -> Result<CliExitCode, CliError> {
         let setup = ChildSetup::new(self.style).with_callers_descriptors();
         let no_variables: &[(&str, &str)] = &[];
         Ok(self.start(self.words, setup, no_variables, Stdio::inherit())?.finish())
     }
 
-    /// Runs `words` instead of this runner's command, within `limit`.
+    /// Runs `words` instead of this runner's command, and stops it when `limit` is exceeded.
     pub(crate) fn run_with_limit(
         &self,
         words: &[OsString],

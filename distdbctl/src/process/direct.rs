@@ -17,7 +17,8 @@ use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::StderrMessageStyle;
 
-/// One run of such a command. Our signals are forwarded to it during every wait.
+/// One run of a user's command as a direct child. While any method waits, the signals that this
+/// process receives are forwarded to the command.
 pub(crate) struct DirectCommand {
     run: CommandRun,
     progress: RunProgress,
@@ -41,29 +42,31 @@ impl DirectCommand {
         let run = run.map_err(|error| not_run(&words[0], &error))?;
         let progress = RunProgress::RunsUntil(BootClockInstant::now());
         let mut command = Self { run, progress, kind, signals, is_stop_requested: false, style };
-        // These signals may be older than the command's process, which then has not got them.
+        // These signals may have arrived before the command's process existed, so it has not
+        // received them itself.
         command.forward_signals(None);
         command.run.instruct(RunInstruction::Begin);
         command.poll();
         Ok(command)
     }
 
-    /// Our end of the command's stdin, if `configure` has made that a pipe.
+    /// Takes the writing end of the command's stdin, if `configure` has made stdin a pipe.
     pub(super) fn take_stdin(&mut self) -> Option<ChildStdin> {
         self.run.take_stdin()
     }
 
-    /// The command's exit code, as soon as the command itself has ended.
+    /// Returns the command's exit code once the command has ended, even if its descendants still
+    /// run.
     pub(crate) fn command_exit(&self) -> Option<CliExitCode> {
         self.run.command_exit()
     }
 
-    /// Whether a signal has asked us to stop.
+    /// Whether this process has received a signal that requests a stop.
     pub(crate) fn is_stop_requested(&self) -> bool {
         self.is_stop_requested
     }
 
-    /// Forwards the signals that have arrived, takes the due steps of a stop, and reaps children.
+    /// Forwards the signals that have arrived, advances a stop in progress, and reaps children.
     pub(crate) fn poll(&mut self) {
         self.forward_signals(Some(self.run.command_pid()));
         let had_exited = self.command_exit().is_some();
@@ -71,12 +74,13 @@ impl DirectCommand {
             notices::print(notice, self.kind, &processes, self.style);
         });
         if !had_exited && self.command_exit().is_some() {
-            // The signal that has ended the command may have reached us, too.
+            // Poll again: the signal that ended the command may have reached this process too.
             self.poll();
         }
     }
 
-    /// Waits for a signal, the end of a child, the next step of a stop, `fd` or `until`.
+    /// Blocks until a signal arrives, a child ends, a stop needs its next step, `fd` is readable,
+    /// or `until` is reached.
     pub(crate) fn wait(&mut self, fd: Option<BorrowedFd<'_>>, until: Option<Instant>) {
         let next_step_at = match self.progress {
             RunProgress::RunsUntil(at) => Some(Instant::now() + at.remaining()),
@@ -87,8 +91,9 @@ impl DirectCommand {
         self.poll();
     }
 
-    /// Begins to end the whole run. A running command is stopped, and killed after `kill_after`.
-    /// The leftovers of one that has ended are terminated.
+    /// Begins to stop the command and its descendants. A running command is asked to stop, and
+    /// killed after `kill_after`. If it has already ended, the processes that it left behind are
+    /// terminated.
     pub(crate) fn stop(&mut self, kill_after: Duration) {
         self.run.instruct(match self.command_exit() {
             None => RunInstruction::StopBy(BootClockInstant::now() + kill_after),
@@ -96,7 +101,7 @@ impl DirectCommand {
         });
     }
 
-    /// Waits for the command's end, and in a stop for that of its descendants, too. Returns the
+    /// Waits until the command has ended and, during a stop, its descendants too. Returns the
     /// command's exit code, or `None` at `deadline`.
     pub(crate) fn wait_for_end(&mut self, deadline: Option<Instant>) -> Option<CliExitCode> {
         self.poll();

@@ -1,8 +1,9 @@
 //! Decides which processes get a signal that was sent to `distdbctl` while a command runs.
 //!
-//! With a controlling terminal, the command stays in our process group, so that the terminal and
-//! the shell treat it as under flock(1). That group also has our caller and the rest of a pipeline,
-//! so it is never signalled as a whole. Without a terminal, the command leads a group of its own.
+//! With a controlling terminal, the command stays in distdbctl's process group, so that the
+//! terminal and the shell treat it as under flock(1). That group also contains distdbctl's caller
+//! and the rest of a pipeline, so it is never signalled as a whole. Without a terminal, the command
+//! leads a group of its own.
 
 use distdb_process::signals::ENDING;
 use nix::sys::signal::Signal;
@@ -27,16 +28,17 @@ pub(crate) struct ForwardedSignal {
 }
 
 impl ForwardedSignal {
-    /// Returns what to send for a signal that we have received, or `None` if it is not
-    /// forwarded, as when the command has got it from the terminal already.
-    /// `running` is the command's pid, or `None` if the signal may
-    /// have arrived before the command's process existed.
+    /// Returns what to send for a signal that this process has received. Returns `None` if it is
+    /// not forwarded, as when the terminal has already sent it to the command. `running` is the
+    /// command's pid, or `None` if the signal may have arrived before the command's process
+    /// existed.
     pub(crate) fn of(received: ReceivedSignal, running: Option<Pid>) -> Option<Self> {
         let ReceivedSignal { signal, is_from_terminal, .. } = received;
         // The terminal sends SIGHUP only to the leader of its session.
         let is_only_ours = signal == Signal::SIGHUP && getsid(None) == Ok(getpid());
         let shares_our_group = running.is_some_and(|pid| getpgid(Some(pid)) == Ok(getpgrp()));
-        // A command that has left our group has no use for the window's size; Apache would stop.
+        // Don't forward a terminal's resize: a command outside this process group has no use for
+        // the window's size, and Apache stops on SIGWINCH.
         let is_resize = signal == Signal::SIGWINCH;
         let is_left_to_terminal = shares_our_group && !is_only_ours || is_resize;
         if signal == Signal::SIGCHLD || is_from_terminal && is_left_to_terminal {
@@ -71,7 +73,8 @@ impl ForwardedSignal {
         recipients
     }
 
-    /// With `resumes`, SIGCONT follows, because a stopped process could not end.
+    /// Sends the signal. With `resumes`, SIGCONT follows, because a stopped process can't act on
+    /// the signal until it is resumed.
     fn send_and_resume(self, command: Pid, resumes: bool) {
         if !self.reaches_whole_group(command) {
             return signal_each(&self.recipients(command), self.signal, resumes);
@@ -92,7 +95,8 @@ impl ForwardedSignal {
         }
         let group = getpgid(Some(command));
         if group == Ok(command) {
-            // The group may include orphans, which are our descendants, but not the command's.
+            // Search all descendants of this process: the group may include orphans, which this
+            // process has adopted, and which no longer descend from the command.
             let mut members = descendants::of(getpid());
             members.retain(|pid| getpgid(Some(*pid)) == group);
             return members;

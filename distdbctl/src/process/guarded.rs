@@ -25,11 +25,11 @@ use crate::term::exit::CliExitCode;
 use crate::term::helper_processes::pid_of;
 use crate::term::output::StderrMessageStyle;
 
-/// A guard that has not reported the run's end this long after the lease's deadline is paused or
-/// hung, and is killed.
+/// How long after the lease's deadline the guard may take to report the run's end. A guard that
+/// takes longer is paused or hung, and is killed.
 pub(crate) const GUARD_LATE: Duration = Duration::from_millis(200);
 
-/// How a run has ended.
+/// How a run, which is a command with all its descendants, has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RunEnd {
     /// The command has ended with this exit code.
@@ -41,7 +41,8 @@ pub(crate) enum RunEnd {
 }
 
 impl RunEnd {
-    /// The command's exit code, for a command whose deadlines never pass.
+    /// Returns the command's exit code, or an error if its guard was killed. This is for commands
+    /// without a lease, whose deadlines never pass.
     pub(crate) fn exit_without_lease(self) -> Result<CliExitCode, CliError> {
         match self {
             Self::Exited(exit) => Ok(exit),
@@ -56,20 +57,21 @@ pub(crate) fn guard_was_killed() -> CliError {
     Failure::new(ErrorCode::Internal, message).into()
 }
 
-/// One run of a user's command.
+/// One run of a user's command, as the child of a guard process that this process controls.
 pub(crate) struct GuardedCommand {
     guard: Child,
     instructions: PipeWriter,
     reports: PipeReader,
-    /// The beginning of a report whose end has not arrived.
+    /// The bytes of a report that has only partly arrived from the guard.
     partial_line: Vec<u8>,
     kind: CommandKind,
     /// The command's pid, once the guard has reported it.
     command: Option<Pid>,
     /// The deadlines that the guard was last sent.
     deadlines: KillDeadlines,
-    /// Our descendants that are not the command's, such as the logger of `2> >(logger)`: a process
-    /// keeps its children when it executes this program.
+    /// The descendants of this process that don't belong to the command, and must not be killed. An
+    /// example is the logger of `2> >(logger)`: a process keeps its children when it executes this
+    /// program.
     bystanders: Vec<Pid>,
     /// The exit code of a command whose descendants have outlived it.
     early_exit: Option<CliExitCode>,
@@ -97,7 +99,7 @@ impl GuardedCommand {
         configure: impl FnOnce(&mut Command),
     ) -> io::Result<Self> {
         let setup = ChildSetup::new(style).with_callers_descriptors();
-        // Should the guard be killed, its children become ours, and we can kill them.
+        // If the guard is killed, this process adopts its children, and can then kill them.
         prctl::set_child_subreaper(true)?;
         let (their_instructions, instructions) = io::pipe()?;
         let (reports, their_reports) = io::pipe()?;
@@ -147,7 +149,8 @@ impl GuardedCommand {
             (Some(_), ..) if had_ended => {}
             (Some(end), ..) => self.on_ended(end),
             (None, None, Some(_)) => self.instruct(&RunInstruction::Begin),
-            // If the guard was stopped with our group just as it left, nobody else resumes it.
+            // Resume a guard that has not reported yet. It may have been stopped along with this
+            // process group just as it left the group, and then nobody else resumes it.
             (None, None, None) => _ = kill(pid_of(&self.guard), Signal::SIGCONT),
             (None, Some(_), _) => {}
         }
@@ -165,7 +168,8 @@ impl GuardedCommand {
         }
     }
 
-    /// The command's exit code, as soon as the command itself has ended.
+    /// Returns the command's exit code once the command has ended, even if its descendants still
+    /// run.
     pub(crate) fn command_exit(&self) -> Option<CliExitCode> {
         let of_run = |end: RunEnd| end.exit_without_lease().unwrap_or(CliExitCode::BROKEN);
         self.early_exit.or(self.end.map(of_run))
@@ -176,9 +180,9 @@ impl GuardedCommand {
         self.end.is_none().then(|| self.reports.as_fd())
     }
 
-    /// Once the command has ended, lets the guard deal with the leftovers. Call it after each
-    /// [`Self::poll`] that has passed on all signals, because one of them may have ended the
-    /// command, and a stop treats the leftovers differently.
+    /// Once the command has ended, lets the guard deal with the processes that it left behind. Call
+    /// this after each [`Self::poll`] that has passed on all signals: one of them may have ended
+    /// the command, and a stop treats leftover processes differently.
     pub(crate) fn confirm_command_end(&mut self) {
         if self.early_exit.is_some() && !self.has_confirmed_end {
             self.has_confirmed_end = true;
@@ -195,7 +199,7 @@ impl GuardedCommand {
         self.instruct(&RunInstruction::Until(deadlines));
     }
 
-    /// Kills the run if its lease's deadline has passed, in case the guard is paused.
+    /// Kills the run if its lease's deadline has passed. The guard does so too, but may be paused.
     pub(crate) fn kill_if_overdue(&mut self) {
         let now = BootClockInstant::now();
         if now < self.deadlines.kill_at {
@@ -205,15 +209,16 @@ impl GuardedCommand {
             let _ = kill(pid, Signal::SIGKILL);
         }
         if now >= self.deadlines.kill_at + GUARD_LATE {
-            // Its children then become ours, and `on_guard_died` kills them.
+            // This process then adopts the guard's children, and `on_guard_died` kills them.
             let _ = self.guard.kill();
         }
     }
 
-    /// `running` is the command's pid, if that was known before the signal arrived.
+    /// Handles a signal that this process has received. `running` is the command's pid, if that was
+    /// known before the signal arrived.
     fn on_signal(&mut self, received: ReceivedSignal, running: Option<Pid>) {
         if received.signal == Signal::SIGCHLD {
-            // This keeps the guard's exit code, which the reaping of our orphans would discard.
+            // Collect the guard's exit code first, because reaping the orphans would discard it.
             let _ = self.guard.try_wait();
             descendants::reap_children_of_this_thread();
         }
@@ -230,7 +235,8 @@ impl GuardedCommand {
         }
     }
 
-    /// Errors are ignored: a guard that gets no instructions still kills at its deadline.
+    /// Sends an instruction to the guard. Errors are ignored: a guard that gets no instructions
+    /// still kills the run at its deadline.
     fn instruct(&mut self, instruction: &RunInstruction) {
         let mut line = serde_json::to_vec(instruction).expect("numbers serialize");
         line.push(b'\n');
@@ -267,7 +273,8 @@ impl GuardedCommand {
         is_pipe_closed.then(|| self.on_guard_died())
     }
 
-    /// The guard has ended without its last report: it was killed, or could not start the command.
+    /// Cleans up after a guard that has ended without its last report, because it was killed or
+    /// could not start the command.
     fn on_guard_died(&mut self) -> RunEnd {
         let status = self.guard.wait();
         descendants::kill_except(&self.bystanders);

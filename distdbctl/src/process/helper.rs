@@ -1,5 +1,5 @@
-//! Internal helper processes, which launch or guard a command. They are this same binary, and take
-//! over before the command line is parsed.
+//! Internal helper processes, which launch or guard a user's command. A helper is this same binary,
+//! started with a special first argument that `main` checks before it parses the command line.
 //!
 //! Little can be done safely between fork and exec. So the child first executes this program again,
 //! which sets up the process and then executes the command.
@@ -40,19 +40,20 @@ const DRY_RUN: &str = "__dry_run";
 
 const LISTEN_PID: &str = "LISTEN_PID";
 
-/// Left free beside a command's arguments and variables, for those that a wrapper adds.
+/// The space to leave free in the kernel's limit on a command's arguments and variables, for those
+/// that a wrapper adds.
 const SPARE_BYTES: usize = 2_048;
 
 /// How the process of a command is set up before the command is executed.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ChildSetup {
-    /// Whether the command stays in our process group, instead of leading its own.
+    /// Whether the command stays in distdbctl's process group, instead of leading its own.
     shares_group: bool,
     blocked_signals: SignalsBlockedByUs,
-    /// Whether the command gets the descriptors beyond stderr that our caller has left open.
+    /// Whether the command inherits the file descriptors above 2 that distdbctl's caller left open.
     gets_descriptors: bool,
-    /// Whether `LISTEN_PID` must name the command, because it named us. A server takes the sockets
-    /// of systemd's socket activation only if that variable has its own pid.
+    /// Whether `LISTEN_PID` named distdbctl, and must be changed to the command's pid. A server
+    /// takes the sockets of systemd's socket activation only if that variable has its own pid.
     gets_listen_pid: bool,
     /// The style of the message if the command can't be executed.
     style: StderrMessageStyle,
@@ -75,7 +76,8 @@ impl ChildSetup {
         }
     }
 
-    /// Passes our caller's descriptors on to the command, as if it were run directly.
+    /// Passes the file descriptors of distdbctl's caller on to the command, as if it were run
+    /// directly.
     pub(crate) fn with_callers_descriptors(self) -> Self {
         let listen_pid = std::env::var(LISTEN_PID).ok().and_then(|pid| pid.parse().ok());
         let gets_listen_pid = listen_pid == Some(std::process::id());
@@ -86,9 +88,9 @@ impl ChildSetup {
         self.style
     }
 
-    /// A command that runs this program as the helper `name`.
+    /// Builds the command line that runs this program as the helper process `name`.
     fn command(&self, name: &str, settings: &impl Serialize, words: &[OsString]) -> Command {
-        // Whatever has become of the file that we were started from.
+        // /proc/self/exe works even if the program's file has been replaced or deleted meanwhile.
         let mut command = Command::new("/proc/self/exe");
         let settings = serde_json::to_string(settings).expect("numbers serialize");
         command.arg0("distdbctl").arg(name).arg(settings).args(words);
@@ -106,23 +108,26 @@ pub(crate) struct ChildLaunchSpec {
     parent: i32,
     /// The signal that the command gets when its parent dies.
     on_orphaned: i32,
-    /// The pipe whose end lets the command begin; see [`LaunchedChild::gate`].
+    /// The file descriptor of a pipe. The helper executes the command only once that pipe is
+    /// closed; see [`LaunchedChild::gate`].
     gate: Option<i32>,
     setup: ChildSetup,
 }
 
-/// A child that was started for a command.
+/// A child process that executes a user's command, or is about to.
 #[derive(Debug)]
 pub(crate) struct LaunchedChild {
     pub(crate) process: Child,
     pub(crate) pid: Pid,
-    /// In a shared group, the child waits with its signals blocked until this is dropped. A Ctrl-C
-    /// from before then can be forwarded: if the child has got it, too, the two merge into one.
+    /// In a shared process group, the child waits with its signals blocked until this pipe is
+    /// dropped. An earlier Ctrl-C can then be forwarded safely: if the child has received it too,
+    /// the two pending signals merge into one.
     pub(crate) gate: Option<PipeWriter>,
 }
 
 impl ChildLaunchSpec {
-    /// Starts the command `words`. Call it only on the main thread, whose end sends `on_orphaned`.
+    /// Starts the command `words`. Call this only on the main thread: the kernel sends
+    /// `on_orphaned` when the spawning thread ends.
     pub(crate) fn spawn(
         setup: ChildSetup,
         on_orphaned: Signal,
@@ -148,7 +153,7 @@ impl ChildLaunchSpec {
         let mut command = Command::new(program);
         command.args(arguments);
         if self.setup.gets_listen_pid {
-            // A newer systemd also identifies the process by a pidfd, which was ours.
+            // Newer systemd versions also identify the process by a pidfd, which names distdbctl.
             command.env(LISTEN_PID, getpid().to_string()).env_remove("LISTEN_PIDFDID");
         }
         let error = match self.prepare() {
@@ -174,8 +179,8 @@ impl ChildLaunchSpec {
     }
 }
 
-/// Starts a process that exits at once, with the arguments and variables of a command. Only the
-/// kernel knows whether they fit together.
+/// Tests whether a command's arguments and variables fit the kernel's size limit, by starting a
+/// helper process with them that exits at once.
 pub(crate) fn dry_run(
     setup: &ChildSetup,
     words: &[OsString],
@@ -193,14 +198,14 @@ fn take_over(number: i32, options: &OpenOptions) -> io::Result<File> {
     Ok(file)
 }
 
-/// Runs as a helper process, if we were started as one.
+/// If `words` are the command line of a helper process, runs that helper and returns its exit code.
 pub(crate) fn run(words: &[OsString]) -> Option<CliExitCode> {
     let [_, name, settings, words @ ..] = words else { return None };
     match name.to_str()? {
         CLOSING_HELPER => Some(execute_without_descriptors(settings, words)),
-        LAUNCH => Some(read::<ChildLaunchSpec>(settings)?.run(words)),
-        GUARD => Some(guard::run(&read(settings)?, words)),
-        CHECK_GUARD => Some(check_guard::run(&read(settings)?, words)),
+        LAUNCH => Some(parse_settings::<ChildLaunchSpec>(settings)?.run(words)),
+        GUARD => Some(guard::run(&parse_settings(settings)?, words)),
+        CHECK_GUARD => Some(check_guard::run(&parse_settings(settings)?, words)),
         DRY_RUN => Some(CliExitCode::DONE),
         _ => None,
     }
@@ -212,7 +217,7 @@ fn execute_without_descriptors(program: &OsStr, arguments: &[OsString]) -> CliEx
     CliOutputStreams::new(&GlobalFlags::default()).fail(&not_run(program, &error))
 }
 
-fn read<T: DeserializeOwned>(settings: &OsStr) -> Option<T> {
+fn parse_settings<T: DeserializeOwned>(settings: &OsStr) -> Option<T> {
     serde_json::from_str(settings.to_str()?).ok()
 }
 

@@ -1,4 +1,4 @@
-//! A health check that is run again and again, by one [guard](super::helper::check_guard).
+//! A health check that one long-lived [guard](super::helper::check_guard) process runs repeatedly.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::Shutdown;
@@ -17,7 +17,7 @@ use crate::process::{child, waiting};
 use crate::term::helper_processes::pid_of;
 use crate::term::output::StderrMessageStyle;
 
-/// Dropping it ends its guard, and a run that is under way.
+/// A health check with its guard process. Dropping it ends the guard, and any check in progress.
 pub(crate) struct RepeatedCheck {
     line: String,
     settings: CheckGuardSettings,
@@ -30,7 +30,7 @@ impl RepeatedCheck {
         Self { line, settings, guard: None }
     }
 
-    /// Runs it once, and says why it has failed. The end of `stop` ends the run.
+    /// Runs the check once; `Err` says why it has failed. Closing the pipe `stop` aborts the check.
     pub(crate) fn run(&mut self, stop: BorrowedFd<'_>) -> Result<(), String> {
         self.guard.take_if(CheckGuardLink::has_ended);
         let guard = match &mut self.guard {
@@ -50,7 +50,7 @@ impl RepeatedCheck {
 struct CheckGuardLink {
     process: Child,
     socket: BufReader<UnixStream>,
-    /// The process group of the run that is under way.
+    /// The process group of the check that is running, if any.
     running: Option<Pid>,
 }
 
@@ -66,7 +66,7 @@ impl CheckGuardLink {
         !matches!(self.process.try_wait(), Ok(None))
     }
 
-    /// The outcome of a run; `None` if the guard or `stop` has ended.
+    /// Has the guard run the check once. Returns `None` if the guard has died, or `stop` is closed.
     fn run(&mut self, stop: BorrowedFd<'_>) -> Option<Result<(), String>> {
         self.socket.get_mut().write_all(b"\n").ok()?;
         loop {
@@ -100,13 +100,13 @@ impl CheckGuardLink {
 
 impl Drop for CheckGuardLink {
     fn drop(&mut self) {
-        // A guard that was killed has left its run behind.
+        // If the guard was killed, its check may still be running.
         if let Some(group) = self.running {
             let _ = killpg(group, Signal::SIGKILL);
         }
         if !self.has_ended() {
             let _ = self.socket.get_ref().shutdown(Shutdown::Both);
-            // A stopped process could not end.
+            // A stopped guard can't exit until it is resumed.
             let _ = kill(pid_of(&self.process), Signal::SIGCONT);
             let _ = self.process.wait();
         }

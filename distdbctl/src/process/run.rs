@@ -1,6 +1,7 @@
 //! One run of a user's command, seen from the command's parent, which applies the rules of
 //! [`stopping`](super::stopping). That parent is a subreaper, so the run's orphans become its
-//! children. The parent of a hook is one only during a stop, because a hook may start daemons.
+//! children. For a hook, the parent is a subreaper only during a stop, because a hook may start
+//! daemons.
 
 use std::ffi::OsString;
 use std::io;
@@ -32,7 +33,7 @@ const KILL_PAUSE: Duration = Duration::from_millis(5);
 pub(crate) struct UserCommand<'a> {
     pub(crate) words: &'a [OsString],
     pub(crate) kind: CommandKind,
-    /// The value of `--stop-signal`.
+    /// The value of `--stop-signal`; `None` means SIGTERM to the command's process group.
     pub(crate) stop_signal: Option<SignalNumber>,
 }
 
@@ -47,13 +48,14 @@ impl<'a> UserCommand<'a> {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct RunSettings {
     pub(crate) kind: CommandKind,
-    /// The value of `--stop-signal`.
+    /// The value of `--stop-signal`; `None` means SIGTERM to the command's process group.
     pub(crate) stop_signal: Option<SignalNumber>,
     pub(crate) deadlines: KillDeadlines,
     pub(crate) setup: ChildSetup,
 }
 
-/// Something that `distdbctl` wants done to a run. A guard reads each from a line of JSON.
+/// An instruction from `distdbctl` to the parent of a user's command. If that parent is a guard
+/// process, it reads each instruction as a line of JSON.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum RunInstruction {
@@ -61,17 +63,18 @@ pub(crate) enum RunInstruction {
     Until(KillDeadlines),
     /// Send the command a signal that does not ask it to stop.
     Signal(ForwardedSignal),
-    /// Begin a stop, because `distdbctl` has got a signal that asks for one.
+    /// Begin to stop the command, because `distdbctl` has received a signal that requests this.
     UserStop(UserStopRequest),
-    /// Begin a stop, and kill what is left of the run at this time.
+    /// Begin to stop the command, and at this time kill whatever is left of it and its descendants.
     StopBy(BootClockInstant),
     /// `distdbctl` has seen the command's end, and has passed on the signals that had arrived by
     /// then. So unless a stop has begun, the command has ended by itself.
     CommandEndSeen,
-    /// Terminate the leftovers of the command, even if its kind lets them stay.
+    /// Terminate the processes that the command left behind, even if its [`CommandKind`] lets them
+    /// stay.
     EndLeftovers,
-    /// The signals from before the start of the command's process are forwarded, so the command
-    /// may be executed; see [`LaunchedChild::gate`].
+    /// The signals that arrived before the command's process existed have been forwarded, so the
+    /// command may be executed; see [`LaunchedChild::gate`].
     Begin,
 }
 
@@ -85,7 +88,8 @@ impl RunInstruction {
     ) -> Option<Self> {
         let ReceivedSignal { signal, is_from_terminal, .. } = received;
         let forward = ForwardedSignal::of(received, running);
-        // A signal that ends `watch` or `render` leaves a server alone that the hook has just started.
+        // A hook only gets the signal forwarded. A full stop would also end a server that the hook
+        // has just started.
         if received.asks_to_stop() && kind != CommandKind::Hook {
             return Some(Self::UserStop(UserStopRequest { signal, is_from_terminal, forward }));
         }
@@ -93,7 +97,7 @@ impl RunInstruction {
     }
 }
 
-/// Whether a run goes on.
+/// Whether a command and its descendants are still running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RunProgress {
     /// Call [`CommandRun::advance`] again at this time, or after SIGCHLD or an instruction.
@@ -107,8 +111,8 @@ pub(crate) struct CommandRun {
     command: LaunchedChild,
     kind: CommandKind,
     policy: StopPolicy,
-    /// Our descendants from before the run, such as the logger of `2> >(logger)`: a process keeps
-    /// its children when it executes this program.
+    /// The descendants that this process had before the run, which must not be killed. An example
+    /// is the logger of `2> >(logger)`: a process keeps its children when it executes this program.
     bystanders: Vec<Pid>,
     /// The command's exit code, once the command has been reaped.
     exit: Option<CliExitCode>,
@@ -152,7 +156,8 @@ impl CommandRun {
         self.command.process.stdin.take()
     }
 
-    /// The command's exit code, as soon as the command itself has ended.
+    /// Returns the command's exit code once the command has ended, even if its descendants still
+    /// run.
     pub(crate) fn command_exit(&self) -> Option<CliExitCode> {
         self.exit
     }
@@ -162,7 +167,7 @@ impl CommandRun {
         self.policy.is_late()
     }
 
-    /// Most instructions take effect at the next [`Self::advance`].
+    /// Applies an instruction. Most take effect only at the next [`Self::advance`].
     pub(crate) fn instruct(&mut self, instruction: RunInstruction) {
         let now = BootClockInstant::now();
         match instruction {
@@ -186,7 +191,8 @@ impl CommandRun {
     pub(crate) fn advance(&mut self, mut notify: impl FnMut(StopNotice, String)) -> RunProgress {
         loop {
             let had_ended = self.exit.is_some();
-            // The deadlines come before the reaping: a command that has ended late is late.
+            // Check the deadlines before reaping, so that a command that ended after its lease's
+            // deadline counts as late.
             let wake_at = if self.is_over { None } else { self.take_steps(&mut notify) };
             if self.may_begin && !self.policy.is_late() {
                 self.command.gate = None;
@@ -210,8 +216,8 @@ impl CommandRun {
         descendants::kill_except(&self.bystanders);
     }
 
-    /// Makes the processes of a hook that are orphaned from now on part of its run. The daemons that
-    /// it has detached before stay out, even if we are process 1 and have adopted them.
+    /// Makes the processes of a hook that are orphaned from now on part of its run. Daemons that
+    /// the hook has detached earlier are spared, even if this is process 1 and has adopted them.
     fn adopt_only_new_orphans(&mut self) {
         let run = descendants::except(&self.bystanders).into_iter();
         let orphans = run.filter(|process| process.is_orphan && process.pid != self.command.pid);
@@ -219,7 +225,8 @@ impl CommandRun {
         let _ = prctl::set_child_subreaper(true);
     }
 
-    /// Takes the steps that are due. Returns when to decide again, or `None` if the run is over.
+    /// Carries out the steps that the stop policy requires now. Returns when to ask it again, or
+    /// `None` if the run is over.
     fn take_steps(
         &mut self,
         notify: &mut impl FnMut(StopNotice, String),
@@ -243,7 +250,8 @@ impl CommandRun {
                 }
                 StopStep::Notify(notice) => self.report(notice, notify),
                 StopStep::Kill(reason) => {
-                    // Listing the names takes time, which the lease's deadline does not allow.
+                    // Skip the notice at the lease's deadline: listing the names would delay the
+                    // kill.
                     if reason != KillReason::LeaseDeadline && !self.has_reported_kill {
                         self.has_reported_kill = true;
                         self.report(StopNotice::Killed(reason), notify);
@@ -256,8 +264,9 @@ impl CommandRun {
         }
     }
 
-    /// Returns what [`Self::take_steps`] does. A command that survives KILL, as under sudo, is
-    /// waited for, but leftovers that survive it are given up.
+    /// Kills the run. Returns when to try again, or `None` if the run is over. A command that
+    /// survives SIGKILL, as under sudo, is waited for, but surviving descendants are given up once
+    /// it has ended.
     fn kill_at_deadline(&self) -> Option<BootClockInstant> {
         if self.exit.is_some() {
             self.kill();

@@ -13,12 +13,13 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct SignalNumber(i32);
 
 impl SignalNumber {
-    /// `None` if `number` is no signal, or is one that the C library reserves for itself.
+    /// Returns the signal `number`, or `None` if there is no such signal or the C library reserves
+    /// it.
     pub(crate) fn new(number: i32) -> Option<Self> {
         RustixSignal::from_raw(number).map(|_| Self(number))
     }
 
-    /// `None` for a real-time signal.
+    /// Converts to nix's `Signal`. Returns `None` for a real-time signal, which that type lacks.
     pub(crate) fn named(self) -> Option<Signal> {
         Signal::try_from(self.0).ok()
     }
@@ -27,14 +28,15 @@ impl SignalNumber {
         self.named().is_some_and(|signal| signals.contains(&signal))
     }
 
-    /// Errors are ignored: the process may have ended, or may belong to another user.
+    /// Sends the signal to `process`. Errors are ignored: the process may have ended, or may belong
+    /// to another user.
     pub(super) fn send_to(self, process: Pid) {
         if let Some((signal, process)) = self.for_rustix(process) {
             let _ = kill_process(process, signal);
         }
     }
 
-    /// Errors are ignored, as in [`Self::send_to`].
+    /// Sends the signal to a process group. Errors are ignored, as in [`Self::send_to`].
     pub(super) fn send_to_group(self, group: Pid) {
         if let Some((signal, group)) = self.for_rustix(group) {
             let _ = kill_process_group(group, signal);
@@ -79,7 +81,7 @@ pub(crate) fn parse_stop_signal(text: &str) -> Result<SignalNumber, String> {
     }
 }
 
-/// `name` is in upper case, with or without `SIG`.
+/// Returns the number of the signal `name`, which is in upper case, with or without `SIG`.
 fn number_of_name(name: &str) -> Option<i32> {
     let name = name.strip_prefix("SIG").unwrap_or(name);
     let first = RustixSignal::rt_min().as_raw();

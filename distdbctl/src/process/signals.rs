@@ -1,4 +1,4 @@
-//! Signals that are blocked and read from a descriptor, so that we choose when to handle them.
+//! Blocks signals and reads them from a signalfd, so that distdbctl chooses when to handle them.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, OnceLock};
@@ -21,9 +21,9 @@ use crate::term::exit::CliExitCode;
 /// The signals that every reader catches, beside the terminating ones.
 const ALWAYS_CAUGHT: &[Signal] = &[Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGCHLD];
 
-/// The named signals that are caught only to be forwarded to a user's command. The signals of job
-/// control are missing, because they must stop us together with the command. So are SIGPIPE and
-/// the signals of faults, such as SIGSEGV, which concern this process alone.
+/// The named signals that are caught only to be forwarded to a user's command. The job control
+/// signals are omitted, because they must stop this process together with the command. SIGPIPE and
+/// faults such as SIGSEGV are omitted, because they concern this process alone.
 const CAUGHT_FOR_COMMAND: &[Signal] = &[
     Signal::SIGABRT,
     Signal::SIGALRM,
@@ -38,28 +38,33 @@ const CAUGHT_FOR_COMMAND: &[Signal] = &[
     Signal::SIGXFSZ,
 ];
 
-/// The signals that a terminal sends. The kernel sends others too, such as SIGALRM for a timer.
-const OF_TERMINAL: &[Signal] = &[Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP, Signal::SIGWINCH];
+/// The signals that come from the terminal if the kernel is their sender. The kernel also sends
+/// unrelated ones, such as SIGALRM for a timer.
+const TERMINAL_SIGNALS: &[Signal] =
+    &[Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP, Signal::SIGWINCH];
 
-/// A process has one signal mask, and so one reader.
+/// The only signal reader, since a process has only one signal mask.
 static SIGNALS: OnceLock<UnixSignalReader> = OnceLock::new();
 
 /// The signals that were blocked when this process started.
 static INHERITED: LazyLock<SigSet> =
     LazyLock::new(|| SigSet::thread_get_mask().unwrap_or_else(|_| SigSet::empty()));
 
-/// Whether we catch the real-time signals for a command. nix can block and unblock them only all
-/// together, so they are left alone if our caller has blocked one: the command must inherit that.
+/// Whether the real-time signals are caught, to be forwarded to a command. nix can block and
+/// unblock them only all together. So if distdbctl's caller has blocked one, they are left alone,
+/// because the command must inherit that mask.
 static CATCHES_REAL_TIME: OnceLock<bool> = OnceLock::new();
 
-/// Set by [`become_standby`], to whether there was a controlling terminal then.
+/// Set once [`become_standby`] is called. The value is whether there was a controlling terminal
+/// then.
 static STANDBY_HAD_TERMINAL: OnceLock<bool> = OnceLock::new();
 
 /// Reads the signals that have arrived.
 #[derive(Debug)]
 pub(crate) struct UnixSignalReader {
     fd: SignalFd,
-    /// The signals that our caller has ignored or blocked, as nohup(1) does. They don't end us.
+    /// The signals that distdbctl's caller has ignored or blocked, as nohup(1) does. They don't
+    /// terminate this process.
     muted: SigSet,
     seen: Mutex<SeenSignals>,
 }
@@ -71,16 +76,17 @@ struct SeenSignals {
     ending: Vec<Signal>,
     /// The first terminating signal that the terminal has sent.
     from_terminal: Option<Signal>,
-    /// After [`UnixSignalReader::keep_hangups`]: whether a SIGHUP waits to be taken.
+    /// Whether a SIGHUP that requests a reload is pending; `None` until
+    /// [`UnixSignalReader::keep_hangups`] is called.
     hangup: Option<bool>,
     /// Whether there was a controlling terminal at [`UnixSignalReader::keep_hangups`].
     had_terminal: bool,
 }
 
 impl SeenSignals {
-    /// Whether a SIGHUP from the process `sender` is a request to reload, which does not end us.
+    /// Whether a SIGHUP from the process `sender` is a request to reload, rather than to terminate.
     fn is_reload(&self, sender: u32) -> bool {
-        // A shell notifies its jobs of a closed terminal with SIGHUP.
+        // A shell also sends its jobs SIGHUP when its terminal is closed, which is not a reload.
         if let Some(had_terminal) = STANDBY_HAD_TERMINAL.get() {
             return !had_terminal || terminal::exists();
         }
@@ -103,7 +109,7 @@ impl SeenSignals {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ReceivedSignal {
     pub(crate) signal: SignalNumber,
-    /// Whether the terminal has sent it, as for Ctrl-C or a hangup, and not a process.
+    /// Whether the signal came from the terminal, as for Ctrl-C or a hangup, rather than a process.
     pub(crate) is_from_terminal: bool,
     /// Whether the signal terminates this process.
     pub(crate) is_ending: bool,
@@ -121,15 +127,18 @@ impl UnixSignalReader {
     /// Starts catching the terminating signals, SIGUSR1, SIGUSR2 and SIGCHLD. Call it before
     /// spawning any thread.
     pub(crate) fn catch() -> Result<&'static Self, CliError> {
-        // If our caller ignores SIGCHLD, so do we, and the kernel discards our children's exit
-        // codes. Any handler ends that. As with flock(1), commands start with the default action.
+        // If the caller ignores SIGCHLD, this process inherits that, and the kernel discards its
+        // children's exit codes. Installing any handler prevents this. As with flock(1), commands
+        // then start with the default action.
         signal_hook::flag::register(Signal::SIGCHLD as i32, Arc::default()).map_err(|error| {
             CliError::broken(Errno::from_raw(error.raw_os_error().unwrap_or(0)), "signals")
         })?;
-        // A blocked signal arrives even if it is ignored, so we have to know those.
+        // A blocked signal reaches the signalfd even if it is ignored, so remember the ignored
+        // ones.
         let muted = ignored() | *INHERITED;
         let flags = SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC;
-        // The descriptor gets a signal only while that is blocked, so it can name all of them.
+        // A signalfd receives a signal only while that is blocked, so its mask can already include
+        // the signals that are blocked later.
         let readable = with_real_time(always_caught().chain(CAUGHT_FOR_COMMAND.iter().copied()));
         let blocked = SigSet::from_iter(always_caught()).thread_block();
         let fd = blocked.and_then(|()| SignalFd::with_flags(&readable, flags));
@@ -142,7 +151,7 @@ impl UnixSignalReader {
         loop {
             let info = self.fd.read_signal().ok().flatten()?;
             let signal = SignalNumber::new(i32::try_from(info.ssi_signo).ok()?)?;
-            let is_from_terminal = info.ssi_code == SI_KERNEL && signal.is_among(OF_TERMINAL);
+            let is_from_terminal = info.ssi_code == SI_KERNEL && signal.is_among(TERMINAL_SIGNALS);
             let mut seen = self.seen();
             let is_reload =
                 signal == Signal::SIGHUP && !is_from_terminal && seen.is_reload(info.ssi_pid);
@@ -159,21 +168,23 @@ impl UnixSignalReader {
         }
     }
 
-    /// The first terminating signal, if one has ever arrived. Other waiting signals are discarded.
+    /// Returns the first terminating signal, if one has ever arrived. Other pending signals are
+    /// discarded.
     pub(crate) fn ending(&self) -> Option<Signal> {
         while self.next().is_some() {}
         self.seen().ending.first().copied()
     }
 
-    /// From now on, SIGHUP from a process neither terminates nor is forwarded. It means to read a
-    /// file again, unless the shell sends it because the terminal is gone.
+    /// From now on, treats SIGHUP from a process as a request to reread a file: it neither
+    /// terminates nor is forwarded. The exception is a SIGHUP that the shell sends because the
+    /// terminal is gone.
     pub(crate) fn keep_hangups(&self) {
         let mut seen = self.seen();
         seen.hangup.get_or_insert(false);
         seen.had_terminal |= terminal::exists();
     }
 
-    /// Whether a hangup was kept, and not taken yet.
+    /// Whether a SIGHUP that requests a reload has arrived, and has not been taken yet.
     pub(crate) fn has_hangup(&self) -> bool {
         self.seen().hangup == Some(true)
     }
@@ -191,13 +202,13 @@ impl UnixSignalReader {
     }
 }
 
-/// Notes which signals our caller has blocked. Call it before anything blocks more.
+/// Records which signals distdbctl's caller has blocked. Call this before anything blocks more.
 pub(crate) fn note_inherited() {
     LazyLock::force(&INHERITED);
 }
 
-/// Blocks the signals that are only meant for a user's command, such as SIGALRM, so that they no
-/// longer kill us, and a reader gets them. Call it before spawning any thread.
+/// Blocks the signals that are only meant for a user's command, such as SIGALRM, so that they reach
+/// the signal reader instead of killing this process. Call it before spawning any thread.
 pub(crate) fn catch_for_command() {
     let named = CAUGHT_FOR_COMMAND.iter().copied();
     let catches_real_time = *CATCHES_REAL_TIME.get_or_init(|| !is_any_real_time_blocked());
@@ -215,7 +226,7 @@ pub(crate) fn become_standby() {
     catch_for_command();
 }
 
-/// The signals that only we have blocked, and not our caller. A command starts without them.
+/// The signals that distdbctl has blocked but its caller had not. They are unblocked for a command.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct SignalsBlockedByUs {
     named: Vec<SignalNumber>,
@@ -230,7 +241,7 @@ impl SignalsBlockedByUs {
         Self { named, has_real_time: CATCHES_REAL_TIME.get() == Some(&true) }
     }
 
-    /// Unblocks these signals in a helper process, which has inherited our mask.
+    /// Unblocks these signals in a helper process, which has inherited distdbctl's signal mask.
     pub(super) fn unblock(&self) -> Result<(), Errno> {
         let named = self.named.iter().filter_map(|signal| signal.named());
         let signals = if self.has_real_time { with_real_time(named) } else { named.collect() };
@@ -276,15 +287,17 @@ impl ProcessTermination {
     }
 }
 
-/// The last step, when all is released: dies of a signal that was put off, or returns `exit`.
+/// The last step of `main`, after everything is released: dies of a signal that was deferred, or
+/// else returns `exit`.
 ///
-/// A shell goes on with its script after Ctrl-C unless its child dies of the signal. So, like
-/// flock(1), we die of what the terminal has sent, whatever the command has made of it. A signal
-/// from a process is the command's to answer, and its exit code is passed on. Only of SIGINT do we
-/// die if the command did: the calling script may have got it, too.
+/// After Ctrl-C, a shell continues its script unless its child dies of the signal. So, like
+/// flock(1), distdbctl dies of a signal from the terminal, however the command handled it. A signal
+/// from a process is left to the command, whose exit code is passed on. The exception is a SIGINT
+/// that killed the command: distdbctl dies of it too, because the calling script may also have
+/// received it.
 pub(crate) fn conclude(exit: CliExitCode) -> CliExitCode {
     let Some(signals) = SIGNALS.get() else { return exit };
-    // No command is left that could answer these.
+    // Read the signals that arrived after the command had ended, and so were not forwarded.
     let mut late = std::iter::from_fn(|| signals.next());
     let interrupt = late.find(|received| received.is_ending && received.signal == Signal::SIGINT);
     let seen = signals.seen();
@@ -294,13 +307,14 @@ pub(crate) fn conclude(exit: CliExitCode) -> CliExitCode {
     seen.from_terminal.or(interrupt).map_or(exit, die_of)
 }
 
-/// Ends by a signal that was caught before, so that whoever started us sees just that.
+/// Dies of a signal that was caught earlier, so that the parent process sees it as the cause of
+/// death.
 pub(crate) fn die_of(signal: Signal) -> CliExitCode {
     stderr::finish();
-    // After SIGQUIT, our core file would replace that of the command.
+    // Don't dump core: after SIGQUIT, this process's core file would replace the command's.
     let _ = prctl::set_dumpable(false);
     let _ = SigSet::from(signal).thread_unblock();
     let _ = raise(signal);
-    // Where the signal is ignored we live on, and end with the exit code for it.
+    // If the signal is ignored, the process survives it, and exits with the signal's exit code.
     CliExitCode::of_signal(signal as i32)
 }

@@ -1,5 +1,5 @@
-//! The rules by which a user's command and its descendants end. They decide without IO; the
-//! command's parent gathers the facts and sends the signals, in [`run`](super::run).
+//! The rules by which a user's command and its descendants end. This module only decides, without
+//! IO; the command's parent gathers the facts and sends the signals, in [`run`](super::run).
 //!
 //! A *run* is the command with all its descendants. A *stop* begins when `distdbctl` gets a signal
 //! that asks it to end, when `exec` restarts its command, when a hook times out, or when a lease
@@ -33,7 +33,7 @@
 //! # Not done
 //!
 //! - A process that is forked between the listing of the group and the signal to it counts as not
-//!   having had TERM. If it survives that signal and is orphaned, it gets a second.
+//!   having had TERM. If it survives that signal and is orphaned, it gets a second TERM.
 //! - TERM that another process has sent, such as systemd or a launcher, is not known here.
 
 pub(crate) mod notices;
@@ -51,7 +51,8 @@ use crate::process::boottime::BootClockInstant;
 use crate::process::forward::ForwardedSignal;
 use crate::process::signal_number::SignalNumber;
 
-/// How long a job's leftovers may finish their work, as gzip does in `tee >(gzip >dump.gz)`.
+/// How long the processes that a job leaves behind may finish their work, as gzip does in
+/// `tee >(gzip >dump.gz)`.
 const JOB_LEFTOVER_TIME: Duration = Duration::from_secs(2);
 
 /// The time between TERM and KILL for the leftovers of a command that has ended by itself.
@@ -60,18 +61,19 @@ pub(super) const LEFTOVER_KILL_AFTER: Duration = Duration::from_secs(1);
 /// In a stop without a deadline, the time between the command's end and KILL for its leftovers.
 pub(super) const ORPHAN_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// A command that outlives the beginning of a stop by this time is reported.
+/// How long after the beginning of a stop the user is notified that the command still runs.
 pub(super) const SLOW_COMMAND_AFTER: Duration = Duration::from_secs(10);
 
-/// In a stop, the processes that outlive the command by this time are reported.
+/// In a stop, how long after the command's end the user is notified of processes that still run.
 const SLOW_LEFTOVERS_AFTER: Duration = Duration::from_secs(1);
 
-/// The kernel does not notify us of a new orphan, so a stop looks for orphans. The pause between
-/// two looks grows with the stop's duration, because each look reads all of /proc.
+/// The bounds of the pause between two scans for orphans during a stop. Scanning is needed because
+/// the kernel doesn't announce a new orphan. The pause grows over time, because each scan reads all
+/// of /proc.
 const ORPHAN_SCAN_PAUSE_MIN: Duration = Duration::from_millis(20);
 const ORPHAN_SCAN_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// What a user's command is run for. The rules for its leftovers depend on that.
+/// What a user's command is run for. This decides what happens to processes that it leaves behind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum CommandKind {
     /// The command of `lock`, `once` or `queue take`.
@@ -109,7 +111,7 @@ impl CommandKind {
 /// The times at which a command is stopped unless its lease is renewed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KillDeadlines {
-    /// When the stop begins.
+    /// When the command is asked to stop.
     pub(crate) term_at: BootClockInstant,
     /// When all processes of the run get SIGKILL.
     pub(crate) kill_at: BootClockInstant,
@@ -124,12 +126,12 @@ impl KillDeadlines {
     }
 }
 
-/// A signal that has asked `distdbctl` to end.
+/// A signal that has asked `distdbctl` to terminate, and so begins a stop of the command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct UserStopRequest {
     pub(super) signal: SignalNumber,
     pub(super) is_from_terminal: bool,
-    /// `None` if the terminal has sent the signal to the command, too.
+    /// The signal to forward; `None` if the terminal has already sent it to the command.
     pub(super) forward: Option<ForwardedSignal>,
 }
 
@@ -137,9 +139,9 @@ pub(crate) struct UserStopRequest {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Leftover {
     pub(super) pid: Pid,
-    /// Whether its parent has ended, which has made it a child of the command's parent.
+    /// Whether the process's parent has ended, so that the command's parent has adopted it.
     pub(super) is_orphan: bool,
-    /// Whether it runs below a nested `distdbctl`, which forwards signals to it.
+    /// Whether the process descends from a nested `distdbctl`, which forwards signals to it.
     pub(super) is_nested: bool,
 }
 
@@ -152,7 +154,7 @@ pub(super) enum StopStep {
     Terminate(Vec<Pid>),
     /// Kill all processes of the run.
     Kill(KillReason),
-    /// Have the user notified.
+    /// Print this notice for the user.
     Notify(StopNotice),
     /// End the run, and leave the leftovers running.
     Leave,
@@ -188,24 +190,27 @@ pub(crate) enum StopNotice {
     Killed(KillReason),
 }
 
-/// The state of one run, from which [`Self::next_step`] follows.
+/// The state of one run, from which [`Self::next_step`] decides which signal to send or how long to
+/// wait.
 #[derive(Debug)]
 pub(super) struct StopPolicy {
     kind: CommandKind,
     stop_signal: Option<SignalNumber>,
     lease: KillDeadlines,
-    /// Whether the lease's deadline has begun a stop. A later renewal does not undo that.
+    /// Whether a stop has begun because the lease was not renewed in time. A later renewal does not
+    /// undo that.
     is_late: bool,
     command_ended_at: Option<BootClockInstant>,
     has_command_succeeded: bool,
     stop: Option<Stop>,
     had_term: BTreeSet<Pid>,
-    /// See [`CommandKind::leftover_time`].
+    /// How long leftover processes may run before they get TERM; see
+    /// [`CommandKind::leftover_time`].
     leftover_time: Option<Duration>,
     leftovers: LeftoverPhase,
 }
 
-/// A stop that is under way.
+/// The state of an attempt to stop the command and its descendants.
 #[derive(Debug, Default)]
 struct Stop {
     /// The signals that have yet to be sent to the command.
@@ -225,15 +230,17 @@ struct Stop {
 enum OwnSignal {
     #[default]
     Unsent,
-    /// `distdbctl` has begun a stop by itself. The user's first request for the same is met.
+    /// `distdbctl` has sent the signal on its own initiative. The user's first request for the same
+    /// signal is then not forwarded.
     SentUnasked,
     SentForUser,
 }
 
-/// How far the leftovers of a command that has ended without a stop have been dealt with.
+/// The progress in ending the processes left behind by a command that has ended without a stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LeftoverPhase {
-    /// `distdbctl` may still have a signal that has ended the command, and that begins a stop.
+    /// It is not known yet whether the command ended by itself. `distdbctl` may still report a
+    /// signal that ended it, which begins a stop instead.
     Unconfirmed,
     Confirmed,
     Announced,
@@ -246,7 +253,7 @@ impl StopPolicy {
         stop_signal: Option<SignalNumber>,
         lease: KillDeadlines,
     ) -> Self {
-        // No signal is forwarded to a check, so its end needs no confirmation.
+        // No signal is forwarded to a health check, so it is known to have ended by itself.
         let is_check = kind == CommandKind::HealthCheck;
         let leftovers =
             if is_check { LeftoverPhase::Confirmed } else { LeftoverPhase::Unconfirmed };
@@ -302,7 +309,7 @@ impl StopPolicy {
         stop.unsent.extend(forward);
     }
 
-    /// Begins a stop that no signal has asked for. With `kill_at`, it has that deadline.
+    /// Begins a stop on distdbctl's own initiative. `kill_at` is its deadline for SIGKILL, if any.
     pub(super) fn begin_stop(&mut self, now: BootClockInstant, kill_at: Option<BootClockInstant>) {
         let own = self.own_stop_signal();
         let slow_command_notice = Some((now + SLOW_COMMAND_AFTER, false));
@@ -319,19 +326,19 @@ impl StopPolicy {
         self.has_command_succeeded = has_succeeded;
     }
 
-    /// `distdbctl` has passed on all signals that may have ended the command.
+    /// Records that `distdbctl` has passed on all signals that may have ended the command.
     pub(super) fn on_command_end_seen(&mut self) {
         if self.leftovers == LeftoverPhase::Unconfirmed {
             self.leftovers = LeftoverPhase::Confirmed;
         }
     }
 
-    /// Has the leftovers terminated at once, because the command is to be started again.
+    /// Makes leftover processes get TERM at once, because the command is to be started again.
     pub(super) fn forbid_leftovers(&mut self) {
         self.leftover_time = Some(Duration::ZERO);
     }
 
-    /// Records who has got the signal of a [`StopStep::SignalCommand`].
+    /// Records which processes have received the signal of a [`StopStep::SignalCommand`].
     pub(super) fn on_signalled(&mut self, signal: ForwardedSignal, recipients: &[Pid]) {
         if signal.signal == Signal::SIGTERM {
             self.had_term.extend(recipients);
@@ -371,7 +378,8 @@ impl StopPolicy {
                 Some((now, KillReason::SecondInterrupt))
             }
             (Some(Stop { kill_at: Some(at), .. }), _) => Some((*at, KillReason::StopDeadline)),
-            // Whatever runs `register`, such as systemd or `exec --restart`, has its own limit.
+            // No limit is set for a late run, which its lease's deadline ends, or for `register`,
+            // whose supervisor (systemd or `exec --restart`) has its own.
             (Some(_), _) if self.is_late || self.kind == CommandKind::Registered => None,
             (Some(_), _) => {
                 self.command_ended_at.map(|at| (at + ORPHAN_WAIT_MAX, KillReason::OrphanWaitOver))
@@ -385,7 +393,7 @@ impl StopPolicy {
         earlier.filter(|(at, _)| *at < self.lease.kill_at).unwrap_or(of_lease)
     }
 
-    /// The step of a stop while the command runs (rules 1 and 5).
+    /// Returns the next step of a stop while the command still runs (rules 1 and 5).
     fn stop_command(&mut self, now: BootClockInstant, wake_at: BootClockInstant) -> StopStep {
         let stop = self.stop.as_mut().expect("a stop is under way");
         if let Some(signal) = stop.unsent.pop_front() {
@@ -401,7 +409,7 @@ impl StopPolicy {
         }
     }
 
-    /// The step of a stop after the command has ended (rules 2 and 5).
+    /// Returns the next step of a stop after the command has ended (rules 2 and 5).
     fn stop_orphans(
         &mut self,
         now: BootClockInstant,
@@ -410,14 +418,15 @@ impl StopPolicy {
         wake_at: BootClockInstant,
     ) -> StopStep {
         let stop = self.stop.as_ref().expect("a stop is under way");
-        // A job may survive INT or QUIT and then complete, and its output must not be cut off.
+        // A job may survive INT or QUIT and then succeed. Its orphans then get time to finish, so
+        // that its output is not cut off.
         let has_completed = self.has_command_succeeded && stop.own_signal == OwnSignal::Unsent;
         let delay = self.leftover_time.filter(|_| has_completed).unwrap_or_default();
         let is_due = now >= ended_at + delay;
         let orphans = leftovers.iter().filter(|leftover| leftover.is_orphan && is_due);
-        let unasked = self.take_those_without_term(orphans);
-        if !unasked.is_empty() {
-            return StopStep::Terminate(unasked);
+        let without_term = self.take_those_without_term(orphans);
+        if !without_term.is_empty() {
+            return StopStep::Terminate(without_term);
         }
         let stop = self.stop.as_mut().expect("a stop is under way");
         stop.unsent.clear();
@@ -430,7 +439,7 @@ impl StopPolicy {
         StopStep::Wait(wake_at.min(now + pause))
     }
 
-    /// The step after the command has ended without a stop (rule 4).
+    /// Returns the next step after the command has ended by itself, without a stop (rule 4).
     fn end_leftovers(
         &mut self,
         now: BootClockInstant,

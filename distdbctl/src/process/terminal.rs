@@ -1,4 +1,5 @@
-//! The controlling terminal. We leave it to the caller's shell and to the command.
+//! The controlling terminal, which distdbctl normally leaves to the caller's shell and to the
+//! command.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -10,18 +11,20 @@ use nix::libc::O_NONBLOCK;
 use nix::sys::signal::{SigSet, Signal, killpg};
 use nix::unistd::{getpgrp, tcgetpgrp, tcsetpgrp};
 
-/// Whether we have one. A chroot may lack its device.
+/// Whether this process has a controlling terminal. Stdin and stderr are checked too, because a
+/// chroot may lack /dev/tty.
 pub(crate) fn exists() -> bool {
     open().is_ok()
         || [io::stdin().as_fd(), io::stderr().as_fd()].iter().any(|fd| tcgetpgrp(fd).is_ok())
 }
 
-/// Takes it back if its foreground group is dead. A command with job control of its own, such as a
-/// shell, can't return it when it is killed, and a calling script could no longer read from it.
+/// Makes this process group the terminal's foreground group again, if the current one is dead. A
+/// killed command with its own job control, such as a shell, can't hand the terminal back, and a
+/// calling script could then no longer read from it.
 pub(crate) fn reclaim() {
     let Ok(terminal) = open() else { return };
     if tcgetpgrp(&terminal).is_ok_and(|group| killpg(group, None) == Err(Errno::ESRCH)) {
-        // We are in the background, and would be stopped for it.
+        // Block SIGTTOU, which would stop this background process when it calls `tcsetpgrp`.
         let stop = SigSet::from(Signal::SIGTTOU);
         let _ = stop.thread_block().and_then(|()| tcsetpgrp(&terminal, getpgrp()));
         let _ = stop.thread_unblock();

@@ -6,7 +6,7 @@ use crate::process::direct::DirectCommand;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// A hook that runs this long is reported, because few checks and reloads do.
+/// How long a hook may run before a warning is printed. Few checks and reloads take this long.
 const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// The time between SIGTERM and SIGKILL for a hook that has timed out. A process that outlives
@@ -21,9 +21,9 @@ const TIMED_OUT: i32 = 124;
 pub(crate) struct CommandTimeLimit {
     /// The hook's name in messages, such as "the reload".
     hook_name: &'static str,
-    /// `None` once the warning was printed.
+    /// When to warn that the hook is slow; `None` once the warning was printed.
     warn_at: Option<Instant>,
-    /// `None` without `--command-timeout`.
+    /// When to stop the hook; `None` without `--command-timeout`.
     stop_at: Option<Instant>,
 }
 

@@ -1,4 +1,4 @@
-//! Waits for one of several things to happen.
+//! Waits for file descriptors and deadlines with poll(2).
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -10,22 +10,22 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::term::error::{CliError, LocalErrorCode};
 
-/// Waits until one of them can be read, or has ended.
+/// Waits until one of `fds` is readable or closed.
 pub(crate) fn until_readable<'a>(fds: impl IntoIterator<Item = BorrowedFd<'a>>) {
     until_readable_by(fds, None);
 }
 
-/// Waits until one of `fds` can be read or has ended, but not beyond `deadline`.
+/// Waits until one of `fds` is readable or closed, but not beyond `deadline`.
 pub(crate) fn until_readable_by<'a>(
     fds: impl IntoIterator<Item = BorrowedFd<'a>>,
     deadline: Option<Instant>,
 ) {
     let mut watched: Vec<_> = fds.into_iter().map(readable).collect();
-    // Where it fails, or comes back for nothing, the caller looks in vain and waits again.
+    // Errors and spurious wake-ups are harmless: the caller checks its condition and waits again.
     let _ = poll(&mut watched, poll_timeout(deadline));
 }
 
-/// Waits as [`until_readable_by`] does, but fails once nobody reads our output.
+/// Waits as [`until_readable_by`] does, but fails once the reader of stdout is gone.
 pub(crate) fn for_reader(
     fds: &[BorrowedFd<'_>],
     deadline: Option<Instant>,
@@ -44,7 +44,7 @@ pub(crate) fn for_reader(
     Ok(())
 }
 
-/// Whether `input` has ended. What comes before its end is dropped.
+/// Whether `input` has reached end of file, without blocking. Any pending data is discarded.
 pub(crate) fn has_ended(input: BorrowedFd<'_>) -> bool {
     let mut buffer = [0; 4096];
     loop {

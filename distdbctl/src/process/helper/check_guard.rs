@@ -1,9 +1,10 @@
-//! The guard of a service's health checks. It runs the check once for each byte that it gets, and
-//! ends each run in time, with all that the run has started. If its stdin ends, so does the run.
+//! The guard process of a service's health checks. It runs the check once for each byte on its
+//! stdin, and at the timeout kills the check with all its descendants. If stdin is closed, it kills
+//! them at once.
 //!
-//! One guard serves all runs and starts the shell itself, because each start of this program costs
-//! more than a shell does. So no death signal ends a run whose guard is killed: the guard's parent
-//! does that.
+//! One guard serves all runs and starts the shell itself, because starting this program costs more
+//! than starting a shell. The check therefore has no parent-death signal: if the guard is killed,
+//! the guard's parent kills the check.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -37,13 +38,14 @@ pub(crate) struct CheckGuardSettings {
 }
 
 impl CheckGuardSettings {
-    /// The guard, to be spawned with a socket as its stdin. It reports to that socket, too.
+    /// Builds the guard's command line. Spawn it with a socket as its stdin; it reports to that
+    /// socket too.
     pub(crate) fn command(&self, words: &[OsString]) -> Command {
         self.setup.command(CHECK_GUARD, self, words)
     }
 }
 
-/// Runs checks until its parent is gone.
+/// The guard's main function: runs checks on request, until its parent is gone.
 pub(super) fn run(settings: &CheckGuardSettings, words: &[OsString]) -> CliExitCode {
     inherited::close_all();
     let outcome = CheckGuard::new(settings).and_then(|mut guard| guard.serve(words));
@@ -53,7 +55,7 @@ pub(super) fn run(settings: &CheckGuardSettings, words: &[OsString]) -> CliExitC
 
 struct CheckGuard {
     parent: File,
-    /// Readable after a child has ended, and after a signal that we ignore.
+    /// Becomes readable when a child has ended, or when a signal arrives that the guard ignores.
     child_signals: UnixStream,
     alarm: BootClockTimer,
     timeout: Duration,
@@ -62,11 +64,13 @@ struct CheckGuard {
 impl CheckGuard {
     fn new(settings: &CheckGuardSettings) -> io::Result<Self> {
         prctl::set_child_subreaper(true)?;
-        // The checks inherit our mask. They don't inherit a handler.
+        // Unblock the signals and use handlers instead: the checks would inherit a signal mask, but
+        // not a handler.
         settings.setup.blocked_signals.unblock()?;
         SigSet::from(Signal::SIGCHLD).thread_unblock()?;
         let (child_signals, sender) = UnixStream::pair()?;
-        // `pkill distdbctl` also reaches us, and we must outlive our parent to end the run.
+        // Survive terminating signals: `pkill distdbctl` also reaches the guard, which must outlive
+        // its parent to end the check.
         for signal in [Signal::SIGCHLD, Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP] {
             signal_hook::low_level::pipe::register(signal as i32, sender.try_clone()?)?;
         }
@@ -92,7 +96,8 @@ impl CheckGuard {
         Ok(())
     }
 
-    /// Returns when the run has no process left; with `None` if it had to be ended.
+    /// Waits until the check and its descendants are gone. Returns the check's exit code, or `None`
+    /// if it had to be killed.
     fn supervise(&mut self, mut check: Child) -> io::Result<Option<CliExitCode>> {
         let kill_at = BootClockInstant::now() + self.timeout;
         self.report(&GuardProcessReport::Started(pid_of(&check).as_raw()))?;
@@ -109,7 +114,7 @@ impl CheckGuard {
             }
             let child_signals = self.child_signals.as_fd();
             waiting::until_readable([self.parent.as_fd(), child_signals, self.alarm.as_fd()]);
-            // It never ends; this empties it.
+            // Drain the socket. It is never closed, so the result doesn't matter.
             waiting::has_ended(child_signals);
         }
     }

@@ -1,5 +1,5 @@
-//! The descendants of this process, whichever process groups and sessions they have joined. As a
-//! subreaper, this process becomes the parent of all orphans among them.
+//! Finds, signals and reaps the descendants of this process, whichever process groups and sessions
+//! they have joined. As a subreaper, this process becomes the parent of all orphans among them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,8 +17,8 @@ use crate::term::helper_processes;
 /// The pause between two checks whether all descendants have exited.
 const POLL_PAUSE: Duration = Duration::from_millis(2);
 
-/// A process that survives SIGKILL this long belongs to another user or waits for a disk, and is
-/// given up.
+/// How long to wait for killed processes to disappear. One that survives SIGKILL longer belongs to
+/// another user or waits for a disk, and is given up.
 const KILL_MAX: Duration = Duration::from_secs(2);
 
 /// A message names at most this many processes, however many workers a server has.
@@ -28,7 +28,7 @@ const NAMES_MAX: usize = 5;
 pub(crate) fn end(kill_at: BootClockInstant) {
     if !reap() && BootClockInstant::now() < kill_at {
         signal(Signal::SIGTERM);
-        // A stopped process could not end.
+        // A stopped process can't act on SIGTERM until it is resumed.
         signal(Signal::SIGCONT);
         while !reap() && BootClockInstant::now() < kill_at {
             std::thread::sleep(POLL_PAUSE);
@@ -37,7 +37,7 @@ pub(crate) fn end(kill_at: BootClockInstant) {
     kill_except(&[]);
 }
 
-/// The descendants that exist now. Without children, this does not read /proc.
+/// Returns the current descendants of this process. If it has no children, /proc is not read.
 pub(crate) fn present() -> Vec<Pid> {
     if has_children() { of(getpid()) } else { Vec::new() }
 }
@@ -47,7 +47,8 @@ pub(crate) fn present() -> Vec<Pid> {
 pub(crate) fn describe(bystanders: &[Pid]) -> Option<String> {
     let mut running = in_proc_except(bystanders, &parents());
     running.retain(|pid| !read(&format!("/proc/{pid}/status")).contains("\nState:\tZ"));
-    // The guard of a nested `distdbctl` is called "exe", and says nothing that its holder does not.
+    // Omit the guard of a nested `distdbctl`: its name is just "exe", and that `distdbctl` is
+    // listed anyway.
     running.retain(|pid| !read(&format!("/proc/{pid}/cmdline")).starts_with("distdbctl\0__guard"));
     let name = |pid: &Pid| {
         // A process chooses its name, so control characters must not reach a terminal or a log.
@@ -61,8 +62,8 @@ pub(crate) fn describe(bystanders: &[Pid]) -> Option<String> {
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// The descendants of this process, including zombies, except `bystanders`, our own helpers, and
-/// the descendants of both. Without children, this does not read /proc.
+/// Returns the descendants of this process, including zombies. It omits `bystanders`, distdbctl's
+/// own helper processes, and the descendants of both. If there are no children, /proc is not read.
 pub(in crate::process) fn except(bystanders: &[Pid]) -> Vec<Leftover> {
     if !has_children() {
         return Vec::new();
@@ -85,11 +86,11 @@ pub(crate) fn kill_except(bystanders: &[Pid]) {
     let mut first_kill = None;
     loop {
         reap();
-        let doomed = except(bystanders);
-        if doomed.is_empty() {
+        let remaining = except(bystanders);
+        if remaining.is_empty() {
             return;
         }
-        for process in doomed {
+        for process in remaining {
             let _ = kill(process.pid, Signal::SIGKILL);
         }
         // The limit is checked after the kill, because this process may be paused at any time.
@@ -125,12 +126,12 @@ pub(crate) fn of(ancestor: Pid) -> Vec<Pid> {
 }
 
 /// Reaps the exited children of the calling thread. On the main thread, these include the orphans
-/// that we have adopted. The children of other threads are left to those threads.
+/// that this process has adopted. The children of other threads are left to those threads.
 pub(crate) fn reap_children_of_this_thread() {
     reap_with(WaitPidFlag::__WNOTHREAD);
 }
 
-/// Reaps exited processes. Returns whether none is left.
+/// Reaps the exited children. Returns `true` if no child is left.
 fn reap() -> bool {
     reap_with(WaitPidFlag::empty())
 }
@@ -152,7 +153,7 @@ fn has_children() -> bool {
     waitid(Id::All, flags) != Err(Errno::ECHILD)
 }
 
-/// What [`except`] lists, with the pids of /proc.
+/// Returns the same processes as [`except`], but with their pids as /proc shows them.
 fn in_proc_except(bystanders: &[Pid], parents: &BTreeMap<Pid, Pid>) -> Vec<Pid> {
     let helpers = helper_processes::pids();
     let to_local = local_pids();
@@ -166,15 +167,18 @@ fn in_proc_except(bystanders: &[Pid], parents: &BTreeMap<Pid, Pid>) -> Vec<Pid> 
     ours
 }
 
-/// Our pid as /proc has it. In a PID namespace without its own /proc, that is not `getpid()`.
+/// Returns the pid of this process as /proc shows it. In a PID namespace without its own /proc,
+/// that differs from `getpid()`.
 fn own_pid_in_proc() -> Pid {
-    numbers("self").first().copied().unwrap_or_else(getpid)
+    namespace_pids("self").first().copied().unwrap_or_else(getpid)
 }
 
 /// Returns a function that translates a pid of /proc into the one that kill(2) takes.
 fn local_pids() -> impl Fn(Pid) -> Option<Pid> {
-    let depth = numbers("self").len().saturating_sub(1);
-    move |pid| if depth == 0 { Some(pid) } else { numbers(&pid.to_string()).get(depth).copied() }
+    let depth = namespace_pids("self").len().saturating_sub(1);
+    move |pid| {
+        if depth == 0 { Some(pid) } else { namespace_pids(&pid.to_string()).get(depth).copied() }
+    }
 }
 
 /// The parent of each process in /proc.
@@ -185,8 +189,8 @@ fn parents() -> BTreeMap<Pid, Pid> {
     pids.filter_map(|pid| Some((Pid::from_raw(pid), parent(pid)?))).collect()
 }
 
-/// The pids of a process, from the namespace of /proc down to its own.
-fn numbers(process: &str) -> Vec<Pid> {
+/// Returns the pids of `process` in each PID namespace, from that of /proc down to its own.
+fn namespace_pids(process: &str) -> Vec<Pid> {
     let status = read(&format!("/proc/{process}/status"));
     let line = status.lines().find_map(|line| line.strip_prefix("NSpid:")).unwrap_or_default();
     line.split_whitespace().filter_map(|number| number.parse().ok()).map(Pid::from_raw).collect()
@@ -198,8 +202,8 @@ fn read(path: &str) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
-/// The fourth field of proc_pid_stat(5). The second is a name in parentheses, which may have
-/// spaces and parentheses in it.
+/// Parses the parent's pid, the fourth field of proc_pid_stat(5). The second field is a name in
+/// parentheses, which may itself contain spaces and parentheses.
 fn parent(stat: &str) -> Option<Pid> {
     let (_, behind) = stat.rsplit_once(')')?;
     behind.split_whitespace().nth(1)?.parse().ok().map(Pid::from_raw)
@@ -207,7 +211,8 @@ fn parent(stat: &str) -> Option<Pid> {
 
 fn descendants(of: Pid, parents: &BTreeMap<Pid, Pid>) -> Vec<Pid> {
     let is_descendant = |pid: &Pid| {
-        // A chain is no longer than there are processes, even if it was read while it changed.
+        // Limit the walk to the number of processes: /proc may have changed while it was read,
+        // which could make the chain of parents circular.
         let mut chain = std::iter::successors(parents.get(pid), |pid| parents.get(pid));
         chain.by_ref().take(parents.len()).any(|parent| *parent == of)
     };

@@ -1,9 +1,10 @@
 //! The guard: a separate process that is the parent of a user's command, and ends the command's
 //! [run](crate::process::run) in time.
 //!
-//! The *holder* is the `distdbctl` that the user has started, and that may hold a lock. It can be
-//! paused, or be killed with a signal that it can't catch. So it sends the guard the deadline until
-//! which the lock is safe, and unless a later deadline arrives, the guard ends the run by then.
+//! The *holder* is the `distdbctl` that the user has started, and that may hold a lock. The holder
+//! can be paused, or be killed with a signal that it can't catch. So it sends the guard the
+//! deadline until which the lock is safe, and unless a later deadline arrives, the guard ends the
+//! run by then.
 //!
 //! ```text
 //!  holder                     guard                      command
@@ -77,7 +78,7 @@ pub(crate) enum GuardProcessReport {
     CommandEnded(u8),
     /// A notice for the user, with the names and pids of the processes that still run.
     Notice(StopNotice, String),
-    /// The run is over.
+    /// The command and all its descendants are gone, or may stay. This is the last report.
     Ended {
         /// The command's exit code.
         code: u8,
@@ -94,10 +95,11 @@ impl GuardProcessReport {
     }
 }
 
-/// Starts the command `words`, and guards its run until that is over.
+/// The guard's main function: starts the command `words`, and supervises it until the run is over.
 pub(crate) fn run(settings: &GuardProcessSettings, words: &[OsString]) -> CliExitCode {
     if BootClockInstant::now() >= settings.run.deadlines.kill_at {
-        // The holder was paused before it started us: another may have the lock by now.
+        // The holder was paused before it started this guard, so another client may have the lock
+        // by now.
         return CliExitCode::LEASE_LOST;
     }
     match GuardProcess::begin(settings, words) {
@@ -112,7 +114,7 @@ pub(crate) fn run(settings: &GuardProcessSettings, words: &[OsString]) -> CliExi
 
 struct GuardProcess {
     instructions: File,
-    /// The beginning of an instruction whose end has not arrived.
+    /// The bytes of an instruction that has only partly arrived from the holder.
     partial_line: Vec<u8>,
     reports: File,
     signals: &'static UnixSignalReader,
@@ -136,8 +138,9 @@ impl GuardProcess {
             let _ = close(fd);
         }
         if settings.run.setup.shares_group {
-            // Not just a new group: a parent in another group of the same session would keep the
-            // job from ever being orphaned, and Ctrl-Z would stop it where no shell can resume it.
+            // Start a new session, not just a new process group. A parent in another group of the
+            // same session would keep the job's group from ever counting as orphaned. Ctrl-Z could
+            // then stop the job where no shell can resume it.
             setsid()?;
         }
         report(&reports, &GuardProcessReport::Started(run.command_pid().as_raw()));
@@ -186,7 +189,7 @@ impl GuardProcess {
         }
     }
 
-    /// Returns `false` if a line is no instruction.
+    /// Passes each complete line to the run. Returns `false` if a line is not a valid instruction.
     fn handle_complete_lines(&mut self) -> bool {
         while let Some(end) = memchr::memchr(b'\n', &self.partial_line) {
             let line: Vec<_> = self.partial_line.drain(..=end).collect();
@@ -200,6 +203,6 @@ impl GuardProcess {
 }
 
 fn report(mut reports: &File, report: &GuardProcessReport) {
-    // If nobody reads the report, the pipe of the instructions will end soon, too.
+    // Ignore errors: if the holder is gone, the guard soon notices on the instruction pipe.
     let _ = reports.write_all(&report.to_line());
 }
