@@ -1,4 +1,5 @@
-//! Binary keys: the flag that names and shows them, and the note of commands that leave them out.
+//! Support for binary keys: the flag `--binary`, and the note that commands print when they omit
+//! such keys.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -18,7 +19,7 @@ use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::output::CliOutputStreams;
 
-// How a command reads its keys and bounds.
+// The flag `--binary`, which decides how a command parses its keys and range bounds.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]
 pub(crate) struct BinaryKeysFlag {
     /// Include binary keys; keys are typed and printed with escapes such as \x00 (raft mode)
@@ -29,9 +30,8 @@ pub(crate) struct BinaryKeysFlag {
 impl BinaryKeysFlag {
     pub(crate) fn key(self, text: &OsStr) -> Result<Key, CliError> {
         if self.is_on {
-            return Ok(
-                Key::from_bytes(&unescaped(text)?).map_err(|it| arguments::key_failure(&it))?
-            );
+            return Ok(Key::from_bytes(&unescaped(text)?)
+                .map_err(|error| arguments::key_failure(&error))?);
         }
         arguments::key(text).map_err(|error| match Key::from_bytes(text.as_bytes()) {
             Ok(_) => error.with_hint("if it is meant to be a binary key, add --binary"),
@@ -39,7 +39,7 @@ impl BinaryKeysFlag {
         })
     }
 
-    /// The keys with `prefix` from `start` up to `end`.
+    /// Parses the range of the keys with `prefix`, from `start` up to but excluding `end`.
     pub(crate) fn span(
         self,
         prefix: Option<&OsStr>,
@@ -49,10 +49,10 @@ impl BinaryKeysFlag {
         let prefix = prefix.unwrap_or_default();
         let bounds = [start, end];
         if self.is_on {
-            let [start, end] = bounds.map(|it| it.map(unescaped).transpose());
+            let [start, end] = bounds.map(|bound| bound.map(unescaped).transpose());
             return Ok(Span::bytes(&unescaped(prefix)?, start?.as_deref(), end?.as_deref()));
         }
-        let [start, end] = bounds.map(|it| it.map(arguments::prefix).transpose());
+        let [start, end] = bounds.map(|bound| bound.map(arguments::prefix).transpose());
         Ok(Span::bounded(&arguments::prefix(prefix)?, start?.as_deref(), end?.as_deref()))
     }
 }
@@ -65,7 +65,7 @@ fn unescaped(text: &OsStr) -> Result<Vec<u8>, CliError> {
     })
 }
 
-/// A scan of the present, or of the past.
+/// Builds a scan of `span` as of `at`, or of the current keys if `at` is `None`.
 pub(crate) fn scan(span: Span, at: Option<Moment>) -> Scan {
     let mut scan = Scan::new(span);
     match at {
@@ -76,22 +76,23 @@ pub(crate) fn scan(span: Span, at: Option<Moment>) -> Scan {
     scan
 }
 
-/// The node has just answered for the text keys, so it needs to ask no other.
-fn counting(span: Span, at: Option<Moment>) -> Request {
+/// Builds a request that counts the keys in `span`. A stale read is enough, because the node has
+/// just answered the command's request for the text keys.
+fn count_request(span: Span, at: Option<Moment>) -> Request {
     let mut scan = scan(span, at);
     scan.count_only = true;
     scan.read = Some(Read::Stale);
     Request::Scan(scan)
 }
 
-/// Whether a prefix has binary keys. A daemon that does not understand the question has none.
+/// Whether any binary key has `prefix`. A daemon that does not understand the request has none.
 pub(crate) fn has_any(
     client: &mut CliNodeClient,
     prefix: &str,
     at: Option<Moment>,
 ) -> Result<bool, CliError> {
     use ErrorCode::{BadRequest, ModeMismatch, UnknownOp};
-    match client.call::<Page>(&counting(Span::prefix(prefix), at)) {
+    match client.call::<Page>(&count_request(Span::prefix(prefix), at)) {
         Err(CliError {
             code: CliErrorCode::Node(BadRequest | ModeMismatch | UnknownOp), ..
         }) => Ok(false),
@@ -114,8 +115,8 @@ pub(crate) fn pages(
     })
 }
 
-/// Says if a range of texts has left out binary keys at one of these moments. The command's result
-/// does not depend on it, so it neither retries nor fails.
+/// Prints a note if `span` covers only text keys, and so omits binary keys at one of `moments`. The
+/// command's result does not depend on the note, so this neither retries nor fails.
 pub(crate) fn note_omitted(
     client: &mut CliNodeClient,
     span: &Span,
@@ -123,7 +124,8 @@ pub(crate) fn note_omitted(
     output: &CliOutputStreams,
 ) {
     let counts = moments.iter().filter(|_| span.is_text_only()).filter_map(|at| {
-        let line = client.call_once(&Call::new(counting(span.clone(), *at)), client.deadline());
+        let line =
+            client.call_once(&Call::new(count_request(span.clone(), *at)), client.deadline());
         decode::result::<Page>(&line.ok()?).ok()?.omitted
     });
     if let Some(count) = counts.max() {

@@ -1,7 +1,9 @@
-//! Tells automation whether an administrative command has changed anything.
+//! Adds the JSON field `changed`, which tells automation whether an administrative command has
+//! changed anything.
 //!
-//! The answers about members, modes and versions have a field `changed`. The other released answers
-//! can't get one, so it is added here, by comparing with a read before the command.
+//! The node's replies about members, modes and versions have that field. The other replies are
+//! frozen by earlier releases, so the field is added here, by comparing with a read before the
+//! command.
 //!
 //! That read may add half of `--timeout`, and the field is missing if it fails. Two commands that
 //! run at once may both report the change. A `mode set` that had to be sent again reports one, too.
@@ -33,19 +35,21 @@ pub(crate) struct IfExistsFlag {
 #[derive(Serialize)]
 struct IfExistsNoOpAnswer {
     changed: bool,
-    /// Only for a promotion, whose goal is not reached if the member does not exist.
+    /// Whether the member exists. Set only for a promotion, which has not reached its goal without
+    /// one.
     #[serde(skip_serializing_if = "Option::is_none")]
     exists: Option<bool>,
 }
 
-/// Turns an error into an answer if it is only that the object does not exist, or already votes.
+/// Implements `--if-exists`: turns `error` into a successful answer if it only says that the object
+/// does not exist, or that the member is already a voter.
 pub(crate) fn excuse(
     request: &Request,
     error: CliError,
 ) -> Result<Box<dyn PrintableAnswer>, CliError> {
     let is_absent =
         matches!(error.code, CliErrorCode::Node(ErrorCode::NotFound | ErrorCode::LeaseLost));
-    // That refusal has no code of its own.
+    // The refusal to promote a voter has no error code of its own, so match its message.
     let is_voter = error.message.ends_with(" is already a voter");
     if !(is_absent || is_voter) || error.may_be_applied() {
         return Err(error);
@@ -58,10 +62,13 @@ pub(crate) fn excuse(
     ))
 }
 
-/// Finds out from the line of an answer whether its request has changed anything.
+/// Given a reply line, returns whether its request has changed anything; `None` if it can't be
+/// parsed.
 pub(crate) type ReplyChangedPredicate = Box<dyn Fn(&[u8]) -> Option<bool>>;
 
-/// Call this before sending `request`. `None` if its answer needs no addition, or the read fails.
+/// Reads the state that `request` may change, and returns a predicate that compares the reply with
+/// it. Call this before sending `request`. Returns `None` if the reply needs no added field, or the
+/// read fails.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the answers of the others say what happened")]
 pub(crate) fn judge(
     client: &mut CliNodeClient,
@@ -71,35 +78,40 @@ pub(crate) fn judge(
         Request::MemberInvite(_) | Request::AgentInvite(_) | Request::AccessRemove(_) => {
             Box::new(|_| Some(true))
         }
-        Request::LeaseRevoke(_) => by(|after: Revoked| !after.duplicate),
+        Request::LeaseRevoke(_) => comparing_reply(|after: Revoked| !after.duplicate),
         Request::AccessAllow(allow) => {
             let AccessRules { rules } = read(client, &Request::AccessList)?;
-            let rule = rules.iter().find(|it| it.who == allow.who && it.prefix == allow.prefix);
+            let rule =
+                rules.iter().find(|rule| rule.who == allow.who && rule.prefix == allow.prefix);
             let rule = rule.cloned();
-            by(move |after: AccessRules| !after.rules.iter().any(|it| Some(it) == rule.as_ref()))
+            comparing_reply(move |after: AccessRules| {
+                !after.rules.iter().any(|current| Some(current) == rule.as_ref())
+            })
         }
         Request::MemberWithdraw(withdraw) => {
             let OpenInvitations { invitations } = read(client, &Request::Invitations)?;
-            let was_open = invitations.iter().any(|it| it.invitation == withdraw.invitation);
+            let was_open = invitations.iter().any(|open| open.invitation == withdraw.invitation);
             Box::new(move |_| Some(was_open))
         }
         Request::TransferLeader(_) => {
             let leader = current_status(client)?.leader?;
-            by(move |after: Transferred| after.leader != leader)
+            comparing_reply(move |after: Transferred| after.leader != leader)
         }
         Request::Compact(_) => {
             let floor = current_status(client)?.raft?.floor;
-            by(move |after: Compacted| after.floor > floor)
+            comparing_reply(move |after: Compacted| after.floor > floor)
         }
         _ => return None,
     })
 }
 
-fn by<R: DeserializeOwned>(differs: impl Fn(R) -> bool + 'static) -> ReplyChangedPredicate {
+fn comparing_reply<R: DeserializeOwned>(
+    differs: impl Fn(R) -> bool + 'static,
+) -> ReplyChangedPredicate {
     Box::new(move |line| decode::result(line).ok().map(&differs))
 }
 
-/// A linearizable read makes the node catch up first.
+/// Returns the node's status, after a linearizable read that makes the node catch up.
 fn current_status(client: &mut CliNodeClient) -> Option<Status> {
     read::<AccessRules>(client, &Request::AccessList)?;
     read(client, &Request::Status)
@@ -109,13 +121,14 @@ fn read<R: DeserializeOwned>(client: &mut CliNodeClient, request: &Request) -> O
     client.call_until(request, Deadline::after(client.timeout() / 2)).ok()?.result
 }
 
-/// An answer with the field `changed` in each of its objects.
+/// Wraps an answer, and adds the field `changed` to each of its JSON objects.
 #[derive(Serialize)]
 pub(crate) struct AnswerWithChanged {
     pub(crate) changed: bool,
     #[serde(skip)]
     pub(crate) answer: Box<dyn PrintableAnswer>,
-    /// Whether the field is printed even if there is no object. Released output stays empty.
+    /// Whether `changed` is printed even if the answer has no object. Otherwise an output that was
+    /// empty in earlier releases stays empty.
     #[serde(skip)]
     pub(crate) stands_alone: bool,
 }
@@ -131,8 +144,10 @@ impl PrintableAnswer for AnswerWithChanged {
         if objects.is_empty() && self.stands_alone {
             self.object(lines);
         }
-        // As text, so that the other fields keep their order.
-        for fields in objects.split(|byte| *byte == b'\n').filter_map(|it| it.strip_suffix(b"}")) {
+        // Edit the JSON as text, so that the other fields keep their order.
+        for fields in
+            objects.split(|byte| *byte == b'\n').filter_map(|line| line.strip_suffix(b"}"))
+        {
             lines.extend(fields);
             lines.extend(format!(",\"changed\":{}}}\n", self.changed).bytes());
         }

@@ -16,7 +16,7 @@ use crate::term::arguments::duration;
 use crate::term::error::CliError;
 use crate::term::output::CliOutputStreams;
 
-// What every write takes.
+// The flags of every command that writes a key.
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub(crate) struct WriteFlags {
     /// How many nodes must have the write on disk before it is acknowledged (causal mode)
@@ -35,18 +35,18 @@ impl WriteFlags {
     }
 }
 
-// A value of the command line, or of stdin.
+// A value that is given on the command line, or read from stdin.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct ValueSourceArgs {
     /// The value, up to 1 MiB (1.5 in raft mode); default, or '-': stdin
     #[arg(allow_negative_numbers = true)]
     pub(crate) value: Option<OsString>,
-    /// Whether the value stands behind `--`, so that `-` is a value.
+    /// Whether `-` is a literal value rather than stdin: after `--`, and in a batch.
     #[arg(skip)]
     pub(crate) is_literal: bool,
 }
 
-// Under what a key is written, in raft mode.
+// The conditions that `put` and `delete` share, and `--previous` (raft mode).
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub(crate) struct ConditionFlags {
     /// Only if the key was last written at this revision (0: does not exist); else exit 3 (raft mode)
@@ -60,7 +60,7 @@ pub(crate) struct ConditionFlags {
     pub(crate) previous: bool,
 }
 
-// What a put can have besides, in raft mode.
+// The further conditions and lease options of `put` (raft mode).
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub(crate) struct PutConditionFlags {
     /// Only if the key does not exist; else exit 3 (raft mode)
@@ -86,7 +86,7 @@ pub(crate) struct PutConditionFlags {
     pub(crate) keep_value: bool,
 }
 
-// That something is done once.
+// The flag `--once`, which makes a write idempotent.
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub(crate) struct IdempotencyFlag {
     /// An idempotency key: a repeat within 24 hours is not applied again (raft mode)
@@ -98,7 +98,7 @@ fn once_id(text: &str) -> Result<OnceId, String> {
     OnceId::new(text.into()).ok_or_else(|| "expected 1 to 256 bytes".to_owned())
 }
 
-// A point of history.
+// The flags that select a point in history, by revision or by time.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]
 pub(crate) struct AsOfFlags {
     /// As of this revision (raft mode)
@@ -116,8 +116,7 @@ impl AsOfFlags {
     }
 }
 
-/// A point in time, in milliseconds since 1970.
-/// A revision or a time.
+/// An operand that is either a revision or a time, with any warnings about how it was written.
 #[derive(Debug, Clone)]
 pub(crate) struct RevisionOrTime {
     pub(crate) moment: Moment,
@@ -134,11 +133,11 @@ impl RevisionOrTime {
             }
             None => clock
                 .read(text)
-                .map(|it| Self { moment: Moment::UnixMs(it.unix_ms), warnings: it.doubts }),
+                .map(|time| Self { moment: Moment::UnixMs(time.unix_ms), warnings: time.doubts }),
         }
     }
 
-    /// The moment, after the warnings about how it was written.
+    /// Prints the warnings about how the operand was written, and returns its moment.
     pub(crate) fn warned(&self, output: &CliOutputStreams) -> Moment {
         for warning in &self.warnings {
             output.note(&format!("warning: {warning}"));
@@ -151,7 +150,7 @@ fn unix_ms(text: &str) -> Result<u64, String> {
     let is_revision = text.parse::<u64>().is_ok();
     let explain =
         |why| if is_revision { format!("{why}, or --rev {text} for a revision") } else { why };
-    Clock::system().read(text).map(|it| it.unix_ms).map_err(explain)
+    Clock::system().read(text).map(|time| time.unix_ms).map_err(explain)
 }
 
 pub(crate) fn conditions(guard: &ConditionFlags) -> Conditions {
@@ -159,7 +158,8 @@ pub(crate) fn conditions(guard: &ConditionFlags) -> Conditions {
     Conditions { if_revision, fence, ..Conditions::default() }
 }
 
-/// Writes that need consensus always wait for a majority.
+/// Refuses an `--acks` that a write through Raft can't honor, since that always waits for a
+/// majority.
 pub(crate) fn check_acks(takes_consensus: bool, acks: Acks) -> Result<(), CliError> {
     match acks {
         Acks::Nodes(1) | Acks::Majority => Ok(()),

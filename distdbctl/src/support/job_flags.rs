@@ -5,7 +5,7 @@ use common::ops::keys::Read;
 
 use crate::term::flags::FreshnessFlags;
 
-// How a service gets its keys at its start, when the cluster may be down.
+// The flags for a service's first read of its keys, when the cluster may be down.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]
 pub(crate) struct FirstReadFlags {
     #[command(flatten)]
@@ -25,12 +25,13 @@ impl FirstReadFlags {
     }
 }
 
-/// Short enough that the other parts of a key still fit.
+/// The longest name of a job, queue or service. It leaves room for the other parts of their keys.
 const NAME_BYTES_MAX: usize = 256;
 
-/// One part of a key. With a slash, the keys of one name could lie among those of another.
+/// Parses a name that becomes one part of a key. Slashes are refused, because the keys of one name
+/// could then lie among those of another.
 pub(crate) fn name(text: &str) -> Result<String, String> {
-    let is_part = !text.contains(|it: char| it == '/' || it.is_control());
+    let is_part = !text.contains(|character: char| character == '/' || character.is_control());
     if is_part && (1..=NAME_BYTES_MAX).contains(&text.strip_suffix(".failed").unwrap_or(text).len())
     {
         return Ok(text.to_owned());
@@ -38,7 +39,8 @@ pub(crate) fn name(text: &str) -> Result<String, String> {
     Err(format!("expected 1 to {NAME_BYTES_MAX} bytes without a slash or control characters"))
 }
 
-/// An empty one, as from a variable that is not set, would always succeed.
+/// Parses a shell command. An empty one, as from an unset variable, is refused because it would
+/// always succeed.
 pub(crate) fn shell_line(text: &str) -> Result<String, String> {
     if text.trim().is_empty() { Err("expected a command".to_owned()) } else { Ok(text.to_owned()) }
 }

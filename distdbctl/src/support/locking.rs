@@ -1,5 +1,5 @@
-//! Acquires a lock under a lease, and runs a command while it is held. `lock`, `elect` and `once`
-//! use all of it; `queue` and `register` use the lease and the supervision.
+//! Acquires a lock under a lease, and runs a command while the lock is held. `lock`, `elect` and
+//! `once` use all of this module; `queue` and `register` use only the lease and the supervision.
 
 pub(crate) mod claim;
 pub(crate) mod flags;
@@ -42,7 +42,7 @@ pub(crate) fn host_and_pid() -> Value {
     Value::try_from(text.into_bytes()).expect("a host's name is short")
 }
 
-/// The lock to acquire.
+/// Describes the lock or election to acquire.
 pub(crate) struct LockSpec {
     pub(crate) name: Key,
     pub(crate) sharing: Sharing,
@@ -59,7 +59,7 @@ impl LockSpec {
     }
 }
 
-/// An acquired lock.
+/// A lock that this process holds, with its lease and its fencing token.
 pub(crate) struct AcquiredLock {
     pub(crate) held_lease: HeldLease,
     pub(crate) token: u64,
@@ -82,7 +82,8 @@ impl AcquiredLock {
         child.supervise(held_lease, signals)
     }
 
-    /// Lets others have it.
+    /// Releases the lock. If it `is_lost` already, only a brief attempt is made to revoke the
+    /// lease.
     pub(crate) fn release(self, name: &Key, is_lost: bool, output: &CliOutputStreams) {
         if is_lost {
             self.held_lease.abandon();
@@ -116,7 +117,7 @@ pub(crate) fn hold(
     ending?.exit(&spec.name)
 }
 
-/// Acquires the lock, or returns the exit code for not getting it.
+/// Acquires the lock. If it is busy or the wait is interrupted, the inner `Err` is the exit code.
 pub(crate) fn get(
     globals: &GlobalFlags,
     spec: &LockSpec,
@@ -132,7 +133,7 @@ pub(crate) fn get(
     } else {
         HeldLease::begin(client, claim.ttl)?
     };
-    // From here on a signal has to wait until the claim is given back.
+    // Catch signals from here on, so that the claim is withdrawn before the process exits.
     let signals = UnixSignalReader::catch()?;
     loop {
         let lock = spec.claim(held_lease.id, no_wait);
@@ -180,14 +181,15 @@ pub(crate) fn get(
     }
 }
 
-/// Holds it until stdin ends.
+/// Prints the token, holds the lock until stdin ends, and then releases it.
 fn hold_until_stdin_ends(
     mut held: AcquiredLock,
     name: &Key,
     output: &mut CliOutputStreams,
 ) -> Result<ChildOutcome, CliError> {
     let AcquiredLock { held_lease, token, signals } = &mut held;
-    let outcome = print_token(*token, held_lease, output).and_then(|()| wait(held_lease, signals));
+    let outcome = print_token(*token, held_lease, output)
+        .and_then(|()| wait_until_hold_ends(held_lease, signals));
     held.release(name, matches!(outcome, Ok(LockHoldEndReason::Lost(_))), output);
     Ok(match outcome? {
         LockHoldEndReason::Over => ChildOutcome::Ended(CliExitCode::DONE),
@@ -196,7 +198,8 @@ fn hold_until_stdin_ends(
     })
 }
 
-/// The token alone, or as JSON with its lease, for a script that goes on once it is there.
+/// Prints the fencing token, in JSON with its lease. It flushes, because a script may be waiting
+/// for that line.
 fn print_token(
     token: u64,
     held_lease: &HeldLease,
@@ -207,14 +210,14 @@ fn print_token(
     output.flush()
 }
 
-/// Why it is held no longer.
+/// Why a lock that is held without a command is given up.
 enum LockHoldEndReason {
     Over,
     Interrupted(Signal),
     Lost(String),
 }
 
-fn wait(
+fn wait_until_hold_ends(
     held_lease: &mut HeldLease,
     signals: &UnixSignalReader,
 ) -> Result<LockHoldEndReason, CliError> {
@@ -242,7 +245,8 @@ fn wait(
     }
 }
 
-/// Releases the lock. If that fails, it is released when its lease expires.
+/// Releases the lock `claim`, if any, and revokes the lease. If that fails, both end when the lease
+/// expires.
 pub(crate) fn release_lease(
     held_lease: HeldLease,
     claim: Option<(&Key, u64)>,
@@ -256,7 +260,8 @@ pub(crate) fn release_lease(
     }
 }
 
-/// The error for work that was done, but may be done again because others don't know of it.
+/// The error for a command that has run but whose result could not be stored, so it may be run
+/// again.
 pub(crate) fn unrecorded(why: &CliError) -> CliError {
     let message = format!("the command has ended, but its result could not be stored: {why}");
     CliError::from(Failure::new(ErrorCode::LeaseLost, message)).with_hint("it may be run again")

@@ -35,7 +35,7 @@ pub(crate) fn value_of(text: &OsStr) -> Result<Value, CliError> {
     checked_value(text.as_encoded_bytes().to_vec())
 }
 
-/// The value that the command line has, or stdin.
+/// Returns the value from the command line, or reads it from stdin if it is missing or `-`.
 pub(crate) fn value(source: &ValueSourceArgs) -> Result<Value, CliError> {
     match &source.value {
         Some(value) if source.is_literal || value != "-" => {
@@ -52,7 +52,8 @@ pub(crate) fn value(source: &ValueSourceArgs) -> Result<Value, CliError> {
 
 fn read_value() -> Result<Vec<u8>, CliError> {
     let mut bytes = Vec::new();
-    // One byte past the bound tells a value that is too long from one that just fits.
+    // Read one byte past the limit, to distinguish a value that is too long from one that just
+    // fits.
     let mut limited = stdin().lock().take(RAFT_VALUE_BYTES_MAX as u64 + 1);
     match limited.read_to_end(&mut bytes) {
         Ok(length) => {
@@ -65,7 +66,8 @@ fn read_value() -> Result<Vec<u8>, CliError> {
     }
 }
 
-/// A process has one stdin, and reads at most one value from it.
+/// Whether the value was read from an empty stdin. A global is enough, because a process reads at
+/// most one value from stdin.
 static HAS_READ_EMPTY_STDIN: AtomicBool = AtomicBool::new(false);
 
 /// Whether [`value`] has read an empty stdin that is no terminal. That usually means that a command
@@ -74,13 +76,14 @@ pub(crate) fn has_read_empty_stdin() -> bool {
     HAS_READ_EMPTY_STDIN.load(Ordering::Relaxed)
 }
 
-/// Messages end up in logs, so they don't repeat a value that is long enough to be a key or a token.
+/// The longest value that a message repeats in full. A longer one may be a secret key or a token,
+/// and messages end up in logs.
 const REPEATED_CHARS_MAX: usize = 15;
 
-/// How much of such a value is shown, so that the user can still recognize it.
+/// How many characters of a longer value a message shows, so that the user can still recognize it.
 const EXCERPT_CHARS: usize = 6;
 
-/// A value as a message shows it: all of a short one, or else its first characters.
+/// Returns a value for use in a message: all of a short one, or else its first characters.
 pub(crate) fn excerpt(value: &str) -> String {
     if value.chars().nth(REPEATED_CHARS_MAX).is_none() {
         return value.to_owned();
@@ -100,7 +103,7 @@ pub(crate) fn checked_value(bytes: Vec<u8>) -> Result<Value, CliError> {
     })
 }
 
-/// Without one, all keys are meant.
+/// Parses an optional prefix. A missing one becomes the empty prefix, which matches all keys.
 pub(crate) fn prefix(text: Option<&OsStr>) -> Result<String, CliError> {
     text.map_or(Ok(String::new()), arguments::prefix)
 }

@@ -35,24 +35,25 @@ use crate::term::output::CliOutputStreams;
 
 pub(crate) use source::{InvalidInputLine, PipelineReadOutcome, PipelineRequestSource};
 
-/// Requests without an answer. Far enough below the node's bound (1,024) that it reads on, and
-/// enough to keep it busy.
+/// The most requests in flight. This is enough to keep the node busy, and far enough below its
+/// limit (1,024) that it keeps reading.
 pub(crate) const WINDOW: usize = 256;
 
-/// How long to wait for the next line of an input that is ready.
+/// After stdout was closed, how long to wait for the next input line, to learn whether it is a
+/// write.
 const NEXT_LINE_MAX: Duration = Duration::from_millis(100);
 
-/// A file or stdin.
+/// The input of a pipeline: a file or stdin.
 pub(crate) type PipelineInput = Decoder<Box<dyn Read + Send>>;
 
-/// The outcome of a line. `T` is the caller's data about it.
+/// The outcome of one input line. `T` is the caller's data about its request.
 pub(crate) enum PipelineLineOutcome<T> {
-    /// The node's reply, success or failure.
+    /// The request was sent, and this is the node's reply line, whether success or failure.
     Answered(T, Vec<u8>),
     Refused(InvalidInputLine),
 }
 
-/// Opens the file, or stdin.
+/// Opens the file at `path`, or stdin if `path` is `None` or `-`.
 pub(crate) fn open(path: Option<&Path>) -> Result<PipelineInput, CliError> {
     let source: Box<dyn Read + Send> = match path {
         Some(path) if path != Path::new("-") => {
@@ -87,14 +88,14 @@ pub(crate) fn run<S: PipelineRequestSource>(
     let (answered, taken) = mpsc::channel();
     let sender =
         PipelineRequestSender::new(writer, (queue, taken), globals.timeout, session.clone());
-    // Not joined: it may be waiting for input that nobody needs any more.
+    // The sender thread is never joined: it may be blocked on input that is no longer needed.
     thread::spawn(move || sender.run(source));
     let answers = PipelineReplyReceiver { client, answered, session: session.clone() };
     let outcome = take_all(&pending, answers, output, &mut take);
     let outcome = outcome.map_err(|error| match error.code {
         CliErrorCode::Own(LocalErrorCode::ClosedPipe) if !error.may_be_applied() => {
             let next = pending.recv_timeout(NEXT_LINE_MAX);
-            abandoned(error, next.is_ok_and(|next| next.may_change()), &pending)
+            with_unanswered_lines(error, next.is_ok_and(|next| next.may_change()), &pending)
         }
         CliErrorCode::Own(_) | CliErrorCode::Node(_) => error,
     });
@@ -113,12 +114,15 @@ fn take_all<T>(
             InFlightPipelineLine::Refused(refused) => PipelineLineOutcome::Refused(refused),
             InFlightPipelineLine::Unreadable(error) => return Err(error),
             InFlightPipelineLine::Sent { id, known, may_change } => {
-                let reply = answers.client.answer(id, || show(answers.session.as_deref(), output));
-                let reply = reply.map_err(|error| abandoned(error, may_change, pending))?;
+                let reply = answers
+                    .client
+                    .answer(id, || save_and_flush(answers.session.as_deref(), output));
+                let reply =
+                    reply.map_err(|error| with_unanswered_lines(error, may_change, pending))?;
                 if let Some(session) = &answers.session {
                     session.note(&reply)?;
                 }
-                let _ = answers.answered.send(()); // The sender may be done.
+                let _ = answers.answered.send(()); // The sender may have exited.
                 PipelineLineOutcome::Answered(known, reply)
             }
         };
@@ -127,8 +131,9 @@ fn take_all<T>(
     Ok(())
 }
 
-/// Adds the lines without a result to the error of a failed connection or closed stdout.
-fn abandoned<T>(
+/// Adds to the error of a failed connection or closed stdout how many lines have no result, and
+/// whether one of them is a write with an unknown outcome.
+fn with_unanswered_lines<T>(
     error: CliError,
     may_change: bool,
     pending: &Receiver<InFlightPipelineLine<T>>,
@@ -139,7 +144,7 @@ fn abandoned<T>(
         lines += 1;
         is_unknown |= next.may_change();
     }
-    // A node that stops in order has answered all that it has carried out.
+    // A node that shuts down cleanly has answered every request that it has executed.
     is_unknown &= error.code != CliErrorCode::Node(ErrorCode::ShuttingDown);
     let (applied, unknown) =
         if is_unknown { (Applied::Unknown, ", including a write") } else { (Applied::No, "") };
@@ -147,7 +152,7 @@ fn abandoned<T>(
     CliError { message, ..error }.applied(applied)
 }
 
-/// The receiving half.
+/// The receiving half of a pipeline, which reads the node's replies in input order.
 struct PipelineReplyReceiver {
     client: CliNodeClient,
     /// Notifies the sender of each answer.
@@ -156,7 +161,8 @@ struct PipelineReplyReceiver {
 }
 
 impl PipelineReplyReceiver {
-    /// The next line, if any. Flushes the output before blocking.
+    /// Returns the next line from the sender, or `None` at the end. Flushes the output before
+    /// blocking.
     fn next<T>(
         &self,
         pending: &Receiver<InFlightPipelineLine<T>>,
@@ -166,7 +172,7 @@ impl PipelineReplyReceiver {
             Ok(next) => Ok(Some(next)),
             Err(TryRecvError::Disconnected) => Ok(None),
             Err(TryRecvError::Empty) => {
-                show(self.session.as_deref(), output)?;
+                save_and_flush(self.session.as_deref(), output)?;
                 Ok(pending.recv().ok())
             }
         }
@@ -174,7 +180,10 @@ impl PipelineReplyReceiver {
 }
 
 /// Saves the session, then flushes the output.
-fn show(session: Option<&PipelinedSession>, output: &mut CliOutputStreams) -> Result<(), CliError> {
+fn save_and_flush(
+    session: Option<&PipelinedSession>,
+    output: &mut CliOutputStreams,
+) -> Result<(), CliError> {
     session.map_or(Ok(()), PipelinedSession::save)?;
     output.flush()
 }

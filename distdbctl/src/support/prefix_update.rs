@@ -1,6 +1,7 @@
 //! Changes the keys with a prefix to a wanted state in one transaction, for `apply` and `revert`.
 //!
-//! The whole update must fit into a line of 4 MiB, in which each key takes about 35 further bytes.
+//! The whole update must fit into one protocol line of 4 MiB, in which each key takes about 35
+//! bytes of overhead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,13 +34,15 @@ use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// So many keys can each have a condition, beside the one for their prefix.
-const NAMED_MAX: usize = STEPS_MAX - 1;
+/// The most keys that a transaction can guard with one condition each, beside the condition on
+/// their prefix.
+const INDIVIDUALLY_GUARDED_MAX: usize = STEPS_MAX - 1;
 
-/// What the client adds to a line: the timeout, and the id that makes a retry harmless.
+/// The bytes that the client adds to a request line: the timeout, and the id that makes a retry
+/// harmless.
 const CALL_ENVELOPE_BYTES: usize = 160;
 
-/// What a key has, or should have.
+/// The current or wanted contents of a key: its value and its lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ValueWithLease {
     pub(crate) value: Value,
@@ -57,9 +60,10 @@ pub(crate) struct PrefixSnapshot {
     prefix: String,
     modes: ModeTable,
     at: Moment,
-    /// Whether binary keys were read, too.
+    /// Whether `add_binary` has added the binary keys to the snapshot.
     has_binary: bool,
-    /// The revision of the latest write to any of the keys. All later writes have a higher one.
+    /// The revision of the latest write to any key in the snapshot. All later writes have a higher
+    /// one.
     revision: u64,
     pub(crate) settings: BTreeMap<Key, ValueWithLease>,
 }
@@ -84,12 +88,12 @@ impl PrefixSnapshot {
         Ok(Self { prefix: prefix.to_owned(), modes, at, has_binary: false, revision, settings })
     }
 
-    /// Whether there were binary keys with the prefix.
+    /// Whether there were binary keys with the prefix, which `read` omits from the snapshot.
     pub(crate) fn omits_any(&self, client: &mut CliNodeClient) -> Result<bool, CliError> {
         binary_keys::has_any(client, &self.prefix, Some(self.at))
     }
 
-    /// Reads these, too.
+    /// Adds the binary keys with the prefix, which `read` omits, to the snapshot.
     pub(crate) fn add_binary(&mut self, client: &mut CliNodeClient) -> Result<(), CliError> {
         self.has_binary = true;
         binary_keys::pages(client, &self.prefix, Some(self.at), |items| {
@@ -101,7 +105,8 @@ impl PrefixSnapshot {
         })
     }
 
-    /// Writes what differs, unless these keys have changed since they were read, and prints it.
+    /// Changes the keys with the prefix to `wanted` in one transaction, and prints the differences.
+    /// Fails if any of them has changed since the snapshot was read.
     pub(crate) fn change_to(
         &self,
         wanted: &BTreeMap<Key, ValueWithLease>,
@@ -113,7 +118,10 @@ impl PrefixSnapshot {
         if let Some((key, mode)) = modes.find(|(_, mode)| *mode != Mode::Raft) {
             return Err(needs_raft(key, mode));
         }
-        if [Mode::Causal, Mode::Broadcast].iter().any(|it| self.modes.may_have(&self.prefix, *it)) {
+        if [Mode::Causal, Mode::Broadcast]
+            .iter()
+            .any(|mode| self.modes.may_have(&self.prefix, *mode))
+        {
             output.note("keys in causal and broadcast mode stay as they are");
         }
         let changes = differences(&self.settings, wanted);
@@ -121,17 +129,18 @@ impl PrefixSnapshot {
             output.note("nothing to change");
             return Ok(CliExitCode::DONE);
         }
-        let request = self.request(&changes, wanted).map_err(|it| it.applied(Applied::No))?;
+        let request = self.request(&changes, wanted).map_err(|error| error.applied(Applied::No))?;
         let is_large = changes.len() > STEPS_MAX;
         let explain = |error| if is_large { error } else { self.explain(error) };
-        // An older daemon would call a large one too large, without the way out.
+        // Check the cluster version here: an older daemon would only say that a large transaction
+        // is too large, not that an upgrade helps.
         if (is_dry_run || is_large)
             && let Some(raft) = client.call::<Status>(&Request::Status)?.raft
         {
             let checked = request.check_version(raft.cluster_version);
-            checked.map_err(|it| explain(CliError::from(it)).applied(Applied::No))?;
+            checked.map_err(|failure| explain(CliError::from(failure)).applied(Applied::No))?;
         }
-        let keys: Vec<_> = changes.iter().map(|it| it.key.as_str()).collect();
+        let keys: Vec<_> = changes.iter().map(|change| change.key.as_str()).collect();
         halts::warn_of_change(client, &keys, output);
         if is_dry_run {
             return output.answer(&differences::listed(changes)?);
@@ -151,16 +160,17 @@ impl PrefixSnapshot {
         Ok(CliExitCode::DONE)
     }
 
-    /// Says why the command needs a newer cluster.
+    /// If `error` says that the cluster is too old, explains that the number of keys requires
+    /// version 3.
     fn explain(&self, error: CliError) -> CliError {
         let is_old =
             matches!(error.code, CliErrorCode::Node(ErrorCode::Version | ErrorCode::UnknownOp));
-        if !is_old || self.settings.len() <= NAMED_MAX {
+        if !is_old || self.settings.len() <= INDIVIDUALLY_GUARDED_MAX {
             return error;
         }
         let message = format!(
-            "{:?} has {} keys, and guarding more than {NAMED_MAX} against concurrent changes needs \
-             cluster version 3; nothing was applied",
+            "{:?} has {} keys, and guarding more than {INDIVIDUALLY_GUARDED_MAX} against \
+             concurrent changes needs cluster version 3; nothing was applied",
             self.prefix,
             self.settings.len()
         );
@@ -183,7 +193,7 @@ impl PrefixSnapshot {
         if changes.len() > PLAIN_STEPS_MAX {
             return too_large(changes.len(), "keys", PLAIN_STEPS_MAX);
         }
-        let steps = changes.iter().map(|it| self.step(&it.key, wanted.get(&it.key)));
+        let steps = changes.iter().map(|change| self.step(&change.key, wanted.get(&change.key)));
         let call = Call::new(self.unless_changed(Transaction::of(steps)));
         let bytes = call.to_line().len() + CALL_ENVELOPE_BYTES;
         if bytes > LINE_BYTES_MAX {
@@ -193,14 +203,15 @@ impl PrefixSnapshot {
         }
     }
 
-    /// One condition finds any put. Without a put, a deletion shows in the number of keys. Counting
-    /// needs cluster version 3, so the keys are named instead if they are few.
+    /// Makes `transaction` conditional on the snapshot being current. One condition on the
+    /// revisions detects any put. Without a put, a deletion changes the number of keys. Counting
+    /// needs cluster version 3, so few keys are instead checked one by one.
     fn unless_changed(&self, mut transaction: Transaction) -> Request {
         let all = Span::prefix(&self.prefix);
         let all = if self.has_binary { all.with_binary() } else { all };
         let no_put = Comparison::new(all.clone(), Relation::Less, Target::Mod(self.revision + 1));
         transaction.compares.push(no_put);
-        if self.settings.len() > NAMED_MAX {
+        if self.settings.len() > INDIVIDUALLY_GUARDED_MAX {
             let mut counted = FencedTransaction::new(transaction);
             counted.counts.push(KeyCount::new(all, self.settings.len() as u64));
             return Request::TransactFenced(counted);
@@ -224,14 +235,14 @@ impl PrefixSnapshot {
     }
 }
 
-/// The current revision of raft mode, whatever the modes within the prefix.
+/// Returns the current revision of raft mode, even if keys with `prefix` are in other modes.
 pub(crate) fn latest(client: &mut CliNodeClient, prefix: &str) -> Result<u64, CliError> {
     let mut scan = Scan::new(Span::prefix(prefix));
     scan.count_only = true;
     client.call::<Page>(&Request::Scan(scan))?.revision.ok_or_else(decode::contradictory)
 }
 
-/// Only those in raft mode.
+/// Lists the keys with `prefix` at the moment `at`, omitting those that are not in raft mode.
 pub(crate) fn items_at(
     client: &mut CliNodeClient,
     prefix: &str,
@@ -242,14 +253,14 @@ pub(crate) fn items_at(
     let mut items = Vec::new();
     client.pages(Request::List(range), |_, page: List| {
         items.extend(
-            page.items.into_iter().filter(|it| modes.mode_of(it.key.as_str()) == Mode::Raft),
+            page.items.into_iter().filter(|item| modes.mode_of(item.key.as_str()) == Mode::Raft),
         );
         Ok(())
     })?;
     Ok(items)
 }
 
-/// The keys whose values differ.
+/// Returns the keys whose values differ between two states. Leases are not compared.
 pub(crate) fn differences(
     before: &BTreeMap<Key, ValueWithLease>,
     after: &BTreeMap<Key, ValueWithLease>,
@@ -263,10 +274,10 @@ pub(crate) fn difference(
     before: Option<&ValueWithLease>,
     after: Option<&ValueWithLease>,
 ) -> Option<Difference> {
-    let values = [before, after].map(|setting| setting.map(|it| it.value.clone()));
+    let values = [before, after].map(|setting| setting.map(|setting| setting.value.clone()));
     (values[0] != values[1]).then(|| {
         let [(before, before_b64), (after, after_b64)] =
-            values.map(|it| it.map_or((None, None), bytes::split));
+            values.map(|value| value.map_or((None, None), bytes::split));
         Difference { key: key.clone(), before, before_b64, after, after_b64 }
     })
 }
@@ -277,7 +288,7 @@ pub(crate) fn needs_raft(name: &str, mode: Mode) -> CliError {
     Failure::new(ErrorCode::ModeMismatch, message).into()
 }
 
-/// The mode table of a node that serves.
+/// Reads the mode table from the node's status.
 pub(crate) fn modes(client: &mut CliNodeClient) -> Result<ModeTable, CliError> {
     modes_of(&client.call(&Request::Status)?).ok_or_else(decode::contradictory)
 }

@@ -15,7 +15,8 @@ use crate::term::client::{CliNodeClient, Deadline, decode};
 use crate::term::error::CliErrorCode;
 use crate::term::output::CliOutputStreams;
 
-/// A hung local node must not make a command take twice its timeout.
+/// The time limit for a lookup at a local node, so that a hung node doesn't double a command's
+/// timeout.
 const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Warns if a prefix such as `app` has matched keys both inside and outside `app/`.
@@ -26,7 +27,8 @@ pub(crate) fn if_ambiguous<'a>(
 ) {
     let folder = format!("{prefix}/");
     let keys = keys.into_iter().filter(|_| lacks_separator(prefix));
-    let (inside, outside): (Vec<_>, Vec<_>) = keys.partition(|it| it.as_str().starts_with(&folder));
+    let (inside, outside): (Vec<_>, Vec<_>) =
+        keys.partition(|key| key.as_str().starts_with(&folder));
     if let (Some(_), Some(other)) = (inside.first(), outside.last()) {
         output.note(&format!(
             "warning: the prefix {prefix:?} also matches keys outside {folder}, such as {other}; \
@@ -35,8 +37,8 @@ pub(crate) fn if_ambiguous<'a>(
     }
 }
 
-/// Like [`if_ambiguous`], for a command that does not have the keys. It takes the first key before
-/// `PREFIX/`, the first within it, and the first after it.
+/// Like [`if_ambiguous`], for a command that has not read the keys. It fetches three samples: the
+/// first key with the prefix, the first from `PREFIX/` on, and the first after that folder.
 pub(crate) fn if_ambiguous_at_node(
     client: &mut CliNodeClient,
     prefix: &str,
@@ -45,7 +47,7 @@ pub(crate) fn if_ambiguous_at_node(
     if !lacks_separator(prefix) {
         return;
     }
-    // The time of a remote node includes the login.
+    // A remote node gets the full timeout, because the time includes the ssh login.
     let limit = if client.globals.host.is_some() { Duration::MAX } else { LOOK_UP_TIME_MAX };
     let deadline = Deadline::after(client.timeout().min(limit));
     let first_from = |suffix| {

@@ -15,11 +15,11 @@ use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// Turns the line of a reply into output.
+/// Turns a reply line into printable output.
 pub(crate) type ReplyDecoder =
     Box<dyn Fn(&[u8]) -> Result<Box<dyn PrintableAnswer>, CliError> + Send>;
 
-/// Adds what only the command knows to an error.
+/// Rewords an error, with context that only the command has.
 pub(crate) type ErrorExplainer = Arc<dyn Fn(CliError) -> CliError + Send + Sync>;
 
 /// A command's request, and how its reply is turned into output.
@@ -35,7 +35,7 @@ pub(crate) struct PreparedRequest {
 }
 
 impl PreparedRequest {
-    /// A request whose reply `to_output` turns into output.
+    /// Prepares `request`; `to_output` turns its parsed reply into output.
     pub(crate) fn new<R: DeserializeOwned, A: PrintableAnswer + 'static>(
         request: Request,
         to_output: impl Fn(R) -> A + Send + 'static,
@@ -54,7 +54,7 @@ impl PreparedRequest {
         )
     }
 
-    /// Like `trying`, but `view` gets the reply as it came.
+    /// Like `trying`, but `view` gets the unparsed reply line.
     pub(crate) fn viewing(request: Request, view: ReplyDecoder) -> Self {
         Self {
             request,
@@ -66,7 +66,7 @@ impl PreparedRequest {
         }
     }
 
-    /// Passes its errors through `explain`.
+    /// Passes the request's errors through `explain` before they are reported.
     pub(crate) fn explaining(
         self,
         explain: impl Fn(CliError) -> CliError + Send + Sync + 'static,
@@ -77,17 +77,17 @@ impl PreparedRequest {
         Self { view: Box::new(move |line| view(line).map_err(&*of_view)), explain, ..self }
     }
 
-    /// Makes it execute at most once under that id, across all clients.
+    /// Applies `--once`: the request executes at most once under that id, across all clients.
     pub(crate) fn once(self, once: IdempotencyFlag) -> Self {
         Self { once: once.once, ..self }
     }
 
-    /// With that flag, it succeeds if its object does not exist.
+    /// Applies `--if-exists`: the command then succeeds if its object does not exist.
     pub(crate) fn if_exists(self, IfExistsFlag { if_exists }: IfExistsFlag) -> Self {
         let inner = self.view;
         let request = self.request.clone();
         let view: ReplyDecoder = Box::new(move |line| match inner(line) {
-            Err(it) if if_exists => changed_field::excuse(&request, it),
+            Err(error) if if_exists => changed_field::excuse(&request, error),
             outcome => outcome,
         });
         Self { view, if_exists, ..self }
@@ -125,8 +125,8 @@ impl PreparedRequest {
         }
     }
 
-    /// The answer, as it came.
+    /// Sends the request, and returns the unparsed reply line.
     pub(crate) fn send(&self, client: &mut CliNodeClient) -> Result<Vec<u8>, CliError> {
-        client.call_raw(&self.request, self.once.as_ref()).map_err(|it| (self.explain)(it))
+        client.call_raw(&self.request, self.once.as_ref()).map_err(|error| (self.explain)(error))
     }
 }

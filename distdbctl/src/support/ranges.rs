@@ -1,4 +1,5 @@
-//! What `put`, `delete` and `list` do with ranges and general transactions, in raft mode.
+//! The parts of `put`, `delete` and `list` that use ranges or the operation `transact`, in raft
+//! mode.
 
 use std::ffi::{OsStr, OsString};
 
@@ -24,7 +25,7 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::words;
 use crate::term::output::CliOutputStreams;
 
-// The bounds of a range.
+// The flags `--start` and `--end`, which limit a command to a range of keys.
 #[derive(Debug, Clone, Default, ClapArgs)]
 pub(crate) struct RangeFlags {
     /// Only this key and those after it (raft mode)
@@ -40,7 +41,7 @@ impl RangeFlags {
         self.start.is_some() || self.end.is_some()
     }
 
-    /// The keys with `prefix` within the bounds.
+    /// Returns the range of the keys with `prefix` between `--start` and `--end`.
     pub(crate) fn span(
         &self,
         prefix: Option<&OsStr>,
@@ -48,7 +49,7 @@ impl RangeFlags {
     ) -> Result<Span, CliError> {
         let start = self.start.as_deref();
         let end = self.end.as_deref();
-        // It is usually an empty variable.
+        // An empty bound usually comes from an unset shell variable.
         if [start, end].into_iter().flatten().any(OsStr::is_empty) {
             return Err(CliError::usage("--start and --end must not be empty")
                 .with_hint("omit the flag for a range that is open at that end"));
@@ -73,7 +74,7 @@ words! {
     }
 }
 
-/// A put that keeps the value or the lease of its key.
+/// Prepares a put that keeps the key's current value or lease, which requires a transaction.
 pub(crate) fn put_keeping(put: keys::Put, keep_value: bool, keep_lease: bool) -> PreparedRequest {
     let keys::Put { key, value, conditions, lease, previous, .. } = put;
     let mut assign = Assign::new(key.clone());
@@ -90,18 +91,21 @@ pub(crate) fn put_keeping(put: keys::Put, keep_value: bool, keep_lease: bool) ->
     let of_key = |(relation, target)| Comparison::new(key.clone().into(), relation, target);
     let mut transaction = Transaction::of([Step::Put(assign)]);
     transaction.compares = conditions.into_iter().flatten().map(of_key).collect();
-    PreparedRequest::trying(Request::Transact(transaction), kept)
+    PreparedRequest::trying(Request::Transact(transaction), keeping_put_output)
 }
 
-/// Sends a put whose lease may be the one that its key has. Only its owner may name a lease, but
-/// anybody may keep it. That needs cluster version 2, so it is tried second.
+/// Sends a put whose lease may be the key's current one. Only a lease's owner may name it, but
+/// anybody may keep it. So if the put is denied, it is repeated with "keep the lease", which is
+/// tried second because it needs cluster version 2.
 pub(crate) fn put_with_lease(
     client: &mut CliNodeClient,
     put: keys::Put,
     once: Option<&OnceId>,
 ) -> Result<Written, CliError> {
     match client.call_raw(&Request::Put(put.clone()), once) {
-        Err(it) if put.lease.is_some() && it.code == CliErrorCode::Node(ErrorCode::Denied) => {
+        Err(error)
+            if put.lease.is_some() && error.code == CliErrorCode::Node(ErrorCode::Denied) =>
+        {
             let keeping = put_keeping(keys::Put { lease: None, ..put }, false, true);
             written(&decode::result(&client.call_raw(&keeping.request, once)?)?)
         }
@@ -116,7 +120,7 @@ fn written(done: &Transacted) -> Result<Written, CliError> {
     Ok(Written { duplicate: done.duplicate, ..Written::at(done.revision) })
 }
 
-fn kept(done: Transacted) -> Result<CommandOutput<Written>, CliError> {
+fn keeping_put_output(done: Transacted) -> Result<CommandOutput<Written>, CliError> {
     let written = written(&done)?;
     let Some(StepDone::Put { previous: Some(page) }) = done.results.into_iter().next() else {
         return Ok(items::written(written));
@@ -128,7 +132,7 @@ fn kept(done: Transacted) -> Result<CommandOutput<Written>, CliError> {
         return Err(error.applied(Applied::Yes).with_hint(hint));
     }
     let item = page.items.into_iter().next();
-    let (previous, previous_b64) = item.map_or((None, None), |it| (it.value, it.value_b64));
+    let (previous, previous_b64) = item.map_or((None, None), |item| (item.value, item.value_b64));
     let text =
         TextOutput::Previous(done.revision.to_string(), answer::value(&previous, &previous_b64)?);
     Ok(CommandOutput::new(text, Written { previous, previous_b64, ..written }))
@@ -137,10 +141,11 @@ fn kept(done: Transacted) -> Result<CommandOutput<Written>, CliError> {
 pub(crate) fn delete(span: Span, previous: bool) -> PreparedRequest {
     let mut delete = DeleteRange::new(span);
     delete.previous = previous;
-    PreparedRequest::trying(Request::DeleteRange(delete), deleted)
+    PreparedRequest::trying(Request::DeleteRange(delete), deletion_output)
 }
 
-/// Outside a batch, all previous keys are fetched, page by page.
+/// Runs the deletion of a range outside a batch. With `--previous`, it fetches all pages of the
+/// deleted keys.
 pub(crate) fn delete_and_list(
     client: &mut CliNodeClient,
     prepared: &PreparedRequest,
@@ -155,17 +160,17 @@ pub(crate) fn delete_and_list(
             all.append(page);
             Ok(())
         });
-        // The keys are gone, so what has come is printed.
+        // The keys are already deleted, so print the pages that did arrive instead of failing.
         if let Err(error) = fetched {
             output.note(&error.to_string());
         }
     }
     undo_warning::if_beyond_history(client, BulkDeletion::of(&line), output);
-    output.answer(&deleted(done)?)
+    output.answer(&deletion_output(done)?)
 }
 
-/// The number of keys, or the keys as they were.
-fn deleted(done: RangeDeleted) -> Result<CommandOutput<RangeDeleted>, CliError> {
+/// Formats the reply: the number of deleted keys, or with `--previous` their keys and values.
+fn deletion_output(done: RangeDeleted) -> Result<CommandOutput<RangeDeleted>, CliError> {
     let (text, warning) = match &done.previous {
         Some(page) => (TextOutput::Cells(rows(&page.items)?), truncation::in_page(page)),
         None => (TextOutput::plain(done.deleted), None),
@@ -182,7 +187,7 @@ fn deleted(done: RangeDeleted) -> Result<CommandOutput<RangeDeleted>, CliError> 
     Ok(printed.or(warning.is_none(), CliExitCode::BAD_DATA).with_warning(warning.or(note)))
 }
 
-/// The key and the value of each item.
+/// Returns one row of cells for each item: its key and its value.
 pub(crate) fn rows(items: &[Item]) -> Result<Vec<Vec<Vec<u8>>>, CliError> {
     items.iter().map(cells).collect()
 }

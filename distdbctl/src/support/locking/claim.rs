@@ -16,19 +16,19 @@ use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::output::CliOutputStreams;
 
-/// A shorter wait is not worth a message.
+/// How long to wait for a lock before telling the user who holds it.
 pub(crate) const NOTE_AFTER: Duration = Duration::from_millis(300);
 
-/// Tells a user who waits through an outage that the lock may not be the reason.
+/// Tells a user who waits during an outage that the delay may not be caused by the lock's holder.
 pub(crate) const NOT_RENEWED_NOTE: &str =
     "still waiting, but the lease is not renewed; distdbctl explain shows why";
 
-/// What came of a claim.
+/// The result of waiting for a lock.
 #[derive(Debug)]
 pub(crate) enum LockClaimOutcome {
-    /// The lock is ours, under this token.
+    /// The lock was granted, with this fencing token.
     Held(u64),
-    /// The lease has ended before: the position in the queue is lost.
+    /// The lease ended before the lock was granted, so the position in the queue is lost.
     Lapsed,
     /// The caller has given up.
     Interrupted,
@@ -41,11 +41,12 @@ pub(crate) struct PendingLockClaim<'a> {
     no_wait: bool,
     claim: lock::Claim,
     held_lease: &'a mut HeldLease,
-    /// Readable when the caller may want to give up.
+    /// A file descriptor that becomes readable when the caller may want to give up.
     interrupt: BorrowedFd<'a>,
-    /// Separate from the lease's client, whose keep-alives must not be blocked.
+    /// The claim's own client, so that waiting for the lock doesn't block the lease's keep-alives.
     client: CliNodeClient,
-    /// The lease's count of reconnections when the claim was sent.
+    /// The value of [`HeldLease::reconnects`] when the claim was sent. If it changes, the claim is
+    /// sent again on a new connection.
     reconnects: u64,
 }
 
@@ -96,7 +97,8 @@ impl<'a> PendingLockClaim<'a> {
             if let Some(token) = token.filter(|_| self.held_lease.is_fresh()) {
                 return Ok(LockClaimOutcome::Held(token));
             }
-            // Keep-alives that commit too late to count would keep the lock for ever.
+            // The lock is granted, but the lease is not fresh yet. Give up eventually: keep-alives
+            // that commit too late to count would otherwise hold the lock forever.
             if token.is_some()
                 && renew_by
                     .get_or_insert_with(|| self.held_lease.request_deadline())
@@ -122,7 +124,8 @@ impl<'a> PendingLockClaim<'a> {
         }
     }
 
-    /// Sends the request if it is due, and polls for the reply.
+    /// Sends or resends the lock request when it is time to, and returns the token once it is
+    /// granted.
     fn turn(&mut self) -> Result<Option<u64>, CliError> {
         if self.reconnects != self.held_lease.reconnects() {
             self.client = self.held_lease.another_client();
@@ -143,7 +146,8 @@ impl<'a> PendingLockClaim<'a> {
     }
 }
 
-/// An ended lease is an ordinary outcome; any other failure is an error.
+/// Turns the error of an ended lease into the ordinary outcome `Lapsed`, and passes other errors
+/// on.
 fn lapsed(error: CliError) -> Result<LockClaimOutcome, CliError> {
     if error.is_lease_over() { Ok(LockClaimOutcome::Lapsed) } else { Err(error) }
 }

@@ -6,7 +6,7 @@ use clap::Args as ClapArgs;
 
 use crate::term::arguments::{duration_or_zero, ttl};
 
-// What holding takes.
+// The flags that control how long to wait for a lock, and the TTL of its lease.
 #[derive(Debug, ClapArgs)]
 pub(crate) struct LockClaimFlags {
     /// Fail instead of waiting

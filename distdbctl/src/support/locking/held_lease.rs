@@ -1,4 +1,4 @@
-//! Keeps the lease of a command alive from the command's own loop, and revokes it afterwards.
+//! Keeps a command's lease alive, driven by the caller's event loop, and revokes it afterwards.
 
 use std::os::fd::BorrowedFd;
 use std::time::{Duration, Instant};
@@ -24,14 +24,14 @@ use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::output::CliOutputStreams;
 
-/// A live node accepts a connection at once.
+/// The least time allowed for revoking a lease. A live node accepts a connection at once.
 const CONNECT_MAX: Duration = Duration::from_millis(100);
 
-/// However short the wait for a lock is, a healthy cluster gets this long to grant its lease.
+/// The least time allowed for granting a lease, however short the wait for the lock is.
 const GRANT_MIN: Duration = Duration::from_secs(1);
 
-/// A longer lease is renewed as often as one with this TTL, because only an unanswered keep-alive
-/// shows that a node hangs.
+/// A user's lease with a longer TTL is renewed as often as one with this TTL, because only an
+/// unanswered keep-alive reveals that a node hangs.
 const ADOPTED_TTL_MAX: Duration = Duration::from_secs(10);
 
 /// A lease, with the client that keeps it alive.
@@ -43,7 +43,7 @@ pub(crate) struct HeldLease {
 }
 
 impl HeldLease {
-    /// Begins a lease.
+    /// Grants a new lease with `ttl`.
     pub(crate) fn begin(mut client: CliNodeClient, ttl: Duration) -> Result<Self, CliError> {
         let deadline = client.deadline();
         let (lease, keep_alive) = grant(&mut client, ttl, deadline)?;
@@ -84,11 +84,13 @@ impl HeldLease {
     ) -> Result<Self, CliError> {
         let left = || give_up_at.map_or(Duration::MAX, BootClockInstant::remaining);
         loop {
-            // In rounds, because the lease counts from the start of the request that gets it.
+            // Limit each attempt: the lease's remaining time is counted from the start of the
+            // attempt that gets it.
             let deadline = Deadline::after(left().max(GRANT_MIN).min(client.timeout()));
             let error = match request(&mut client, deadline) {
                 Ok((lease, keep_alive)) => return Ok(Self { client, id: lease, keep_alive }),
-                // Whether a lease was granted that nobody uses is no unknown outcome for the user.
+                // Don't report an unknown outcome: a lease that nobody uses doesn't matter to the
+                // user.
                 Err(error) if error.code == CliErrorCode::Node(ErrorCode::LeaderLost) => {
                     Failure::new(ErrorCode::NoLeader, "the cluster has lost its leader").into()
                 }
@@ -110,19 +112,21 @@ impl HeldLease {
         }
     }
 
-    /// Until when the lease is certainly ours.
+    /// Returns when a command under this lease must be stopped and killed, unless the lease is
+    /// renewed.
     pub(crate) fn deadlines(&self) -> KillDeadlines {
         let term_at = self.keep_alive.warn_at();
         let kill_at = self.keep_alive.deadline();
         KillDeadlines { term_at: term_at.into(), kill_at: kill_at.into() }
     }
 
-    /// Whether there is enough of it left to begin something.
+    /// Whether enough of the lease's TTL is left to start a command.
     pub(crate) fn is_fresh(&self) -> bool {
         self.keep_alive.is_fresh(Clock::Boot.now())
     }
 
-    /// Renews it until there is enough left to begin something: a request may have taken long.
+    /// Renews the lease until enough of its TTL is left to start a command. An earlier request may
+    /// have used up much of it.
     pub(crate) fn freshen(&mut self) -> Result<(), CliError> {
         let deadline = self.client.deadline();
         while self.turn().map(|_| !self.is_fresh())? {
@@ -135,23 +139,24 @@ impl HeldLease {
         Ok(())
     }
 
-    /// Stores the result of the work. This is tried for a TTL at least, or the work is done twice.
+    /// Sends a request that stores the result of the work. It is retried for at least one TTL,
+    /// because a lost result means that the work is done twice.
     pub(crate) fn conclude<R: DeserializeOwned>(&self, request: &Request) -> Result<R, CliError> {
         let reply = self.client.another().call_until(request, self.request_deadline())?;
         Ok(reply.result.expect("it is good news"))
     }
 
-    /// The timeout from now on, or a TTL if that is longer.
+    /// Returns a deadline after the client's timeout, or after one TTL if that is longer.
     pub(crate) fn request_deadline(&self) -> Deadline {
         Deadline::after(self.keep_alive.ttl().max(self.client.timeout()))
     }
 
-    /// When there is something to do, even if nothing has come.
+    /// Returns when [`Self::turn`] must be called even if no reply has arrived.
     pub(crate) fn wake_at(&self) -> BootClockInstant {
         self.keep_alive.wake_at().expect("a keep-alive is always due or awaited").into()
     }
 
-    /// Readable once there is something to do.
+    /// Returns the connection's file descriptor. Call [`Self::turn`] when it is readable.
     pub(crate) fn as_fd(&self) -> Option<BorrowedFd<'_>> {
         self.client.as_fd()
     }
@@ -161,12 +166,13 @@ impl HeldLease {
         self.keep_alive.reconnects()
     }
 
-    /// A second client that starts with the lease's current node.
+    /// Returns a separate client that starts at the node through which the lease is renewed.
     pub(crate) fn another_client(&self) -> CliNodeClient {
         self.client.another()
     }
 
-    /// Says who holds the lock `name`, unless it is free, is held by this lease, or is unknown.
+    /// Describes the holder of the lock `name` for a message. Returns `None` if the lock is free,
+    /// this lease holds it, or the lookup fails.
     pub(crate) fn describe_holder(&self, name: &Key) -> Option<String> {
         holder::describe(self.another_client(), name, self.id)
     }
@@ -185,9 +191,10 @@ impl HeldLease {
         Ok(is_renewed)
     }
 
-    /// Releases the claim, if any, and revokes the lease. If that times out, expiry does both.
+    /// Releases the lock `claim`, if any, and revokes the lease. If that times out, both end when
+    /// the lease expires.
     pub(crate) fn end(self, claim: Option<(&Key, u64)>) -> Result<(), CliError> {
-        // On a new connection: on the old one there may be an answer that nobody waits for.
+        // Use a new connection: the reply to a keep-alive may still be pending on the old one.
         let mut client = self.client.another();
         let last = self.deadlines().kill_at.remaining();
         let last = last.clamp(CONNECT_MAX, client.timeout().max(CONNECT_MAX));
@@ -206,7 +213,8 @@ impl HeldLease {
         client.call_until::<Revoked>(&self.revoke(), deadline).map(drop)
     }
 
-    /// Tries to revoke a lease that we consider lost, so that others need not wait if it is not.
+    /// Briefly tries to revoke a lease that is presumed lost, so that others need not wait if it
+    /// still exists.
     pub(crate) fn abandon(self) {
         let deadline = Deadline::after(CONNECT_MAX);
         let _ = self.client.another().call_until::<Revoked>(&self.revoke(), deadline);
@@ -223,7 +231,7 @@ fn grant(
     deadline: Deadline,
 ) -> Result<(LeaseId, KeepAlive), CliError> {
     let request = Request::LeaseGrant(LeaseGrant::new(millis(ttl)));
-    // Of several tries the last was heard; what is counted from the first is safe.
+    // Count the TTL from the first try. The request may be retried, and the earliest time is safe.
     let sent = Clock::Boot.now();
     let reply: Lease = client.call_until(&request, deadline)?.result.expect("it is good news");
     Ok((reply.lease, KeepAlive::new(sent, &reply, client.policy())))
@@ -249,7 +257,7 @@ pub(crate) fn lost(name: &Key, why: &str) -> CliError {
         .with_hint("another client may already hold it")
 }
 
-/// No keep-alive was confirmed within a third of the TTL.
+/// The error for a lease of which no keep-alive was confirmed within a third of the TTL.
 pub(super) fn not_renewed() -> CliError {
     let message = "the lease could not be renewed in time; the command was not started";
     let hint = "choose a longer --ttl; distdbctl explain shows slow disks and links";

@@ -11,13 +11,16 @@ use common::ops::request::{Call, Request};
 use crate::term::answer;
 use crate::term::client::{CliNodeClient, Deadline, decode};
 
-/// The answer only improves a message, and no lease is renewed while we wait for it.
+/// The time limit for looking up the holder. It is short, because the result only improves a
+/// message, and no lease is renewed meanwhile.
 const LOOKUP_MAX: Duration = Duration::from_millis(500);
 
-/// Enough for the default value, HOST:PID. One given with `--value` may be much longer.
+/// How much of the holder's value is shown. This fits the default, HOST:PID; a `--value` may be
+/// much longer.
 const VALUE_CHARS_MAX: usize = 100;
 
-/// Says who holds `name`. `None` if it is free, is ours, or the node does not answer in time.
+/// Describes the holder of the lock `name`. Returns `None` if the lock is free, the lease `ours`
+/// holds it, or the node does not answer in time.
 pub(super) fn describe(mut client: CliNodeClient, name: &Key, ours: LeaseId) -> Option<String> {
     let call = Call::new(Request::Leader(Leader::new(name.clone())));
     let line = client.call_once(&call, Deadline::after(LOOKUP_MAX)).ok()?;

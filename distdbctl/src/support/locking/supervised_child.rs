@@ -25,7 +25,7 @@ const NOT_RENEWED: &str = "the lease could not be renewed in time; the command w
 /// A command that may run only while a lease lasts.
 pub(crate) struct SupervisedChild {
     command: GuardedCommand,
-    /// Why the lease has ended, if the cluster has said that it has.
+    /// Why the lease has ended, once the cluster has reported its end.
     lease_end_reason: Option<String>,
 }
 
@@ -41,7 +41,8 @@ pub(crate) enum ChildOutcome {
 }
 
 impl ChildOutcome {
-    /// The command's exit code, or why it was ended. `name` is the lock or item that was held.
+    /// Returns the command's exit code, or an error that says why the command was killed. `name` is
+    /// the lock or queue item that was held.
     pub(crate) fn exit(self, name: &Key) -> Result<CliExitCode, CliError> {
         match self {
             Self::Ended(exit) => Ok(exit),
@@ -52,7 +53,8 @@ impl ChildOutcome {
 }
 
 impl SupervisedChild {
-    /// Starts the command, with `variables` in its environment. Without `input` it gets our stdin.
+    /// Starts the command, with `variables` in its environment. Its stdin is `input`, or else that
+    /// of this process.
     pub(crate) fn begin(
         command: UserCommand<'_>,
         variables: &[(&str, String)],
@@ -80,7 +82,7 @@ impl SupervisedChild {
     ) -> Result<ChildOutcome, CliError> {
         let alarm = BootClockTimer::new()?;
         loop {
-            // This comes first, because this process may have been paused for a long time.
+            // Check the deadline first, because this process may have been paused for a long time.
             self.command.kill_if_overdue();
             if self.lease_end_reason.is_none() {
                 self.renew(held_lease);
@@ -125,7 +127,8 @@ impl SupervisedChild {
     }
 }
 
-/// Unlike a pipe, such a file gives the command its complete input even if this process dies.
+/// Creates an in-memory file with `content`. Unlike a pipe, it gives the command its complete input
+/// even if this process dies.
 fn file_in_memory(content: &[u8]) -> io::Result<File> {
     let file = File::from(memfd_create("item", MFdFlags::MFD_CLOEXEC)?);
     file.write_all_at(content, 0)?;

@@ -1,4 +1,5 @@
-//! Keeps a lease unlogged if the cluster can, so that an idle service writes nothing.
+//! Uses an unlogged lease, whose renewals are not written to the Raft log, if the cluster supports
+//! that. An idle service then causes no writes.
 
 use std::time::{Duration, Instant};
 
@@ -11,14 +12,16 @@ use serde::de::DeserializeOwned;
 use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::{CliError, CliErrorCode};
 
-/// The refusals of an unlogged lease by a cluster that is not finalized, and by an older daemon.
+/// The errors with which a cluster whose upgrade is not finalized, or an older daemon, refuses an
+/// unlogged lease.
 const TOO_NEW: [CliErrorCode; 2] =
     [CliErrorCode::Node(ErrorCode::Version), CliErrorCode::Node(ErrorCode::UnknownOp)];
 
-/// After such a refusal, renewals are logged for so long. The cluster may be upgraded meanwhile.
+/// How long to use logged requests after an unlogged one was refused. The unlogged form is then
+/// tried again, since the cluster may have been upgraded.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(60);
 
-/// A client for a lease with this TTL, and for its keys.
+/// A client for the requests about one lease and its keys, which prefers their unlogged forms.
 pub(crate) struct UnloggedLeaseClient {
     client: CliNodeClient,
     ttl: Duration,
@@ -34,12 +37,14 @@ impl UnloggedLeaseClient {
         &self.client
     }
 
-    /// How long a request may take. It gives up in time to try another node.
+    /// Returns the timeout of a request: at most a third of the TTL, which leaves time to try
+    /// another node.
     pub(crate) fn request_timeout(&self) -> Duration {
         self.client.timeout().min(self.ttl / 3)
     }
 
-    /// Sends the unlogged form of a request, if it has one.
+    /// Sends `request` in its unlogged form if it has one and the cluster accepts that, and else as
+    /// it is.
     pub(crate) fn call<R: DeserializeOwned>(&mut self, request: &Request) -> Result<R, CliError> {
         if let Some(unlogged) =
             request.to_unlogged().filter(|_| Instant::now() >= self.unlogged_from)
@@ -54,7 +59,7 @@ impl UnloggedLeaseClient {
         self.send(request)
     }
 
-    /// `None` if there is no lease, or it has ended.
+    /// Sends the `request` for `lease`. Returns `None` if there is no lease, or it has ended.
     pub(crate) fn on_lease<R: DeserializeOwned>(
         &mut self,
         lease: Option<LeaseId>,

@@ -1,4 +1,4 @@
-//! Reads the input, and sends its requests.
+//! The sending thread of a pipeline: reads the input, and sends its requests.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError};
@@ -34,16 +34,16 @@ impl<T> InFlightPipelineLine<T> {
     }
 }
 
-/// The sender stops early, because nobody takes what it sends.
+/// The error that stops the sender early: the receiver has exited, or the connection has failed.
 struct PipelineReceiverGone;
 
-/// The sending half.
+/// The sending half of a pipeline, which runs on its own thread.
 pub(super) struct PipelineRequestSender<T> {
     writer: PipelinedRequestWriter,
     queue: SyncSender<InFlightPipelineLine<T>>,
-    /// Has an element for each answer that the receiver has taken.
+    /// Gets one message for each reply that the receiver has read.
     answered: Receiver<()>,
-    /// Requests without an answer, as far as is known.
+    /// The number of sent requests whose replies the receiver has not yet reported.
     unanswered: usize,
     order: Order,
     timeout: Duration,
@@ -62,9 +62,11 @@ impl<T> PipelineRequestSender<T> {
         Self { writer, queue, answered, unanswered: 0, order, timeout, session, id: 0 }
     }
 
-    /// Sends all requests. Once it returns, the queue has an end.
+    /// Sends all requests of `source`. Returning closes the queue, which tells the receiver to
+    /// finish.
     pub(super) fn run(mut self, mut source: impl PipelineRequestSource<Known = T>) {
-        // Nobody takes what is left: then nobody needs to know.
+        // Ignore the error: the receiver has either exited, or notices the failed connection
+        // itself.
         let _ = self.send_all(&mut source).and_then(|()| self.flush());
     }
 
@@ -74,7 +76,7 @@ impl<T> PipelineRequestSender<T> {
     ) -> Result<(), PipelineReceiverGone> {
         loop {
             if !source.is_ready() {
-                self.flush()?; // The next line may be long in coming.
+                self.flush()?; // Reading the next line may block for long.
             }
             self.id += 1;
             match source.next(self.id) {
@@ -102,7 +104,7 @@ impl<T> PipelineRequestSender<T> {
         self.writer.send(&line).map_err(|_| PipelineReceiverGone)
     }
 
-    /// Waits for the earlier answers, if the request must see what those lines did.
+    /// Waits for all earlier replies, if `outgoing` must see the effects of the earlier requests.
     fn keep_order(&mut self, outgoing: &Asked) -> Result<(), PipelineReceiverGone> {
         self.unanswered -= self.answered.try_iter().count();
         if self.order.add(outgoing) {
@@ -130,8 +132,8 @@ impl<T> PipelineRequestSender<T> {
         }
     }
 
-    /// Queues what the receiver is to wait for. If the queue is full, all answers that could
-    /// drain it must have been requested.
+    /// Passes a line to the receiver. If the queue is full, the buffered requests are flushed
+    /// before blocking, because only their replies can drain it.
     fn queue(&mut self, pending: InFlightPipelineLine<T>) -> Result<(), PipelineReceiverGone> {
         match self.queue.try_send(pending) {
             Ok(()) => Ok(()),
@@ -144,6 +146,6 @@ impl<T> PipelineRequestSender<T> {
     }
 
     fn flush(&mut self) -> Result<(), PipelineReceiverGone> {
-        self.writer.flush().map_err(|_| PipelineReceiverGone) // The receiver finds out, and says so.
+        self.writer.flush().map_err(|_| PipelineReceiverGone) // The receiver reports the failure.
     }
 }

@@ -1,25 +1,26 @@
-//! The input of a pipeline.
+//! The interface through which a pipeline reads its requests.
 
 use common::client::pipeline::Asked;
 
 use crate::term::error::CliError;
 
-/// Where the requests come from.
+/// Produces the requests of a pipeline, such as the lines of a batch or the entries of an import.
 pub(crate) trait PipelineRequestSource: Send + 'static {
-    /// What the caller needs to know of a request when its answer comes.
+    /// The caller's data about a request, which is handed back with its reply.
     type Known: Send + 'static;
 
-    /// Whether `next` would not wait for the input. Before it does, all requests are sent.
+    /// Whether `next` can return without blocking on the input. If not, the buffered requests are
+    /// sent first.
     fn is_ready(&self) -> bool;
 
-    /// Reads a little further. A request is sent with this id.
+    /// Reads the next piece of the input. If that yields a request, it is sent with `id`.
     fn next(&mut self, id: u64) -> PipelineReadOutcome<Self::Known>;
 }
 
-/// What a step through the input has brought.
+/// The result of reading one piece of a pipeline's input.
 pub(crate) enum PipelineReadOutcome<T> {
     Request(Asked, T),
-    /// A comment, or a part of something longer.
+    /// The input gave no request yet: it was a comment, or only part of a command.
     Nothing,
     Refused(InvalidInputLine),
     /// The input can't be read any further.
@@ -31,6 +32,6 @@ pub(crate) enum PipelineReadOutcome<T> {
 pub(crate) struct InvalidInputLine {
     pub(crate) error: CliError,
     pub(crate) is_json: bool,
-    /// Whether the rest of the input is left out.
+    /// Whether this error ends the pipeline, so that the rest of the input is not read.
     pub(crate) is_last: bool,
 }

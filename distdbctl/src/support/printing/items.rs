@@ -5,22 +5,22 @@ use common::ops::reply;
 use crate::term::answer::{self, CommandOutput, TextOutput};
 use crate::term::error::CliError;
 
-/// A write prints nothing by default.
+/// Formats the reply to a write. Its text, the revision, is not printed by default.
 pub(crate) fn written(reply: reply::Written) -> CommandOutput<reply::Written> {
     CommandOutput::new(TextOutput::Extra(reply.revision.to_string()), reply)
 }
 
-/// A line for each item; with `values`, without its key.
+/// Formats a list with one line for each item. With `values`, the keys are omitted.
 pub(crate) fn listed(
     items: Vec<reply::Item>,
     values: bool,
 ) -> Result<CommandOutput<reply::Item>, CliError> {
-    let shown = |it| if values { answer::of(it).map(|it| vec![it]) } else { cells(it) };
+    let shown = |item| if values { answer::of(item).map(|value| vec![value]) } else { cells(item) };
     let lines = items.iter().map(shown).collect::<Result<_, _>>()?;
     Ok(CommandOutput::each(TextOutput::Cells(lines), items))
 }
 
-/// A key, and its value if that was asked for.
+/// Returns the cells of an item's line: its key, and its value if the reply has one.
 pub(crate) fn cells(item: &reply::Item) -> Result<Vec<Vec<u8>>, CliError> {
     let value = answer::value(&item.value, &item.value_b64)?;
     Ok([item.key.as_bytes().into()].into_iter().chain(value).collect())

@@ -8,7 +8,7 @@ use common::ops::reply;
 use crate::term::answer::{self, CommandOutput, PrintableAnswer, TextOutput};
 use crate::term::error::CliError;
 
-/// The elements of a set, each once, in the order of their bytes.
+/// Returns the elements of a set without duplicates, sorted by their bytes.
 pub(crate) fn elements(siblings: &[Sibling]) -> Result<Vec<Vec<u8>>, CliError> {
     let mut values = siblings.iter().map(value).collect::<Result<Vec<_>, _>>()?;
     values.sort();
@@ -20,8 +20,8 @@ fn value(sibling: &Sibling) -> Result<Vec<u8>, CliError> {
     Ok(answer::value(&sibling.value, &sibling.value_b64)?.unwrap_or_default())
 }
 
-/// A line for each sibling: its value, the id of its write, and the time. A key with a single value
-/// gets a line too, without the details that the node omits.
+/// Formats one line for each sibling: its value, the id of its write, and the time. A key with a
+/// single value gets a line too, with dashes for the details that the node omits.
 pub(crate) fn shown(reply: reply::Get) -> Result<CommandOutput<reply::Get>, CliError> {
     let lines = match &reply.item {
         Some(item) if reply.siblings.is_empty() => {
@@ -36,15 +36,15 @@ pub(crate) fn shown(reply: reply::Get) -> Result<CommandOutput<reply::Get>, CliE
 
 fn cells(sibling: &Sibling) -> Result<Vec<Vec<u8>>, CliError> {
     let dot = sibling.dot().to_string();
-    let time = spelled(sibling.time_ms);
+    let time = format_time(sibling.time_ms);
     Ok(vec![value(sibling)?, dot.into_bytes(), time.into_bytes()])
 }
 
-/// The last millisecond of the year 9999: later ones can't be spelled.
+/// The last millisecond of the year 9999. RFC 3339 can't express later times.
 const TIME_MS_MAX: u64 = 253_402_300_799_999;
 
-/// A time as RFC 3339 spells it.
-fn spelled(unix_ms: u64) -> String {
+/// Formats a time in RFC 3339, capped at the year 9999.
+fn format_time(unix_ms: u64) -> String {
     let since = Duration::from_millis(unix_ms.min(TIME_MS_MAX));
     humantime::format_rfc3339_millis(SystemTime::UNIX_EPOCH + since).to_string()
 }
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn a_time_is_spelled_whatever_it_is() {
-        assert_eq!(spelled(1_700_000_000_123), "2023-11-14T22:13:20.123Z");
-        assert_eq!(spelled(u64::MAX), "9999-12-31T23:59:59.999Z");
+        assert_eq!(format_time(1_700_000_000_123), "2023-11-14T22:13:20.123Z");
+        assert_eq!(format_time(u64::MAX), "9999-12-31T23:59:59.999Z");
     }
 }

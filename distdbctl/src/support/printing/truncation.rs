@@ -1,4 +1,4 @@
-//! The warnings for lists that are printed only in part. A limit that the user has set gets none.
+//! Warnings about lists that are printed only in part. A limit that the user has set causes none.
 
 use common::client::txn;
 use common::ops::request::Request;
@@ -7,7 +7,7 @@ use common::ops::transaction::StepDone;
 
 use crate::term::client::decode;
 
-/// For a reply that is printed as it came.
+/// Returns a warning if a raw reply, which is printed unchanged, has a truncated list.
 pub(crate) fn in_reply(request: Request, line: &[u8]) -> Option<String> {
     if txn::general(&request).is_some() {
         return in_results(&txn::result(&request, line).ok()?.results);
@@ -20,7 +20,7 @@ pub(crate) fn in_reply(request: Request, line: &[u8]) -> Option<String> {
         .then(|| format!("the answer to {name} is cut; ask for its next page to get the rest"))
 }
 
-/// For a command in a batch, which has only one request for it.
+/// Returns a warning if a list in a batch has further pages, since a batch fetches only the first.
 pub(crate) fn in_batch(request: Request, line: &[u8]) -> Option<String> {
     let warning = "the list is cut: a batch prints only the first page; run the command alone";
     has_next_page(request, line).then(|| warning.to_owned())
@@ -30,7 +30,7 @@ fn has_next_page(mut request: Request, line: &[u8]) -> bool {
     decode::next_page(&mut request, line).unwrap_or(false)
 }
 
-/// For the first cut list of a transaction.
+/// Returns a warning about the first truncated list in a transaction's results, if any.
 pub(crate) fn in_results(results: &[StepDone]) -> Option<String> {
     results.iter().find_map(|result| match result {
         StepDone::Put { previous } | StepDone::DeleteRange { previous, .. } => {
@@ -42,7 +42,7 @@ pub(crate) fn in_results(results: &[StepDone]) -> Option<String> {
     })
 }
 
-/// For the keys that a transaction or a deletion returns.
+/// Returns a warning if the keys that a transaction or a deletion returns are truncated.
 pub(crate) fn in_page(page: &Page) -> Option<String> {
     page.cut.then(|| match page.revision {
         Some(revision) => format!(
