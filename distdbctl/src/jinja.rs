@@ -1,8 +1,9 @@
-//! The language of `render --jinja`. Its functions read keys while the template is evaluated, so
-//! the snapshot knows exactly which keys the text depends on.
+//! The template engine of `render --jinja`. A template's functions read keys while it is evaluated,
+//! so the snapshot records exactly which keys the text depends on.
 //!
-//! To read many keys together, their names must be known in advance. Literal names are. For others,
-//! an evaluation goes on with a guessed value, only to learn the next names, and is then repeated.
+//! Reading many keys together requires their names in advance. Literal names are found in the
+//! template's text. For computed names, an evaluation continues with guessed values, only to learn
+//! which keys it needs, and is then repeated.
 //!
 //! A template gives the same text as in Jinja2 with Ansible's filters, or an error. MiniJinja is
 //! more lenient than Python, so the [`compiler`] replaces some of its operators, and [`filters`]
@@ -41,30 +42,33 @@ use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::term::error::CliError;
 use crate::term::output::CliOutputStreams;
 
-/// Limits time and memory: a step is an instruction, or 64 bytes that are created. It is enough for
-/// a few lines for each of 100,000 keys. Unlike a timeout, it is the same on all machines.
+/// The limit on an evaluation's time and memory. A step is one instruction, or 64 bytes of created
+/// data. This is enough for a few lines for each of 100,000 keys and, unlike a timeout, is the same
+/// on all machines.
 const STEPS_MAX: u64 = 5_000_000;
 
-/// Far more than a configuration file has.
+/// The longest text that a template may produce; far more than a configuration file needs.
 const TEXT_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The most evaluations that may guess. One is enough for names that don't depend on values, and
-/// two for names from a list. After these, the remaining keys are read one at a time.
+/// The most evaluations that may guess the values of unread keys. One is enough if key names don't
+/// depend on values, and two if they come from a list. After these, the remaining keys are read one
+/// at a time.
 const GUESSING_ROUNDS_MAX: usize = 3;
 
-/// A template without syntax errors.
+/// A parsed Jinja template, which has passed the checks of its syntax and names.
 #[derive(Debug)]
 pub(crate) struct JinjaTemplate {
     name: String,
     syntax: SyntaxConfig,
     literals: ExtractedJinjaLiterals,
-    /// 1 if a header was removed from the text.
+    /// The offset for line numbers in messages: 1 if a `#jinja2:` header was removed, and else 0.
     lines_skipped: usize,
-    /// Prefixes that look like a mistake, with the message. They count if they have no keys.
+    /// The arguments of `keys()` that look like mistakes, each with its error message. They are
+    /// reported only if no key has that prefix.
     suspect_prefixes: Vec<(String, String)>,
 }
 
-/// What is wrong in a line of a template, whatever the keys hold.
+/// A mistake in a line of a template that doesn't depend on the keys' values.
 #[derive(Debug)]
 pub(crate) struct TemplateError {
     line: usize,
@@ -91,8 +95,9 @@ impl JinjaTemplate {
         let (syntax, body) = header::split(&source)
             .map_err(|why| Failure::bad_request(format!("{name}, line 1: {why}")))?;
         let lines_skipped = usize::from(body.len() < source.len());
-        let locate =
-            |it: TemplateError| format!("{name}, line {}: {}", it.line + lines_skipped, it.why);
+        let locate = |error: TemplateError| {
+            format!("{name}, line {}: {}", error.line + lines_skipped, error.why)
+        };
         let refuse = |mistake| Failure::bad_request(locate(mistake));
         let literals = ExtractedJinjaLiterals::extract(body, &syntax).map_err(refuse)?;
         let program = CompiledTemplate::compile(&literals, &syntax).map_err(refuse)?;
@@ -100,12 +105,15 @@ impl JinjaTemplate {
         for warning in findings.warnings {
             output.note(&format!("warning: {}", locate(warning)));
         }
-        let suspect_prefixes =
-            findings.suspect_prefixes.into_iter().map(|(it, why)| (it, locate(why))).collect();
+        let suspect_prefixes = findings
+            .suspect_prefixes
+            .into_iter()
+            .map(|(prefix, why)| (prefix, locate(why)))
+            .collect();
         Ok(Self { name: name.to_owned(), syntax, literals, lines_skipped, suspect_prefixes })
     }
 
-    /// The text, and the snapshot with what was read for it.
+    /// Renders the template. Returns the text, and `snapshot` with the keys that were read for it.
     pub(crate) fn fill(
         &mut self,
         mut snapshot: LazyKeyValueSnapshot,
@@ -123,7 +131,8 @@ impl JinjaTemplate {
         (self.check_suspect_prefixes(&snapshot).and(filled), snapshot)
     }
 
-    /// A prefix that has had keys is meant as it is written, and is not checked again.
+    /// Fails if a suspect prefix was read and has no keys. A prefix that has once had keys is
+    /// evidently intended, and is not checked again.
     fn check_suspect_prefixes(
         &mut self,
         snapshot: &LazyKeyValueSnapshot,
@@ -137,12 +146,15 @@ impl JinjaTemplate {
     }
 
     fn literal_keys(&self) -> impl Iterator<Item = Key> {
-        let first_arguments = self.literals.arguments.iter().filter(|it| it.position == 0);
-        let names = first_arguments.filter(|it| ["key", "exists"].contains(&it.callee.as_str()));
-        names.filter_map(|it| Key::try_from(it.text.as_str()).ok())
+        let first_arguments =
+            self.literals.arguments.iter().filter(|argument| argument.position == 0);
+        let names = first_arguments
+            .filter(|argument| ["key", "exists"].contains(&argument.callee.as_str()));
+        names.filter_map(|argument| Key::try_from(argument.text.as_str()).ok())
     }
 
-    /// The outcome of the first evaluation that has guessed nothing.
+    /// Evaluates the template until an evaluation has guessed no value, and returns that one's
+    /// result.
     fn evaluate_exactly(
         &self,
         snapshot: &Arc<Mutex<LazyKeyValueSnapshot>>,
@@ -178,13 +190,15 @@ impl JinjaTemplate {
         Ok(text.into_bytes())
     }
 
-    /// Names the line. If no key was read, the keys can't be the cause.
+    /// Converts MiniJinja's error into one that names the line, and blames either the template or
+    /// the data. If no key was read, the data can't be the cause.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the library may add kinds")]
     fn explain(&self, error: &Error, has_read: bool) -> RenderError {
         let line = error.line().map(|line| line + self.lines_skipped);
         let line = line.map(|line| format!(", line {line}")).unwrap_or_default();
         let locate = |why: &str| format!("{}{line}: {why}", self.name);
-        let located = |it: &CliError| CliError { message: locate(&it.message), ..it.clone() };
+        let located =
+            |cause: &CliError| CliError { message: locate(&cause.message), ..cause.clone() };
         let mut causes = std::iter::successors(error.source(), |cause| (*cause).source());
         match causes.find_map(|cause| cause.downcast_ref::<RenderError>()) {
             Some(RenderError::Read(cli_error)) => return RenderError::Read(cli_error.clone()),
@@ -221,7 +235,8 @@ fn describe(error: &Error) -> String {
     error.detail().map_or_else(|| kind.to_string(), |detail| format!("{kind}: {detail}"))
 }
 
-/// Set up for configuration files: nothing is escaped, and what is undefined can't be printed.
+/// Returns a MiniJinja environment for configuration files: nothing is escaped, and printing an
+/// undefined value is an error.
 fn environment<'a>() -> Environment<'a> {
     let mut environment = Environment::new();
     filters::add(&mut environment);
@@ -234,7 +249,7 @@ fn environment<'a>() -> Environment<'a> {
     environment.set_auto_escape_callback(|_| AutoEscape::None);
     environment.set_undefined_behavior(UndefinedBehavior::SemiStrict);
     environment.set_fuel(Some(STEPS_MAX));
-    // Errors then name what is undefined.
+    // In debug mode, errors name the value that is undefined.
     environment.set_debug(true);
     environment
 }

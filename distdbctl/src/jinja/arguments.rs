@@ -1,17 +1,18 @@
-//! Arguments as Python binds them: each by position or by name, and `none` is a value.
+//! Binds the arguments of filters and functions as Python does: by position or by name, with `none`
+//! as an ordinary value.
 
 use minijinja::value::ValueKind;
 use minijinja::{Error, ErrorKind, Value};
 
 use crate::jinja::{TEXT_BYTES_MAX, python};
 
-/// A parameter, and what was given for it.
+/// A parameter of a filter or function, with the value that the call gave for it, if any.
 pub(super) struct JinjaCallArgument {
     name: &'static str,
     pub(super) given: Option<Value>,
 }
 
-/// `names` are the parameters, with blanks between them.
+/// Assigns `arguments` to the parameters in `names`, a space-separated list.
 pub(super) fn bind<const N: usize>(
     arguments: &[Value],
     names: &'static str,
@@ -26,20 +27,23 @@ pub(super) fn bind<const N: usize>(
         given: positional.get(at).cloned(),
     });
     for (name, value) in named.first().map_or(Ok(Vec::new()), python::pairs)? {
-        let free = bound.iter_mut().find(|it| name.as_str() == Some(it.name) && it.given.is_none());
+        let free = bound
+            .iter_mut()
+            .find(|parameter| name.as_str() == Some(parameter.name) && parameter.given.is_none());
         let why = || format!("the argument {name} is repeated or not supported");
         free.ok_or_else(|| Error::new(ErrorKind::TooManyArguments, why()))?.given = Some(value);
     }
     Ok(bound)
 }
 
-/// The positional arguments, and the map of the named ones, if there is one.
+/// Splits off the named arguments. Returns the positional ones, and a slice that is empty or holds
+/// the map of the named ones.
 pub(super) fn split(arguments: &[Value]) -> (&[Value], &[Value]) {
     let has_named = arguments.last().is_some_and(Value::is_kwargs);
     arguments.split_at(arguments.len() - usize::from(has_named))
 }
 
-/// The value of a filter without further parameters.
+/// Binds the single argument of a filter that has no other parameters.
 pub(super) fn only(arguments: &[Value]) -> Result<JinjaCallArgument, Error> {
     bind(arguments, "value").map(|[value]| value)
 }
@@ -49,9 +53,9 @@ impl JinjaCallArgument {
         self.given.as_ref().ok_or_else(|| Error::new(ErrorKind::MissingArgument, self.name))
     }
 
-    /// Unless it is missing or `none`.
+    /// Returns the argument's value, or `None` if it is missing or `none`.
     pub(super) fn optional(&self) -> Option<&Value> {
-        self.given.as_ref().filter(|it| !it.is_none())
+        self.given.as_ref().filter(|value| !value.is_none())
     }
 
     pub(super) fn string(&self) -> Result<&str, Error> {
@@ -62,7 +66,7 @@ impl JinjaCallArgument {
         if self.given.is_some() { self.string() } else { Ok(default) }
     }
 
-    /// Any value, as it is printed.
+    /// Converts the argument, whatever its type, to text as Python's `str` does.
     pub(super) fn text(&self) -> Result<String, Error> {
         python::text(self.value()?)
     }
@@ -71,10 +75,11 @@ impl JinjaCallArgument {
         self.given.as_ref().map_or(default, Value::is_true)
     }
 
-    /// A width or a count. It is limited, since texts of that length are created.
+    /// Returns the argument as a width or count. It is limited, because a text of that length may
+    /// be created.
     pub(super) fn size(&self) -> Result<usize, Error> {
-        let size = Some(self.value()?).filter(|it| it.is_integer()).and_then(Value::as_usize);
-        let size = size.filter(|it| *it <= TEXT_BYTES_MAX);
+        let size = Some(self.value()?).filter(|value| value.is_integer()).and_then(Value::as_usize);
+        let size = size.filter(|size| *size <= TEXT_BYTES_MAX);
         size.ok_or_else(|| self.expected(&format!("an integer from 0 to {TEXT_BYTES_MAX}")))
     }
 

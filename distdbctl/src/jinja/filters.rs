@@ -1,4 +1,4 @@
-//! The filters that the library lacks, or evaluates differently from Jinja2 and Ansible.
+//! The filters that MiniJinja lacks, or evaluates differently from Jinja2 and Ansible.
 
 mod json;
 pub(crate) mod lists;
@@ -19,10 +19,11 @@ use crate::jinja::compiler::program::COLLECTION;
 use crate::jinja::python::{self, all_defined, defined};
 use crate::jinja::{methods, operators, range, string_format};
 
-/// A filter's names, separated by blanks, and its function. The arguments are all defined.
+/// A filter's space-separated names, and its function. Undefined arguments are refused before the
+/// call.
 pub(super) type NamedJinjaFilter = (&'static str, fn(&[Value]) -> Result<Value, Error>);
 
-/// A filter that takes undefined values, or calls other filters.
+/// The name and function of a filter that accepts undefined values, or calls other filters.
 type StatefulJinjaFilter = (&'static str, fn(&mut State<'_, '_>, &[Value]) -> Result<Value, Error>);
 
 const TABLES: [&[NamedJinjaFilter]; 8] = [
@@ -38,7 +39,7 @@ const TABLES: [&[NamedJinjaFilter]; 8] = [
 
 const SPECIAL: &[StatefulJinjaFilter] = &[
     ("attr", attr),
-    ("bool", |_, it| numbers::boolean(it)),
+    ("bool", |_, arguments| numbers::boolean(arguments)),
     ("d", default),
     ("default", default),
     ("extract", extract),
@@ -86,8 +87,8 @@ pub(super) fn add(to: &mut Environment<'_>) {
     ] {
         to.add_filter(name, move |state: &mut State<'_, '_>, all: Rest<Value>| {
             let lists = if name == "zip" { all.len() } else { 1 };
-            for it in all.iter().take(lists) {
-                python::iterable(it).map(drop)?;
+            for list in all.iter().take(lists) {
+                python::iterable(list).map(drop)?;
             }
             if name == "slice" && all.get(1).and_then(python::as_float).is_some() {
                 return Err(invalid("slice takes an integer; divide with //"));
@@ -147,7 +148,7 @@ fn extract(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Erro
     })
 }
 
-/// Within `autoescape`, markup among the parts stays markup.
+/// The filter `join`. Within `autoescape`, parts that are marked safe stay unescaped.
 fn join(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let arguments = all_defined(state, arguments)?;
     if *state.auto_escape() == AutoEscape::Html {
@@ -163,7 +164,8 @@ fn join(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> 
     lists::join(&arguments)
 }
 
-/// The library's would drop the named arguments of the filter that it applies.
+/// The filter `map`. MiniJinja's version would drop the named arguments of the filter that it
+/// applies.
 fn map(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let ([all, name, ..], _) = arguments::split(arguments) else {
         return Value::from_function(library::map).call(state, arguments);
@@ -173,13 +175,14 @@ fn map(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let apply = |item| {
         let arguments = [&[item], &arguments[2..]].concat();
         let result = state.apply_filter(name.trim_start_matches(COLLECTION), &arguments)?;
-        let size = result.as_str().map_or_else(|| result.len().unwrap_or(0), |it| it.len() / 64);
+        let size =
+            result.as_str().map_or_else(|| result.len().unwrap_or(0), |text| text.len() / 64);
         state.consume_fuel(1 + size as u64).map(|()| result)
     };
     all.into_iter().map(apply).collect()
 }
 
-/// The library's would skip an item that lacks the attribute.
+/// The filter `sum`. MiniJinja's version would silently skip an item that lacks the attribute.
 fn sum(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let [all, attribute, start] = bind(&all_defined(state, arguments)?, "value attribute start")?;
     if start.string().is_ok() {
@@ -190,19 +193,20 @@ fn sum(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
         .call(state, &[items, ().into(), start.given.unwrap_or(0.into())])
 }
 
-/// The library's would form a group of the items that lack the attribute.
+/// The filter `groupby`. MiniJinja's version would form a group of the items that lack the
+/// attribute.
 fn groupby(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let arguments = all_defined(state, arguments)?;
     let groups = Value::from_function(library::groupby).call(state, &arguments)?;
     let name = |group: &Value| defined(state, &group.get_attr("grouper")?);
     let names = python::items(&groups)?.iter().map(name).collect::<Result<Vec<_>, _>>()?;
-    for it in names.windows(2) {
-        python::order(&it[0], &it[1]).map(drop)?;
+    for pair in names.windows(2) {
+        python::order(&pair[0], &pair[1]).map(drop)?;
     }
     Ok(groups)
 }
 
-/// To Jinja2, the fields of a map are not attributes.
+/// The filter `attr`. It refuses to read a map's field, which is not an attribute in Jinja2.
 fn attr(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let [value, name] = bind(arguments, "value name")?;
     let value = value.value()?;

@@ -1,4 +1,5 @@
-//! What a template can read: keys, environment variables, and the names of node and machine.
+//! The functions and variables through which a template reads keys, environment variables, and the
+//! names of the node and the machine.
 
 use std::env::{self, VarError};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,13 +17,14 @@ use crate::jinja::render_error::RenderError;
 use crate::support::change_watcher::SELECTIONS_MAX;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
 
-/// All that [`add`] defines.
+/// The names of all functions and variables that [`add`] defines.
 pub(super) const NAMES: [&str; 6] = ["key", "exists", "keys", "env", "node", "hostname"];
 
-/// Stands in for a value that was not read yet. It passes for a number, a truth value and JSON.
+/// The guess for a value that was not read yet. It is valid as a number, a boolean and JSON.
 const GUESSED_VALUE: &str = "0";
 
-/// With `has_guessed`, the functions may guess values, and then set it.
+/// Adds the functions and variables to an environment. If `has_guessed` is given, the functions may
+/// guess the values of unread keys, and set that flag when they do.
 pub(super) fn add(
     to: &mut Environment<'_>,
     snapshot: &Arc<Mutex<LazyKeyValueSnapshot>>,
@@ -42,7 +44,7 @@ pub(super) fn add(
     }
 }
 
-/// The functions' way to the snapshot, which outlives the evaluation.
+/// Gives a template's functions access to the snapshot of keys, which outlives the evaluation.
 #[derive(Clone)]
 struct TemplateKeyReader {
     snapshot: Weak<Mutex<LazyKeyValueSnapshot>>,
@@ -50,14 +52,17 @@ struct TemplateKeyReader {
 }
 
 impl TemplateKeyReader {
-    /// A missing key is an error, not an undefined value, which some filters would let pass.
+    /// The function `key`. A missing key is an error rather than an undefined value, which some
+    /// filters would silently accept.
     fn key(&self, name: &str, rest: &[ValueOrKwargs]) -> Result<Value, Error> {
         let default = default_in(rest)?;
-        let selection = one(name)?;
+        let selection = key_selection(name)?;
         if self.guesses(&selection) {
             return Ok(default.unwrap_or_else(|| GUESSED_VALUE.into()));
         }
-        let found = self.with(&selection, |it| it.values().get(name).map(|it| text(name, it)))?;
+        let found = self.with_snapshot(&selection, |snapshot| {
+            snapshot.values().get(name).map(|value| text(name, value))
+        })?;
         found.or(default.map(Ok)).unwrap_or_else(|| {
             let missing = Failure::new(ErrorCode::NotFound, format!("missing key: {name}"));
             let missing = missing.with_hint("if it is optional, write key(NAME, DEFAULT)");
@@ -66,11 +71,11 @@ impl TemplateKeyReader {
     }
 
     fn exists(&self, name: &str) -> Result<bool, Error> {
-        let selection = one(name)?;
+        let selection = key_selection(name)?;
         if self.guesses(&selection) {
             return Ok(true);
         }
-        self.with(&selection, |it| it.values().contains_key(name))
+        self.with_snapshot(&selection, |snapshot| snapshot.values().contains_key(name))
     }
 
     fn keys(&self, prefix: &str) -> Result<Value, Error> {
@@ -79,7 +84,7 @@ impl TemplateKeyReader {
         if self.guesses(&selection) {
             return Ok(Value::from_pairs(Vec::<(Value, Value)>::new()));
         }
-        let pairs = self.with(&selection, |snapshot| {
+        let pairs = self.with_snapshot(&selection, |snapshot| {
             let pairs = snapshot.below(prefix).map(|(rest, value)| {
                 text(&format!("{prefix}{rest}"), value).map(|value| (Value::from(rest), value))
             });
@@ -88,8 +93,9 @@ impl TemplateKeyReader {
         pairs.map(Value::from_pairs)
     }
 
-    /// Whether to guess these keys; a single one is then announced to the snapshot. After a guess,
-    /// nothing more is read: the template may not need it.
+    /// Whether to guess the values of `selection` instead of reading them. A single key is
+    /// announced to the snapshot, to be read together with others later. After one guess, this
+    /// evaluation reads nothing more, because the template may not really need it.
     fn guesses(&self, selection: &Selection) -> bool {
         let Some(has_guessed) = &self.has_guessed else { return false };
         let shared = self.snapshot.upgrade().expect("it outlives the evaluation");
@@ -106,8 +112,8 @@ impl TemplateKeyReader {
         has_guessed.load(Ordering::Relaxed)
     }
 
-    /// Looks at the snapshot, once it has these keys.
-    fn with<T>(
+    /// Calls `look` with the snapshot, after reading `selection` into it if necessary.
+    fn with_snapshot<T>(
         &self,
         selection: &Selection,
         look: impl Fn(&LazyKeyValueSnapshot) -> T,
@@ -141,7 +147,8 @@ fn variable(name: &str, rest: Rest<ValueOrKwargs>) -> Result<Value, Error> {
     Err(raise(RenderError::Template(failure.into())))
 }
 
-/// The second argument, or `default=`. The library's optional arguments would drop a `none`.
+/// Returns the default that a call gives as its second argument, or as `default=`. MiniJinja's
+/// optional arguments can't be used, because they would drop a `none`.
 fn default_in(rest: &[ValueOrKwargs]) -> Result<Option<Value>, Error> {
     match rest {
         [] => Ok(None),
@@ -155,7 +162,7 @@ fn default_in(rest: &[ValueOrKwargs]) -> Result<Option<Value>, Error> {
     }
 }
 
-fn one(name: &str) -> Result<Selection, Error> {
+fn key_selection(name: &str) -> Result<Selection, Error> {
     Key::try_from(name).map(Selection::Key).map_err(|error| invalid(format!("{name:?}: {error}")))
 }
 
@@ -164,7 +171,7 @@ fn text(key: &str, value: &[u8]) -> Result<Value, Error> {
     text.map_err(|_| invalid(format!("the value of {key} is not UTF-8")))
 }
 
-/// Ends the evaluation with an error of ours.
-fn raise(unfilled: RenderError) -> Error {
-    invalid(unfilled.to_string()).with_source(unfilled)
+/// Wraps a [`RenderError`] in a MiniJinja error, which ends the evaluation.
+fn raise(error: RenderError) -> Error {
+    invalid(error.to_string()).with_source(error)
 }

@@ -1,4 +1,4 @@
-//! Python's methods. Most are those of `minijinja-contrib`.
+//! Python's methods of strings, lists and maps. Most are delegated to `minijinja-contrib`.
 
 use minijinja::value::Rest;
 use minijinja::{Error, State, Value};
@@ -8,36 +8,39 @@ use crate::jinja::arguments::{JinjaCallArgument, bind, invalid, only};
 use crate::jinja::filters::{lists, markup};
 use crate::jinja::{python, range, string_format};
 
-/// The methods of strings, maps, lists and `loop`.
+/// The space-separated names of the supported methods of strings, maps, lists and `loop`.
 const NAMES: &str = "capitalize center changed copy count cycle endswith find format get index \
     isalnum isalpha isascii isdigit islower isnumeric isspace isupper items join keys ljust lower \
     lstrip partition removeprefix removesuffix replace rfind rjust rpartition rsplit rstrip split \
     splitlines startswith strip title upper values zfill";
 
 pub(super) fn exists(name: &str) -> bool {
-    NAMES.split(' ').any(|it| it == name)
+    NAMES.split(' ').any(|method| method == name)
 }
 
-/// Whether Python's maps have this method, which then hides a field.
-pub(super) fn is_of_maps(name: &str) -> bool {
+/// Whether Python's dicts have a method `name`, which hides a field of that name in `map.name`.
+pub(super) fn is_map_method(name: &str) -> bool {
     "clear copy fromkeys get items keys pop popitem setdefault update values"
         .split(' ')
-        .any(|it| it == name)
+        .any(|method| method == name)
 }
 
-const OF_LISTS: [&str; 10] =
+const LIST_METHODS: [&str; 10] =
     ["append", "clear", "copy", "count", "extend", "insert", "pop", "remove", "reverse", "sort"];
 
-/// Whether it needs [`check_field`]. That costs steps, so `loop.index` goes without.
+/// Whether `VALUE.name` could be a method in Python, and so needs [`check_field`]. The check counts
+/// against the step limit, so the common `loop.index` is exempt.
 pub(super) fn may_hide_field(name: &str) -> bool {
-    name != "index" && (exists(name) || is_of_maps(name) || OF_LISTS.contains(&name))
+    name != "index" && (exists(name) || is_map_method(name) || LIST_METHODS.contains(&name))
 }
 
-/// The purpose of a value that is assigned to a variable.
+/// The `purpose` that marks a value as being assigned to a variable, rather than tested.
 pub(super) const STORED: &str = "=";
 
-/// A map with a method `name`, to be read in place of `value`. The author probably means a field,
-/// so there is one only if the test `purpose` can't tell them apart, or if a missing field is stored.
+/// Handles `value.name` where Python would find a method, but the author probably means a field.
+/// Returns a map whose `name` is a dummy method, to be read in place of `value`. Returns `None`
+/// unless that is harmless: the test `purpose` gives the same result for the field and the method,
+/// or a missing field is only stored.
 pub(super) fn stand_in(
     state: &mut State<'_, '_>,
     value: &Value,
@@ -58,7 +61,8 @@ pub(super) fn stand_in(
     is_harmless.then(|| Value::from_pairs([(Value::from(name), method)]))
 }
 
-/// Returns the value, unless `VALUE.NAME` would be a method in Python.
+/// Returns the value from which to read the field `name`. Fails if `VALUE.NAME` would be a method
+/// in Python, and that makes a difference.
 pub(super) fn check_field(
     state: &mut State<'_, '_>,
     value: &Value,
@@ -66,11 +70,11 @@ pub(super) fn check_field(
     purpose: Option<&str>,
 ) -> Result<Value, Error> {
     let is_method = if value.as_str().is_some() {
-        exists(name) && !is_of_maps(name) && !["changed", "cycle"].contains(&name)
+        exists(name) && !is_map_method(name) && !["changed", "cycle"].contains(&name)
     } else if python::is_list(value) {
-        OF_LISTS.contains(&name)
+        LIST_METHODS.contains(&name)
     } else {
-        python::is_dict(value) && is_of_maps(name)
+        python::is_dict(value) && is_map_method(name)
     };
     if is_method {
         return stand_in(state, value, name, purpose).ok_or_else(|| {
@@ -94,17 +98,18 @@ pub(super) fn call(
             }
             _ => {}
         }
-        return markup::like(value, of_string(state, text, name, &all)?);
+        return markup::like(value, call_string_method(state, text, name, &all)?);
     }
     match (name, arguments) {
         ("copy", []) if value.as_object().is_some() => Ok(value.clone()),
-        // The library would turn an undefined default into `none`.
+        // MiniJinja's `get` would turn an undefined default into `none`.
         ("get", [key, default]) if python::is_map(value) && !default.is_kwargs() => {
             let found = value.get_item(&python::defined(state, key)?)?;
             Ok(if found.is_undefined() { default.clone() } else { found })
         }
         ("index", [item]) if python::is_list(value) => {
-            let position = python::defined(state, value)?.try_iter()?.position(|it| it == *item);
+            let position =
+                python::defined(state, value)?.try_iter()?.position(|candidate| candidate == *item);
             position.map(Value::from).ok_or_else(|| invalid("the item is not in the list"))
         }
         ("keys" | "values", []) => {
@@ -117,8 +122,8 @@ pub(super) fn call(
     }
 }
 
-/// `all` begins with the string itself.
-fn of_string(
+/// Calls the string method `name`. `all` holds the string itself, and then the arguments.
+fn call_string_method(
     state: &mut State<'_, '_>,
     text: &str,
     name: &str,
@@ -129,7 +134,9 @@ fn of_string(
     Ok(match name {
         "center" | "ljust" | "rjust" => pad(name, all)?,
         "endswith" | "startswith"
-            if arguments.iter().any(|it| python::is_list(it) && !it.is_tuple()) =>
+            if arguments
+                .iter()
+                .any(|argument| python::is_list(argument) && !argument.is_tuple()) =>
         {
             return Err(invalid(format!("{name} takes a string or a tuple, not a list")));
         }
@@ -149,7 +156,7 @@ fn of_string(
         "rstrip" if arguments.is_empty() => text.trim_end_matches(python::is_space).into(),
         "join" => {
             let items = only(arguments)?.items()?;
-            if items.iter().any(|it| it.as_str().is_none()) {
+            if items.iter().any(|item| item.as_str().is_none()) {
                 return Err(invalid("the method join takes only strings; use the filter join"));
             }
             lists::join(&[items.into(), own.clone()])?
@@ -172,9 +179,11 @@ fn of_string(
         }
         "title" => {
             only(all)?;
-            let words = text.split_inclusive(|it: char| !it.is_lowercase() && !it.is_uppercase());
+            let words = text.split_inclusive(|character: char| {
+                !character.is_lowercase() && !character.is_uppercase()
+            });
             let words =
-                words.map(|it| Ok(library(state, &it.into(), "capitalize", &[])?.to_string()));
+                words.map(|word| Ok(library(state, &word.into(), "capitalize", &[])?.to_string()));
             words.collect::<Result<String, Error>>()?.into()
         }
         "zfill" => {
@@ -205,14 +214,16 @@ pub(super) fn pad(method: &str, arguments: &[Value]) -> Result<Value, Error> {
 
 pub(super) fn split(arguments: &[Value], is_from_right: bool) -> Result<Value, Error> {
     let [value, mark, most] = bind(arguments, "value sep maxsplit")?;
-    let turned = |it: &str| if is_from_right { it.chars().rev().collect() } else { it.to_owned() };
-    let text: String = turned(value.string()?);
+    let reverse_if_from_right =
+        |text: &str| if is_from_right { text.chars().rev().collect() } else { text.to_owned() };
+    let text: String = reverse_if_from_right(value.string()?);
     let most = limit(&most)?;
     let mut parts: Vec<_> = match mark.optional() {
-        Some(_) => {
-            text.splitn(most.saturating_add(1), &turned(separator(&mark)?)).map(turned).collect()
-        }
-        None => python::words(&text, most).into_iter().map(turned).collect(),
+        Some(_) => text
+            .splitn(most.saturating_add(1), &reverse_if_from_right(separator(&mark)?))
+            .map(reverse_if_from_right)
+            .collect(),
+        None => python::words(&text, most).into_iter().map(reverse_if_from_right).collect(),
     };
     if is_from_right {
         parts.reverse();
@@ -222,11 +233,11 @@ pub(super) fn split(arguments: &[Value], is_from_right: bool) -> Result<Value, E
 
 fn separator(mark: &JinjaCallArgument) -> Result<&str, Error> {
     Some(mark.string()?)
-        .filter(|it| !it.is_empty())
+        .filter(|mark| !mark.is_empty())
         .ok_or_else(|| invalid("the separator is empty"))
 }
 
-/// A negative count means no limit.
+/// Converts a count argument into a limit. A missing or negative count means no limit.
 pub(super) fn limit(count: &JinjaCallArgument) -> Result<usize, Error> {
     let is_negative = count.optional().and_then(Value::as_i64).is_some_and(i64::is_negative);
     if is_negative { Ok(usize::MAX) } else { count.size_or(usize::MAX) }

@@ -1,4 +1,5 @@
-//! The operators that the library evaluates differently from Python, as filters and tests.
+//! The operators that MiniJinja evaluates differently from Python, reimplemented as filters and
+//! tests.
 
 use std::cmp::Ordering;
 
@@ -9,10 +10,10 @@ use crate::jinja::filters::markup;
 use crate::jinja::python::{self, defined, text};
 use crate::jinja::{methods, range};
 
-/// In place of the slot in which the library caches a filter or a test.
+/// The slot number that tells MiniJinja not to cache the lookup of a filter or test.
 pub(super) const UNCACHED: u8 = !0;
 
-// No template can write these as the name of a filter.
+// The names of the internal filters. They are not identifiers, so no template can call them.
 pub(super) const CHAIN: &str = "<<";
 pub(super) const CHAIN_IN: &str = "(in<)";
 pub(super) const CONCAT: &str = "~";
@@ -43,16 +44,18 @@ pub(super) fn add(to: &mut Environment<'_>) {
             });
         }
     }
-    // It returns the operands, to be unpacked onto the stack again.
+    // This filter checks a chained comparison, and returns its operands to be unpacked onto the
+    // stack.
     to.add_filter(CHAIN, |state: &State<'_, '_>, left: &Value, right: &Value| {
         order(state, left, right).map(|_| vec![right.clone(), left.clone()])
     });
     to.add_filter(IN, |state: &State<'_, '_>, item: &Value, all: &Value| {
         is_in(state, &defined(state, item)?, all)
     });
-    // It returns the result, and the operand of the next comparison.
+    // This filter returns the result of `in`, and the left operand of the next chained comparison.
     to.add_filter(CHAIN_IN, |state: &State<'_, '_>, item: &Value, all: &Value| {
-        is_in(state, &defined(state, item)?, all).map(|it| vec![Value::from(it), all.clone()])
+        is_in(state, &defined(state, item)?, all)
+            .map(|is_found| vec![Value::from(is_found), all.clone()])
     });
     to.add_test("in", is_in);
     to.add_test("contains", |state: &State<'_, '_>, all: &Value, item: &Value| {
@@ -60,7 +63,7 @@ pub(super) fn add(to: &mut Environment<'_>) {
     });
     to.add_filter(CONCAT, concat);
     to.add_filter(FIELD, methods::check_field);
-    // In a loop over a string, the library would not know `loop.last`.
+    // Turn a string into a list of characters, or MiniJinja would not know `loop.last`.
     to.add_filter(ITERABLE, |all: &Value| {
         if all.as_str().is_some() {
             python::items(all).map(Value::from)
@@ -83,7 +86,7 @@ pub(super) fn add(to: &mut Environment<'_>) {
     to.add_filter(INDEX, check_item);
 }
 
-/// Returns the operands, last first.
+/// Checks the operands of `all[index]`, and returns them in reverse order for the stack.
 fn check_item(
     state: &mut State<'_, '_>,
     all: Value,
@@ -98,32 +101,34 @@ fn check_item(
     Ok(vec![index, all])
 }
 
-/// Returns the operands, last first, and then the whole for [`LIKE`].
+/// Checks the operands of a slice. Returns them in reverse order for the stack, and then the sliced
+/// value for the filter [`LIKE`].
 fn check_slice(all: Value, start: Value, end: Value, step: Value) -> Result<Vec<Value>, Error> {
     if all.is_none() || all.is_undefined() {
         return Err(invalid(format!("a value that is {} can't be sliced", all.kind())));
     }
-    if [&start, &end, &step].into_iter().any(|it| python::as_float(it).is_some()) {
+    if [&start, &end, &step].into_iter().any(|bound| python::as_float(bound).is_some()) {
         return Err(invalid("a slice takes integers; divide with //"));
     }
     Ok(vec![step, end, start, range::listed(&all)?, all])
 }
 
-/// Returns the operands, last first, and then any markup among them for [`LIKE`].
+/// Checks the operands of `+`. Returns them in reverse order for the stack, and then any markup
+/// among them for the filter [`LIKE`].
 fn check_sum(state: &State<'_, '_>, left: Value, right: Value) -> Result<Vec<Value>, Error> {
     if *state.auto_escape() == minijinja::AutoEscape::None && left.kind() == right.kind() {
         markup::check_added(&left, std::slice::from_ref(&right))?;
         markup::check_added(&right, std::slice::from_ref(&left))?;
     }
-    let markup = [&left, &right].into_iter().find(|it| it.is_safe()).cloned();
+    let markup = [&left, &right].into_iter().find(|operand| operand.is_safe()).cloned();
     Ok(vec![right, left, markup.into()])
 }
 
-/// Returns the operands, last first.
+/// Checks the operands of `*`, and returns them in reverse order for the stack.
 fn check_product(left: Value, right: Value) -> Result<Vec<Value>, Error> {
     let both = vec![right, left];
-    if both.iter().any(|it| python::as_float(it).is_some())
-        && both.iter().any(|it| it.len().is_some())
+    if both.iter().any(|operand| python::as_float(operand).is_some())
+        && both.iter().any(|operand| operand.len().is_some())
     {
         return Err(invalid("a string or a list is repeated only by an integer; divide with //"));
     }
@@ -137,7 +142,7 @@ pub(super) fn check_index(all: &Value, index: &Value) -> Result<(), Error> {
     {
         return Err(invalid("an index must be an integer; divide with //"));
     }
-    let is_method = index.as_str().is_some_and(methods::is_of_maps) && python::is_dict(all);
+    let is_method = index.as_str().is_some_and(methods::is_map_method) && python::is_dict(all);
     if is_method && all.get_item(index)?.is_undefined() {
         return Err(invalid(format!(
             "the map has no field {index}, only such a method; use .get()"
@@ -147,7 +152,7 @@ pub(super) fn check_index(all: &Value, index: &Value) -> Result<(), Error> {
 }
 
 fn check_power(power: Value) -> Result<Value, Error> {
-    if python::as_float(&power).is_some_and(|it| !it.is_finite()) {
+    if python::as_float(&power).is_some_and(|float| !float.is_finite()) {
         return Err(invalid("the power is out of range"));
     }
     Ok(power)
@@ -185,7 +190,7 @@ fn concat(state: &mut State<'_, '_>, left: &Value, right: &Value) -> Result<Valu
     check_length(whole.len()).map(|()| whole.into())
 }
 
-/// With a string on its left, it formats.
+/// The operator `%`. With a string on its left, it formats the values on its right, as in Python.
 fn remainder(state: &mut State<'_, '_>, left: &Value, right: &Value) -> Result<Value, Error> {
     let left = defined(state, left)?;
     let right = defined(state, right)?;
@@ -196,7 +201,7 @@ fn remainder(state: &mut State<'_, '_>, left: &Value, right: &Value) -> Result<V
     modulo(&left, &right)
 }
 
-/// The result has the sign of the divisor.
+/// Computes `left % right` as Python does: the result has the sign of the divisor.
 pub(super) fn modulo(left: &Value, right: &Value) -> Result<Value, Error> {
     let (Some(left), Some(right)) = (python::number(left), python::number(right)) else {
         return Err(invalid("only numbers can be divided; to convert a value, use the filter int"));

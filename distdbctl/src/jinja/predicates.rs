@@ -1,4 +1,4 @@
-//! Jinja's tests, as in `x is odd`, where the library lacks them or differs.
+//! Jinja's tests, as in `x is odd`, that MiniJinja lacks or evaluates differently.
 
 use minijinja::value::{Rest, ValueOrKwargs};
 use minijinja::{Environment, Error, State, Value};
@@ -8,24 +8,24 @@ use crate::jinja::filters::regex;
 use crate::jinja::operators::modulo;
 use crate::jinja::python;
 
-/// A test's names and its function. The arguments are all defined.
+/// A test's name and its function. Undefined arguments are refused before the call.
 type NamedJinjaTest = (&'static str, fn(&[Value]) -> Result<bool, Error>);
 
 const TESTS: &[NamedJinjaTest] = &[
-    ("all", |it| Ok(only(it)?.items()?.iter().all(Value::is_true))),
-    ("any", |it| Ok(only(it)?.items()?.iter().any(Value::is_true))),
+    ("all", |arguments| Ok(only(arguments)?.items()?.iter().all(Value::is_true))),
+    ("any", |arguments| Ok(only(arguments)?.items()?.iter().any(Value::is_true))),
     ("divisibleby", is_divisible),
-    ("even", |it| Ok(!modulo(only(it)?.value()?, &2.into())?.is_true())),
-    ("falsy", |it| Ok(!only(it)?.flag_or(false))),
-    ("lower", |it| Ok(minijinja::tests::is_lower(&only(it)?.text()?.into()))),
-    ("match", |it| Ok(regex::position(it)? == Some(0))),
-    ("odd", |it| Ok(modulo(only(it)?.value()?, &2.into())? == Value::from(1))),
-    ("regex", |it| Ok(regex::position(it)?.is_some())),
-    ("search", |it| Ok(regex::position(it)?.is_some())),
-    ("subset", |it| bind(it, "a b").and_then(|[part, all]| is_subset(&part, &all))),
-    ("superset", |it| bind(it, "a b").and_then(|[all, part]| is_subset(&part, &all))),
-    ("truthy", |it| Ok(only(it)?.flag_or(false))),
-    ("upper", |it| Ok(minijinja::tests::is_upper(&only(it)?.text()?.into()))),
+    ("even", |arguments| Ok(!modulo(only(arguments)?.value()?, &2.into())?.is_true())),
+    ("falsy", |arguments| Ok(!only(arguments)?.flag_or(false))),
+    ("lower", |arguments| Ok(minijinja::tests::is_lower(&only(arguments)?.text()?.into()))),
+    ("match", |arguments| Ok(regex::position(arguments)? == Some(0))),
+    ("odd", |arguments| Ok(modulo(only(arguments)?.value()?, &2.into())? == Value::from(1))),
+    ("regex", |arguments| Ok(regex::position(arguments)?.is_some())),
+    ("search", |arguments| Ok(regex::position(arguments)?.is_some())),
+    ("subset", |arguments| bind(arguments, "a b").and_then(|[part, all]| is_subset(&part, &all))),
+    ("superset", |arguments| bind(arguments, "a b").and_then(|[all, part]| is_subset(&part, &all))),
+    ("truthy", |arguments| Ok(only(arguments)?.flag_or(false))),
+    ("upper", |arguments| Ok(minijinja::tests::is_upper(&only(arguments)?.text()?.into()))),
     ("version", is_version),
     ("version_compare", is_version),
 ];
@@ -68,16 +68,19 @@ fn is_version(arguments: &[Value]) -> Result<bool, Error> {
     })
 }
 
-/// Ansible's loose version: runs of digits, of small letters and of anything else but dots.
+/// Splits a version into parts as Ansible's loose version does: runs of digits, of lower-case
+/// letters, and of anything else but dots.
 fn version(value: &JinjaCallArgument) -> Result<Value, Error> {
     if !value.flag_or(false) {
         return Err(value.expected("a version"));
     }
-    let class = |it: &char| (it.is_ascii_digit(), it.is_ascii_lowercase(), *it == '.');
+    let class = |character: &char| {
+        (character.is_ascii_digit(), character.is_ascii_lowercase(), *character == '.')
+    };
     let text = Vec::from_iter(value.text()?.chars());
     let runs = text.chunk_by(|left, right| class(left) == class(right)).filter(|run| run[0] != '.');
     Ok(runs
         .map(String::from_iter)
-        .map(|it| it.parse::<u128>().map_or(it.into(), Value::from))
+        .map(|part| part.parse::<u128>().map_or(part.into(), Value::from))
         .collect())
 }

@@ -9,8 +9,9 @@ use crate::formats::tree::DEPTH_MAX;
 use crate::jinja::arguments::invalid;
 use crate::jinja::range::is_range;
 
-/// The value, unless a part of it is undefined. That of an `if` without `else` is an empty string.
-/// The check pays for a walk through the value, and limits its depth, so later walks need not.
+/// Returns `value`, or fails if it or any part of it is undefined. The undefined result of an `if`
+/// without `else` becomes an empty string. This check charges steps for walking the value and
+/// limits its depth, so later walks need do neither.
 pub(super) fn defined(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
     if value.is_undefined() {
         return minijinja::filters::string(state, value);
@@ -22,11 +23,11 @@ pub(super) fn defined(state: &State<'_, '_>, value: &Value) -> Result<Value, Err
 }
 
 pub(super) fn all_defined(state: &State<'_, '_>, values: &[Value]) -> Result<Vec<Value>, Error> {
-    values.iter().map(|it| defined(state, it)).collect()
+    values.iter().map(|value| defined(state, value)).collect()
 }
 
 fn walk(state: &State<'_, '_>, value: &Value, depth: usize) -> Result<(), Error> {
-    state.consume_fuel(1 + value.as_str().map_or(0, |it| it.len() as u64 / 64))?;
+    state.consume_fuel(1 + value.as_str().map_or(0, |text| text.len() as u64 / 64))?;
     if value.is_undefined() {
         return Err(Error::new(ErrorKind::UndefinedError, "an item or a field is undefined"));
     }
@@ -53,13 +54,14 @@ pub(super) fn is_map(value: &Value) -> bool {
     value.kind() == ValueKind::Map
 }
 
-/// To the library, some of its private types are maps, too.
+/// Whether `value` is a real map. MiniJinja also reports loops, macros and namespaces as maps.
 pub(super) fn is_dict(value: &Value) -> bool {
-    let name = value.as_object().and_then(|it| it.type_name().rsplit("::").next());
+    let name = value.as_object().and_then(|object| object.type_name().rsplit("::").next());
     is_map(value) && !matches!(name, Some("Loop" | "Macro" | "Namespace"))
 }
 
-/// Truth values are numbers, too.
+/// Returns `value` as a number, or `None` if it is not one. As in Python, booleans count as 0 and
+/// 1.
 pub(super) fn number(value: &Value) -> Option<Value> {
     if value.kind() == ValueKind::Bool {
         return Some(u8::from(value.is_true()).into());
@@ -75,7 +77,7 @@ pub(super) fn items(value: &Value) -> Result<Vec<Value>, Error> {
     iterable(value)?.try_iter()?.checked().collect()
 }
 
-/// To the library, `none` is an empty list.
+/// Returns `value`, but fails for `none`, which MiniJinja would iterate as an empty list.
 pub(super) fn iterable(value: &Value) -> Result<Value, Error> {
     if value.is_none() {
         return Err(invalid("none is not iterable; to allow it, add `or []`"));
@@ -97,20 +99,21 @@ pub(super) fn sorted_pairs(value: &Value) -> Result<Vec<(Value, Value)>, Error> 
     sort(&mut pairs, false).map(|()| pairs)
 }
 
-/// Python's `str`.
+/// Converts `value` to text as Python's `str` does.
 pub(super) fn text(value: &Value) -> Result<String, Error> {
-    value.as_str().map_or_else(|| repr(value, false), |it| Ok(it.to_owned()))
+    value.as_str().map_or_else(|| repr(value, false), |text| Ok(text.to_owned()))
 }
 
 pub(super) fn repr(value: &Value, is_sorted: bool) -> Result<String, Error> {
-    let part = |it: &Value| repr(it, is_sorted);
+    let part = |item: &Value| repr(item, is_sorted);
     if is_range(value) {
         Err(invalid("a range can't be printed; add the filter list"))
     } else if is_map(value) && !is_dict(value) {
         Err(invalid("a macro or a namespace can't be printed; call it, or name a field"))
     } else if is_map(value) {
         let pairs = if is_sorted { sorted_pairs(value) } else { pairs(value) }?;
-        let fields = pairs.iter().map(|it| Ok(format!("{}: {}", part(&it.0)?, part(&it.1)?)));
+        let fields =
+            pairs.iter().map(|(name, field)| Ok(format!("{}: {}", part(name)?, part(field)?)));
         Ok(format!("{{{}}}", fields.collect::<Result<Vec<_>, Error>>()?.join(", ")))
     } else if is_list(value) {
         let parts = items(value)?.iter().map(part).collect::<Result<Vec<_>, _>>()?;
@@ -130,29 +133,35 @@ pub(super) fn repr(value: &Value, is_sorted: bool) -> Result<String, Error> {
 
 fn quoted(text: &str) -> String {
     let quote = if text.contains('\'') && !text.contains('"') { '"' } else { '\'' };
-    // Rust escapes the same characters, and also a combining mark that comes first.
-    let is_printable = |it: char| format!(" {it}").escape_debug().count() == 2;
-    let escaped = text.chars().map(|it| match it {
-        '"' | '\'' if it != quote => it.to_string(),
-        '"' | '\'' | '\\' | '\n' | '\r' | '\t' => it.escape_default().to_string(),
-        _ if is_printable(it) => it.to_string(),
-        ..='\u{ff}' => format!("\\x{:02x}", u32::from(it)),
-        '\u{100}'..='\u{ffff}' => format!("\\u{:04x}", u32::from(it)),
-        _ => format!("\\U{:08x}", u32::from(it)),
+    // `escape_debug` escapes the same characters as Python, plus a leading combining mark, which
+    // the space prevents.
+    let is_printable = |character: char| format!(" {character}").escape_debug().count() == 2;
+    let escaped = text.chars().map(|character| match character {
+        '"' | '\'' if character != quote => character.to_string(),
+        '"' | '\'' | '\\' | '\n' | '\r' | '\t' => character.escape_default().to_string(),
+        _ if is_printable(character) => character.to_string(),
+        ..='\u{ff}' => format!("\\x{:02x}", u32::from(character)),
+        '\u{100}'..='\u{ffff}' => format!("\\u{:04x}", u32::from(character)),
+        _ => format!("\\U{:08x}", u32::from(character)),
     });
     format!("{quote}{}{quote}", String::from_iter(escaped))
 }
 
-/// Rust changes to an exponent at the same sizes, but writes it without sign and padding.
+/// Formats a float as Python does. Rust switches to an exponent at the same magnitudes, but writes
+/// it without sign and padding.
 pub(super) fn float_text(number: f64) -> String {
     let text = format!("{number:?}").to_lowercase();
-    match text.split_once('e').and_then(|(digits, it)| Some((digits, it.parse::<i32>().ok()?))) {
+    match text
+        .split_once('e')
+        .and_then(|(digits, exponent)| Some((digits, exponent.parse::<i32>().ok()?)))
+    {
         Some((digits, exponent)) => format!("{digits}e{exponent:+03}"),
         None => text,
     }
 }
 
-/// Only numbers, strings and lists have an order, each among themselves.
+/// Compares two values as Python does. Only numbers, strings and lists have an order, each among
+/// themselves.
 pub(super) fn order(left: &Value, right: &Value) -> Result<Ordering, Error> {
     if let (Some(left), Some(right)) = (left.as_str(), right.as_str()) {
         return Ok(left.cmp(right));
@@ -168,7 +177,8 @@ pub(super) fn order(left: &Value, right: &Value) -> Result<Ordering, Error> {
         let left = items(left)?;
         let right = items(right)?;
         let different = left.iter().zip(&right).find(|(left, right)| left != right);
-        return different.map_or(Ok(left.len().cmp(&right.len())), |it| order(it.0, it.1));
+        return different
+            .map_or(Ok(left.len().cmp(&right.len())), |(left, right)| order(left, right));
     }
     Err(invalid(format!(
         "a {} can't be compared with a {}; to convert a value, use the filter int or float",
@@ -177,10 +187,10 @@ pub(super) fn order(left: &Value, right: &Value) -> Result<Ordering, Error> {
     )))
 }
 
-/// A stable sort by the first of each pair. It needs a total order, so it uses the library's, and
-/// then checks that Python's agrees.
+/// Sorts `pairs` stably by their first elements. Sorting needs a total order, so this uses
+/// MiniJinja's, and then checks that Python's order agrees.
 pub(super) fn sort(pairs: &mut [(Value, Value)], is_reversed: bool) -> Result<(), Error> {
-    let directed = |it: Ordering| if is_reversed { it.reverse() } else { it };
+    let directed = |ordering: Ordering| if is_reversed { ordering.reverse() } else { ordering };
     pairs.sort_by(|left, right| directed(left.0.cmp(&right.0)));
     for pair in pairs.windows(2) {
         if directed(order(&pair[0].0, &pair[1].0)?).is_gt() {
@@ -190,11 +200,12 @@ pub(super) fn sort(pairs: &mut [(Value, Value)], is_reversed: bool) -> Result<()
     Ok(())
 }
 
-pub(super) fn is_space(it: char) -> bool {
-    it.is_whitespace() || matches!(it, '\x1c'..='\x1f')
+pub(super) fn is_space(character: char) -> bool {
+    character.is_whitespace() || matches!(character, '\x1c'..='\x1f')
 }
 
-/// Python's `split` without a separator.
+/// Splits `text` at white space at most `most_cuts` times, like Python's `split` without a
+/// separator.
 pub(super) fn words(text: &str, most_cuts: usize) -> Vec<&str> {
     let mut words = Vec::new();
     let mut rest = text.trim_start_matches(is_space);
@@ -207,10 +218,10 @@ pub(super) fn words(text: &str, most_cuts: usize) -> Vec<&str> {
     words
 }
 
-/// Python's `splitlines`.
+/// Splits `text` into lines as Python's `splitlines` does.
 pub(super) fn lines(text: &str, keeps_ends: bool) -> Vec<&str> {
     let is_break =
-        |it| matches!(it, '\n'..='\r' | '\x1c'..='\x1e' | '\u{85}' | '\u{2028}' | '\u{2029}');
+        |next| matches!(next, '\n'..='\r' | '\x1c'..='\x1e' | '\u{85}' | '\u{2028}' | '\u{2029}');
     let mut lines = Vec::new();
     let mut rest = text;
     while !rest.is_empty() {

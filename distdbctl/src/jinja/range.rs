@@ -1,5 +1,5 @@
-//! The function `range`. As in Python, its result can be iterated, indexed and sliced, but is no
-//! list: it equals none, and can't be added to one.
+//! The function `range`. As in Python, its result can be iterated, indexed and sliced, but is not a
+//! list: it is never equal to a list, and can't be added to one.
 
 use std::sync::Arc;
 
@@ -8,7 +8,10 @@ use minijinja::{Error, Value};
 
 use crate::jinja::arguments::invalid;
 
-/// Invariant: ranges with the same numbers have the same fields. The library compares their text.
+/// The value that `range` returns.
+///
+/// Invariant: ranges with the same numbers have the same fields, because MiniJinja compares such
+/// objects by their text.
 #[derive(Debug)]
 struct PythonRange {
     start: isize,
@@ -17,11 +20,11 @@ struct PythonRange {
 }
 
 pub(super) fn range(arguments: Rest<Value>) -> Result<Value, Error> {
-    let integer = |it: &Value| {
-        if it.is_number() && !it.is_integer() {
+    let integer = |argument: &Value| {
+        if argument.is_number() && !argument.is_integer() {
             return Err(invalid("range takes integers; divide with //, or use the filter int"));
         }
-        isize::try_from(it.clone())
+        isize::try_from(argument.clone())
     };
     let (start, end, step) = match *arguments.iter().map(integer).collect::<Result<Vec<_>, _>>()? {
         [end] => (0, end, None),
@@ -32,7 +35,7 @@ pub(super) fn range(arguments: Rest<Value>) -> Result<Value, Error> {
     of(&minijinja::functions::range(start, Some(end), step)?)
 }
 
-/// The range of these numbers, which have equal distances.
+/// Returns the range that consists of `numbers`, which must be evenly spaced.
 pub(super) fn of(numbers: &Value) -> Result<Value, Error> {
     let all = numbers.try_iter()?;
     let count = numbers.len().unwrap_or_else(|| all.count());
@@ -46,7 +49,8 @@ pub(super) fn is_range(value: &Value) -> bool {
     value.downcast_object_ref::<PythonRange>().is_some()
 }
 
-/// For the library, which takes only a list where Python also takes a range.
+/// Converts a range into a list, and leaves other values unchanged. MiniJinja accepts only a list
+/// in places where Python also accepts a range.
 pub(super) fn listed(value: &Value) -> Result<Value, Error> {
     Ok(if is_range(value) { value.try_iter()?.collect() } else { value.clone() })
 }
@@ -55,7 +59,7 @@ pub(super) fn contains(range: &Value, item: &Value) -> Option<bool> {
     let range = range.downcast_object_ref::<PythonRange>()?;
     let start = range.start as i128;
     let step = range.step as i128;
-    Some(item.as_i64().map(|it| i128::from(it) - start).is_some_and(|distance| {
+    Some(item.as_i64().map(|number| i128::from(number) - start).is_some_and(|distance| {
         distance % step == 0 && (0..range.count as i128).contains(&(distance / step))
     }))
 }

@@ -1,14 +1,14 @@
-//! Why a template has given no text, in either language of `render`.
+//! The error of rendering a template, for both template languages of `render`.
 
 use crate::term::error::CliError;
 
-/// Why a template has given no text.
+/// Why a template could not be rendered.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum RenderError {
     /// The keys could not be read.
     #[error("{0}")]
     Read(CliError),
-    /// A key is missing, or its value does not fit. A change of the keys may help.
+    /// A key is missing, or the template can't use its value. A change of the keys may fix this.
     #[error("{0}")]
     Data(CliError),
     /// The template is wrong, whatever the keys hold.

@@ -1,4 +1,5 @@
-//! Python's `%` and `str.format`. The library gets one field at a time, if it agrees with Python.
+//! Python's `%` and `str.format`. Each field is passed to MiniJinja on its own, and only if
+//! MiniJinja formats it as Python does.
 
 use std::sync::LazyLock;
 
@@ -10,18 +11,21 @@ use crate::jinja::arguments::{self, check_length, invalid};
 use crate::jinja::filters::markup;
 use crate::jinja::python::{self, all_defined};
 
-/// The groups are the name, the flags with the sizes, and the type.
+/// Matches a field of a `%` format. The groups are the name, the flags with width and precision,
+/// and the type.
 static PERCENT: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"%(?:\(([^()]*)\))?([-+ #\d.]*)[hlL]?(.?)").expect("it is well-formed")
 });
 
-/// The groups are the name, its subscripts, and the format.
+/// Matches a field of `str.format`, or a brace outside one. The groups are the name, its
+/// subscripts, and the format.
 static BRACES: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"\{\{|\}\}|\{(\w*)((?:\[[^\[\]]+\])*)(?::([^{}]*))?\}|[{}]")
         .expect("it is well-formed")
 });
 
-/// Surplus values are an error, or `key("n") % 2` would be the value of the key.
+/// The filter `format`, which also implements `%` on strings. Surplus values are an error;
+/// otherwise `key("n") % 2` would silently return the key's value.
 pub(super) fn percent(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<Value, Error> {
     let arguments = all_defined(state, arguments)?;
     let (pattern, values) = arguments.split_first().ok_or(ErrorKind::MissingArgument)?;
@@ -46,7 +50,7 @@ pub(super) fn percent(state: &mut State<'_, '_>, arguments: &[Value]) -> Result<
         };
         let pattern = Value::from(format!("%{}{}", &field[2], &field[3]));
         let library = Value::from_function(minijinja::filters::format);
-        by_characters(&value, |it| library.call(state, &[pattern, it]))
+        by_characters(&value, |value| library.call(state, &[pattern, value]))
     })?;
     if unused.next().is_some() { Err(mismatch()) } else { markup::like(pattern, text) }
 }
@@ -63,7 +67,7 @@ pub(super) fn braces(
     let mut counted = 0_usize;
     let mut is_numbered = false;
     fill(&BRACES, pattern, |field| {
-        let name = match field.get(1).map(|it| it.as_str()) {
+        let name = match field.get(1).map(|group| group.as_str()) {
             None if field[0].len() == 2 => return Ok(field[0][1..].to_owned()),
             None => return Err(invalid("a field of the format is malformed or not supported")),
             Some("") => {
@@ -79,9 +83,9 @@ pub(super) fn braces(
             return Err(invalid("the format has fields with and without numbers"));
         }
         let value = part(if name.is_number() { &positional } else { &named }, &name)?;
-        let mut path = field[2].split(['[', ']']).filter(|it| !it.is_empty());
-        let value = path.try_fold(value, |it, name| part(&it, &index(name)))?;
-        in_format(state, &value, field.get(3).map_or("", |it| it.as_str()))
+        let mut path = field[2].split(['[', ']']).filter(|subscript| !subscript.is_empty());
+        let value = path.try_fold(value, |parent, name| part(&parent, &index(name)))?;
+        in_format(state, &value, field.get(3).map_or("", |group| group.as_str()))
     })
 }
 
@@ -91,18 +95,19 @@ fn in_format(state: &mut State<'_, '_>, value: &Value, format: &str) -> Result<S
     }
     let sizes = format.rsplit(['<', '>', '^', '=']).next().unwrap_or_default();
     let is_supported = if value.as_str().is_some() {
-        // With `{:03}`, Python turns the string "4" into 400, and the library adds blanks.
+        // With `{:03}`, Python turns the string "4" into 400, but MiniJinja pads it with blanks.
         !sizes.starts_with('0')
     } else {
-        // Without a type, they change to an exponent at different sizes.
+        // With a precision but no type, Python and MiniJinja switch to an exponent at different
+        // magnitudes.
         python::number(value).is_some()
-            && (!sizes.contains('.') || sizes.ends_with(|it: char| !it.is_ascii_digit()))
+            && (!sizes.contains('.') || sizes.ends_with(|last: char| !last.is_ascii_digit()))
     };
     if !is_supported {
         return Err(invalid(format!("{{:{format}}} is not supported for a {}", value.kind())));
     }
     let pattern = Value::from(format!("{{:{format}}}"));
-    by_characters(value, |it| unknown_method_callback(state, &pattern, "format", &[it]))
+    by_characters(value, |value| unknown_method_callback(state, &pattern, "format", &[value]))
 }
 
 fn fill(
@@ -123,18 +128,24 @@ fn fill(
 }
 
 fn part(all: &Value, name: &Value) -> Result<Value, Error> {
-    let found = all.get_item(name).ok().filter(|it| !it.is_undefined());
+    let found = all.get_item(name).ok().filter(|value| !value.is_undefined());
     found.ok_or_else(|| invalid(format!("the format has no value for the field {name}")))
 }
 
-/// The library measures widths in bytes, so it gets a NUL for each character of a string.
+/// Applies `format` so that widths count characters. MiniJinja counts bytes, so a non-ASCII string
+/// is formatted as one NUL for each character, and the characters are put back afterwards.
 fn by_characters(
     value: &Value,
     format: impl FnOnce(Value) -> Result<Value, Error>,
 ) -> Result<String, Error> {
-    let Some(mut own) = value.as_str().filter(|it| !it.is_ascii()).map(str::chars) else {
+    let Some(mut own) = value.as_str().filter(|text| !text.is_ascii()).map(str::chars) else {
         return Ok(format(value.clone())?.to_string());
     };
     let text = format("\0".repeat(own.clone().count()).into())?.to_string();
-    Ok(text.chars().map(|it| if it == '\0' { own.next().unwrap_or(it) } else { it }).collect())
+    Ok(text
+        .chars()
+        .map(
+            |character| if character == '\0' { own.next().unwrap_or(character) } else { character },
+        )
+        .collect())
 }

@@ -1,24 +1,27 @@
-//! Ansible's first line, such as `#jinja2: trim_blocks: False`.
+//! Parses Ansible's optional first line of a template, such as `#jinja2: trim_blocks: False`.
 
 use minijinja::syntax::SyntaxConfig;
 
-/// The syntax, and the text after the header. By default, a line with only a statement leaves no
-/// line behind.
+/// Returns the syntax settings from the header, and the text after it. By default, a line that has
+/// only a statement produces no output line.
 pub(crate) fn split(source: &str) -> Result<(SyntaxConfig, &str), String> {
-    let header = source.strip_prefix("#jinja2:").map(|it| it.split_once('\n').unwrap_or((it, "")));
+    let header =
+        source.strip_prefix("#jinja2:").map(|rest| rest.split_once('\n').unwrap_or((rest, "")));
     let (header, body) = header.unwrap_or(("", source));
     let mut syntax = SyntaxConfig::builder();
     syntax.trim_blocks(true).lstrip_blocks(true).keep_trailing_newline(true);
     let [mut block, mut variable, mut comment] =
         [["{%", "%}"], ["{{", "}}"], ["{#", "#}"]].map(|pair| pair.map(str::to_owned));
-    for setting in header.split(',').map(str::trim).filter(|it| !it.is_empty()) {
+    for setting in header.split(',').map(str::trim).filter(|setting| !setting.is_empty()) {
         let (name, value) = setting.split_once(':').unwrap_or((setting, ""));
         let name = name.trim();
         let value = value.trim();
-        let quoted = ['"', '\''].iter().find_map(|it| value.strip_prefix(*it)?.strip_suffix(*it));
-        let text = quoted.filter(|it| !it.is_empty() && !it.contains('\\')).map(str::to_owned);
+        let quoted =
+            ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote));
+        let text =
+            quoted.filter(|text| !text.is_empty() && !text.contains('\\')).map(str::to_owned);
         let text = text.ok_or(format!("in the header, {name} must be a plain string in quotes"));
-        // To Python, "false" in quotes is true.
+        // Refuse "false" in quotes: Python treats any non-empty string as true.
         let flag = match (value, quoted) {
             ("True" | "1", _) | (_, Some("true" | "True")) => Ok(true),
             ("False" | "0", _) => Ok(false),

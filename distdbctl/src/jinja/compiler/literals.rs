@@ -1,7 +1,8 @@
-//! Hides a template's strings and numbers from the compiler.
+//! Hides a template's string and number literals from MiniJinja's compiler.
 //!
-//! It would compute `"4" > 100` in advance, by its own rules, and it reads some escapes differently
-//! from Python. So it gets a variable for each literal, and the program gets the value back.
+//! That compiler would fold `"4" > 100` into a constant by its own rules, and it reads some escapes
+//! differently from Python. So each literal is replaced with a variable, and its value is put back
+//! into the compiled program.
 
 use std::ops::Range;
 
@@ -11,10 +12,10 @@ use minijinja::syntax::SyntaxConfig;
 
 use crate::jinja::TemplateError;
 
-/// With a number, it stands for a literal.
+/// The prefix of the variables that replace literals; the literal's index follows it.
 const VARIABLE: &str = "__distdb_literal_";
 
-/// A template whose literals are set aside.
+/// A template's source with its literals replaced by variables, and the values of those literals.
 #[derive(Debug, Default)]
 pub(crate) struct ExtractedJinjaLiterals {
     /// The template without its literals. It has the same lines as the original.
@@ -23,7 +24,7 @@ pub(crate) struct ExtractedJinjaLiterals {
     pub(crate) arguments: Vec<JinjaLiteralArgument>,
 }
 
-/// A string among the first arguments of a filter or a function.
+/// A string literal that is the first or second argument of a filter or function.
 #[derive(Debug)]
 pub(crate) struct JinjaLiteralArgument {
     pub(crate) line: usize,
@@ -40,7 +41,7 @@ impl ExtractedJinjaLiterals {
         let mut literals = Self::default();
         let mut copied = 0;
         let mut next = 0;
-        // Adjacent strings are one.
+        // As in Python, adjacent string literals form a single string.
         for run in tokens.chunk_by(|left, right| is_string(left) && is_string(right)) {
             let before = &tokens[..next];
             let first = spans[next];
@@ -85,7 +86,7 @@ impl ExtractedJinjaLiterals {
         Ok(literals)
     }
 
-    /// The literal that a variable stands for.
+    /// Returns the value of the literal that `variable` replaces, or `None` for any other variable.
     pub(crate) fn value(&self, variable: &str) -> Option<&Value> {
         self.values.get(variable.strip_prefix(VARIABLE)?.parse::<usize>().ok()?)
     }
@@ -103,7 +104,8 @@ fn callee<'a>(before: &[Token<'a>]) -> Option<(&'a str, usize)> {
     }
 }
 
-/// Rewrites Python's escapes as the library's, and lets it read the result.
+/// Returns the value of a literal, by converting Python's escapes to MiniJinja's and letting it
+/// parse the result. Returns `None` if the literal is not supported.
 fn value_of(written: &str) -> Option<Value> {
     let mut text = String::new();
     let mut rest = written.chars();

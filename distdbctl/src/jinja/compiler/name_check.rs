@@ -1,4 +1,4 @@
-//! Finds misspelt names before a template runs, so also in a loop that has no keys yet.
+//! Finds misspelt names before a template runs, even in the body of a loop that has no keys yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,10 +12,10 @@ use crate::jinja::compiler::literals::{ExtractedJinjaLiterals, JinjaLiteralArgum
 use crate::jinja::compiler::program::{COLLECTION, CompiledTemplate};
 use crate::jinja::{TemplateError, functions, methods};
 
-/// What may be a mistake.
+/// The findings about a template that may be mistakes, but are not certain enough to refuse it.
 pub(crate) struct TemplateWarnings {
     pub(crate) warnings: Vec<TemplateError>,
-    /// Prefixes that are mistakes unless they have keys.
+    /// The arguments of `keys()` that are mistakes unless some key has that prefix.
     pub(crate) suspect_prefixes: Vec<(String, TemplateError)>,
 }
 
@@ -27,7 +27,8 @@ pub(crate) fn check(
     let names = JinjaNameChecker::new(program, environment);
     let mut blocks = BTreeSet::new();
     for (instruction, line) in program.instructions() {
-        // The block would see the variables around the call, unlike in Jinja2.
+        // Refuse a second call of a block: unlike in Jinja2, it would see the variables around the
+        // call.
         if matches!(instruction, Instruction::CallBlock(name) if !blocks.insert(*name)) {
             return Err(TemplateError {
                 line,
@@ -37,7 +38,9 @@ pub(crate) fn check(
         names.check_instruction(instruction).map_err(|why| TemplateError { line, why })?;
     }
     let mut suspect_prefixes = Vec::new();
-    for argument in literals.arguments.iter().filter(|it| !names.own.contains(&*it.callee)) {
+    for argument in
+        literals.arguments.iter().filter(|argument| !names.own.contains(&*argument.callee))
+    {
         let mistake = |why| TemplateError { line: argument.line, why };
         names.check_argument(argument).map_err(mistake)?;
         let suspicion =
@@ -49,12 +52,13 @@ pub(crate) fn check(
 
 struct JinjaNameChecker<'a> {
     environment: &'a Environment<'a>,
-    /// The template's variables and macros.
+    /// The names of the variables and macros that the template defines.
     own: BTreeSet<&'a str>,
-    /// The template's strings and fields. A macro may be stored under such a name, and called as a
-    /// method.
+    /// The template's string literals and assigned field names. A macro may be stored under such a
+    /// name, and then called like a method.
     fields: BTreeSet<&'a str>,
-    /// The filters and tests whose existence it asks for.
+    /// The filters and tests that the template checks for with `is filter` or `is test`, so they
+    /// need not exist.
     optional: BTreeSet<&'a str>,
 }
 
@@ -120,12 +124,14 @@ impl<'a> JinjaNameChecker<'a> {
         require(exists || self.optional.contains(name), "test", name)
     }
 
-    /// Variables in loops that nothing sets, and for which the template has no test or default.
+    /// Returns a warning for each variable that is used in a loop, but is never set, tested or
+    /// given a default.
     fn undefined_in_loops(&self, program: &CompiledTemplate<'_>) -> Vec<TemplateError> {
         let mut used = BTreeMap::new();
         let mut guarded = BTreeSet::new();
         let mut loops = 0;
-        // Those of the current tag.
+        // The undefined variables that were read since the last output, which a test may still
+        // guard.
         let mut recent = Vec::new();
         for (instruction, line) in program.instructions() {
             match *instruction {

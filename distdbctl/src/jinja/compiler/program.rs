@@ -1,4 +1,5 @@
-//! A compiled template. The library has no hook for operators, so their instructions are replaced.
+//! A compiled template. MiniJinja has no hook for changing its operators, so their instructions are
+//! replaced after compiling.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::jinja::operators::{
 };
 use crate::jinja::{TemplateError, methods};
 
-/// Ansible's own filters and tests may be written with it.
+/// The optional prefix of Ansible's built-in filters and tests.
 pub(crate) const COLLECTION: &str = "ansible.builtin.";
 
 pub(crate) struct CompiledTemplate<'a> {
@@ -36,14 +37,15 @@ impl<'a> CompiledTemplate<'a> {
         Ok(Self { main, blocks })
     }
 
-    /// Each with its line.
+    /// Returns all instructions, each with its line in the template.
     pub(crate) fn instructions(&self) -> impl Iterator<Item = (&Instruction<'a>, usize)> {
         [&self.main].into_iter().chain(self.blocks.values()).flat_map(|code| {
             (0..).map_while(|at| Some((code.get(at)?, code.get_line(at).unwrap_or(1))))
         })
     }
 
-    /// The library names what is undefined by the instructions before it, which a detour hides.
+    /// Removes the added checks of `a[b]`, to get a better error message. MiniJinja names an
+    /// undefined value from the preceding instructions, which the jump to a check hides.
     pub(crate) fn without_index_checks(mut self) -> Self {
         for code in self.blocks.values_mut().chain([&mut self.main]) {
             let mut at = 0;
@@ -74,11 +76,14 @@ impl<'a> CompiledTemplate<'a> {
 fn adapt<'a>(code: &mut Instructions<'a>, literals: &ExtractedJinjaLiterals) {
     let test = |name| Instruction::PerformTest(name, Some(2), UNCACHED);
     let filter = |name| Instruction::ApplyFilter(name, Some(2), UNCACHED);
-    // The program ends here. Detours are added behind it.
+    // End the program here. The added checks are appended after this jump, as detours.
     let end = code.add(Instruction::Jump(u32::MAX));
-    // Checks cost steps, so sums have them only if needed.
+    // Checks count against the step limit, so `+` gets one only if the template can produce markup.
     let marks = |name: &str| ["e", "escape", "forceescape", "safe", "tojson"].contains(&name);
-    let has_markup = literals.arguments.iter().any(|it| it.callee == "map" && marks(&it.text))
+    let has_markup = literals
+        .arguments
+        .iter()
+        .any(|argument| argument.callee == "map" && marks(&argument.text))
         || (0..end).any(
             |at| matches!(code.get(at), Some(Instruction::ApplyFilter(name, ..)) if marks(name)),
         );
@@ -112,15 +117,16 @@ fn adapt<'a>(code: &mut Instructions<'a>, literals: &ExtractedJinjaLiterals) {
     }
 }
 
-/// Whether the index of the instruction `at` is a literal that needs no check.
+/// Whether the `a[b]` at position `at` has a literal index that needs no check.
 fn has_plain_index(code: &Instructions<'_>, at: u32) -> bool {
     use Instruction::{Jump, JumpIfFalseOrPop, JumpIfTrueOrPop, LoadConst};
     let is_one_branch = matches!(code.get(at - 2), Some(Jump(to) | JumpIfFalseOrPop(to) | JumpIfTrueOrPop(to)) if *to == at);
     let Some(LoadConst(index)) = code.get(at - 1).filter(|_| !is_one_branch) else { return false };
-    index.as_str().map_or(index.is_integer(), |name| !methods::is_of_maps(name))
+    index.as_str().map_or(index.is_integer(), |name| !methods::is_map_method(name))
 }
 
-/// The test that the result of the instruction `at` is for, or [`methods::STORED`].
+/// Returns how the result of the instruction `at` is used: the name of the test that is applied to
+/// it, or [`methods::STORED`] if it is assigned. Returns `None` for any other use.
 fn purpose<'a>(code: &Instructions<'a>, at: u32) -> Option<&'a str> {
     use Instruction::{JumpIfFalse, JumpIfFalseOrPop, JumpIfTrueOrPop, Not};
     match code.get(at + 1) {
@@ -131,15 +137,17 @@ fn purpose<'a>(code: &Instructions<'a>, at: u32) -> Option<&'a str> {
     }
 }
 
-/// The instruction with checks of its operands or its result, if it accepts more than Python.
+/// Returns `old` surrounded by checks of its operands or result, if MiniJinja's instruction accepts
+/// more than Python does. Returns `None` if it needs no checks.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others work as in Jinja2")]
 fn with_checks<'a>(old: Instruction<'a>, purpose: Option<&str>) -> Option<Vec<Instruction<'a>>> {
     let load_purpose = || Instruction::LoadConst(purpose.into());
     let filter = |name, operands| Instruction::ApplyFilter(name, Some(operands), UNCACHED);
     let after = |check| vec![filter(check, 2), Instruction::UnpackList(2), old.clone()];
     Some(match old {
-        // The first comparison of `a < b < c`. The type of its operator is not public.
-        Instruction::CompareAndPreserve(it) => match &*format!("{it:?}") {
+        // This is the first comparison of `a < b < c`. Its operator's type is not public, so match
+        // on the debug text.
+        Instruction::CompareAndPreserve(operator) => match &*format!("{operator:?}") {
             "Eq" | "Ne" => return None,
             "In" => vec![filter(CHAIN_IN, 2), Instruction::UnpackList(2)],
             "NotIn" => vec![filter(CHAIN_IN, 2), Instruction::UnpackList(2), Instruction::Not],
@@ -164,13 +172,14 @@ fn with_checks<'a>(old: Instruction<'a>, purpose: Option<&str>) -> Option<Vec<In
     })
 }
 
-/// Adds several instructions in place of the one `at`, and returns the jump to them.
+/// Appends `steps` to the program, followed by a jump back to the instruction after `at`. Returns
+/// the jump to them, which replaces the instruction `at`.
 fn detour<'a>(
     code: &mut Instructions<'a>,
     at: u32,
     steps: Vec<Instruction<'a>>,
 ) -> Instruction<'a> {
-    let line = code.get_line(at).and_then(|it| it.try_into().ok()).unwrap_or(1);
+    let line = code.get_line(at).and_then(|line| line.try_into().ok()).unwrap_or(1);
     let positions = Vec::from_iter(steps.into_iter().map(|step| code.add_with_line(step, line)));
     code.add(Instruction::Jump(at + 1));
     Instruction::Jump(positions[0])

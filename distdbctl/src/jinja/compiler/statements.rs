@@ -1,5 +1,5 @@
-//! Compiles the statements that have a body, with Jinja2's scopes. The library lets variables
-//! outlast some bodies, and hides others from macros.
+//! Compiles the statements that have a body, with Jinja2's scoping rules. MiniJinja's own compiler
+//! lets variables outlive some bodies, and hides others from macros.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -15,7 +15,7 @@ use minijinja::value::Tuple;
 use crate::jinja::TemplateError;
 use crate::jinja::operators::{SKIPPED, UNCACHED};
 
-/// The library's flag for a macro that takes a `caller`.
+/// MiniJinja's flag for a macro that takes a `caller`.
 const TAKES_CALLER: u8 = 2;
 
 /// MiniJinja's flags for a loop that defines the variable `loop`, and for one that can be called.
@@ -26,14 +26,15 @@ pub(crate) struct JinjaStatementCompiler<'a> {
     source: &'a str,
     code: CodeGenerator<'a>,
     blocks: BTreeMap<&'a str, Instructions<'a>>,
-    /// What `break` must run, last first, to close what is open within the innermost loop.
-    /// `Return` stands for a recursive call, which it can't close.
+    /// The instructions that `break` or `continue` must run, last first, to close the scopes within
+    /// the innermost loop. `Return` marks a recursive call, which can't be closed this way.
     exits: Vec<Instruction<'a>>,
     /// The number of scopes around the current statement.
     depth: usize,
-    /// The variables that those scopes may set.
+    /// The variables that the scopes around the current statement may set.
     locals: Vec<&'a str>,
-    /// The positions of instructions to remove. The generator can't take them back.
+    /// The positions of instructions to disable at the end, since MiniJinja's generator can't
+    /// remove any.
     unwanted: Vec<u32>,
 }
 
@@ -51,9 +52,9 @@ impl<'a> JinjaStatementCompiler<'a> {
         }
     }
 
-    /// The main program, and its blocks.
+    /// Returns the main program, and the program of each block.
     pub(crate) fn finish(self) -> (Instructions<'a>, BTreeMap<&'a str, Instructions<'a>>) {
-        (without(self.code, &self.unwanted), self.blocks)
+        (finish_without(self.code, &self.unwanted), self.blocks)
     }
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others have no body")]
@@ -62,42 +63,42 @@ impl<'a> JinjaStatementCompiler<'a> {
             self.locals = assigned(&compiled(|code| code.compile_stmt(statement)));
         }
         match statement {
-            Stmt::Template(it) => self.all(&it.children)?,
-            Stmt::IfCond(it) => {
-                self.code.compile_expr(&it.expr);
+            Stmt::Template(template) => self.statements(&template.children)?,
+            Stmt::IfCond(branch) => {
+                self.code.compile_expr(&branch.expr);
                 self.code.start_if();
-                self.all(&it.true_body)?;
-                if !it.false_body.is_empty() {
+                self.statements(&branch.true_body)?;
+                if !branch.false_body.is_empty() {
                     self.code.start_else();
-                    self.all(&it.false_body)?;
+                    self.statements(&branch.false_body)?;
                 }
                 self.code.end_if();
             }
-            Stmt::ForLoop(it) => self.for_loop(it, it.span())?,
-            Stmt::WithBlock(it) => self.with(it)?,
-            Stmt::SetBlock(it) => {
-                self.capture(&it.body, it.filter.as_ref())?;
-                self.code.compile_assignment(&it.target);
+            Stmt::ForLoop(for_loop) => self.for_loop(for_loop, for_loop.span())?,
+            Stmt::WithBlock(with) => self.with(with)?,
+            Stmt::SetBlock(set) => {
+                self.capture(&set.body, set.filter.as_ref())?;
+                self.code.compile_assignment(&set.target);
             }
-            Stmt::FilterBlock(it) => {
-                self.capture(&it.body, Some(&it.filter))?;
+            Stmt::FilterBlock(block) => {
+                self.capture(&block.body, Some(&block.filter))?;
                 self.add([Instruction::Emit]);
             }
-            Stmt::AutoEscape(it) => {
-                self.code.compile_expr(&it.enabled);
+            Stmt::AutoEscape(block) => {
+                self.code.compile_expr(&block.enabled);
                 self.add([Instruction::PushAutoEscape, Instruction::PushWith]);
                 let exits = [Instruction::PopFrame, Instruction::PopAutoEscape];
-                self.scope(&it.body, &exits)?;
+                self.scope(&block.body, &exits)?;
                 self.add(exits);
             }
-            Stmt::Block(it) => self.block(it, it.span())?,
-            Stmt::Macro(it) => {
-                self.build_macro(it, it.span())?;
-                self.add([Instruction::StoreLocal(it.name)]);
+            Stmt::Block(block) => self.block(block, block.span())?,
+            Stmt::Macro(definition) => {
+                self.build_macro(definition, definition.span())?;
+                self.add([Instruction::StoreLocal(definition.name)]);
             }
-            Stmt::CallBlock(it) => self.call(it, it.span())?,
-            Stmt::Break(it) => self.leave(statement, it.span())?,
-            Stmt::Continue(it) => self.leave(statement, it.span())?,
+            Stmt::CallBlock(call) => self.call(call, call.span())?,
+            Stmt::Break(jump) => self.break_or_continue(statement, jump.span())?,
+            Stmt::Continue(jump) => self.break_or_continue(statement, jump.span())?,
             Stmt::Do(_) => {
                 self.code.compile_stmt(statement);
                 self.add([Instruction::DiscardTop]);
@@ -107,8 +108,8 @@ impl<'a> JinjaStatementCompiler<'a> {
         Ok(())
     }
 
-    fn leave(&mut self, statement: &Stmt<'a>, span: Span) -> Result<(), TemplateError> {
-        if self.exits.iter().any(|it| matches!(it, Instruction::Return)) {
+    fn break_or_continue(&mut self, statement: &Stmt<'a>, span: Span) -> Result<(), TemplateError> {
+        if self.exits.iter().any(|exit| matches!(exit, Instruction::Return)) {
             return Err(unsupported(span, "break or continue in the else of a recursive loop"));
         }
         self.add(self.exits.clone().into_iter().rev());
@@ -122,15 +123,16 @@ impl<'a> JinjaStatementCompiler<'a> {
         }
     }
 
-    fn all(&mut self, body: &[Stmt<'a>]) -> Result<(), TemplateError> {
-        body.iter().try_for_each(|it| self.statement(it))
+    fn statements(&mut self, body: &[Stmt<'a>]) -> Result<(), TemplateError> {
+        body.iter().try_for_each(|statement| self.statement(statement))
     }
 
-    /// A body with variables of its own. `exits` leave it early.
+    /// Compiles a body that has its own variables. `exits` are the instructions that close the
+    /// scope if it is left early.
     fn scope(&mut self, body: &[Stmt<'a>], exits: &[Instruction<'a>]) -> Result<(), TemplateError> {
         self.exits.extend(exits.iter().rev().cloned());
         self.depth += 1;
-        self.all(body)?;
+        self.statements(body)?;
         self.depth -= 1;
         self.exits.truncate(self.exits.len() - exits.len());
         Ok(())
@@ -143,7 +145,7 @@ impl<'a> JinjaStatementCompiler<'a> {
         Ok(())
     }
 
-    /// All values are computed before the first is assigned.
+    /// Compiles a `with` block. As in Jinja2, all values are computed before the first is assigned.
     fn with(&mut self, with: &WithBlock<'a>) -> Result<(), TemplateError> {
         let count = with.assignments.len();
         for (_, value) in &with.assignments {
@@ -159,7 +161,7 @@ impl<'a> JinjaStatementCompiler<'a> {
         Ok(())
     }
 
-    /// Leaves the text of the body on the stack.
+    /// Compiles code that leaves the body's output on the stack, after applying `filter`.
     fn capture(
         &mut self,
         body: &[Stmt<'a>],
@@ -178,87 +180,98 @@ impl<'a> JinjaStatementCompiler<'a> {
         Ok(())
     }
 
-    fn for_loop(&mut self, it: &ForLoop<'a>, span: Span) -> Result<(), TemplateError> {
-        let has_else = !it.else_body.is_empty();
+    fn for_loop(&mut self, for_loop: &ForLoop<'a>, span: Span) -> Result<(), TemplateError> {
+        let has_else = !for_loop.else_body.is_empty();
         let body = compiled(|code| {
-            for it in &it.body {
-                code.compile_stmt(it);
+            for statement in &for_loop.body {
+                code.compile_stmt(statement);
             }
         });
-        self.code.compile_expr(&it.iter);
-        if it.recursive || it.filter_expr.as_ref().is_some_and(|it| reads_what_is_set(it, &body)) {
-            return self.stepwise_loop(it, &body, span);
+        self.code.compile_expr(&for_loop.iter);
+        if for_loop.recursive
+            || for_loop
+                .filter_expr
+                .as_ref()
+                .is_some_and(|condition| reads_what_is_set(condition, &body))
+        {
+            return self.stepwise_loop(for_loop, &body, span);
         }
-        if let Some(condition) = &it.filter_expr {
-            self.select(&it.target, condition);
+        if let Some(condition) = &for_loop.filter_expr {
+            self.select(&for_loop.target, condition);
         }
         self.code.start_for_loop(true, false);
-        self.round(it, &body)?;
+        self.iteration(for_loop, &body)?;
         self.code.end_for_loop(has_else);
         if has_else {
             self.code.start_if();
-            self.framed(&it.else_body)?;
+            self.framed(&for_loop.else_body)?;
             self.code.end_if();
         }
         Ok(())
     }
 
-    /// Runs the body for the item on the stack.
-    fn round(&mut self, it: &ForLoop<'a>, body: &[Instruction<'a>]) -> Result<(), TemplateError> {
-        self.code.compile_assignment(&it.target);
+    /// Compiles one iteration of a loop, for the item on the stack.
+    fn iteration(
+        &mut self,
+        for_loop: &ForLoop<'a>,
+        body: &[Instruction<'a>],
+    ) -> Result<(), TemplateError> {
+        self.code.compile_assignment(&for_loop.target);
         let outer = mem::take(&mut self.exits);
-        // Macros would keep the variables of earlier rounds, unless each round has a frame.
-        if body.iter().any(|it| matches!(it, Instruction::BuildMacro(..))) {
-            self.framed(&it.body)?;
+        // Give each iteration its own frame, or macros would keep the variables of earlier ones.
+        if body.iter().any(|instruction| matches!(instruction, Instruction::BuildMacro(..))) {
+            self.framed(&for_loop.body)?;
         } else {
-            self.scope(&it.body, &[])?;
+            self.scope(&for_loop.body, &[])?;
         }
         self.exits = outer;
         Ok(())
     }
 
-    /// Tests each item just before its round. A recursive call runs from `PushLoop` to
-    /// `PopLoopFrame`, so `if` and `else` lie between them. Meanwhile, the stack holds whether
-    /// `else` is due.
+    /// Compiles a loop that evaluates its `if` filter just before each iteration, rather than for
+    /// all items first. A recursive call runs the code from `PushLoop` to `PopLoopFrame`, so `if`
+    /// and `else` must lie between them. During the loop, a flag on the stack says whether `else`
+    /// will run.
     fn stepwise_loop(
         &mut self,
-        it: &ForLoop<'a>,
+        for_loop: &ForLoop<'a>,
         body: &[Instruction<'a>],
         span: Span,
     ) -> Result<(), TemplateError> {
         use Instruction::{DiscardTop, LoadConst, Lookup, PopFrame, PushWith, StoreLocal};
         let is_counted = reads_position(body);
-        let early = it.filter_expr.as_ref().and_then(|it| unchanging_part(it, body));
+        let early =
+            for_loop.filter_expr.as_ref().and_then(|condition| unchanging_part(condition, body));
         if let Some(condition) = early.filter(|_| is_counted) {
-            self.select(&it.target, condition);
+            self.select(&for_loop.target, condition);
         }
-        // Each level starts with the variables from before the loop. They are saved under the
-        // loop's text, which is no other variable's name.
+        // Each level of recursion starts with the variables from before the loop. They are saved in
+        // a variable named after the loop's source text, which can't collide with another name.
         let saved = &self.source[span.start_offset as usize..span.end_offset as usize];
         let mut names = assigned(body);
-        names.extend(assigned(&compiled(|code| code.compile_assignment(&it.target))));
+        names.extend(assigned(&compiled(|code| code.compile_assignment(&for_loop.target))));
         self.add(names.iter().copied().chain(["loop"]).map(Lookup));
         self.add([Instruction::BuildList(Some(names.len() + 1)), PushWith, StoreLocal(saved)]);
         let restore = |outer_loop| {
             let values = [Lookup(saved), Instruction::UnpackList(names.len() + 1)];
             values.into_iter().chain(names.iter().copied().map(StoreLocal)).chain([outer_loop])
         };
-        let flags = HAS_VARIABLE | if it.recursive { RECURSIVE } else { 0 };
+        let flags = HAS_VARIABLE | if for_loop.recursive { RECURSIVE } else { 0 };
         self.add([Instruction::PushLoop(flags), LoadConst(true.into())]);
         self.unwanted.push(self.code.next_instruction());
         self.code.start_for_loop(true, false);
-        if let Some(condition) = &it.filter_expr {
+        if let Some(condition) = &for_loop.filter_expr {
             self.add([Instruction::DupTop, PushWith]);
             self.add(restore(StoreLocal("loop")));
-            self.code.compile_assignment(&it.target);
+            self.code.compile_assignment(&for_loop.target);
             self.code.compile_expr(condition);
             self.add([PopFrame]);
             self.code.start_if();
         }
         self.add([Instruction::Swap, DiscardTop, LoadConst(false.into()), Instruction::Swap]);
         self.add(restore(DiscardTop));
-        self.round(it, body)?;
-        if it.filter_expr.is_some() {
+        self.iteration(for_loop, body)?;
+        if for_loop.filter_expr.is_some() {
             self.code.start_else();
             if is_counted {
                 self.code.add_with_span(Instruction::ApplyFilter(SKIPPED, Some(1), UNCACHED), span);
@@ -271,16 +284,16 @@ impl<'a> JinjaStatementCompiler<'a> {
         self.code.start_if();
         self.add([PushWith]);
         self.add(restore(StoreLocal("loop")));
-        let exit = if it.recursive { Instruction::Return } else { PopFrame };
-        self.scope(&it.else_body, &[PopFrame, exit, PopFrame])?;
+        let exit = if for_loop.recursive { Instruction::Return } else { PopFrame };
+        self.scope(&for_loop.else_body, &[PopFrame, exit, PopFrame])?;
         self.add([PopFrame]);
         self.code.end_if();
         self.add([Instruction::PopLoopFrame, PopFrame]);
         Ok(())
     }
 
-    /// Replaces the list on the stack by those of its items that meet the condition. Meanwhile,
-    /// they gather below their count.
+    /// Compiles code that replaces the list on the stack with those of its items that meet
+    /// `condition`. While it runs, the selected items collect on the stack, below their count.
     fn select(&mut self, target: &Expr<'a>, condition: &Expr<'a>) {
         self.add([Instruction::LoadConst(0.into()), Instruction::Swap]);
         self.code.start_for_loop(false, false);
@@ -298,12 +311,13 @@ impl<'a> JinjaStatementCompiler<'a> {
 
     fn block(&mut self, block: &Block<'a>, span: Span) -> Result<(), TemplateError> {
         let body = compiled(|code| {
-            for it in &block.body {
-                code.compile_stmt(it);
+            for statement in &block.body {
+                code.compile_stmt(statement);
             }
         });
-        // It would see the variables around it, unlike in Jinja2.
-        let local = variables(&body).into_iter().find(|it| self.locals.contains(it));
+        // Refuse a nested block that reads a local variable: unlike in Jinja2, it would see that
+        // variable.
+        let local = variables(&body).into_iter().find(|name| self.locals.contains(name));
         if self.depth > 0
             && let Some(name) = local.or(uses_of_loop(&body).next().map(|_| "loop"))
         {
@@ -321,26 +335,26 @@ impl<'a> JinjaStatementCompiler<'a> {
         self.scope(&block.body, &[])?;
         let code = mem::replace(&mut self.code, outer);
         let unwanted = mem::replace(&mut self.unwanted, unwanted);
-        self.blocks.insert(block.name, without(code, &unwanted));
+        self.blocks.insert(block.name, finish_without(code, &unwanted));
         self.add([Instruction::LoadConst(false.into()), Instruction::PushAutoEscape]);
         self.code.add_with_span(Instruction::CallBlock(block.name), span);
         self.add([Instruction::PopAutoEscape]);
         Ok(())
     }
 
-    /// Leaves the macro on the stack.
-    fn build_macro(&mut self, it: &Macro<'a>, span: Span) -> Result<(), TemplateError> {
+    /// Compiles code that leaves the macro on the stack.
+    fn build_macro(&mut self, definition: &Macro<'a>, span: Span) -> Result<(), TemplateError> {
         let parameters = variables(&compiled(|code| {
-            for it in &it.args {
-                code.compile_expr(it);
+            for parameter in &definition.args {
+                code.compile_expr(parameter);
             }
         }));
         let inner = compiled(|code| {
-            for it in &it.defaults {
-                code.compile_expr(it);
+            for default in &definition.defaults {
+                code.compile_expr(default);
             }
-            for it in &it.body {
-                code.compile_stmt(it);
+            for statement in &definition.body {
+                code.compile_stmt(statement);
             }
         });
         let mut used = BTreeSet::from_iter(variables(&inner));
@@ -350,15 +364,16 @@ impl<'a> JinjaStatementCompiler<'a> {
         self.code.start_if();
         let entry = self.code.next_instruction();
         self.add(parameters.iter().rev().copied().map(Instruction::StoreLocal));
-        // The library refuses a call with surplus arguments.
+        // `varargs` and `kwargs` are always empty, because MiniJinja refuses surplus arguments.
         let no_items = Instruction::LoadConst(Tuple::from(Vec::<Value>::new()).into());
         for (name, empty) in [("varargs", no_items), ("kwargs", Instruction::BuildMap(0))] {
             if used.remove(name) {
                 self.add([empty, Instruction::StoreLocal(name)]);
             }
         }
-        for (name, default) in
-            parameters[it.args.len() - it.defaults.len()..].iter().zip(&it.defaults)
+        for (name, default) in parameters[definition.args.len() - definition.defaults.len()..]
+            .iter()
+            .zip(&definition.defaults)
         {
             self.add([Instruction::Lookup(name), Instruction::IsUndefined]);
             self.code.start_if();
@@ -366,23 +381,24 @@ impl<'a> JinjaStatementCompiler<'a> {
             self.add([Instruction::StoreLocal(name)]);
             self.code.end_if();
         }
-        self.scope(&it.body, &[])?;
+        self.scope(&definition.body, &[])?;
         self.add([Instruction::Return]);
         self.code.end_if();
         let flags = if used.remove("caller") { TAKES_CALLER } else { 0 };
         self.add(used.into_iter().map(Instruction::Enclose));
         self.add([Instruction::GetClosure, Instruction::LoadConst(Value::from_iter(parameters))]);
-        self.add([Instruction::BuildMacro(it.name, entry, flags)]);
+        self.add([Instruction::BuildMacro(definition.name, entry, flags)]);
         Ok(())
     }
 
-    /// The body is a macro, which the callee gets as the argument `caller`.
-    fn call(&mut self, it: &CallBlock<'a>, span: Span) -> Result<(), TemplateError> {
-        self.code.compile_expr(&it.call.expr);
+    /// Compiles a `call` block. Its body becomes a macro, which the callee gets as the argument
+    /// `caller`.
+    fn call(&mut self, block: &CallBlock<'a>, span: Span) -> Result<(), TemplateError> {
+        self.code.compile_expr(&block.call.expr);
         self.add([Instruction::BuildList(Some(1))]);
         let mut lists = 1;
         let mut named = Vec::new();
-        for argument in &it.call.args {
+        for argument in &block.call.args {
             match argument {
                 CallArg::Pos(value) | CallArg::PosSplat(value) => {
                     self.code.compile_expr(value);
@@ -397,12 +413,12 @@ impl<'a> JinjaStatementCompiler<'a> {
             }
         }
         for (name, value) in &named {
-            self.add(name.map(|it| Instruction::LoadConst(it.into())));
+            self.add(name.map(|name| Instruction::LoadConst(name.into())));
             self.code.compile_expr(value);
             self.add(name.map(|_| Instruction::BuildKwargs(1)));
         }
         self.add([Instruction::LoadConst("caller".into())]);
-        self.build_macro(&it.macro_decl, span)?;
+        self.build_macro(&block.macro_decl, span)?;
         self.code.set_line_from_span(span);
         self.add([Instruction::BuildKwargs(1), Instruction::MergeKwargs(named.len() + 1)]);
         self.add([Instruction::BuildList(Some(1)), Instruction::UnpackLists(lists + 1)]);
@@ -411,7 +427,7 @@ impl<'a> JinjaStatementCompiler<'a> {
     }
 }
 
-fn without<'a>(code: CodeGenerator<'a>, unwanted: &[u32]) -> Instructions<'a> {
+fn finish_without<'a>(code: CodeGenerator<'a>, unwanted: &[u32]) -> Instructions<'a> {
     let (mut code, _) = code.finish();
     for at in unwanted {
         *code.get_mut(*at).expect("it was added") = Instruction::Jump(at + 1);
@@ -419,7 +435,8 @@ fn without<'a>(code: CodeGenerator<'a>, unwanted: &[u32]) -> Instructions<'a> {
     code
 }
 
-/// The instruction after each `loop` that means a loop around the body.
+/// Returns the instruction after each use of the variable `loop` that refers to a loop around
+/// `body`, rather than to one inside it.
 fn uses_of_loop<'a, 'b>(body: &'b [Instruction<'a>]) -> impl Iterator<Item = &'b Instruction<'a>> {
     let mut inner = Vec::new();
     body.windows(2).filter_map(move |pair| {
@@ -433,12 +450,13 @@ fn uses_of_loop<'a, 'b>(body: &'b [Instruction<'a>]) -> impl Iterator<Item = &'b
     })
 }
 
-/// Whether it may read `loop.index`, `loop.last` or the like.
+/// Whether `body` may read its loop's position: `loop.index`, `loop.last` or the like.
 fn reads_position(body: &[Instruction<'_>]) -> bool {
-    uses_of_loop(body).any(|it| !matches!(it, Instruction::GetAttr("depth" | "depth0")))
+    uses_of_loop(body)
+        .any(|instruction| !matches!(instruction, Instruction::GetAttr("depth" | "depth0")))
 }
 
-/// The longest start of `a and b and ...` that the body does not affect.
+/// Returns the longest leading part of the condition `a and b and ...` that `body` does not affect.
 fn unchanging_part<'a, 'b>(
     mut condition: &'b Expr<'a>,
     body: &[Instruction<'a>],
@@ -455,13 +473,14 @@ fn reads_what_is_set<'a>(condition: &Expr<'a>, body: &[Instruction<'a>]) -> bool
     let read = compiled(|code| code.compile_expr(condition));
     let is_read = |set: (&str, &str)| {
         read.windows(2)
-            .any(|it| matches!(*it, [Lookup(name), GetAttr(field)] if (name, field) == set))
+            .any(|pair| matches!(*pair, [Lookup(name), GetAttr(field)] if (name, field) == set))
     };
     body.windows(2)
-        .any(|it| matches!(*it, [Lookup(name), SetAttr(field)] if is_read((name, field))))
+        .any(|pair| matches!(*pair, [Lookup(name), SetAttr(field)] if is_read((name, field))))
 }
 
-/// What the library makes of a part of a template, to look for names in it.
+/// Compiles part of a template with MiniJinja's own compiler, so that its instructions can be
+/// searched for names.
 fn compiled<'a>(compile: impl FnOnce(&mut CodeGenerator<'a>)) -> Vec<Instruction<'a>> {
     let mut code = CodeGenerator::new("", "");
     compile(&mut code);
@@ -471,8 +490,8 @@ fn compiled<'a>(compile: impl FnOnce(&mut CodeGenerator<'a>)) -> Vec<Instruction
 
 /// The variables that `code` reads or calls, in order.
 fn variables<'a>(code: &[Instruction<'a>]) -> Vec<&'a str> {
-    let variable = |it: &Instruction<'a>| {
-        if let Instruction::Lookup(name) | Instruction::CallFunction(name, _) = *it {
+    let variable = |instruction: &Instruction<'a>| {
+        if let Instruction::Lookup(name) | Instruction::CallFunction(name, _) = *instruction {
             Some(name)
         } else {
             None
@@ -481,15 +500,16 @@ fn variables<'a>(code: &[Instruction<'a>]) -> Vec<&'a str> {
     code.iter().filter_map(variable).collect()
 }
 
-/// The variables that are set.
+/// The variables that `code` sets.
 fn assigned<'a>(code: &[Instruction<'a>]) -> Vec<&'a str> {
-    let variable = |it: &Instruction<'a>| {
-        if let Instruction::StoreLocal(name) = *it { Some(name) } else { None }
+    let variable = |instruction: &Instruction<'a>| {
+        if let Instruction::StoreLocal(name) = *instruction { Some(name) } else { None }
     };
     code.iter().filter_map(variable).collect()
 }
 
-/// The type of its operand is not public.
+/// Returns the instruction that begins capturing output. It is taken from a compiled sample,
+/// because the type of its operand is not public.
 fn begin_capture<'a>() -> Instruction<'a> {
     let sample = parse("{% set a %}{% endset %}", "", SyntaxConfig::default());
     compiled(|code| code.compile_stmt(&sample.expect("it is well-formed"))).swap_remove(0)

@@ -10,8 +10,8 @@ use crate::jinja::{python, range};
 
 pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("from_json fromjson", read),
-    ("to_json", |it| write(it, None, false).map(Value::from)),
-    ("to_nice_json", |it| write(it, Some(4), true).map(Value::from)),
+    ("to_json", |arguments| write(arguments, None, false).map(Value::from)),
+    ("to_nice_json", |arguments| write(arguments, Some(4), true).map(Value::from)),
     ("tojson", write_for_html),
 ];
 
@@ -29,12 +29,12 @@ fn scalar(text: &str) -> Option<Value> {
     }
 }
 
-/// `scalar` reads what has no quotes.
+/// Converts a parsed JSON or YAML tree into a template value. `scalar` interprets unquoted text.
 pub(crate) fn value_of(
     tree: &ConfigTreeNode,
     scalar: fn(&str) -> Option<Value>,
 ) -> Result<Value, Error> {
-    let part = |it| value_of(it, scalar);
+    let part = |node| value_of(node, scalar);
     match &tree.shape {
         ConfigTreeValue::Text(text) => Ok(text.as_str().into()),
         ConfigTreeValue::Bare(text) => scalar(text).ok_or_else(|| {
@@ -52,7 +52,9 @@ fn write_for_html(arguments: &[Value]) -> Result<Value, Error> {
     if arguments.first().is_some_and(range::is_range) {
         return Err(invalid("tojson takes no range; add the filter list"));
     }
-    let escape = |text: String, it: char| text.replace(it, &format!("\\u{:04x}", u32::from(it)));
+    let escape = |text: String, character: char| {
+        text.replace(character, &format!("\\u{:04x}", u32::from(character)))
+    };
     Ok(Value::from_safe_string("<>&'".chars().fold(write(arguments, None, true)?, escape)))
 }
 
@@ -61,11 +63,11 @@ fn write(arguments: &[Value], width: Option<usize>, is_sorted: bool) -> Result<S
         bind(arguments, "value indent sort_keys ensure_ascii separators")?;
     let indent = match &indent.given {
         None => width,
-        Some(it) if it.is_none() => None,
-        Some(it) if it.kind() == ValueKind::Bool => Some(it.is_true().into()),
+        Some(value) if value.is_none() => None,
+        Some(value) if value.kind() == ValueKind::Bool => Some(value.is_true().into()),
         Some(_) => Some(indent.size()?),
     };
-    // `to_nice_json` ignores them.
+    // `to_nice_json`, the only caller with a default `width`, ignores the argument `separators`.
     let given = separators.optional().filter(|_| width.is_none()).map(python::items).transpose()?;
     let (comma, colon) = match given.as_deref() {
         None => (if indent.or(width).is_some() { "," } else { ", " }.to_owned(), ": ".to_owned()),
@@ -92,9 +94,9 @@ impl JsonWriter {
         let (brackets, parts): (_, Vec<_>) = if python::is_map(value) {
             let pairs =
                 if self.is_sorted { python::sorted_pairs(value) } else { python::pairs(value) };
-            (['{', '}'], pairs?.into_iter().map(|(name, it)| (Some(name), it)).collect())
+            (['{', '}'], pairs?.into_iter().map(|(name, item)| (Some(name), item)).collect())
         } else if python::is_list(value) {
-            (['[', ']'], python::items(value)?.into_iter().map(|it| (None, it)).collect())
+            (['[', ']'], python::items(value)?.into_iter().map(|item| (None, item)).collect())
         } else {
             match value.as_str() {
                 Some(text) => self.string(text),
@@ -106,7 +108,7 @@ impl JsonWriter {
         for (at, (name, part)) in parts.iter().enumerate() {
             self.new_line(depth + 1)?;
             if let Some(name) = name {
-                self.string(&name.as_str().map_or_else(|| word(name), |it| Ok(it.to_owned()))?);
+                self.string(&name.as_str().map_or_else(|| word(name), |text| Ok(text.to_owned()))?);
                 self.text += &self.colon;
             }
             self.value(part, depth + 1)?;
@@ -128,8 +130,9 @@ impl JsonWriter {
     fn string(&mut self, text: &str) {
         for next in serde_json::to_string(text).expect("any string is JSON").chars() {
             if self.is_ascii && next > '~' {
-                self.text
-                    .extend(next.encode_utf16(&mut [0; 2]).iter().map(|it| format!("\\u{it:04x}")));
+                self.text.extend(
+                    next.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")),
+                );
             } else {
                 self.text.push(next);
             }
@@ -137,9 +140,11 @@ impl JsonWriter {
     }
 }
 
-/// A number, a truth value or null.
+/// Formats a number, a boolean or `none` for JSON or YAML.
 pub(crate) fn word(value: &Value) -> Result<String, Error> {
-    if value.as_object().is_some() || python::as_float(value).is_some_and(|it| !it.is_finite()) {
+    if value.as_object().is_some()
+        || python::as_float(value).is_some_and(|float| !float.is_finite())
+    {
         return Err(invalid(format!("this {} can't be written as JSON or YAML", value.kind())));
     }
     Ok(if value.is_none() { "null".to_owned() } else { python::text(value)?.to_lowercase() })

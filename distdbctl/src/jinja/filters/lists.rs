@@ -13,45 +13,50 @@ use crate::jinja::python;
 pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("batch", batch),
     ("flatten", flatten),
-    ("max", |it| extreme(it, Ordering::Greater)),
-    ("min", |it| extreme(it, Ordering::Less)),
+    ("max", |arguments| extreme(arguments, Ordering::Greater)),
+    ("min", |arguments| extreme(arguments, Ordering::Less)),
     ("product", product),
     ("sort", sort),
     ("unique", unique),
 ];
 
-/// The items, or this attribute of each.
+/// Returns the items of the list `all` or, if `attribute` is given, that attribute of each item.
 pub(crate) fn attributes(
     all: &JinjaCallArgument,
     attribute: &JinjaCallArgument,
 ) -> Result<Vec<Value>, Error> {
     let Some(path) = attribute.optional() else { return all.items() };
-    all.items()?.iter().map(|item| follow(item, &path.to_string())).collect()
+    all.items()?.iter().map(|item| look_up_path(item, &path.to_string())).collect()
 }
 
-/// `path` is such as `ports.0.name`.
-fn follow(item: &Value, path: &str) -> Result<Value, Error> {
+/// Looks up a dotted `path`, such as `ports.0.name`, in `item`.
+fn look_up_path(item: &Value, path: &str) -> Result<Value, Error> {
     let step = |name: &str| name.parse::<usize>().map_or_else(|_| name.into(), Value::from);
-    let found = path.split('.').try_fold(item.clone(), |it, name| it.get_item(&step(name)));
+    let found = path.split('.').try_fold(item.clone(), |parent, name| parent.get_item(&step(name)));
     let missing = || Error::new(ErrorKind::UndefinedError, format!("an item has no {path}"));
-    found.ok().filter(|it| !it.is_undefined()).ok_or_else(missing)
+    found.ok().filter(|value| !value.is_undefined()).ok_or_else(missing)
 }
 
-/// What a value is compared by.
+/// Returns the key by which `value` is compared: text in lower case unless `case_sensitive`, and a
+/// boolean as a number.
 pub(crate) fn folded(value: &Value, case_sensitive: &JinjaCallArgument) -> Value {
     let text = value.as_str().filter(|_| !case_sensitive.flag_or(false));
-    let folded = text.map(|it| it.to_lowercase().into()).or_else(|| python::number(value));
+    let folded = text.map(|text| text.to_lowercase().into()).or_else(|| python::number(value));
     folded.unwrap_or_else(|| value.clone())
 }
 
-/// Each item, after what it is compared by.
-fn keyed(arguments: &[Value]) -> Result<Vec<(Value, Value)>, Error> {
+/// Returns the list's items as pairs of comparison key and item.
+fn with_comparison_keys(arguments: &[Value]) -> Result<Vec<(Value, Value)>, Error> {
     let [all, case, attribute] = bind(arguments, "value case_sensitive attribute")?;
-    Ok(attributes(&all, &attribute)?.iter().map(|it| folded(it, &case)).zip(all.items()?).collect())
+    Ok(attributes(&all, &attribute)?
+        .iter()
+        .map(|value| folded(value, &case))
+        .zip(all.items()?)
+        .collect())
 }
 
 fn extreme(arguments: &[Value], wanted: Ordering) -> Result<Value, Error> {
-    let mut all = keyed(arguments)?.into_iter();
+    let mut all = with_comparison_keys(arguments)?.into_iter();
     let mut best = all.next().unwrap_or_default();
     for next in all {
         if python::order(&next.0, &best.0)? == wanted {
@@ -64,20 +69,23 @@ fn extreme(arguments: &[Value], wanted: Ordering) -> Result<Value, Error> {
 fn unique(arguments: &[Value]) -> Result<Value, Error> {
     let mut seen = BTreeSet::new();
     let first = |(key, item)| seen.insert(identity(&key)).then_some(item);
-    Ok(keyed(arguments)?.into_iter().filter_map(first).collect())
+    Ok(with_comparison_keys(arguments)?.into_iter().filter_map(first).collect())
 }
 
-/// The library's order of maps depends on the order of their fields, but their equality does not.
+/// Normalizes `value`, so that equal values also compare as equal in a `BTreeSet`. MiniJinja's
+/// ordering of maps depends on the order of their fields, although their equality does not.
 pub(crate) fn identity(value: &Value) -> Value {
     if let Ok(mut pairs) = python::pairs(value) {
         pairs.sort();
-        return Value::from_pairs(pairs.iter().map(|(name, it)| (name.clone(), identity(it))));
+        return Value::from_pairs(
+            pairs.iter().map(|(name, field)| (name.clone(), identity(field))),
+        );
     }
     match value.try_iter() {
         Ok(items) if value.is_tuple() => {
-            Tuple::from(Vec::from_iter(items.map(|it| identity(&it)))).into()
+            Tuple::from(Vec::from_iter(items.map(|item| identity(&item)))).into()
         }
-        Ok(items) if python::is_list(value) => items.map(|it| identity(&it)).collect(),
+        Ok(items) if python::is_list(value) => items.map(|item| identity(&item)).collect(),
         _ => python::number(value).unwrap_or_else(|| value.clone()),
     }
 }
@@ -88,8 +96,9 @@ fn sort(arguments: &[Value]) -> Result<Value, Error> {
     let paths = attribute.optional().map(Value::to_string);
     let keyed = |item: Value| {
         let Some(paths) = &paths else { return Ok((vec![folded(&item, &case)].into(), item)) };
-        let key =
-            paths.split(',').map(|path| follow(&item, path.trim()).map(|it| folded(&it, &case)));
+        let key = paths
+            .split(',')
+            .map(|path| look_up_path(&item, path.trim()).map(|value| folded(&value, &case)));
         Ok((key.collect::<Result<Value, _>>()?, item))
     };
     let mut pairs = all.items()?.into_iter().map(keyed).collect::<Result<Vec<_>, Error>>()?;
@@ -107,12 +116,12 @@ pub(crate) fn join(arguments: &[Value]) -> Result<Value, Error> {
 
 fn batch(arguments: &[Value]) -> Result<Value, Error> {
     let [all, mut count, filler] = bind(arguments, "value linecount fill_with")?;
-    // Unless it fills, Jinja2 only compares the count, so 2.0 will do.
+    // Without a filler, Jinja2 only compares with the count, so it accepts a float such as 2.0.
     if let (Some(whole), None) = (count.value()?.as_i64(), filler.optional()) {
         count.given = Some(whole.into());
     }
     let size =
-        Some(count.size()?).filter(|it| *it > 0).ok_or_else(|| count.expected("positive"))?;
+        Some(count.size()?).filter(|size| *size > 0).ok_or_else(|| count.expected("positive"))?;
     let mut items = all.items()?;
     if let Some(filler) = filler.optional() {
         check_length(size * size_of::<Value>())?;
@@ -131,9 +140,9 @@ pub(crate) fn flat(
     levels: usize,
     skips_nulls: bool,
 ) -> Result<Vec<Value>, Error> {
-    let is_null = |it: &Value| it.is_none() || matches!(it.as_str(), Some("None" | "null"));
+    let is_null = |item: &Value| item.is_none() || matches!(item.as_str(), Some("None" | "null"));
     let mut all = Vec::new();
-    for item in items.into_iter().filter(|it| !(skips_nulls && is_null(it))) {
+    for item in items.into_iter().filter(|item| !(skips_nulls && is_null(item))) {
         if levels > 0 && python::is_list(&item) {
             all.extend(flat(python::items(&item)?, levels - 1, skips_nulls)?);
         } else {

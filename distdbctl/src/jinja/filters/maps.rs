@@ -14,7 +14,7 @@ pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("items2dict", items2dict),
 ];
 
-/// The function `dict`. The library's does not take a list of pairs.
+/// The function `dict`. Unlike MiniJinja's version, it also accepts a list of pairs.
 pub(crate) fn dict(state: &State<'_, '_>, arguments: Rest<ValueOrKwargs>) -> Result<Value, Error> {
     let mut pairs = Vec::new();
     for argument in arguments.into_values() {
@@ -49,7 +49,11 @@ fn dict2items(arguments: &[Value]) -> Result<Value, Error> {
     let [map, key, value] = bind(arguments, "value key_name value_name")?;
     let key = key.string_or("key")?;
     let value = value.string_or("value")?;
-    Ok(map.pairs()?.into_iter().map(|it| Value::from_pairs([(key, it.0), (value, it.1)])).collect())
+    Ok(map
+        .pairs()?
+        .into_iter()
+        .map(|pair| Value::from_pairs([(key, pair.0), (value, pair.1)]))
+        .collect())
 }
 
 fn items2dict(arguments: &[Value]) -> Result<Value, Error> {
@@ -57,7 +61,7 @@ fn items2dict(arguments: &[Value]) -> Result<Value, Error> {
     let key = key.string_or("key")?;
     let value = value.string_or("value")?;
     let field = |item: &Value, name| {
-        let found = item.get_attr(name).ok().filter(|it| !it.is_undefined());
+        let found = item.get_attr(name).ok().filter(|value| !value.is_undefined());
         found.ok_or_else(|| invalid(format!("an item has no {name}")))
     };
     if !is_list(list.value()?) {
@@ -80,7 +84,7 @@ fn combine(arguments: &[Value]) -> Result<Value, Error> {
 }
 
 fn merge(old: &Value, new: &Value, is_recursive: bool, for_lists: &str) -> Result<Value, Error> {
-    // Ansible does not append the lists of equal maps.
+    // As in Ansible, two equal maps are not merged, so their lists are not appended to each other.
     if old == new {
         return Ok(new.clone());
     }

@@ -1,12 +1,13 @@
-//! The results of `escape`, `safe` and `tojson`. Jinja2 does not escape them again, but escapes
-//! the text that is added to them.
+//! Markup: text that `escape`, `safe` or `tojson` has marked as safe for HTML. Jinja2 does not
+//! escape markup again, but escapes plain text that is added to it.
 
 use minijinja::{AutoEscape, Error, State, Value};
 
 use crate::jinja::arguments::invalid;
 use crate::jinja::python;
 
-/// The result of a filter with the arguments `all`, as markup where Jinja2's is.
+/// Marks the `result` of the filter `name` as markup where Jinja2 would. `all` are the filter's
+/// arguments.
 pub(crate) fn after_filter(
     state: &State<'_, '_>,
     name: &str,
@@ -27,20 +28,22 @@ pub(crate) fn after_filter(
     }
 }
 
-/// What is made of markup is markup.
+/// Marks `result`, or each of its items, as markup if it was derived from an `origin` that is
+/// markup.
 pub(crate) fn like(origin: &Value, result: Value) -> Result<Value, Error> {
     if !origin.is_safe() {
         return Ok(result);
     }
     if python::is_list(&result) {
-        let parts = result.try_iter()?.map(|it| like(origin, it)).collect::<Result<Vec<_>, _>>()?;
+        let parts =
+            result.try_iter()?.map(|item| like(origin, item)).collect::<Result<Vec<_>, _>>()?;
         return Ok(if result.is_tuple() {
             minijinja::value::Tuple::from(parts).into()
         } else {
             parts.into()
         });
     }
-    Ok(result.as_str().map(|it| Value::from_safe_string(it.to_owned())).unwrap_or(result))
+    Ok(result.as_str().map(|text| Value::from_safe_string(text.to_owned())).unwrap_or(result))
 }
 
 /// Fails if Jinja2 would escape one of the values when it adds them to `origin`.
@@ -59,7 +62,7 @@ fn needs_escaping(value: &Value) -> bool {
         return !value.is_safe() && text.contains(['<', '>', '&', '"', '\'']);
     }
     match python::pairs(value) {
-        Ok(pairs) => pairs.iter().any(|(_, it)| needs_escaping(it)),
-        Err(_) => value.try_iter().is_ok_and(|mut items| items.any(|it| needs_escaping(&it))),
+        Ok(pairs) => pairs.iter().any(|(_, field)| needs_escaping(field)),
+        Err(_) => value.try_iter().is_ok_and(|mut items| items.any(|item| needs_escaping(&item))),
     }
 }

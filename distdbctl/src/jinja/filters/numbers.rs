@@ -15,7 +15,8 @@ pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("round", round),
 ];
 
-/// To Ansible, all but four words are false. Those that look true are refused.
+/// The filter `bool`. In Ansible, all but four words are false. One of the four with white space
+/// around it would be false too, so it is refused.
 pub(crate) fn boolean(arguments: &[Value]) -> Result<Value, Error> {
     const TRUE: [&str; 4] = ["true", "yes", "on", "1"];
     let value = only(arguments)?;
@@ -30,7 +31,8 @@ pub(crate) fn boolean(arguments: &[Value]) -> Result<Value, Error> {
     Ok(is_true.into())
 }
 
-/// Jinja2 gives 0 for text that is no number. Here, that takes an explicit default.
+/// The filter `int`. Jinja2 gives 0 for text that is no number; here that is an error, unless a
+/// default is given.
 fn int(arguments: &[Value]) -> Result<Value, Error> {
     let [value, default, base] = bind(arguments, "value default base")?;
     let (radix, prefix) = match base.size_or(10)? {
@@ -64,10 +66,11 @@ fn float(arguments: &[Value]) -> Result<Value, Error> {
         .or_else(|_| fallback(&value, default, 0.0.into()))
 }
 
-/// The library's would print fractions of a byte, and give units to negative sizes.
+/// The filter `filesizeformat`. MiniJinja's version would print fractions of a byte, and give units
+/// to negative sizes.
 fn filesizeformat(arguments: &[Value]) -> Result<Value, Error> {
     let [value, binary] = bind(arguments, "value binary")?;
-    let bytes = digits(&value)?.parse::<f64>().ok().filter(|it| it.is_finite());
+    let bytes = digits(&value)?.parse::<f64>().ok().filter(|bytes| bytes.is_finite());
     let bytes = bytes.ok_or_else(|| value.expected("a number"))?;
     let is_binary = binary.flag_or(false);
     if bytes.total_cmp(&1.0).is_ne() && bytes < if is_binary { 1024.0 } else { 1000.0 } {
@@ -76,15 +79,16 @@ fn filesizeformat(arguments: &[Value]) -> Result<Value, Error> {
     Ok(minijinja_contrib::filters::filesizeformat(bytes, Some(is_binary)).into())
 }
 
-/// Python allows white space around a number, and `_` between its digits.
+/// Returns the text of a number without the surrounding white space, and the `_` between digits,
+/// that Python allows.
 fn digits(value: &JinjaCallArgument) -> Result<String, Error> {
-    let text =
-        python::number(value.value()?).map_or_else(|| value.text(), |it| python::text(&it))?;
-    if text.chars().any(|it| it.is_numeric() && !it.is_ascii()) {
+    let text = python::number(value.value()?)
+        .map_or_else(|| value.text(), |number| python::text(&number))?;
+    if text.chars().any(|character| character.is_numeric() && !character.is_ascii()) {
         return Err(value.expected("a number in ASCII digits"));
     }
     let text = text.trim().to_lowercase();
-    let is_digit = |it: char| it.is_ascii_hexdigit();
+    let is_digit = |character: char| character.is_ascii_hexdigit();
     let is_between =
         |(at, _)| text[..at].ends_with(is_digit) && text[at + 1..].starts_with(is_digit);
     Ok(if text.match_indices('_').all(is_between) { text.replace('_', "") } else { text })
@@ -107,11 +111,11 @@ fn real(value: &JinjaCallArgument) -> Result<f64, Error> {
 
 fn pow(arguments: &[Value]) -> Result<Value, Error> {
     let [base, exponent] = bind(arguments, "x y")?;
-    let power = Some(real(&base)?.powf(real(&exponent)?)).filter(|it| it.is_finite());
+    let power = Some(real(&base)?.powf(real(&exponent)?)).filter(|power| power.is_finite());
     power.map(Value::from).ok_or_else(|| invalid("the power is out of range"))
 }
 
-/// Rounding up or down gives a float, even for an integer.
+/// The filter `round`. As in Jinja2, rounding up or down gives a float, even for an integer.
 fn round(arguments: &[Value]) -> Result<Value, Error> {
     let [value, precision, method] = bind(arguments, "value precision method")?;
     let method = method.string_or("common")?;

@@ -14,7 +14,7 @@ pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("regex_search", search),
 ];
 
-/// A pattern, and the text that it was compiled for.
+/// A compiled pattern, and the text to search. The pattern's translation depends on that text.
 struct RegexSearch {
     regex: Regex,
     text: String,
@@ -28,12 +28,12 @@ impl RegexSearch {
         let pattern = pattern.string()?;
         let wrong = |why: &str| invalid(format!("the pattern {pattern:?}: {why}"));
         let has_flag = |rest: &str, flag| {
-            rest.chars().take_while(char::is_ascii_lowercase).any(|it| it == flag)
+            rest.chars().take_while(char::is_ascii_lowercase).any(|letter| letter == flag)
         };
         let is_multiline = multiline.flag_or(false)
-            || pattern.strip_prefix("(?").is_some_and(|it| has_flag(it, 'm'));
-        let folds =
-            ignorecase.flag_or(false) || pattern.split("(?").skip(1).any(|it| has_flag(it, 'i'));
+            || pattern.strip_prefix("(?").is_some_and(|flags| has_flag(flags, 'm'));
+        let folds = ignorecase.flag_or(false)
+            || pattern.split("(?").skip(1).any(|flags| has_flag(flags, 'i'));
         if folds && !pattern.is_ascii() {
             return Err(wrong("case can be ignored only in ASCII"));
         }
@@ -44,8 +44,9 @@ impl RegexSearch {
         Ok(Self { regex: regex.map_err(|error| wrong(&error.to_string()))?, text })
     }
 
-    /// Unlike the library, Python finds an empty match right after another one.
-    fn each(
+    /// Calls `take` for each match, at most `most` times. Unlike regex-lite's iterator, this
+    /// finds an empty match right after another match, as Python does.
+    fn for_each_match(
         &self,
         most: usize,
         mut take: impl FnMut(&Captures<'_>) -> Result<(), Error>,
@@ -58,8 +59,11 @@ impl RegexSearch {
             start = whole.end();
             if whole.is_empty() {
                 let Some(next) = self.text[start..].chars().next() else { break };
-                // Python would look for a longer match at the same position.
-                if ["|", "*?", "??", "}?"].iter().any(|it| self.regex.as_str().contains(it)) {
+                // After an empty match, Python would look for a longer one at the same position.
+                if ["|", "*?", "??", "}?"]
+                    .iter()
+                    .any(|operator| self.regex.as_str().contains(operator))
+                {
                     return Err(invalid("a pattern with | or *? must not match the empty string"));
                 }
                 start += next.len_utf8();
@@ -68,17 +72,20 @@ impl RegexSearch {
         Ok(())
     }
 
-    /// The number of the group that `1` or `g<name>` refers to, and the text after that.
+    /// Parses a group reference, `1` or `g<name>`. Returns the group's number, and the text after
+    /// the reference.
     fn group<'a>(&self, reference: &'a str) -> Result<(usize, &'a str), Error> {
         let digits = reference.bytes().take_while(u8::is_ascii_digit).count();
-        let named = reference.strip_prefix("g<").and_then(|it| it.split_once('>'));
+        let named = reference.strip_prefix("g<").and_then(|rest| rest.split_once('>'));
         let (name, rest) = named.unwrap_or(reference.split_at(digits));
-        let number = name.parse().ok().filter(|it| *it < self.regex.captures_len());
-        let number = number.or_else(|| self.regex.capture_names().position(|it| it == Some(name)));
+        let number = name.parse().ok().filter(|number| *number < self.regex.captures_len());
+        let number =
+            number.or_else(|| self.regex.capture_names().position(|group| group == Some(name)));
         Ok((number.ok_or_else(|| invalid(format!("\\{reference} refers to no group")))?, rest))
     }
 
-    /// Texts, each with the group that follows it.
+    /// Parses a replacement into pieces of literal text, each with the number of the group that
+    /// follows it.
     fn replacement(&self, mut rest: &str) -> Result<Vec<(String, Option<usize>)>, Error> {
         let mut parts = Vec::new();
         while let Some((text, after)) = rest.split_once('\\') {
@@ -87,8 +94,10 @@ impl RegexSearch {
                 Some('r') => ("\r", None, &after[1..]),
                 Some('t') => ("\t", None, &after[1..]),
                 Some('\\') => ("\\", None, &after[1..]),
-                Some('g' | '1'..='9') => self.group(after).map(|it| ("", Some(it.0), it.1))?,
-                Some(it) if !it.is_ascii_alphanumeric() => ("\\", None, after),
+                Some('g' | '1'..='9') => {
+                    self.group(after).map(|(group, rest)| ("", Some(group), rest))?
+                }
+                Some(character) if !character.is_ascii_alphanumeric() => ("\\", None, after),
                 _ => return Err(invalid("the replacement has an unsupported escape")),
             };
             parts.push((format!("{text}{escaped}"), group));
@@ -99,10 +108,13 @@ impl RegexSearch {
     }
 }
 
-/// The pattern in the library's syntax, for this text.
+/// Translates a Python pattern into regex-lite's syntax. Fails if it could match `text`
+/// differently.
 fn translate(pattern: &str, text: &str, is_multiline: bool) -> Result<String, &'static str> {
-    // The library's classes have only ASCII.
-    let has_foreign = |class: fn(char) -> bool| text.chars().any(|it| !it.is_ascii() && class(it));
+    // The classes of regex-lite, such as `\w`, match only ASCII, but Python's match Unicode.
+    let has_foreign = |class: fn(char) -> bool| {
+        text.chars().any(|character| !character.is_ascii() && class(character))
+    };
     let mut result = String::new();
     let mut rest = pattern.chars().peekable();
     let mut class_start = None;
@@ -113,13 +125,15 @@ fn translate(pattern: &str, text: &str, is_multiline: bool) -> Result<String, &'
                     return Err(r"\w and \b need text in ASCII");
                 }
                 'd' | 'D' | 's' | 'S'
-                    if has_foreign(|it| it.is_numeric() || it.is_whitespace()) =>
+                    if has_foreign(|character| {
+                        character.is_numeric() || character.is_whitespace()
+                    }) =>
                 {
                     return Err(r"\d and \s need digits and spaces in ASCII");
                 }
                 'Z' => result += r"\z",
-                it @ ('<' | '>') => result.push(it),
-                it => result.extend(['\\', it]),
+                escaped @ ('<' | '>') => result.push(escaped),
+                escaped => result.extend(['\\', escaped]),
             },
             ('[', Some(_)) if rest.peek() == Some(&':') => {
                 return Err("Python has no POSIX classes");
@@ -136,7 +150,7 @@ fn translate(pattern: &str, text: &str, is_multiline: bool) -> Result<String, &'
             ('*' | '+' | '?' | '}', None) if rest.peek() == Some(&'+') => {
                 return Err("possessive repetition is not supported");
             }
-            // In Python, it also matches before a final newline.
+            // In Python, `$` also matches before a final newline.
             ('$', None) if !is_multiline && text.ends_with('\n') => {
                 if text.lines().count() > 1 {
                     return Err(r"for several lines with a final newline, write \Z, or use trim");
@@ -149,7 +163,7 @@ fn translate(pattern: &str, text: &str, is_multiline: bool) -> Result<String, &'
     Ok(result)
 }
 
-/// Where the first match begins.
+/// Returns the byte offset of the pattern's first match, or `None` if there is none.
 pub(crate) fn position(arguments: &[Value]) -> Result<Option<usize>, Error> {
     let bound = bind(arguments, "value pattern ignorecase multiline")?;
     let search = RegexSearch::new(bound.each_ref())?;
@@ -161,16 +175,17 @@ fn replace(arguments: &[Value]) -> Result<Value, Error> {
         bind(arguments, "value pattern replacement ignorecase multiline count")?;
     let search = RegexSearch::new([&value, &pattern, &ignorecase, &multiline])?;
     let parts = search.replacement(replacement.string_or("")?)?;
-    let most = Some(count.size_or(0)?).filter(|it| *it > 0).unwrap_or(usize::MAX);
+    let most = Some(count.size_or(0)?).filter(|count| *count > 0).unwrap_or(usize::MAX);
     let mut result = String::new();
     let mut copied = 0;
-    search.each(most, |found| {
+    search.for_each_match(most, |found| {
         let whole = found.get(0).expect("it is the match itself");
         result += &search.text[copied..whole.start()];
         copied = whole.end();
         parts.iter().try_for_each(|(text, group)| {
             result += text;
-            result.extend(group.and_then(|it| found.get(it)).map(|it| it.as_str()));
+            result
+                .extend(group.and_then(|number| found.get(number)).map(|matched| matched.as_str()));
             check_length(result.len())
         })
     })?;
@@ -181,14 +196,17 @@ fn find_all(arguments: &[Value]) -> Result<Value, Error> {
     let [value, pattern, multiline, ignorecase] =
         bind(arguments, "value regex multiline ignorecase")?;
     let mut all = Vec::new();
-    RegexSearch::new([&value, &pattern, &ignorecase, &multiline])?.each(usize::MAX, |found| {
-        let group = |at| Value::from(found.get(at).map_or("", |it| it.as_str()));
-        all.push(match found.len() {
-            count @ (1 | 2) => group(count - 1),
-            count => Tuple::from(Vec::from_iter((1..count).map(group))).into(),
-        });
-        check_length(size_of_val(&*all))
-    })?;
+    RegexSearch::new([&value, &pattern, &ignorecase, &multiline])?.for_each_match(
+        usize::MAX,
+        |found| {
+            let group = |at| Value::from(found.get(at).map_or("", |matched| matched.as_str()));
+            all.push(match found.len() {
+                count @ (1 | 2) => group(count - 1),
+                count => Tuple::from(Vec::from_iter((1..count).map(group))).into(),
+            });
+            check_length(size_of_val(&*all))
+        },
+    )?;
     Ok(all.into())
 }
 
@@ -199,16 +217,16 @@ fn search(arguments: &[Value]) -> Result<Value, Error> {
     let search = RegexSearch::new(bound.each_ref())?;
     let Some(found) = search.regex.captures(&search.text) else { return Ok(().into()) };
     let group = |reference: &Value| {
-        let reference = reference.as_str().and_then(|it| it.strip_prefix('\\'));
+        let reference = reference.as_str().and_then(|text| text.strip_prefix('\\'));
         let (number, _) =
             search.group(reference.ok_or_else(|| invalid(r"write a group as '\\1'"))?)?;
-        Ok(Value::from(found.get(number).map(|it| it.as_str())))
+        Ok(Value::from(found.get(number).map(|matched| matched.as_str())))
     };
     if groups.is_empty() { Ok(found[0].into()) } else { groups.iter().map(group).collect() }
 }
 
 fn escape(arguments: &[Value]) -> Result<Value, Error> {
-    let is_special = |it| "()[]{}?*+-|^$\\.&~# \t\n\r\x0b\x0c".contains(it);
-    let escaped = |it| is_special(it).then_some('\\').into_iter().chain([it]);
+    let is_special = |character| "()[]{}?*+-|^$\\.&~# \t\n\r\x0b\x0c".contains(character);
+    let escaped = |character| is_special(character).then_some('\\').into_iter().chain([character]);
     Ok(String::from_iter(only(arguments)?.text()?.chars().flat_map(escaped)).into())
 }

@@ -1,5 +1,5 @@
-//! Ansible's set filters. They give the order of a set of Python, if that is the same in each run,
-//! as it is for numbers. Otherwise, they keep the order of their input.
+//! Ansible's set filters. For items whose order in a Python set is the same in each run, such as
+//! numbers, the result has that order. Other items keep the order of the input.
 
 use std::collections::BTreeSet;
 
@@ -11,10 +11,16 @@ use crate::jinja::filters::lists::identity;
 use crate::jinja::python;
 
 pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
-    ("difference", |it| combine(it, PythonSetTable::difference, |left, right| left && !right)),
-    ("intersect", |it| combine(it, PythonSetTable::intersection, |left, right| left && right)),
-    ("symmetric_difference", |it| combine(it, PythonSetTable::either, |left, right| left != right)),
-    ("union", |it| combine(it, |left, right| left.copy().merged(right), |_, _| true)),
+    ("difference", |arguments| {
+        combine(arguments, PythonSetTable::difference, |left, right| left && !right)
+    }),
+    ("intersect", |arguments| {
+        combine(arguments, PythonSetTable::intersection, |left, right| left && right)
+    }),
+    ("symmetric_difference", |arguments| {
+        combine(arguments, PythonSetTable::symmetric_difference, |left, right| left != right)
+    }),
+    ("union", |arguments| combine(arguments, |left, right| left.copy().merged(right), |_, _| true)),
 ];
 
 fn combine(
@@ -25,21 +31,22 @@ fn combine(
     let [left, right] = bind(arguments, "a b")?;
     let lists = [left.items()?, right.items()?];
     let hashed = |item: &Value| Some((hash(item)?, item.clone()));
-    let entries = lists.each_ref().map(|it| it.iter().map(hashed).collect::<Option<Vec<_>>>());
+    let entries = lists.each_ref().map(|list| list.iter().map(hashed).collect::<Option<Vec<_>>>());
     if let [Some(left), Some(right)] = entries {
         let table = of_tables(&PythonSetTable::of(0, &left), &PythonSetTable::of(0, &right));
         return Ok(table.entries().map(|(_, item)| item.clone()).collect());
     }
-    let [left, right] = lists.each_ref().map(|it| BTreeSet::from_iter(it.iter().map(identity)));
+    let [left, right] = lists.each_ref().map(|list| BTreeSet::from_iter(list.iter().map(identity)));
     let mut seen = BTreeSet::new();
     let is_kept = |item: &Value| {
-        let it = identity(item);
-        keeps(left.contains(&it), right.contains(&it)) && seen.insert(it)
+        let normalized = identity(item);
+        keeps(left.contains(&normalized), right.contains(&normalized)) && seen.insert(normalized)
     };
     Ok(lists.into_iter().flatten().filter(is_kept).collect())
 }
 
-/// Python's, for a number (its remainder by a prime) and a tuple of numbers (after xxHash).
+/// Computes Python's hash of a number (its remainder by a prime), or of a tuple of numbers (based
+/// on xxHash). Returns `None` for other values.
 fn hash(value: &Value) -> Option<u64> {
     const PRIME: i128 = (1 << 61) - 1;
     const MIX: [u64; 3] = [0x27d4_eb2f_1656_67c5, 0xc2b2_ae3d_27d4_eb4f, 0x9e37_79b1_85eb_ca87];
@@ -62,25 +69,25 @@ fn hash(value: &Value) -> Option<u64> {
     Some(u64::from_ne_bytes(if rest == -1 { -2 } else { rest }.to_ne_bytes()))
 }
 
-/// An item after its hash.
+/// An item of a set: its hash, and its value.
 type PythonSetEntry = (u64, Value);
 
 /// A hash table that probes and grows as a set of CPython does. Its size is a power of two.
 #[derive(Clone)]
 struct PythonSetTable {
     slots: Vec<Option<PythonSetEntry>>,
-    /// The empty slots that have had an entry.
+    /// The empty slots whose entry was removed. Probing continues past them.
     vacated: BTreeSet<usize>,
     count: usize,
 }
 
 impl PythonSetTable {
-    /// A table of these entries that starts with more than `size` slots.
+    /// Builds a table of `entries` that starts with more than `size` slots.
     fn of<'a>(size: usize, entries: impl IntoIterator<Item = &'a PythonSetEntry>) -> Self {
         let slots = vec![None; (size + 1).next_power_of_two().max(8)];
         let mut table = Self { slots, vacated: BTreeSet::new(), count: 0 };
-        for it in entries {
-            table.insert(it);
+        for entry in entries {
+            table.insert(entry);
         }
         table
     }
@@ -89,7 +96,8 @@ impl PythonSetTable {
         self.slots.iter().flatten()
     }
 
-    /// The slot that has the entry, or else the one that would get it.
+    /// Returns `Ok` with the slot that holds `entry`, or `Err` with the slot where it would be
+    /// inserted.
     fn find(&self, entry: &PythonSetEntry) -> Result<usize, usize> {
         let mut next = entry.0;
         let mut rest = entry.0;
@@ -99,7 +107,7 @@ impl PythonSetTable {
             let run = if first + 10 <= self.slots.len() { 10 } else { 1 };
             for at in first..first + run {
                 match &self.slots[at] {
-                    Some(it) if it == entry => return Ok(at),
+                    Some(stored) if stored == entry => return Ok(at),
                     Some(_) => {}
                     None if self.vacated.contains(&at) => vacated = Some(at),
                     None => return Err(vacated.unwrap_or(at)),
@@ -119,7 +127,7 @@ impl PythonSetTable {
         }
     }
 
-    /// Whether it was there.
+    /// Removes `entry`, and returns whether it was present.
     fn remove(&mut self, entry: &PythonSetEntry) -> bool {
         let Ok(at) = self.find(entry) else { return false };
         self.slots[at] = None;
@@ -142,34 +150,34 @@ impl PythonSetTable {
         if self.count == 0 && self.slots.len() == other.slots.len() {
             return other.clone();
         }
-        for it in other.entries() {
-            self.insert(it);
+        for entry in other.entries() {
+            self.insert(entry);
         }
         self
     }
 
-    /// The copy may have another size, and so another order.
+    /// Copies the set as CPython does. The copy may have another table size, and so another order.
     fn copy(&self) -> Self {
         Self::of(0, None).merged(self)
     }
 
     fn intersection(&self, other: &Self) -> Self {
         let (small, large) = if other.count > self.count { (self, other) } else { (other, self) };
-        Self::of(0, small.entries().filter(|it| large.find(it).is_ok()))
+        Self::of(0, small.entries().filter(|entry| large.find(entry).is_ok()))
     }
 
     fn difference(&self, other: &Self) -> Self {
         if self.count / 4 <= other.count {
-            return Self::of(0, self.entries().filter(|it| other.find(it).is_err()));
+            return Self::of(0, self.entries().filter(|entry| other.find(entry).is_err()));
         }
         let mut rest = self.copy();
-        for it in other.entries() {
-            rest.remove(it);
+        for entry in other.entries() {
+            rest.remove(entry);
         }
         rest
     }
 
-    fn either(&self, other: &Self) -> Self {
+    fn symmetric_difference(&self, other: &Self) -> Self {
         let mut result = other.copy();
         for entry in self.entries() {
             if !result.remove(entry) {

@@ -11,20 +11,20 @@ use crate::jinja::{methods, python};
 
 pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("b64decode", b64decode),
-    ("b64encode", |it| Ok(BASE64_STANDARD.encode(only(it)?.text()?).into())),
-    ("basename", |it| Ok(split_path(only(it)?.string()?).1.into())),
+    ("b64encode", |arguments| Ok(BASE64_STANDARD.encode(only(arguments)?.text()?).into())),
+    ("basename", |arguments| Ok(split_path(only(arguments)?.string()?).1.into())),
     ("center", center),
     ("comment", comment),
-    ("dirname", |it| Ok(split_path(only(it)?.string()?).0.into())),
+    ("dirname", |arguments| Ok(split_path(only(arguments)?.string()?).0.into())),
     ("escape e", escape),
-    ("forceescape", |it| escape(&[only(it)?.text()?.into()])),
+    ("forceescape", |arguments| escape(&[only(arguments)?.text()?.into()])),
     ("hash sha1 checksum", hash),
     ("indent", indent),
     ("path_join", path_join),
     ("pprint", pprint),
     ("quote", quote),
     ("replace", replace),
-    ("split", |it| methods::split(it, false)),
+    ("split", |arguments| methods::split(arguments, false)),
     ("splitext", splitext),
     ("trim", trim),
     ("truncate", truncate),
@@ -69,13 +69,14 @@ fn comment(arguments: &[Value]) -> Result<Value, Error> {
     check_length(count.saturating_mul(size_of::<&str>() + mark.len() + above.len() + below.len()))?;
     let body = Vec::from_iter(text.split('\n').map(|line| format!("{mark}{line}"))).join("\n");
     let body = body.replace(&format!("{mark}\n"), &format!("{bare}\n"));
-    let mut lines = Vec::from_iter(Some(beginning.string_or(opening)?).filter(|it| !it.is_empty()));
+    let mut lines =
+        Vec::from_iter(Some(beginning.string_or(opening)?).filter(|line| !line.is_empty()));
     if !above.is_empty() {
         lines.extend(vec![if above == "\n" { "" } else { above }; prefixes]);
     }
     lines.push(&body);
     lines.extend(vec![below; postfixes]);
-    lines.extend(Some(end.string_or(closing)?).filter(|it| !it.is_empty()));
+    lines.extend(Some(end.string_or(closing)?).filter(|line| !line.is_empty()));
     Ok(lines.join("\n").into())
 }
 
@@ -86,7 +87,9 @@ pub(crate) fn escape(arguments: &[Value]) -> Result<Value, Error> {
     }
     let entities = [('&', "&amp;"), ('<', "&lt;"), ('>', "&gt;"), ('"', "&#34;"), ('\'', "&#39;")];
     Ok(Value::from_safe_string(
-        entities.iter().fold(value.text()?, |text, it| text.replace(it.0, it.1)),
+        entities
+            .iter()
+            .fold(value.text()?, |text, (character, entity)| text.replace(*character, entity)),
     ))
 }
 
@@ -105,8 +108,10 @@ fn hash(arguments: &[Value]) -> Result<Value, Error> {
 
 fn indent(arguments: &[Value]) -> Result<Value, Error> {
     let [value, width, first, blank] = bind(arguments, "value width first blank")?;
-    let margin =
-        width.string().map(str::to_owned).or_else(|_| width.size_or(4).map(|it| " ".repeat(it)))?;
+    let margin = width
+        .string()
+        .map(str::to_owned)
+        .or_else(|_| width.size_or(4).map(|spaces| " ".repeat(spaces)))?;
     let text = format!("{}\n", value.string()?);
     let lines = python::lines(&text, false);
     check_length(lines.len().saturating_mul(margin.len()))?;
@@ -120,7 +125,10 @@ fn indent(arguments: &[Value]) -> Result<Value, Error> {
 
 fn split_path(path: &str) -> (&str, &str) {
     let (head, name) = path.split_at(path.rfind('/').map_or(0, |at| at + 1));
-    (Some(head.trim_end_matches('/')).filter(|it| !it.is_empty()).unwrap_or(head), name)
+    (
+        Some(head.trim_end_matches('/')).filter(|directory| !directory.is_empty()).unwrap_or(head),
+        name,
+    )
 }
 
 fn splitext(arguments: &[Value]) -> Result<Value, Error> {
@@ -149,7 +157,8 @@ fn pprint(arguments: &[Value]) -> Result<Value, Error> {
 
 fn quote(arguments: &[Value]) -> Result<Value, Error> {
     let text = only(arguments)?.optional().map(python::text).transpose()?.unwrap_or_default();
-    let is_safe = |it: char| it.is_ascii_alphanumeric() || "_@%+=:,./-".contains(it);
+    let is_safe =
+        |character: char| character.is_ascii_alphanumeric() || "_@%+=:,./-".contains(character);
     if !text.is_empty() && text.chars().all(is_safe) {
         return Ok(text.into());
     }
@@ -169,7 +178,9 @@ fn replace(arguments: &[Value]) -> Result<Value, Error> {
 fn trim(arguments: &[Value]) -> Result<Value, Error> {
     let [value, chars] = bind(arguments, "value chars")?;
     let chars = chars.optional().map(|_| chars.string()).transpose()?;
-    let is_cut = |it: char| chars.map_or(python::is_space(it), |chars| chars.contains(it));
+    let is_cut = |character: char| {
+        chars.map_or(python::is_space(character), |chars| chars.contains(character))
+    };
     Ok(value.text()?.trim_matches(is_cut).into())
 }
 
@@ -186,28 +197,30 @@ fn truncate(arguments: &[Value]) -> Result<Value, Error> {
     }
     let start = String::from_iter(text.chars().take(kept));
     let words = start.rsplit_once(' ').filter(|_| !killwords.flag_or(false));
-    Ok(format!("{}{end}", words.map_or(&*start, |it| it.0)).into())
+    Ok(format!("{}{end}", words.map_or(&*start, |(whole_words, _)| whole_words)).into())
 }
 
-/// A map, or a list of pairs, gives a query string.
+/// The filter `urlencode`. A map, or a list of pairs, becomes a query string.
 fn urlencode(arguments: &[Value]) -> Result<Value, Error> {
     let value = only(arguments)?;
     let encode = |part: &Value, is_query: bool| {
-        let byte = |it: u8| match (it, is_query) {
+        let encode_byte = |byte: u8| match (byte, is_query) {
             (b' ', true) => "+".to_owned(),
             (b'/', false) => "/".to_owned(),
-            _ if it.is_ascii_alphanumeric() || b"_.-~".contains(&it) => char::from(it).to_string(),
-            _ => format!("%{it:02X}"),
+            _ if byte.is_ascii_alphanumeric() || b"_.-~".contains(&byte) => {
+                char::from(byte).to_string()
+            }
+            _ => format!("%{byte:02X}"),
         };
-        python::text(part).map(|text| String::from_iter(text.bytes().map(byte)))
+        python::text(part).map(|text| String::from_iter(text.bytes().map(encode_byte)))
     };
     let pairs = match value.value()? {
-        it if python::is_map(it) => value.pairs()?.into_iter().map(Value::from).collect(),
-        it if python::is_list(it) => value.items()?,
-        it => return encode(it, false).map(Value::from),
+        map if python::is_map(map) => value.pairs()?.into_iter().map(Value::from).collect(),
+        list if python::is_list(list) => value.items()?,
+        scalar => return encode(scalar, false).map(Value::from),
     };
     let field = |pair| match &*python::items(pair)? {
-        [name, its] => Ok(format!("{}={}", encode(name, true)?, encode(its, true)?)),
+        [name, content] => Ok(format!("{}={}", encode(name, true)?, encode(content, true)?)),
         _ => Err(value.expected("a list of pairs")),
     };
     Ok(pairs.iter().map(field).collect::<Result<Vec<_>, _>>()?.join("&").into())
@@ -215,6 +228,6 @@ fn urlencode(arguments: &[Value]) -> Result<Value, Error> {
 
 fn wordcount(arguments: &[Value]) -> Result<Value, Error> {
     let text = only(arguments)?.text()?;
-    let words = text.split(|it: char| !it.is_alphanumeric() && it != '_');
+    let words = text.split(|character: char| !character.is_alphanumeric() && character != '_');
     Ok(words.filter(|word| !word.is_empty()).count().into())
 }

@@ -1,4 +1,5 @@
-//! The filter `wordwrap`. The crate `textwrap` breaks lines at other places than Python does.
+//! The filter `wordwrap`. It is written here because the crate `textwrap` breaks lines at other
+//! positions than Python does.
 
 use std::collections::VecDeque;
 
@@ -23,7 +24,8 @@ pub(crate) fn wordwrap(arguments: &[Value]) -> Result<Value, Error> {
     }
     let newline = if newline.optional().is_some() { newline.string()? } else { "\n" };
     let paragraphs = python::lines(value.string()?, false);
-    let text = Vec::from_iter(paragraphs.into_iter().map(|it| layout.wrap(it))).join("\n");
+    let text =
+        Vec::from_iter(paragraphs.into_iter().map(|paragraph| layout.wrap(paragraph))).join("\n");
     check_length(text.matches('\n').count().saturating_mul(newline.len()))?;
     Ok(text.replace('\n', newline).into())
 }
@@ -39,7 +41,9 @@ impl WordWrapOptions {
         let paragraph = Vec::from_iter(paragraph.chars());
         let mut pieces = self.pieces(&paragraph);
         let mut text = String::new();
-        let is_blank = |piece: &&[char]| piece.iter().all(|it| it.is_whitespace() || *it == '\x1f');
+        let is_blank = |piece: &&[char]| {
+            piece.iter().all(|character| character.is_whitespace() || *character == '\x1f')
+        };
         while let Some(first) = pieces.front() {
             if !text.is_empty() && is_blank(first) {
                 pieces.pop_front();
@@ -56,9 +60,10 @@ impl WordWrapOptions {
         text
     }
 
-    /// Runs of blanks, and the parts of words. A line may end after each.
+    /// Splits a paragraph into the pieces after which a line may end: runs of blanks, and words or
+    /// their hyphenated parts.
     fn pieces<'a>(&self, paragraph: &'a [char]) -> VecDeque<&'a [char]> {
-        let is_blank = |it: &char| matches!(it, ' ' | '\t');
+        let is_blank = |character: &char| matches!(character, ' ' | '\t');
         let mut pieces = VecDeque::new();
         for word in paragraph.chunk_by(|left, right| is_blank(left) == is_blank(right)) {
             let mut start = 0;
@@ -75,13 +80,15 @@ impl WordWrapOptions {
     fn take_line<'a>(&self, pieces: &mut VecDeque<&'a [char]>) -> Vec<&'a [char]> {
         let mut line = Vec::new();
         let mut free = self.width;
-        while let Some(piece) = pieces.front().filter(|it| it.len() <= free) {
+        while let Some(piece) = pieces.front().filter(|piece| piece.len() <= free) {
             free -= piece.len();
             line.extend(pieces.pop_front());
         }
-        let Some(&long) = pieces.front().filter(|it| it.len() > self.width) else { return line };
+        let Some(&long) = pieces.front().filter(|piece| piece.len() > self.width) else {
+            return line;
+        };
         if self.breaks_long_words {
-            let hyphen = long[..free].iter().rposition(|it| *it == '-');
+            let hyphen = long[..free].iter().rposition(|character| *character == '-');
             let hyphen =
                 hyphen.filter(|at| self.breaks_at_hyphens && dashes(long[..*at].iter()) < *at);
             let (head, tail) = long.split_at(hyphen.map_or(free, |at| at + 1));
@@ -94,7 +101,8 @@ impl WordWrapOptions {
     }
 }
 
-/// After a hyphen with two letters on each side, and around a dash as in `this--that`.
+/// Whether a line may break at position `at` of `word`: after a hyphen with two letters on each
+/// side, or around a dash as in `this--that`.
 fn may_break(word: &[char], at: usize) -> bool {
     let (before, after) = word.split_at(at);
     if before.ends_with(&['-']) == after.starts_with(&['-']) {
@@ -107,20 +115,22 @@ fn may_break(word: &[char], at: usize) -> bool {
     if end - start == 1 {
         return at == end && has_two_letters(left.iter().rev()) && has_two_letters(right.iter());
     }
-    left.last().is_some_and(|it| is_of_word(*it) || "!\"'&.,?".contains(*it))
-        && right.first().is_some_and(|it| is_of_word(*it))
+    left.last()
+        .is_some_and(|character| is_word_character(*character) || "!\"'&.,?".contains(*character))
+        && right.first().is_some_and(|character| is_word_character(*character))
 }
 
 fn dashes<'a>(text: impl Iterator<Item = &'a char>) -> usize {
-    text.take_while(|it| **it == '-').count()
+    text.take_while(|character| **character == '-').count()
 }
 
-/// At its start. A hyphen may be between them.
+/// Whether `text` begins with two letters, which may have a hyphen between them.
 fn has_two_letters<'a>(mut text: impl Iterator<Item = &'a char>) -> bool {
-    let is_letter = |it: &char| it.is_alphabetic() || *it == '_';
-    text.next().is_some_and(is_letter) && text.take(2).find(|it| **it != '-').is_some_and(is_letter)
+    let is_letter = |character: &char| character.is_alphabetic() || *character == '_';
+    text.next().is_some_and(is_letter)
+        && text.take(2).find(|character| **character != '-').is_some_and(is_letter)
 }
 
-fn is_of_word(it: char) -> bool {
-    it.is_alphanumeric() || it == '_'
+fn is_word_character(character: char) -> bool {
+    character.is_alphanumeric() || character == '_'
 }

@@ -13,12 +13,12 @@ use crate::jinja::filters::{NamedJinjaFilter, json};
 
 pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("from_yaml", read),
-    ("to_nice_yaml", |it| writer::write(it, 4, Some(false))),
-    ("to_yaml", |it| writer::write(it, 2, None)),
+    ("to_nice_yaml", |arguments| writer::write(arguments, 4, Some(false))),
+    ("to_yaml", |arguments| writer::write(arguments, 2, None)),
 ];
 
-/// The numbers and dates of YAML 1.1.
-static TYPED: LazyLock<Regex> = LazyLock::new(|| {
+/// Matches the unquoted scalars that YAML 1.1 reads as numbers or dates.
+static NUMBER_OR_DATE: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = r"(?x)^(?:
         [-+]? (?: 0b[01_]+ | 0[0-7_]* | 0x[[:xdigit:]_]+ | [1-9][\d_]* (?::[0-5]?\d)* )
       | (?: [-+]? \d[\d_]* \. | \.\d ) [\d_]* (?:[eE][-+]\d+)?
@@ -40,7 +40,8 @@ fn read(arguments: &[Value]) -> Result<Value, Error> {
     )
 }
 
-/// What a scalar without quotes means. `None` for dates, numbers in base 60, and the like.
+/// Interprets an unquoted scalar. Returns `None` for unsupported ones, such as dates and numbers in
+/// base 60.
 fn scalar(text: &str) -> Option<Value> {
     match text {
         "" | "~" | "null" | "Null" | "NULL" => Some(().into()),
@@ -49,7 +50,9 @@ fn scalar(text: &str) -> Option<Value> {
             Some(false.into())
         }
         "<<" | "=" => None,
-        _ if text.starts_with(char::is_alphabetic) || !TYPED.is_match(text) => Some(text.into()),
+        _ if text.starts_with(char::is_alphabetic) || !NUMBER_OR_DATE.is_match(text) => {
+            Some(text.into())
+        }
         _ if text.contains('.') => text.replace('_', "").parse::<f64>().ok().map(Value::from),
         _ => {
             let (radix, prefix) = match text.trim_start_matches(['+', '-']).as_bytes() {

@@ -1,4 +1,4 @@
-//! Writes YAML with the quotes, indentation and line breaks of Ansible's. It writes no anchors.
+//! Writes YAML with the same quotes, indentation and line breaks as Ansible, but without anchors.
 
 use minijinja::{Error, Value};
 
@@ -7,20 +7,21 @@ use crate::jinja::filters::{json, yaml};
 use crate::jinja::python::{self, is_list, is_map};
 use crate::jinja::range;
 
-/// A longer name would need the syntax `? name`.
+/// The longest name of a map's field. A longer one would need YAML's syntax `? name`.
 const NAME_BYTES_MAX: usize = 122;
 
-/// `step` and `flow` are the defaults of `indent` and `default_flow_style`.
+/// Implements `to_yaml` and `to_nice_yaml`. `step` and `flow` are the defaults of their parameters
+/// `indent` and `default_flow_style`.
 pub(super) fn write(arguments: &[Value], step: usize, flow: Option<bool>) -> Result<Value, Error> {
     let [value, indent, width, sort_keys, style, explicit_start] =
         bind(arguments, "value indent width sort_keys default_flow_style explicit_start")?;
-    let step = Some(indent.size_or(step)?).filter(|it| (2..10).contains(it)).unwrap_or(2);
+    let step = Some(indent.size_or(step)?).filter(|step| (2..10).contains(step)).unwrap_or(2);
     let mut writer = YamlWriter {
         text: String::new(),
         column: 0,
         is_in_margin: true,
         step,
-        width: Some(width.size_or(0)?).filter(|it| *it > 2 * step).unwrap_or(80),
+        width: Some(width.size_or(0)?).filter(|width| *width > 2 * step).unwrap_or(80),
         is_sorted: sort_keys.flag_or(true),
         flow: if style.given.is_some() { style.optional().map(Value::is_true) } else { flow },
     };
@@ -39,12 +40,13 @@ struct YamlWriter {
     step: usize,
     width: usize,
     is_sorted: bool,
-    /// Whether to use brackets. `None` means only around scalars.
+    /// Whether lists and maps are written in flow style, with brackets. `None` uses it only for
+    /// those that contain nothing but scalars.
     flow: Option<bool>,
 }
 
 impl YamlWriter {
-    /// `outer` is the indentation of the list or map that has the value.
+    /// Writes `value`. `outer` is the indentation of the list or map that contains it.
     fn value(
         &mut self,
         value: &Value,
@@ -56,15 +58,15 @@ impl YamlWriter {
         let parts: Vec<_> = if is_map(value) {
             let pairs =
                 if self.is_sorted { python::sorted_pairs(value) } else { python::pairs(value) };
-            pairs?.into_iter().map(|(name, it)| (Some(name), it)).collect()
+            pairs?.into_iter().map(|(name, item)| (Some(name), item)).collect()
         } else if range::is_range(value) {
             return Err(invalid("a range can't be written as YAML; add the filter list"));
         } else if is_list(value) {
-            python::items(value)?.into_iter().map(|it| (None, it)).collect()
+            python::items(value)?.into_iter().map(|item| (None, item)).collect()
         } else {
             return self.scalar(value, Some(inner), is_in_flow);
         };
-        let is_flat = parts.iter().all(|(_, it)| it.as_object().is_none());
+        let is_flat = parts.iter().all(|(_, item)| item.as_object().is_none());
         if is_in_flow || parts.is_empty() || self.flow.unwrap_or(is_flat) {
             self.word(if is_map(value) { "{" } else { "[" });
             for (at, (name, part)) in parts.iter().enumerate() {
@@ -80,7 +82,7 @@ impl YamlWriter {
             self.put(if is_map(value) { "}" } else { "]" });
             return Ok(());
         }
-        // A list below a name is not indented.
+        // A list that is the value of a map's field is not indented further than the field's name.
         let own = outer
             .map_or(0, |outer| if is_list(value) && !self.is_in_margin { outer } else { inner });
         for (name, part) in &parts {
@@ -97,7 +99,10 @@ impl YamlWriter {
     }
 
     fn name(&mut self, name: &Value, is_in_flow: bool) -> Result<(), Error> {
-        if name.as_str().is_some_and(|it| it.len() > NAME_BYTES_MAX || it.contains(['\n', '\r'])) {
+        if name
+            .as_str()
+            .is_some_and(|text| text.len() > NAME_BYTES_MAX || text.contains(['\n', '\r']))
+        {
             return Err(invalid(format!(
                 "a name in YAML must be one line of at most {NAME_BYTES_MAX} bytes"
             )));
@@ -105,7 +110,8 @@ impl YamlWriter {
         self.scalar(name, None, is_in_flow).map(|()| self.put(":"))
     }
 
-    /// Without `indent`, it stays on one line.
+    /// Writes a scalar, quoted if necessary. Without `indent`, it is never folded onto further
+    /// lines.
     fn scalar(
         &mut self,
         value: &Value,
@@ -138,7 +144,7 @@ impl YamlWriter {
         Ok(())
     }
 
-    /// Breaks a line at the first blank beyond the width.
+    /// Writes `body`, breaking the line at the first blank beyond the width.
     fn fold(&mut self, body: &str, indent: usize, has_escapes: bool) -> Result<(), Error> {
         for (at, next) in body.char_indices() {
             let before = &body[..at];
@@ -170,7 +176,8 @@ impl YamlWriter {
         self.is_in_margin = true;
     }
 
-    /// After a blank, unless there is one or an opening bracket.
+    /// Writes `text` after a blank, unless the line is empty or ends with a blank or an opening
+    /// bracket.
     fn word(&mut self, text: &str) {
         if self.column > 0 && !self.text.ends_with([' ', '[', '{']) {
             self.put(" ");
@@ -185,25 +192,25 @@ impl YamlWriter {
     }
 }
 
-/// Whether it is read as the same string without quotes.
+/// Whether YAML reads `text` as the same string without quotes.
 fn is_plain(text: &str, is_in_flow: bool) -> bool {
     let padded = format!("{text} ");
-    let has_syntax = text.starts_with(|it| " #,[]{}&*!|>'\"%@`".contains(it))
+    let has_syntax = text.starts_with(|character| " #,[]{}&*!|>'\"%@`".contains(character))
         || text.ends_with(' ')
-        || ["- ", "? ", "---", "..."].iter().any(|it| padded.starts_with(it))
-        || [": ", " #", "\n"].iter().any(|it| padded.contains(it))
-        || is_in_flow && text.contains(|it| ",?[]{}:".contains(it));
-    !has_syntax && yaml::scalar(text).is_some_and(|it| it.as_str().is_some())
+        || ["- ", "? ", "---", "..."].iter().any(|syntax| padded.starts_with(syntax))
+        || [": ", " #", "\n"].iter().any(|syntax| padded.contains(syntax))
+        || is_in_flow && text.contains(|character| ",?[]{}:".contains(character));
+    !has_syntax && yaml::scalar(text).is_some_and(|value| value.as_str().is_some())
 }
 
-fn is_special(it: char) -> bool {
-    it.is_control() && it != '\n' || matches!(it, '\u{feff}' | '\u{fffe}'..)
+fn is_special(character: char) -> bool {
+    character.is_control() && character != '\n' || matches!(character, '\u{feff}' | '\u{fffe}'..)
 }
 
-fn escaped(it: char) -> String {
-    match ("\0\x07\x08\t\n\x0b\x0c\r\x1b\"\\".find(it), u32::from(it)) {
+fn escaped(character: char) -> String {
+    match ("\0\x07\x08\t\n\x0b\x0c\r\x1b\"\\".find(character), u32::from(character)) {
         (Some(at), _) => format!("\\{}", &"0abtnvfre\"\\"[at..=at]),
-        _ if !is_special(it) => it.to_string(),
+        _ if !is_special(character) => character.to_string(),
         (None, code @ ..=0xff) => format!("\\x{code:02X}"),
         (None, code @ 0x100..=0xffff) => format!("\\u{code:04X}"),
         (None, code) => format!("\\U{code:08X}"),
