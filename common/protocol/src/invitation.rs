@@ -195,7 +195,8 @@ impl Invitations {
         Arc::make_mut(&mut self.0).get_mut(&id).map(|entry| entry.is_withdrawn = true).is_some()
     }
 
-    /// Records that `node` has used the invitation. Repeated uses by the same node count once.
+    /// Records that `node` has used the invitation. Repeated uses by the same node count once. A
+    /// cluster secret remembers only its latest user.
     pub fn redeem(&mut self, id: InvitationId, node: (NodeId, PublicKey)) {
         if let Some(invitation) =
             Arc::make_mut(&mut self.0).get_mut(&id).filter(|entry| !entry.used_by.contains(&node))

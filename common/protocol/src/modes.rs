@@ -237,8 +237,8 @@ impl ModeTable {
     }
 
     /// Returns whether a stored key starts with `prefix` and falls under the same row as `prefix`.
-    /// `next` must return the first such stored key at or after the given text. The keys under a
-    /// longer row are skipped in one step.
+    /// `next` must return the first stored key with `prefix` at or after the given text. The keys
+    /// under a longer row are skipped in one step.
     pub fn has_key_in_row<'a>(&self, prefix: &str, next: impl Fn(&str) -> Option<&'a Key>) -> bool {
         let mut from = Some(prefix.to_owned());
         while let Some(key) = from.and_then(|from| next(&from)) {

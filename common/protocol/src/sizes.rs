@@ -109,7 +109,7 @@ pub const LONG_LINES_MAX: usize = 16;
 
 /// The maximum number of list requests that a node processes at the same time.
 pub const LISTS_MAX: usize = 32;
-///  The memory that is budgeted for each list request in progress.
+/// The memory that is budgeted for each list request in progress.
 const LIST_BYTES: usize = 2 * 1024 * 1024;
 
 /// The maximum number of long frames from peers that can be queued for the node.

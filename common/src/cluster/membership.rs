@@ -76,7 +76,7 @@ pub(crate) struct Membership {
     newcomer: Option<(Hello, Option<String>)>,
     /// When the next heartbeat is due; `None` before the start, and once probing has taken over.
     beat_due: Option<Time>,
-    ///  When the peers' silence was last checked.
+    /// When the peers' silence was last checked.
     silence_checked_at: Time,
     /// Whether [`crate::cluster::probing`] has taken over from the heartbeats.
     is_probed: bool,

@@ -19,9 +19,9 @@
 //! 4. **Indirect probes.** If an answer is overdue, the node (the *accuser*) asks a few other
 //!    members (the *helpers*) to probe that peer. The helpers also tell the peer which node misses
 //!    it, so that it probes back; this finds one-way links.
-//! 5. **Suspicion spreads.** A helper that gets no answer either notifies all its peers. For a
-//!    while, the suspicion is also piggybacked on all probes and answers. Each receiver then probes
-//!    the suspect itself.
+//! 5. **Suspicion spreads.** If a helper's probe is also unanswered, the helper notifies all its
+//!    peers. For a while, the suspicion is also piggybacked on all probes and answers. Each
+//!    receiver then probes the suspect itself.
 //! 6. **Local health.** The time in which a node was paused does not count as silence. A node that
 //!    was paused, or has suspected wrongly, waits longer before it involves others.
 //! 7. **An accuser also probes the next few members after the suspect,** because the suspect was
@@ -89,7 +89,7 @@ const PROBES_PER_SUSPECT: usize = 3;
 
 /// The maximum number of suspicions that are piggybacked on a probe.
 const PIGGYBACKED_MAX: usize = 8;
-///  For how many election timeouts a suspicion is piggybacked on probes.
+/// For how many election timeouts a suspicion is piggybacked on probes.
 const PIGGYBACK_TIMEOUTS: u32 = 2;
 
 /// The maximum number of steadily sending peers whose next message is awaited with a timer. Further

@@ -175,7 +175,7 @@ pub struct Plan {
     last: EntryId,
     /// The voters of the newest configuration that are lost.
     gone: Vec<NodeName>,
-    ///  Whether the lost voters are a majority of the newest configuration.
+    /// Whether the lost voters are a majority of the newest configuration.
     is_majority_gone: bool,
     /// The members of the newest configuration, and all remaining nodes.
     members: BTreeSet<NodeName>,
@@ -366,8 +366,8 @@ impl<'a> QuorumRecoveryEvidence<'a> {
         then.or_else(|| self.newest.names().find(|(_, known)| *known == name).map(|(id, _)| id))
     }
 
-    /// Returns what each remaining node would go by in an election, using the best evidence about
-    /// it.
+    /// Returns the log position and the members that each remaining node would use in an election,
+    /// according to the best evidence about that node.
     fn electors(&self, history: &History) -> BTreeMap<NodeId, NodeElectionKnowledge> {
         let running =
             self.running.keys().map(|id| (*id, NodeElectionKnowledge::knowing(self.newest)));

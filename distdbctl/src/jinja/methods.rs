@@ -38,9 +38,9 @@ pub(super) fn may_hide_field(name: &str) -> bool {
 pub(super) const STORED: &str = "=";
 
 /// Handles `value.name` where Python would find a method, but the author probably means a field.
-/// Returns a map whose `name` is a dummy method, to be read in place of `value`. Returns `None`
-/// unless that is harmless: the test `purpose` gives the same result for the field and the method,
-/// or a missing field is only stored.
+/// Returns a map whose `name` is a dummy method, to be read in place of `value`. The substitution
+/// must be harmless: either the test `purpose` gives the same result for the field and the method,
+/// or a missing field is only stored. Otherwise, this returns `None`.
 pub(super) fn stand_in(
     state: &mut State<'_, '_>,
     value: &Value,

@@ -23,8 +23,8 @@ use crate::term::exit::CliExitCode;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
 /// Warns if systemd expects notifications from this process. systemd would ignore the command's
-/// notifications as another process's. With `NotifyAccess=all`, it would take a restart of the
-/// command for the end of the service.
+/// notifications, because they come from another process. With `NotifyAccess=all`, it would take a
+/// restart of the command for the end of the service.
 pub(crate) fn warn_of_notify_socket(output: &CliOutputStreams) {
     if env::var_os("NOTIFY_SOCKET").is_some_and(|socket| !socket.is_empty()) {
         output.note(

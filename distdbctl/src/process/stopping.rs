@@ -51,7 +51,7 @@ use crate::process::boottime::BootClockInstant;
 use crate::process::forward::ForwardedSignal;
 use crate::process::signal_number::SignalNumber;
 
-/// How long the processes that a job leaves behind may finish their work, as gzip does in
+/// How long the processes that a job leaves behind get to finish their work, as gzip does in
 /// `tee >(gzip >dump.gz)`.
 const JOB_LEFTOVER_TIME: Duration = Duration::from_secs(2);
 
@@ -378,8 +378,9 @@ impl StopPolicy {
                 Some((now, KillReason::SecondInterrupt))
             }
             (Some(Stop { kill_at: Some(at), .. }), _) => Some((*at, KillReason::StopDeadline)),
-            // No limit is set for a late run, which its lease's deadline ends, or for `register`,
-            // whose supervisor (systemd or `exec --restart`) has its own.
+            // Two cases need no limit here. A run whose lease was not renewed is killed at the
+            // lease's deadline. Whatever runs `register`, such as systemd or `exec --restart`, has
+            // its own limit.
             (Some(_), _) if self.is_late || self.kind == CommandKind::Registered => None,
             (Some(_), _) => {
                 self.command_ended_at.map(|at| (at + ORPHAN_WAIT_MAX, KillReason::OrphanWaitOver))

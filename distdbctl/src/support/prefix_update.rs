@@ -205,7 +205,8 @@ impl PrefixSnapshot {
 
     /// Makes `transaction` conditional on the snapshot being current. One condition on the
     /// revisions detects any put. Without a put, a deletion changes the number of keys. Counting
-    /// needs cluster version 3, so few keys are instead checked one by one.
+    /// needs cluster version 3, so if there are only a few keys, each gets its own condition
+    /// instead.
     fn unless_changed(&self, mut transaction: Transaction) -> Request {
         let all = Span::prefix(&self.prefix);
         let all = if self.has_binary { all.with_binary() } else { all };

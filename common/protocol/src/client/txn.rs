@@ -67,7 +67,7 @@ pub fn result(request: &Request, line: &[u8]) -> Result<Transacted, Error> {
     Ok(Transacted { succeeded, results, revision, duplicate })
 }
 
-///  Converts a general transaction to a `txn`. Returns `None` if a `txn` can't express it.
+/// Converts a general transaction to a `txn`. Returns `None` if a `txn` can't express it.
 fn to_txn(Transaction { compares, then, otherwise }: &Transaction) -> Option<Txn> {
     let compare = |Comparison { span, relation, target }: &Comparison| {
         Some(Compare { key: span.key()?.clone(), relation: *relation, target: target.clone() })

@@ -50,7 +50,8 @@ pub enum Event {
     Progress(usize, u64),
     /// The node has not reached this revision, which the watch has seen on another node. The node
     /// may be lagging, or the cluster may have been restored from an older backup, so that its new
-    /// revisions don't continue those already delivered. [`has_reached`] tells the two apart.
+    /// revisions don't continue those already delivered. The read that [`has_reached`] builds tells
+    /// the two cases apart.
     Behind(usize, u64),
     /// The connection is lost for a transient reason; the watches will resume.
     Interrupted(Error),

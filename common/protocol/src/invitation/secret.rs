@@ -111,8 +111,8 @@ impl Invitations {
         self.get(secret).is_none() && self.secrets().is_empty()
     }
 
-    /// Clears the record of which nodes have joined with a secret. Call this when the membership
-    /// changes: a secret has unlimited uses, so the record must not accumulate.
+    /// Makes each secret forget the node that has last used it. Call this when the membership
+    /// changes. A secret has unlimited uses, so unlike a token it can't remember all its users.
     #[doc(hidden)]
     pub fn forget_users_of_secrets(&mut self) {
         let is_used = |entry: &Invitation| entry.is_secret() && !entry.used_by.is_empty();

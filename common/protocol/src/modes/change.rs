@@ -103,7 +103,7 @@ impl ModeTable {
     pub fn tick(&mut self) {
         let Some(index) = self.open_change().map(|change| change.index) else { return };
         self.update_open_change(index, |change| {
-            // Saturate, because a snapshot from a peer may already hold 0 here.
+            // Saturate, because a snapshot from a peer may hold any value, even 0.
             change.ticks_left = change.ticks_left.saturating_sub(1);
             if change.ticks_left == 0 {
                 change.stage = Stage::Late;

@@ -18,7 +18,7 @@ pub struct MemberChanged {
     pub voters_after: usize,
     /// How many voters make a quorum after the change.
     pub quorum_after: usize,
-    /// How many voters are reachable, of those after the change.
+    /// How many of the `voters_after` voters are reachable.
     pub reachable_after: usize,
     /// Whether writes still work after the change.
     pub safe: bool,

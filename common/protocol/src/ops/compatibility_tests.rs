@@ -65,7 +65,7 @@ fn recorded_requests_are_accepted() {
 fn each_operation_has_a_recorded_result() {
     let results = recorded().filter(|(_, answer)| answer["ok"] == true);
     let mut seen: BTreeSet<_> = results.map(|(request, _)| request["op"].to_string()).collect();
-    // This operation succeeds only while a learner catches up. Its result type is that of
+    // `member_promote` succeeds only while a learner catches up. Its result type is that of
     // `member_remove`.
     seen.insert(r#""member_promote""#.to_owned());
     let missing: Vec<_> =

@@ -17,8 +17,8 @@ use crate::time::Time;
 pub const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
 
 /// Returns the failure for a write that found the disk full. `lacking` is how long the disk has
-/// been full: after a short time the code is `overloaded`, and after [`SNAPSHOT_TIME`] it is
-/// `quota`.
+/// been full: the code is `overloaded` if that is less than [`SNAPSHOT_TIME`], and `quota`
+/// otherwise.
 #[doc(hidden)]
 pub fn disk_full(message: String, lacking: Duration) -> Failure {
     if lacking < SNAPSHOT_TIME {
@@ -29,9 +29,9 @@ pub fn disk_full(message: String, lacking: Duration) -> Failure {
         .retry_after_ms(1_000)
 }
 
-/// Tracks how long the disk has been full, as the first and the latest time that a write found no
-/// free space since a write was last accepted. The disk's state alone can't tell: between two
-/// attempts, it counts as writable if shorter writes fit.
+/// Tracks how long writes have been refused for a full disk: the times of the first and the latest
+/// refusal since a write was last accepted. The disk's own state does not show this, because
+/// between two attempts at a long write, the disk counts as writable if shorter writes fit.
 #[derive(Debug, Default)]
 #[doc(hidden)]
 pub struct DiskFullPeriod(Option<(Time, Time)>);

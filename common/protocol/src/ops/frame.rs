@@ -214,7 +214,7 @@ type FrameAttachmentSlot<A> = LocalKey<RefCell<Option<Vec<A>>>>;
 
 /// Moves `list` into the thread-local `slot` while `run` runs. A guard moves it back even after a
 /// panic, so that another client's request never sees these attachments.
-fn lend<A, T>(
+fn with_attachments<A, T>(
     slot: &'static FrameAttachmentSlot<A>,
     list: &mut Vec<A>,
     run: impl FnOnce() -> T,

@@ -262,9 +262,9 @@ macro_rules! bound {
 }
 
 operations! {
-    // The log and peer messages encode an operation as its index in this table, so add new ones
-    // only after the last such operation. A new one must be `since` a new
-    // `cluster::hello::PROTOCOL`, because older members can't apply it.
+    // The log and peer messages encode an operation as its index in this table, so add a new logged
+    // operation after the last logged one. It must be `since` a new `cluster::hello::PROTOCOL`,
+    // because older members can't apply it.
     /// Stores a value.
     /// `{"op":"put","key":"name","value":"bob","previous":true}`
     since 1: "put" Put(Put) -> reply::Written: Write needs Write,

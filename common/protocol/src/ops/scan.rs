@@ -38,8 +38,8 @@ request_struct! {
         at_ms: Option<u64> = None,
         /// Continues after this key, the last one of the previous page.
         after: Option<Key> = None,
-        /// Returns a CRC-32 of the items instead of the items, starting from this initial value;
-        /// not in a transaction.
+        /// Replaces the items with their CRC-32, computed from this initial value; not in a
+        /// transaction.
         #[serde(skip)]
         checksum: Option<u32> = None,
         /// How fresh the read must be; not in a transaction.

@@ -168,8 +168,8 @@ impl Transaction {
     }
 
     /// Checks the transaction's size and depth, and each of its steps. A node closes the connection
-    /// after a line that is nested too deeply, so call this before sending a transaction from an
-    /// untrusted source.
+    /// after a line that is nested too deeply, so call this before sending a transaction that came
+    /// from elsewhere, such as user input.
     ///
     /// # Errors
     ///

@@ -50,7 +50,7 @@ pub enum RequestImpact {
     None,
     /// A change that needs no additional storage.
     Change,
-    ///  A change that needs additional storage.
+    /// A change that needs additional storage.
     Growth,
 }
 

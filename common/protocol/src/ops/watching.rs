@@ -21,8 +21,8 @@ use crate::sizes::{self, CONTENTS_BYTES_MAX};
 pub struct WatchBegun {
     /// The watch reports all changes from this revision on.
     pub from: u64,
-    /// The modes without history for which the watch first sends each existing key as a put. All
-    /// but the last of these lines have `more`.
+    /// The watched modes that keep no history. For each, the watch first sends every existing key
+    /// as a put. All but the last of these lines have `more`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub state: Vec<Mode>,
     /// The mode that numbers the watch's revisions, unless it is raft. In other modes, revisions

@@ -120,7 +120,7 @@ impl Membership {
     }
 
     /// Stops this node if it was removed. In a cluster with a Raft log, this does nothing, because
-    /// Raft decides when to stop.
+    /// Raft decides on removals.
     pub(super) fn end_if_removed(&mut self) {
         if self.is_removed() {
             self.observe(Event::Removed);

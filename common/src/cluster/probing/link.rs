@@ -132,7 +132,8 @@ impl ProbedLink {
             .is_some_and(|open_probe| open_probe.spread != SuspicionSpread::Nobody)
     }
 
-    /// Returns whether the peer was heard so recently that no member could have missed a heartbeat.
+    /// Returns whether the peer was heard so recently that no member could have found it silent
+    /// yet.
     pub(super) fn was_just_heard(&self, now: Time) -> bool {
         now.since(self.heard) < self.gap_max()
     }
@@ -167,8 +168,8 @@ impl ProbedLink {
         if self.has_open_probe() {
             return;
         }
-        // Count the silence from one interval before the answer is due, because that is the
-        // earliest that a regular heartbeat would have last arrived.
+        // Count the silence from one interval before the answer is due. If the peer sent regular
+        // heartbeats, its last one would have arrived at most that much earlier.
         let mut since = saturating_sub_time(now + self.round_trip(), self.pace.interval);
         if self.is_steady() && !self.was_just_heard(now) {
             since = saturating_sub_time(now, self.pace.interval * STEADY_INTERVALS);

@@ -138,8 +138,8 @@ pub(crate) fn delete_any(
 }
 
 /// Deletes the keys with a prefix that spans several modes, one request for each key. The node
-/// refuses such a prefix in a single request, so `--once` can't be supported. Returns `refusal` if
-/// the request is not such a deletion.
+/// refuses such a prefix in a single request, and `--once` covers only a single request. Returns
+/// `refusal` if the request is not such a deletion.
 fn delete_across_modes(
     client: &mut CliNodeClient,
     request: &Request,

@@ -95,8 +95,8 @@ impl QueueKeys {
         key.as_str().strip_prefix(&self.prefix)?.split_inclusive('/').next()
     }
 
-    /// Returns the id in a key below `items/`, `taken/` or `tries/`, whose names have the same
-    /// length.
+    /// Returns the id in a key below `items/`, `taken/` or `tries/`. This relies on the three
+    /// folder names having the same length.
     fn id<'a>(&self, key: &'a Key) -> &'a str {
         &key.as_str()[self.prefix.len() + "items/".len()..]
     }

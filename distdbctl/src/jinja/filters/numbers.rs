@@ -15,8 +15,8 @@ pub(crate) const FILTERS: &[NamedJinjaFilter] = &[
     ("round", round),
 ];
 
-/// The filter `bool`. In Ansible, all but four words are false. One of the four with white space
-/// around it would be false too, so it is refused.
+/// The filter `bool`. In Ansible, only four words are true, and any other text is false. A true
+/// word with white space around it would silently be false, so it is refused.
 pub(crate) fn boolean(arguments: &[Value]) -> Result<Value, Error> {
     const TRUE: [&str; 4] = ["true", "yes", "on", "1"];
     let value = only(arguments)?;

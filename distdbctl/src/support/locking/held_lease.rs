@@ -257,7 +257,7 @@ pub(crate) fn lost(name: &Key, why: &str) -> CliError {
         .with_hint("another client may already hold it")
 }
 
-/// The error for a lease of which no keep-alive was confirmed within a third of the TTL.
+/// Returns the error for when no keep-alive was confirmed within a third of the TTL.
 pub(super) fn not_renewed() -> CliError {
     let message = "the lease could not be renewed in time; the command was not started";
     let hint = "choose a longer --ttl; distdbctl explain shows slow disks and links";

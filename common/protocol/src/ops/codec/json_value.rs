@@ -17,7 +17,8 @@ use crate::ops::codec::JsonFieldReader;
 use crate::sizes::TRANSACTION_STEPS_MAX;
 
 /// The maximum number of JSON values in a line: six for each step of the longest transaction, plus
-/// some for everything else. A parsed value needs many times as much memory as its text.
+/// some for everything else. The number is limited because a parsed value needs many times as much
+/// memory as its text.
 const VALUES_MAX: usize = 6 * TRANSACTION_STEPS_MAX + 8_192;
 
 #[derive(Debug)]

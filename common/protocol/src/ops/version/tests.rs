@@ -47,8 +47,8 @@ fn each_released_operation_keeps_its_version_and_its_refusal() {
     }
 }
 
-/// A released operation must keep its version, or older members would refuse entries that newer
-/// ones apply.
+/// Without a new version, members of a released version would refuse the new operation's log
+/// entries, which newer members apply.
 #[test]
 fn a_new_operation_in_the_log_needs_a_new_version() {
     let later = OF_LATER_VERSIONS.iter().map(|(name, ..)| name);

@@ -193,8 +193,8 @@ pub(super) fn save(line: &mut RewritableCommandLine) -> CliTranslationResult {
     Ok(())
 }
 
-/// Translates `backup VERB FILE`, since distdbctl's `backup` has no verb for saving, and the
-/// `backup` of etcdctl version 2, which copies a directory.
+/// Translates two forms of `backup`. One is `backup VERB FILE`: distdbctl has no verb for saving.
+/// The other is that of etcdctl version 2, which copies a directory.
 pub(super) fn backup(line: &mut RewritableCommandLine) -> CliTranslationResult {
     if let Some(directory) = line.take_value(&["--backup-dir"]) {
         line.discard(&["--data-dir", "--wal-dir", "--backup-wal-dir", "--with-v3"]);
@@ -292,7 +292,7 @@ pub(super) fn role(line: &mut RewritableCommandLine) -> CliTranslationResult {
             line.operands.extend((!key.is_empty()).then(|| key.into()));
         }
         ["revoke-permission", _, key] => {
-            set_command(line, "access remove", &[&group, "read,write", key])
+            set_command(line, "access remove", &[&group, "read,write", key]);
         }
         ["grant-permission" | "revoke-permission" | "grant" | "revoke", _, ..] => {
             return refuse_with_example(line, roles, &group);

@@ -380,9 +380,9 @@ impl<'a> TxnParser<'a> {
             return false;
         }
         // `END` is a keyword after `LIST`, but a prefix after `list`.
-        let is_verb_uppercase = self.is_verb_uppercase && self.words.is_at(&["else", "end"]);
+        let is_uppercase_keyword = self.is_verb_uppercase && self.words.is_at(&["else", "end"]);
         let is_over =
-            self.words.is_at_end() || [";", "else", "end"].contains(&next) || is_verb_uppercase;
+            self.words.is_at_end() || [";", "else", "end"].contains(&next) || is_uppercase_keyword;
         !is_over && !self.begins_next_part(self.words.next())
     }
 

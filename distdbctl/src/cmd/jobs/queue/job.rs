@@ -193,7 +193,8 @@ impl<'a> ClaimedJob<'a> {
     }
 }
 
-/// Returns the delay after the try number `count`. It starts at `first`, and doubles with each try.
+/// Returns the delay after the try number `attempt`. It starts at `first`, and doubles with each
+/// try.
 fn delay(first: Duration, attempt: i64) -> Duration {
     let factor = 1 << (attempt.clamp(1, 32) - 1);
     first.saturating_mul(factor).min(DELAY_MAX.max(first))
