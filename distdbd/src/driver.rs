@@ -20,6 +20,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use common::cluster::hello::Hello;
 use common::identity::NodeId;
 use common::node::files::Storage;
 use common::node::{Node, Snapshot};
@@ -49,6 +50,7 @@ use crate::driver::wakeup::{EventLoopWaitState, EventLoopWakeReason};
 use crate::fault::FaultInjector;
 use crate::join::discovery::PendingClusterInit;
 use crate::observe::event_sink::DiagnosticEventSink;
+use crate::peers::link::PeerLink;
 use crate::peers::{
     JoinReplySender, LamportStampedMessages, PeerInput, PeerLinkClusterView, PeerLinks,
 };
@@ -289,23 +291,7 @@ impl Driver {
     fn on_peer(&mut self, input: PeerInput, effects: &mut Effects<Node>) -> io::Result<()> {
         let now = self.now();
         match input {
-            PeerInput::Up { hello, link } => {
-                // Keys can be copied, so a link that is still heard is kept. If it has ended, that
-                // is noticed within an election timeout, and its node tries again until then.
-                if self.node.is_connected(hello.node) || self.fencing.is_fenced() {
-                    self.node.step(now, Input::Knocked(hello.node), effects);
-                    return Ok(());
-                }
-                // Messages for the previous link must not be sent on this one.
-                self.commit(std::mem::take(effects))?;
-                let peer = hello.node;
-                let repairs_incrementally = link.repairs_incrementally;
-                self.peers.connect(&hello, *link);
-                self.node.step(now, Input::PeerUp(hello), effects);
-                if repairs_incrementally {
-                    self.node.allow_incremental_repair(peer);
-                }
-            }
+            PeerInput::Up { hello, link } => self.on_link_up(now, hello, *link, effects)?,
             PeerInput::Messages { from, serial, messages, bytes: _ } => {
                 if self.peers.is_current(from, serial) {
                     self.on_messages(now, from, messages, effects);
@@ -365,6 +351,31 @@ impl Driver {
                 self.node.hear(clock);
                 self.node.step(now, Input::SnapshotReceived(Snapshot::Raft(snapshot)), effects);
             }
+        }
+        Ok(())
+    }
+
+    fn on_link_up(
+        &mut self,
+        now: Time,
+        hello: Box<Hello>,
+        link: PeerLink,
+        effects: &mut Effects<Node>,
+    ) -> io::Result<()> {
+        // Keys can be copied, so a link that is still heard is kept. If it has ended, that is
+        // noticed within an election timeout, and its node tries again until then.
+        if self.node.is_connected(hello.node) || self.fencing.is_fenced() {
+            self.node.step(now, Input::Knocked(hello.node), effects);
+            return Ok(());
+        }
+        // Messages for the previous link must not be sent on this one.
+        self.commit(std::mem::take(effects))?;
+        let peer = hello.node;
+        let repairs_incrementally = link.repairs_incrementally;
+        self.peers.connect(&hello, link);
+        self.node.step(now, Input::PeerUp(hello), effects);
+        if repairs_incrementally {
+            self.node.allow_incremental_repair(peer);
         }
         Ok(())
     }

@@ -33,7 +33,7 @@ step_api() {
 }
 
 step_rolling() {
-    for_each_release beside rolling.bats binary.bats secret.bats addresses.bats
+    for_each_release beside rolling.bats binary.bats secret.bats addresses.bats broadcast.bats
 }
 
 step_jobs() {

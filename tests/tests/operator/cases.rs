@@ -277,7 +277,7 @@ fn no_timing_of_a_shutdown_leaves_two_voters() {
         run.switch_off(&BTreeSet::from([run.voters()[2]]), StopKind::Clean);
         let mut order = run.fleet.running();
         order.sort_by_cached_key(|_| run.fleet.dice.draw());
-        run.pass(seed as usize % AFTER_STOP);
+        run.pass(usize::try_from(seed).expect("seeds are small") % AFTER_STOP);
         for machine in order {
             run.signal(machine);
             let messages = run.fleet.dice.below(12);

@@ -64,7 +64,7 @@ fn a_wrong_reference_is_refused_by_name() {
         (r#""value":-1"#, "expected a string"),
     ] {
         let mut frame = format!(r#"{{"op":"put","key":"k",{fields}}}"#).into_bytes();
-        enclose(&mut frame, 0, &[Bytes::from_static(b"\xff")]);
+        wrap_in_frame(&mut frame, 0, &[Bytes::from_static(b"\xff")]);
         let error = read(&frame, Call::parse).expect("a frame").expect_err("it is wrong");
         assert!(error.failure.message.contains(why) && !error.close, "{error:?}");
     }
@@ -73,7 +73,7 @@ fn a_wrong_reference_is_refused_by_name() {
 #[test]
 fn no_line_gets_the_attachment_of_an_earlier_frame() {
     let mut frame = Vec::new();
-    enclose(&mut frame, 0, &[Bytes::from_static(b"secret")]);
+    wrap_in_frame(&mut frame, 0, &[Bytes::from_static(b"secret")]);
     assert!(std::panic::catch_unwind(|| read::<()>(&frame, |_| panic!("a bug"))).is_err());
     let error = Call::parse(br#"{"op":"put","key":"k","value":0}"#).expect_err("it has no value");
     assert!(error.failure.message.contains("expected a string"), "{error:?}");
@@ -86,7 +86,7 @@ fn a_malformed_frame_is_not_parsed() {
     assert_eq!(frames.map(|frame| read(frame, |_| ())), [Err(FrameError::Lengths); 4]);
     let outcomes = [ATTACHMENTS_MAX, ATTACHMENTS_MAX + 1].map(|count| {
         let mut frame = Vec::new();
-        enclose(&mut frame, 0, &vec![Bytes::new(); count]);
+        wrap_in_frame(&mut frame, 0, &vec![Bytes::new(); count]);
         read(&frame, |_| ())
     });
     assert_eq!(outcomes, [Ok(()), Err(FrameError::TooManyAttachments)]);
