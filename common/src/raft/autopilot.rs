@@ -28,9 +28,10 @@
 //! 2. **Stops.** If a stopping voter leaves no sound majority, and a move can keep one, voters get
 //!    no time: they are judged as observers are. The stopping ones wait until no move is left.
 //! 3. **Order.** A voter that does not work is demoted first, so that no majority has to do without
-//!    two. That needs a majority of the other voters that will stay until the seat is filled.
-//!    Otherwise the successor is promoted, and then the voter with the worst claim is demoted.
-//!    A leader hands over instead of demoting itself.
+//!    two. That needs a majority of the other voters that will stay until the seat is filled; if
+//!    one of them is already free to exit, no vote moves. If all voters work, the successor is
+//!    promoted first, and then the voter with the worst claim is demoted. A leader hands over
+//!    instead of demoting itself.
 //! 4. **Trial.** A vote moves only after the successor and a majority of the next voters have
 //!    stored a recent entry. An idle disk may hang unnoticed. In a stop or a vacancy, an observer
 //!    that is slow at it is impaired.
