@@ -23,8 +23,8 @@
 //! 6. **`good`** becomes the current state when a process has run it healthily for `--min-healthy`,
 //!    and nobody else wants the lock. It moves back only if a turn for its state fails, and that
 //!    process returns to the state that `good` named just before.
-//! 7. **A crash loop** is two unrequested exits with one state on a host, or at the start an OOM
-//!    kill or an exit with 0. With `good`, the next process starts with the current state unless
+//! 7. **A crash loop** is two crashes with one state on a host, or at the start an OOM kill or an
+//!    exit with 0. With `good`, the next process starts with the current state unless
 //!    that is halted, and for a minute its exits halt nothing. With a state that has only passed
 //!    its turns, it writes `failed`. During a rollout, each run counts in advance, because a kill
 //!    of the whole unit leaves nobody to count it. A clean stop ends the count, and so does a

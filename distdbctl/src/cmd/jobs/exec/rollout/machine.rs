@@ -498,8 +498,11 @@ impl RolloutMachine {
             }
             TurnPhase::Trying(turn) if self.is_running() => self.judge_turn(now, &turn.clone()),
             TurnPhase::Closing => {
-                let is_restarting = self.command == CommandPhase::Restarting;
-                let is_starting = is_restarting || self.is_running() && !has_verdict;
+                // Sick processes must not hold the lock for as long as their checks take to fail.
+                let postponed = self.postponed.as_ref();
+                let was_sick = postponed.is_some_and(|(turn, at)| !turn.was_healthy && now < *at);
+                let is_unproven = self.is_running() && !has_verdict && !was_sick;
+                let is_starting = is_unproven || self.command == CommandPhase::Restarting;
                 if self.unrecorded.is_none() && !is_starting {
                     self.unlock(now);
                 }
@@ -615,7 +618,9 @@ impl RolloutMachine {
         let is_at_start = self.start_ends_at.is_none_or(|at| now < at);
         // A state that was to end a loop, and fails at once, gives way to `good` again.
         let is_no_repair = is_at_start && !self.view.is_good(&self.own);
-        if has_passed_turn || !is_failure || is_no_repair {
+        // A later exit with 0 is the end of the command's work, as with a limit on its jobs.
+        let has_crashed = is_failure && (code != CliExitCode::DONE || is_at_start);
+        if has_passed_turn || !has_crashed || is_no_repair {
             self.reset_crashes();
         }
         // A command that exits with 0 may have done its work, so it must not run a second time.
@@ -624,7 +629,7 @@ impl RolloutMachine {
             self.look_by(now);
             return;
         }
-        if is_failure && self.view.is_good(&self.own) {
+        if has_crashed && self.view.is_good(&self.own) {
             let mut count = self.crashes.one_more(self.view.good.as_ref().unwrap_or(&self.own));
             if is_at_start {
                 count.crashes = CrashCount::LOOP;
@@ -640,10 +645,8 @@ impl RolloutMachine {
             self.command = CommandPhase::Exited(now);
             return;
         }
-        self.note(format!(
-            "{} fails here; using the current keys",
-            self.own.to_record().describe_revision()
-        ));
+        let revision = self.own.to_record().describe_revision();
+        self.note(format!("{revision} fails here; using the current keys"));
         self.own = self.view.current.clone();
         self.was_own_good = false;
         self.start_ends_at = Some(now);
