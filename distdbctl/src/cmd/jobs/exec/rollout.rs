@@ -49,6 +49,8 @@
 //!
 //! # Not done
 //!
+//! - A command that keeps exiting with 0 long after its start looks like one that has done its
+//!   work, so it is in no crash loop. Its exit during a turn can halt a repair.
 //! - Processes that have passed a state keep it when it fails elsewhere.
 //! - A process that has lost its lock looks dead, so a turn for a newer state may overlap its own.
 //! - An exit after a turn is recorded only if there is contact within a few seconds.

@@ -255,7 +255,8 @@ impl SimulatedFleet {
     pub(super) fn draw_crash(&mut self, settings: ModelSettings) -> Option<(Duration, u8)> {
         let mut processes = self.machines.iter().filter_map(|it| it.process.as_ref());
         if processes.any(|it| Some(it.settings) == self.exhausting) {
-            return Some((Duration::from_secs(10), self.crash_code));
+            // This long after the start, an exit with 0 would be the end of the work, not a crash.
+            return Some((Duration::from_secs(10), 1));
         }
         match self.behaviors[settings.value] {
             ServiceBehavior::Exits(lifetime, code) => Some((lifetime, code)),
