@@ -80,6 +80,8 @@ fn items(body: &str) -> Vec<ParsedSourceItem<'_>> {
     for line in body.lines().map(str::trim) {
         if let Some(comment) = line.strip_prefix("///") {
             item.comment = (item.comment + comment).trim().to_owned();
+        } else if line.starts_with("//") {
+            // A plain comment may end with a comma, too.
         } else if line.starts_with("#[") {
             item.attribute = line;
         } else if let Some(line) = line.strip_suffix(',') {
