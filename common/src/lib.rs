@@ -16,6 +16,7 @@
 //! backup: writes the contents of a node to a file, and restores them
 //! broadcast, causal, raft_mode: the three modes (labs 1 to 3); none of them imports another
 //! raft: consensus on a log whose commands it does not interpret
+//! hash_tree: finds the keys in which two nodes differ, for the repairs of broadcast and causal
 //! kv: the state that raft mode replicates: keys and their history, leases, locks, watches
 //! protocol: the common interface of the modes: inputs, effects, and which effects wait for a sync
 //! cluster: the members, their keys and links, the handshake, failure detection, recovery
@@ -59,6 +60,7 @@ pub mod causal;
 pub mod check;
 pub mod cluster;
 pub mod config;
+mod hash_tree;
 pub mod history;
 mod key_map;
 pub mod kv;

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::broadcast::message::CopyHashes;
-use crate::causal::tree::{Bucket, HashTree};
 use crate::clock::version::Version;
+use crate::hash_tree::{Bucket, HashTree};
 use crate::key::Key;
 use crate::key_map::{KeyMap, SummarizedMapValue};
 use crate::value::Value;

@@ -1,6 +1,6 @@
 //! The buckets that a requester has reported as different, as its donor remembers them.
 
-use crate::causal::tree::{Bucket, BucketSet, HashTree};
+use crate::hash_tree::{Bucket, BucketSet, HashTree};
 
 /// Takes at most 520 KiB. A clone shares the data.
 #[derive(Debug, Clone, Default)]

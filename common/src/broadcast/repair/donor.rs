@@ -9,7 +9,7 @@ use crate::broadcast::repair::turns::CHUNK_BYTES_MIN;
 use crate::broadcast::store::{Store, Write};
 use crate::broadcast::sync_donor::bytes_in_chunk;
 use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects};
-use crate::causal::tree::{Bucket, HashTree};
+use crate::hash_tree::{Bucket, HashTree};
 use crate::identity::NodeId;
 use crate::key::Key;
 use crate::observe::{BroadcastEvent, Event};

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::broadcast::message::{Heard, is_plausible};
 use crate::broadcast::store::Write;
-use crate::causal::tree::Bucket;
 use crate::clock::version::CLOCK_PEER_MAX;
+use crate::hash_tree::Bucket;
 use crate::identity::NodeId;
 use crate::key::Key;
 

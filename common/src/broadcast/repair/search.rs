@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use crate::broadcast::repair::message::{RepairChunkId, RepairContent, RepairQuery, RepairRequest};
-use crate::causal::tree::{Bucket, HashTree};
+use crate::hash_tree::{Bucket, HashTree};
 
 /// The state of the search between a request and its chunk.
 #[derive(Debug)]
