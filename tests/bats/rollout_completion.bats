@@ -210,7 +210,7 @@ fail_after_missing() {
 }
 
 @test "a process transfers a large prefix no more often while the others take their turns" {
-    seq -f "put app/K%.0f $(printf %01000d 0)" 40 | ctl txn
+    seq -f "put app/KEY%.0f $(printf %01000d 0)" 40 | ctl txn
     ctl put app/V 1
     start_relay node1
     DISTDB_NODE='' start_machine a --socket relay.sock --min-healthy 500ms
@@ -225,6 +225,6 @@ fail_after_missing() {
     for name in b c d e f g; do kill -CONT "${machines[$name]}"; done
     wait_rollout 0
     # Once for the new state, and once for the good one.
-    [ "$(grep -c '"app/K40"' received)" -le 2 ]
+    [ "$(grep -c '"app/KEY40"' received)" -le 2 ]
     traffic_is_below 200000
 }

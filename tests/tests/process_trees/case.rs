@@ -53,7 +53,7 @@ pub(super) enum Stop {
     RevokeLease,
     /// The holder of the lease gets KILL. Under `exec`, that is `register`.
     KillHolder,
-    /// `exec` gets KILL. It holds no lease, so its guard stops CMD as after TERM.
+    /// `exec` gets KILL. Its command, `register`, then gets TERM, and stops CMD.
     KillExec,
     KillGuard,
     CmdEnds,
@@ -192,13 +192,16 @@ impl Wrapper {
     }
 
     fn stops(self) -> Vec<Stop> {
-        let mut stops =
-            vec![Stop::Term, Stop::Int, Stop::TermTwice, Stop::KillGuard, Stop::CmdEnds];
+        let mut stops = vec![Stop::Term, Stop::Int, Stop::TermTwice, Stop::CmdEnds];
+        // `exec` has no guard. If it is killed, only its own command gets a signal.
         if self != Self::Exec {
-            stops.push(Stop::KillHolder);
+            stops.extend([Stop::KillHolder, Stop::KillGuard]);
         }
         if self.restarts() {
-            stops.extend([Stop::Restart, Stop::RestartWithDeadline, Stop::KillExec]);
+            stops.extend([Stop::Restart, Stop::RestartWithDeadline]);
+        }
+        if self == Self::ExecAroundRegister {
+            stops.push(Stop::KillExec);
         }
         if self.runs_jobs() || self == Self::Elect {
             stops.extend([Stop::TermBeyondTtl, Stop::TermThenDisconnect, Stop::Disconnect]);

@@ -77,8 +77,9 @@ impl<'case> TreeRun<'case> {
             Ok(started) => started,
             Err(violation) => return Violations::from([violation]),
         };
-        let last =
-            if self.case.stop == Stop::KillExec { self.exec_guard(&baseline) } else { wrapper };
+        // If `exec` is killed, the `register` above CMD's guard finishes the stop.
+        let is_exec_killed = self.case.stop == Stop::KillExec;
+        let last = if is_exec_killed { parent(parent(baseline.cmd)) } else { wrapper };
         let outcome = self
             .stop(wrapper, &baseline)
             .and_then(|()| self.await_end(last, &mut baseline))
@@ -194,12 +195,6 @@ impl<'case> TreeRun<'case> {
             Stop::CmdEnds => send(baseline.cmd, SIGUSR1),
         }
         Ok(())
-    }
-
-    /// The guard of `exec`, which finishes the stop if `exec` is killed.
-    fn exec_guard(&self, baseline: &Baseline) -> Pid {
-        let inner_guard = parent(baseline.cmd);
-        if self.case.wrapper.registers() { parent(parent(inner_guard)) } else { inner_guard }
     }
 
     fn disconnect(&self) {
