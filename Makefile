@@ -98,7 +98,7 @@ build: ## build the fully optimized binaries in target/release (the default)
 	@distdbd/licenses.sh "$(RELEASE)"
 
 test: ## run the Rust tests and the shell tests, or with ONLY=PATTERN,... the Rust tests and shell files whose names contain one; PART=all runs every seed of the long random ones
-	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age age-keygen rclone dig ip ss ps pgrep kill readelf python3
+	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age age-keygen rclone dig ip ss tc ps pgrep kill readelf python3
 	$(OPTIONAL_TOOLS)
 	$(if $(and $(ONLY),$(filter environment,$(origin ONLY))),@echo 'warning: ONLY in the environment is ignored; use make test ONLY=PATTERN' >&2)
 	$(if $(ONLY_SHELL_TESTS),,$(BUILD_COMMON))
@@ -283,7 +283,7 @@ soak: ## run real clusters under faults of all kinds for MINUTES=30, chosen by S
 	    $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only $(ONLY))
 
 compat: ## check this tree against the released commits: their tests, clients, data and interface; or STEPS=...
-	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age age-keygen rclone dig ip ss ps pgrep kill readelf python3
+	@.ci/tools cargo cc bats parallel socat jq script man curl openssl git age age-keygen rclone dig ip ss tc ps pgrep kill readelf python3
 	$(OPTIONAL_TOOLS)
 	tests/compat/run.sh $(STEPS)
 

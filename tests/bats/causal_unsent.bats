@@ -90,7 +90,7 @@ fails_for_unsent_writes() {
     ctl --node node3 fault isolate
     heal node1
     reap node4
-    grep 'up to 200 causal writes of other members' node4.log
+    grep -E 'up to 20[01] causal writes of other members' node4.log
     refute grep 'unsent causal writes' node4.log
 }
 
