@@ -210,7 +210,9 @@ impl Driver {
             );
         } else if is_unrecorded {
             tracing::warn!(
-                "this node's data is kept in {path}; to join again, {first}move that aside"
+                "the cause of the removal may be distdbctl member remove or prune, --forget-after, \
+                 or a new machine of this name. This node's data is kept in {path}; to join again, \
+                 {first}move that aside"
             );
         }
         tracing::warn!("this node was removed from its cluster; shutting down");
