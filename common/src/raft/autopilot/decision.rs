@@ -126,13 +126,8 @@ fn move_vote(
     let stays =
         |voter: &MemberStatus<'_>| voter.works() && !facts.free_to_exit.contains(&voter.node);
     if let Some(down) = last_voter(facts, basis).filter(|voter| !voter.works())
-        && is_majority(without(facts, down), MemberStatus::works)
+        && is_majority(without(facts, down), stays)
     {
-        // If a voter that is needed may exit at any moment, either order can end the majority for
-        // longer than that voter's absence: with two voters, or with four of which one is down.
-        if !is_majority(without(facts, down), stays) {
-            return None;
-        }
         return demote(facts, down, Some(successor));
     }
     // With one voter more, the seat that is kept would look taken.
