@@ -5,6 +5,7 @@ pub(crate) mod dollar_quote;
 pub(crate) mod dotenv;
 pub(crate) mod entries;
 pub(crate) mod env_variables;
+pub(crate) mod excerpt;
 pub(crate) mod export_lines;
 pub(crate) mod import_warnings;
 pub(crate) mod json_nesting;

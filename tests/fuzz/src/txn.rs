@@ -6,6 +6,8 @@ mod dialect;
 mod dollar_quote;
 #[path = "../../../distdbctl/src/cmd/data/txn/escapes.rs"]
 mod escapes;
+#[path = "../../../distdbctl/src/formats/excerpt.rs"]
+mod excerpt;
 #[path = "../../../distdbctl/src/cmd/data/txn/grammar.rs"]
 mod grammar;
 #[path = "../../../distdbctl/src/cmd/data/txn/lexer.rs"]

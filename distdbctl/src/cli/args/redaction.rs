@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-use crate::support::operands::excerpt;
+use crate::formats::excerpt::excerpt;
 
 /// A longer word of lowercase letters is more likely a passphrase than a mistyped flag or command.
 const NAME_BYTES_MAX: usize = 24;

@@ -21,8 +21,8 @@ use crate::cmd::data::put::PutArgs;
 use crate::cmd::data::txn::TxnArgs;
 use crate::cmd::data::watch::flags::WatchArgs;
 use crate::cmd::jobs::queue::flags::{QueueCommand, QueuePushArgs};
+use crate::formats::excerpt::excerpt;
 use crate::support::flags::ValueSourceArgs;
-use crate::support::operands::excerpt;
 use crate::term::quoting::quoted;
 
 /// The extensions of files whose contents are more likely to be meant as a value than their names.

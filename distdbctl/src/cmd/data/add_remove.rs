@@ -10,6 +10,7 @@ use common::ops::reply;
 use common::ops::request::Request;
 use common::value::Value;
 
+use crate::formats::excerpt::excerpt;
 use crate::support::flags::WriteFlags;
 use crate::support::operands;
 use crate::support::prepared_request::PreparedRequest;
@@ -93,7 +94,7 @@ fn with_partial_progress(error: CliError, done: usize, element: &OsStr) -> CliEr
     if done == 0 {
         return error;
     }
-    let element = operands::excerpt(&element.to_string_lossy());
+    let element = excerpt(&element.to_string_lossy());
     let message = format!("{error}; stopped at {element:?} after {done} elements succeeded");
     let applied = if error.may_be_applied() { error.applied } else { Some(Applied::Yes) };
     CliError { message, applied, ..error }

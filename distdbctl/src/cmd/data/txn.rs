@@ -19,7 +19,7 @@ use common::ops::failure::{ErrorCode, Failure};
 use common::ops::request::{Call, Request};
 use common::{client, text};
 
-use crate::formats::dollar_quote;
+use crate::formats::{dollar_quote, excerpt};
 use crate::support::flags::IdempotencyFlag;
 use crate::support::prepared_request::PreparedRequest;
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};

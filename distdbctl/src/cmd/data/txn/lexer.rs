@@ -3,8 +3,8 @@
 
 use std::fmt;
 
+use super::excerpt::excerpt;
 use super::{dollar_quote, escapes};
-use crate::support::operands::excerpt;
 
 /// An error or warning about a position in a transaction's text. Line and column count from 1.
 #[derive(Debug, Clone, PartialEq, Eq)]
