@@ -7,7 +7,7 @@
 //! | With three or more voters, a member on which `health` succeeds can be stopped, unless a fault began within its detection time before, or afterwards | `scenes::stop_healthy_member` |
 //! | Within [`RECOVERY_MAX`] after faults end, `health` succeeds on all members, and the votes rest in a placement that can't be improved | `checks::await_rest` |
 //! | While a majority works, a dead voter is replaced within [`REPLACEMENT_MAX`] after `--seat-after`, if an observer that may vote has caught up and is not stopping | `checks::ReplacementWatch` |
-//! | Clean stops and starts leave no seat empty that was taken, unless a stop reaches its deadline beside a slow disk. So with three or more voters, writes work whenever all members but one run | `clean_stops::shut_down_many` |
+//! | Clean stops and starts leave no seat empty that was taken, unless a voter's stop reaches its deadline within a commit that a slow disk delays. So with three or more voters, writes work whenever all members but one run | `clean_stops::shut_down_many` |
 //! | A clean reboot that is shorter than `--seat-after`, and leaves a sound majority, moves no vote to an observer that is known to be impaired | `clean_stops::reboot_beside_impaired` |
 //! | A successor that stops at its promotion does not end the majority | `scenes::stop_successor` |
 //! | Nobody blames a member for a fault that is older than the longest probation | `checks::check_blame` |
@@ -78,8 +78,8 @@ struct OperatedFleet {
     /// When each machine last had a fault.
     failed_at: BTreeMap<usize, usize>,
     disk_repaired_at: Option<usize>,
-    /// Whether a stopping daemon has had to exit at its deadline.
-    has_stop_timed_out: bool,
+    /// Whether a stopping voter has had to exit at its deadline while an entry was being committed.
+    has_commit_lost_voter: bool,
     replacements: ReplacementWatch,
     writes: usize,
 }
@@ -155,7 +155,7 @@ impl OperatedFleet {
             beat: 0,
             failed_at: BTreeMap::new(),
             disk_repaired_at: None,
-            has_stop_timed_out: false,
+            has_commit_lost_voter: false,
             replacements: ReplacementWatch::default(),
             writes: 0,
         };
@@ -188,8 +188,7 @@ impl OperatedFleet {
             if self.is_loaded {
                 self.write();
             }
-            let next = self.fleet.now + beats(1);
-            self.has_stop_timed_out |= self.fleet.stopping.values().any(|end| *end <= next);
+            self.has_commit_lost_voter |= self.will_deadline_interrupt_commit();
             self.fleet.run(1);
             self.beat += 1;
             for machine in self.faulty_now() {

@@ -28,9 +28,9 @@
 //! 2. **Stops.** If a stopping voter leaves no sound majority, and a move can keep one, voters get
 //!    no time: they are judged as observers are. The stopping ones wait until no move is left.
 //! 3. **Order.** A voter that does not work is demoted first, so that no majority has to do without
-//!    two. That needs a majority of the other voters that will stay until the seat is filled.
-//!    Otherwise the successor is promoted, and then the voter with the worst claim is demoted.
-//!    A leader hands over instead of demoting itself.
+//!    two. That waits for a majority of the other voters that will stay until the seat is filled.
+//!    If all voters work, the successor is promoted first, and then the voter with the worst claim
+//!    is demoted. A leader hands over instead of demoting itself.
 //! 4. **Trial.** A vote moves only after the successor and a majority of the next voters have
 //!    stored a recent entry. An idle disk may hang unnoticed. In a stop or a vacancy, an observer
 //!    that is slow at it is impaired.
@@ -52,8 +52,6 @@
 //!   stored. If one of the two remaining voters crashes, is cut off, or reaches the deadline of its
 //!   stop in that time, writes need both of them back. A leader or a follower of release 0.6.0 does
 //!   not wait for the promotion, so its clean stop can have the same effect.
-//! - If one voter is down and another is already free to exit, the successor is promoted first. If
-//!   that successor then stops or crashes, two of four voters are down, and writes need one of them.
 //! - A slow disk does not weaken a voter's claim. An impaired observer that had to be promoted
 //!   keeps its vote when a sound member returns.
 

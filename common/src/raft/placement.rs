@@ -196,6 +196,10 @@ impl Raft {
 
     fn demote(&mut self, now: Time, voter: NodeId, effects: &mut Effects) {
         self.change_voters(now, &Change::Demote(voter), effects);
+        let was_refused = self.configuration().is_voter(voter);
+        if was_refused {
+            return;
+        }
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let steering = &mut leader.steering;
         steering.tried_successor = steering.successors.first().copied();

@@ -288,6 +288,27 @@ fn no_timing_of_a_shutdown_leaves_two_voters() {
     }
 }
 
+/// The leader confirms the stop while the third voter seems to work. The stopping voter is still
+/// waiting for that voter's confirmation when it turns out to be dead.
+#[test]
+fn a_successor_that_stops_keeps_the_majority_if_a_voter_dies_beside_a_confirmed_stop() {
+    for kind in [StopKind::Clean, StopKind::PowerOff] {
+        let mut run = healthy(3, NEVER, &["a"; 4]);
+        let voters = run.voters();
+        let (stopping, dying) = (voters[1], voters[2]);
+        run.fleet.cut_link(stopping, dying, true);
+        run.signal(stopping);
+        run.fleet.settle();
+        assert!(run.fleet.stopping.contains_key(&stopping), "the stop has not waited");
+        run.fleet.ambush = Some(kind);
+        run.fleet.stop(dying);
+        run.await_exits();
+        assert_eq!(run.fleet.ambush, None, "no successor was promoted");
+        run.fleet.start(stopping);
+        assert!(run.takes_write(), "writes have stopped");
+    }
+}
+
 #[test]
 fn a_slow_observer_replaces_a_stopped_voter_only_after_seat_after() {
     let mut run = beside_slow_observer(60);

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use common::identity::NodeId;
 
 use super::faults::FaultKind;
-use super::{AFTER_STOP, FAILOVER_MAX, OperatedFleet, SYNCS_MAX};
+use super::{AFTER_STOP, FAILOVER_MAX, OperatedFleet, SYNCS_MAX, beats};
 use crate::in_memory::StopKind;
 
 /// Under load, all members know of a slow disk or a missing link after this time.
@@ -24,7 +24,7 @@ impl OperatedFleet {
             return false;
         }
         self.slow_down_some_disks();
-        self.has_stop_timed_out = false;
+        self.has_commit_lost_voter = false;
         if self.fleet.dice.chance(0.5) {
             // The other stops then fall into the replacement of this voter.
             let first = self.fleet.dice.pick(&voters);
@@ -46,12 +46,23 @@ impl OperatedFleet {
         }
         self.await_exits();
         let has_slow_disk = self.machines().any(|machine| self.is_too_slow_for_stop(machine));
-        let is_promised = !(self.has_stop_timed_out && has_slow_disk);
+        let is_promised = !(self.has_commit_lost_voter && has_slow_disk);
         if is_promised {
             self.check_seats_and_writes(voters.len());
         }
         self.start_all_but(None);
         is_promised
+    }
+
+    /// Whether a voter with uncommitted entries reaches the deadline of its stop in the next beat.
+    pub(super) fn will_deadline_interrupt_commit(&self) -> bool {
+        let next = self.fleet.now + beats(1);
+        let mut due = self.fleet.stopping.iter().filter(|(_, deadline)| **deadline <= next);
+        due.any(|(machine, _)| {
+            let votes = self.fleet.voters_at(*machine).contains(&self.fleet.hosts[*machine].id());
+            let raft = self.fleet.raft(*machine);
+            votes && raft.is_some_and(|raft| raft.commit_index() < raft.log().last().index.0)
+        })
     }
 
     /// Checks that the `taken` seats still are, and that writes work while one machine stays off.

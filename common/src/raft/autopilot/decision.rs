@@ -123,12 +123,12 @@ fn move_vote(
     if voters + reserved < facts.seats {
         return promote(facts, successor);
     }
-    let stays =
-        |voter: &MemberStatus<'_>| voter.works() && !facts.free_to_exit.contains(&voter.node);
-    if let Some(down) = last_voter(facts, basis).filter(|voter| !voter.works())
-        && is_majority(without(facts, down), stays)
-    {
-        return demote(facts, down, Some(successor));
+    if let Some(down) = last_voter(facts, basis).filter(|voter| !voter.works()) {
+        // Promoting first is no way out: if the successor stopped, two of the voters would be down.
+        let stays =
+            |voter: &MemberStatus<'_>| voter.works() && !facts.free_to_exit.contains(&voter.node);
+        let can_commit = is_majority(without(facts, down), stays);
+        return demote(facts, down, Some(successor)).filter(|_| can_commit);
     }
     // With one voter more, the seat that is kept would look taken.
     if reserved > 0 { None } else { promote(facts, successor) }

@@ -9,6 +9,10 @@ use crate::time::Time;
 /// A follower that takes longer to confirm a stop is not waited for.
 const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(1);
 
+/// A node returns a confirmation at most this often. A leader that sees no need for the node
+/// confirms again at once, and the two would otherwise exchange messages without a pause.
+const RETURN_INTERVAL: Duration = Duration::from_millis(100);
+
 #[derive(Debug, Default)]
 pub(in crate::raft) struct StopNotices {
     /// The nodes that have announced their stop, and have not restarted since. This may be one.
@@ -19,6 +23,8 @@ pub(in crate::raft) struct StopNotices {
     confirmed: BTreeSet<NodeId>,
     /// Since when this node's daemon has been waiting to exit.
     due_since: Option<Time>,
+    /// When this node last returned a leader's confirmation.
+    returned_at: Option<Time>,
 }
 
 impl StopNotices {
@@ -67,6 +73,18 @@ impl StopNotices {
     /// This node repeats its notice on a new link, and the peer has to confirm it again.
     pub(in crate::raft) fn on_repeated(&mut self, peer: NodeId) {
         self.confirmed.remove(&peer);
+    }
+
+    /// Whether this node holds a confirmation of `leader` that it may return now.
+    pub(in crate::raft) fn can_return_to(&self, now: Time, leader: NodeId) -> bool {
+        let has_paused = self.returned_at.is_none_or(|at| now.since(at) >= RETURN_INTERVAL);
+        has_paused && self.is_confirmed_by(leader)
+    }
+
+    /// This node has given up the confirmation of `leader`, and waits for another.
+    pub(in crate::raft) fn on_returned(&mut self, now: Time, leader: NodeId) {
+        self.confirmed.remove(&leader);
+        self.returned_at = Some(now);
     }
 
     pub(in crate::raft) fn on_confirmed(&mut self, peer: NodeId) {

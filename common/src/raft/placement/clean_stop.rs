@@ -7,7 +7,10 @@
 //!    decide that by the same function, from the same reports. The daemon limits the time.
 //! 3. Reports reach the two at different moments, so the voter may see no move where the leader has
 //!    just begun one. So the leader withholds its confirmation for as long as it needs the voter.
-//! 4. While it waits, the node may still lead: all voters may be stopping, and one has to move the
+//! 4. The leader can't count on a voter whose stop it has confirmed. If such a voter finds that it
+//!    is needed after all, as when another voter has just failed, it returns the confirmation by
+//!    repeating its notice.
+//! 5. While it waits, the node may still lead: all voters may be stopping, and one has to move the
 //!    votes. A leader hands over only afterwards, because on slow disks an election would use up
 //!    the time.
 
@@ -46,11 +49,23 @@ impl Raft {
     /// Confirms the peers' notices at the end of a batch, except those of voters that this node
     /// needs as the leader.
     pub(in crate::raft) fn confirm_stops(&mut self, now: Time, effects: &mut Effects) {
+        self.return_confirmation(now, effects);
         for peer in self.placement.stops.unanswered() {
             if !(self.leads() && self.is_needed_for_move(now, peer)) {
                 self.placement.stops.on_answered(peer);
                 self.send_on_link(4, peer, Message::StopConfirmed, effects);
             }
+        }
+    }
+
+    /// Rule 4: repeats this node's notice to the leader, if a move needs this node after all.
+    fn return_confirmation(&mut self, now: Time, effects: &mut Effects) {
+        let Some(leader) = self.leader() else { return };
+        if self.placement.stops.can_return_to(now, leader)
+            && self.is_needed_for_move(now, self.config.node)
+        {
+            self.placement.stops.on_returned(now, leader);
+            self.send_at_version_3(leader, Message::Stopping, effects);
         }
     }
 

@@ -145,13 +145,13 @@ fn a_voter_that_may_be_rebooting_gives_way_only_to_a_sound_observer() {
 }
 
 #[test]
-fn no_seat_is_emptied_if_the_majority_needs_a_voter_that_is_free_to_exit() {
+fn no_vote_moves_if_the_majority_needs_a_voter_that_is_free_to_exit() {
     let mut facts = sound(&["a"; 4], 3);
     facts.members[1].condition = Condition::Stopping;
     facts.members[2].condition = Condition::Down;
     assert_eq!(decide(&facts).step, Some(Step::Demote(NodeId(2))));
     facts.free_to_exit = vec![NodeId(1)];
-    assert_eq!(decide(&facts).step, Some(Step::Promote(NodeId(3))));
+    assert_eq!(decide(&facts).step, None);
 }
 
 #[test]
