@@ -137,6 +137,33 @@ END
     runs_with a '1 1 2'
 }
 
+@test "a later exit with 0 is no crash, so unproven keys still need a turn" {
+    ctl put app/V 1
+    start_machine a --min-healthy 1h
+    eventually has_record good
+    ctl put app/V 2
+    eventually runs_with a '1 2'
+    # An exit within 6 s would be a failed start. Two crashes would give the third run V=2.
+    for seconds in $((7 + slowness)) $((7 + slowness)) 0; do
+        expect 0 ctl exec app/ --restart --rollout web -- sh -c 'echo "b $V" >>runs; sleep $0' $seconds
+    done
+    runs_with b '1 1 1'
+}
+
+@test "a sick machine that has gone back frees the lock without waiting for its check" {
+    ctl put app/V 1
+    CHECK_TIMEOUT=$((6 * slowness))s start_machine a
+    eventually has_record good
+    # Back at V=1, the check hangs.
+    touch sick.a crash.2 hold_second.1
+    eventually has_listed 1 '\tsick'
+    ctl put app/V 2
+    eventually runs_with a '1 2 1'
+    eventually is_idle
+    [ "$(grep -c 'warning: the check failed' a.said)" = 1 ]
+    eventually eval '[ "$(grep -c "warning: the check failed" a.said)" = 2 ]'
+}
+
 # Machine b misses the rollouts of these values, and then fails its turn for the last one.
 fail_after_missing() {
     local value
