@@ -226,6 +226,9 @@ pub enum Event {
     DiskFull { is_full: bool },
     /// A node was refused because a connected member has the same name.
     NameTaken { id: NodeId, name: NodeName },
+    /// A restarted node in broadcast mode can't raise its Lamport clock, because the wall clock
+    /// shows an implausible year.
+    ImplausibleWallClock { unix_us: u64 },
     /// Lab 1's details, only for traces.
     #[serde(untagged)]
     Broadcast(BroadcastEvent),

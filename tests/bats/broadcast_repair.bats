@@ -187,18 +187,23 @@ has_freed_most() {
     [ "$(ctl --node restored list cache/ --count)" = 1998 ]
 }
 
+# Restarts node3 while the two other members refuse its links.
+restart_cut_off() {
+    local node
+    for node in node1 node2; do ctl --node $node fault partition node3; done
+    kill_node node3
+    start_node node3 --enable-faults \
+        --heartbeat-interval $((100 * slowness))ms --election-timeout $((500 * slowness))ms
+}
+
 # bats test_tags=traced:broadcast
 @test "a member that restarts without links replaces and deletes what it wrote before" {
     start_cluster 3 --enable-faults
     fill node3 5
     ctl --node node3 put replaced old
     ctl --node node3 put deleted old
-    for node in node1 node2; do
-        wait_for $node key deleted
-        ctl --node $node fault partition node3
-    done
-    kill_node node3
-    start_node node3 --heartbeat-interval $((100 * slowness))ms --election-timeout $((500 * slowness))ms
+    for node in node1 node2; do wait_for $node key deleted; done
+    restart_cut_off
     wait_for node3 synced
     ctl --node node3 put replaced new
     ctl --node node3 call delete '{"key":"deleted"}'
@@ -208,4 +213,46 @@ has_freed_most() {
     eventually have_one_state node1 node2 node3
     holds node1 replaced new
     lacks node1 deleted
+}
+
+# bats test_tags=traced:broadcast
+@test "a member that restarts without links deletes its earlier keys by their prefix" {
+    start_cluster 3 --enable-faults
+    ctl --node node3 put cache/again old
+    ctl --node node3 put other old
+    ctl --node node3 put cache/stale old
+    for node in node1 node2; do wait_for $node key cache/stale; done
+    restart_cut_off
+    wait_for node3 synced
+    ctl --node node3 call delete '{"prefix":"cache/"}'
+    ctl --node node3 put cache/again new
+    ctl --node node1 put cache/later theirs
+    heal node1
+    heal node2
+    eventually holds node3 cache/later theirs
+    eventually lacks node1 cache/stale
+    eventually have_one_state node1 node2 node3
+    holds node1 cache/again new
+    holds node1 cache/later theirs
+    holds node1 other old
+}
+
+@test "a member that restarts without links in 1970 warns, and raises its clock once it is set" {
+    start_cluster 3 --enable-faults
+    fill node3 5
+    ctl --node node3 put replaced old
+    for node in node1 node2; do wait_for $node key replaced; done
+    restart_cut_off
+    ctl --node node3 call fault "{\"set\":\"clock\",\"amount\":-$((EPOCHSECONDS - 100))000}"
+    # The node looks for a ready member for 5 s, and reads the clock each second meanwhile.
+    wait_for node3 synced
+    ctl --node node3 put replaced early
+    ctl --node node3 put replaced early
+    eventually grep -q 'the wall clock is wrong' node3.log
+    ctl --node node3 fault clock 0s
+    eventually eval 'ctl --node node3 -o json put replaced new | grep -qE "\"revision\":[0-9]{14}"'
+    [ "$(grep -c 'the wall clock is wrong' node3.log)" = 1 ]
+    heal node1
+    heal node2
+    eventually holds node1 replaced new
 }

@@ -207,6 +207,7 @@ impl Names {
                 format!("Deliver {}#{number} {key}@{version} {won}", self.of(*from))
             }
             Event::Miss { from, writes } => format!("Miss {writes} of {}", self.of(*from)),
+            Event::ImplausibleWallClock { unix_us } => format!("ImplausibleWallClock {unix_us}"),
             Event::RequestSync { donor, session, chunk } => {
                 format!("RequestSync {session}.{chunk} of {}", self.of(*donor))
             }

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use crate::broadcast::{BroadcastReplica, BroadcastTimer, Effects};
+use crate::clock::version::Version;
 use crate::key::Key;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 use crate::ops::reply::{Delete, Reply, Written};
@@ -21,7 +22,9 @@ pub(super) struct BroadcastPrefixDeletions {
 
 #[derive(Debug)]
 struct BroadcastPrefixDeletion {
-    request: RequestId,
+    /// The client's request. `None` if the node repeats a deletion for the keys that it wrote before
+    /// its restart (rule 3 of `restart`).
+    request: Option<RequestId>,
     prefix: String,
     /// The clock at the time of the request: later writes stay.
     clock: u64,
@@ -38,16 +41,36 @@ impl BroadcastReplica {
         prefix: String,
         effects: &mut Effects,
     ) {
-        let clock = self.clock;
-        self.deletions.all.push_back(BroadcastPrefixDeletion {
-            request,
-            prefix,
-            clock,
-            start: None,
-            deleted: 0,
-        });
+        self.restart.on_prefix_deletion(&prefix);
+        self.queue_deletion(Some(request), prefix);
         if self.deletions.all.len() == 1 {
             self.go_on_deleting(now, effects);
+        }
+    }
+
+    /// Applies rule 3 of `restart` after a merge.
+    pub(super) fn repeat_prefix_deletions(&mut self, now: Time) {
+        if self.restart.deleted_prefixes().is_empty() {
+            return;
+        }
+        self.deletions.all.retain(|deletion| deletion.request.is_some());
+        for prefix in self.restart.deleted_prefixes().clone() {
+            self.queue_deletion(None, prefix);
+        }
+        self.timers.set(BroadcastTimer::Deletion, now);
+    }
+
+    fn queue_deletion(&mut self, request: Option<RequestId>, prefix: String) {
+        let clock = self.clock;
+        let deletion = BroadcastPrefixDeletion { request, prefix, clock, start: None, deleted: 0 };
+        self.deletions.all.push_back(deletion);
+    }
+
+    /// Whether `deletion` applies to the value that was written with `version`.
+    fn is_covered(&self, deletion: &BroadcastPrefixDeletion, version: Version) -> bool {
+        match deletion.request {
+            Some(_) => version.clock <= deletion.clock,
+            None => version.node == self.config.node && version.incarnation < self.incarnation,
         }
     }
 
@@ -57,7 +80,7 @@ impl BroadcastReplica {
         let start = deletion.start.as_ref().map(Key::as_str);
         let mut left = self.store.range(&deletion.prefix, start);
         let next = left.by_ref().take(KEYS_MAX);
-        let due = next.filter(|(_, entry, _)| entry.version.clock <= deletion.clock);
+        let due = next.filter(|(_, entry, _)| self.is_covered(&deletion, entry.version));
         let keys: Vec<Key> = due.map(|(key, ..)| key.clone()).collect();
         let rest = left.next().map(|(key, ..)| key.clone());
         drop(left);
@@ -68,9 +91,9 @@ impl BroadcastReplica {
         }
         if deletion.start.is_some() {
             self.deletions.all.push_front(deletion);
-        } else {
+        } else if let Some(request) = deletion.request {
             let reply = self.deleted(deletion.deleted);
-            effects.answer(deletion.request, Answer::Reply(self.header(), Ok(reply)));
+            effects.answer(request, Answer::Reply(self.header(), Ok(reply)));
         }
         if !self.deletions.all.is_empty() {
             self.timers.set(BroadcastTimer::Deletion, now);
@@ -88,10 +111,11 @@ impl BroadcastReplica {
     /// Answers all requests when the node stops. Some of their keys may be deleted.
     pub(super) fn end_all_deletions(&mut self, effects: &mut Effects) {
         for deletion in std::mem::take(&mut self.deletions).all {
+            let Some(request) = deletion.request else { continue };
             let applied = if deletion.deleted > 0 { Applied::Unknown } else { Applied::No };
             let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
             let failure = Failure { applied: Some(applied), ..failure };
-            effects.answer(deletion.request, Answer::Reply(self.header(), Err(failure)));
+            effects.answer(request, Answer::Reply(self.header(), Err(failure)));
         }
     }
 }

@@ -3,29 +3,33 @@
 //! A restarted node has lost its keys and its Lamport clock, and learns the clocks of its peers
 //! from their heartbeats. If it hears all members before it becomes ready, its clock is above every
 //! earlier write that still exists. If a member is absent, that member may hold earlier writes with
-//! higher clocks, and two rules apply:
+//! higher clocks, and these rules apply:
 //!
 //! 1. The node's first write raises the Lamport clock to a reading of the wall clock
 //!    ([`clock_reading`]). Writes advance a Lamport clock more slowly than time advances the
 //!    reading, so the reading is above all earlier clocks. While the wall clock shows an
-//!    implausible year, there is no reading, and the next write tries again.
+//!    implausible year, there is no reading, and the next write tries again. The node
+//!    warns of that once.
 //! 2. If the node is in [doubt](super::doubt), so that it lacks its earlier keys, deleting a key
 //!    that it does not have leaves a tombstone. That lasts until the node's copy has been equal to
 //!    those of all members, or until [`BLIND_DELETIONS_MAX`] such deletions.
+//! 3. The deletion of a prefix is one such deletion. The node remembers the prefix, and whenever it
+//!    has merged a peer's keys, it deletes those with the prefix that its earlier processes wrote.
 //!
 //! A raised clock is like any other to the peers, whatever their release. It never goes back, so
 //! later writes stay above the clock up to which the members have agreed to drop tombstones.
 //!
 //! # Not done
 //!
-//! - The deletion of a prefix covers only the keys that the node has.
-//! - Nothing is logged if the wall clock gives no reading.
+//! - Under rule 3, the earlier keys can be read from their arrival until the merge has ended.
 //! - A wall clock that was ahead at an earlier restart, on any member, has raised the Lamport
 //!   clocks above the present readings. Rule 1 then has no effect until the readings catch up.
 
+use std::collections::BTreeSet;
+
 use crate::broadcast::{BroadcastReplica, Effects};
 use crate::kv::revision_jump::clock_reading;
-use crate::observe::BroadcastEvent;
+use crate::observe::{BroadcastEvent, Event};
 use crate::time::{Time, micros};
 
 /// The most tombstones that rule 2 leaves. No tombstone is dropped while a member is absent, and a
@@ -38,8 +42,11 @@ pub(super) struct RestartGuard {
     /// When the wall clock was last read, and its Unix time in milliseconds.
     wall: Option<(Time, u64)>,
     must_raise_clock: bool,
+    has_warned_of_wall_clock: bool,
     /// How many more missing keys get a tombstone by rule 2.
     blind_deletions_left: u32,
+    /// The prefixes that rule 3 deletes again after each merge.
+    deleted_prefixes: BTreeSet<String>,
 }
 
 impl RestartGuard {
@@ -52,6 +59,17 @@ impl RestartGuard {
         let is_allowed = self.blind_deletions_left > 0;
         self.blind_deletions_left -= u32::from(is_allowed);
         is_allowed
+    }
+
+    /// Remembers that a client deletes `prefix`, if rule 3 applies.
+    pub(super) fn on_prefix_deletion(&mut self, prefix: &str) {
+        if !self.deleted_prefixes.contains(prefix) && self.take_blind_deletion() {
+            self.deleted_prefixes.insert(prefix.to_owned());
+        }
+    }
+
+    pub(super) fn deleted_prefixes(&self) -> &BTreeSet<String> {
+        &self.deleted_prefixes
     }
 
     fn unix_us(&self, now: Time) -> Option<u64> {
@@ -76,7 +94,12 @@ impl BroadcastReplica {
             return;
         }
         let Some(unix_us) = self.restart.unix_us(now) else { return };
-        let Some(reading) = clock_reading(self.clock, unix_us) else { return };
+        let Some(reading) = clock_reading(self.clock, unix_us) else {
+            if !std::mem::replace(&mut self.restart.has_warned_of_wall_clock, true) {
+                effects.observe(Event::ImplausibleWallClock { unix_us });
+            }
+            return;
+        };
         self.restart.must_raise_clock = false;
         self.see_clock(reading);
         if self.config.is_traced {
@@ -84,10 +107,14 @@ impl BroadcastReplica {
         }
     }
 
-    /// Ends rule 2 if all members have reported the same hash as this node has.
+    /// Ends rules 2 and 3 if all members have reported the same hash as this node has.
     pub(super) fn review_restart_guard(&mut self) {
-        if self.restart.blind_deletions_left > 0 && self.is_copy_equal_on_all() {
+        let is_active =
+            self.restart.blind_deletions_left > 0 || !self.restart.deleted_prefixes.is_empty();
+        // Equal copies may all hold earlier keys that the current merge has just brought.
+        if is_active && !self.sync.is_under_way() && self.is_copy_equal_on_all() {
             self.restart.blind_deletions_left = 0;
+            self.restart.deleted_prefixes.clear();
         }
     }
 }

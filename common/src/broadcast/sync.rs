@@ -338,6 +338,7 @@ impl BroadcastReplica {
         if self.ready {
             self.restart_comparison(now);
             self.back_off_from(now, session.donor);
+            self.repeat_prefix_deletions(now);
         } else {
             self.become_ready(now, Readiness::Synced, effects);
         }

@@ -21,6 +21,7 @@ impl Event {
                 | Self::Repair { .. }
                 | Self::Member { .. }
                 | Self::NameTaken { .. }
+                | Self::ImplausibleWallClock { .. }
                 | Self::Broadcast(_)
         );
         match (self, is_of_broadcast) {
@@ -58,6 +59,7 @@ impl Event {
             | Self::DonorBehind { .. }
             | Self::Repair { .. }
             | Self::NameTaken { .. }
+            | Self::ImplausibleWallClock { .. }
             | Self::Broadcast(_) => false,
             Self::BecomePreCandidate { .. }
             | Self::BecomeCandidate { .. }

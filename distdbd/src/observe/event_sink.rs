@@ -120,6 +120,11 @@ fn log(names: &NodeNameCache, event: &Event) {
         Event::Miss { from, writes } => {
             tracing::warn!(peer = of(from), writes, "missed writes from a peer; fetching its keys");
         }
+        Event::ImplausibleWallClock { unix_us } => tracing::warn!(
+            unix_time = unix_us / 1_000_000,
+            "the wall clock is wrong, so this node's new broadcast writes can lose against those \
+             that it made before its restart; set the clock"
+        ),
         Event::BecomeReady { how, keys } => tracing::info!(?how, keys, "ready to serve"),
         Event::DonorBehind { donor } => {
             tracing::info!(peer = of(donor), "the sync source is behind");
