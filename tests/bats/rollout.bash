@@ -26,6 +26,11 @@ start_machine() {
     machines[$1]=$helper
 }
 
+# run_batch_job NAME SECONDS: runs a service that works for this long, and then exits with 0.
+run_batch_job() {
+    ctl exec app/ --restart --rollout web -- sh -c 'echo "$0 $V" >>runs; sleep "$1"' "$1" "$2"
+}
+
 # Starts these machines with V=1, and waits until that is recorded as good.
 start_machines() {
     local name

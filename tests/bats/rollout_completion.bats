@@ -144,9 +144,9 @@ END
     ctl put app/V 2
     eventually runs_with a '1 2'
     # An exit within 6 s would be a failed start. Two crashes would give the third run V=2.
-    for seconds in $((7 + slowness)) $((7 + slowness)) 0; do
-        expect 0 ctl exec app/ --restart --rollout web -- sh -c 'echo "b $V" >>runs; sleep $0' $seconds
-    done
+    run_batch_job b $((7 + slowness))
+    run_batch_job b $((7 + slowness))
+    run_batch_job b 0
     runs_with b '1 1 1'
 }
 
