@@ -1,9 +1,10 @@
-//! `--agent`: a daemon that offers the control socket, but stores no data. This module has both
-//! ends of its link.
+//! `--agent`: a daemon that offers the control socket, but stores no data. This module implements
+//! both ends of the link between an agent and a member.
 //!
-//! In the agent, [`uplink`] keeps a link to one member, and [`clients`] hands each connection over
-//! to it. The member serves them with the permissions of the agent's role ([`member_side`]). When
-//! the link ends, so do the connections, and each client retries what is safe to retry.
+//! In the agent, [`uplink`] keeps a link to one member, and [`clients`] hands each client
+//! connection over to that link. The member serves these clients with the permissions of the
+//! agent's role ([`member_side`]). When the link ends, the client connections are closed, and each
+//! client retries the requests that are safe to retry.
 //!
 //! *Not done*: agents don't return to a member that has restarted, so the load may be uneven.
 
@@ -42,10 +43,10 @@ use crate::join::seeds::{self, JoinSeeds};
 use crate::process::descriptors::DescriptorLimits;
 use crate::process::{DaemonError, SystemdNotifier, watchdog};
 
-/// How often the socket's file is checked.
+/// How often the agent checks whether its control socket was deleted and must be recreated.
 const SOCKET_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Whether this process is to be an agent, before its flags are parsed.
+/// Whether `--agent` or `DISTDB_AGENT` is set. This works before the command line is parsed.
 pub(crate) fn is_requested() -> bool {
     env::args_os().any(|word| word == "--agent")
         || env::var("DISTDB_AGENT").is_ok_and(|text| switch(text.trim()) == Ok(true))
@@ -57,9 +58,10 @@ pub(crate) fn run(
     (socket_dir, access): (&Path, SocketPermissions),
     descriptors: DescriptorLimits,
 ) -> Result<(), DaemonError> {
-    let (seeds, enrolled) = read(args, data_dir).map_err(DaemonError::Configuration)?;
+    let (seeds, enrolled) =
+        read_seeds_and_enrolment(args, data_dir).map_err(DaemonError::Configuration)?;
     if args.check_config {
-        return check(data_dir, socket_dir, &access).map_err(DaemonError::Configuration);
+        return check_config(data_dir, socket_dir, &access).map_err(DaemonError::Configuration);
     }
     let (directory, key) = AgentDir::open(data_dir).map_err(DaemonError::at_start)?;
     let name = args.node.clone();
@@ -69,7 +71,7 @@ pub(crate) fn run(
             "an agent is forgotten after 30 days of absence, whatever --forget-after says"
         );
     }
-    let applicant =
+    let credentials =
         AgentCredentials { name, key, token: seeds.token, enrolled, absence_ms, clients: None };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("can't start the runtime").map_err(DaemonError::Broken)?;
@@ -81,7 +83,7 @@ pub(crate) fn run(
         let (socket, listener) =
             ControlSocket::bind(socket_dir, access).map_err(DaemonError::at_start)?;
         let (uplink, state) =
-            AgentUplink::new(applicant, seeds.addresses, directory, args.election_timeout);
+            AgentUplink::new(credentials, seeds.addresses, directory, args.election_timeout);
         tokio::spawn(
             AgentClientListener::new(args, descriptors.clients, state.clone()).accept(listener),
         );
@@ -97,13 +99,14 @@ pub(crate) fn run(
             () = supervise(socket, state, &mut signals) => Ok(()),
         }
     });
-    // Do not wait for the look-up of a name.
+    // Do not wait for a DNS look-up that is still running.
     runtime.shutdown_background();
     outcome
 }
 
-/// An enrolled agent starts whatever `--join` says.
-fn read(
+/// Checks the agent's flags, and reads its seeds and its stored enrolment. If the agent is already
+/// enrolled, an invalid `--join` only causes a warning.
+fn read_seeds_and_enrolment(
     args: &DaemonArgs,
     data_dir: &Path,
 ) -> anyhow::Result<(JoinSeeds, Option<StoredAgentEnrolment>)> {
@@ -131,14 +134,19 @@ fn read(
     Ok((seeds.unwrap_or_default(), Some(enrolled)))
 }
 
-fn check(data_dir: &Path, socket_dir: &Path, access: &SocketPermissions) -> anyhow::Result<()> {
+fn check_config(
+    data_dir: &Path,
+    socket_dir: &Path,
+    access: &SocketPermissions,
+) -> anyhow::Result<()> {
     directories::check_takeable(data_dir)?;
     SocketDir::check(socket_dir)?;
     socket::check_vacant(&socket_dir.join(socket::NAME))?;
     access.check()
 }
 
-/// Attends to systemd and the socket's file, until a signal arrives.
+/// Keeps systemd's status and watchdog up to date, and recreates the control socket if it is
+/// deleted. Returns when a shutdown signal arrives.
 async fn supervise(
     mut socket: ControlSocket,
     mut state: watch::Receiver<UplinkState>,
@@ -146,8 +154,9 @@ async fn supervise(
 ) {
     let mut supervisor = SystemdNotifier::default();
     supervisor.ready();
-    let interval =
-        watchdog::start().map_or(SOCKET_CHECK_INTERVAL, |it| it.min(SOCKET_CHECK_INTERVAL));
+    let interval = watchdog::start().map_or(SOCKET_CHECK_INTERVAL, |watchdog_interval| {
+        watchdog_interval.min(SOCKET_CHECK_INTERVAL)
+    });
     loop {
         tokio::select! {
             signal = signals.next() => {

@@ -1,5 +1,5 @@
-//! Accepts the agent's clients. Each goes to the link as soon as there is one; until then, the agent
-//! answers its requests itself.
+//! Accepts the agent's clients, and hands each connection to the link to a member. While there is
+//! no link, the agent answers the requests itself.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -23,13 +23,16 @@ use crate::control::request_buffer::first_message;
 use crate::control::socket::{ControlListener, hangup};
 use crate::control::{ACCEPT_PAUSE, too_many};
 
-/// What a member allows an agent by default. Each local user gets a quarter.
+/// The maximum number of clients, which matches what a member allows an agent by default. Each
+/// local user may take a quarter.
 const CONNECTIONS_MAX: usize = 2_048;
 
-/// For so long after the end of a link, requests wait for the next one.
+/// For this long after the link to a member has ended, requests wait for a new link before they
+/// fail.
 const FAILOVER_TIME: Duration = Duration::from_secs(1);
 
-/// Without a link, a longer request is refused unread, and ends its connection.
+/// The maximum length of a request while there is no link to a member. A longer request is refused
+/// without being parsed, and its connection is closed.
 const REQUEST_BYTES_MAX: usize = 64 * 1024;
 
 pub(super) struct AgentClientListener {
@@ -72,6 +75,7 @@ impl AgentClientListener {
     }
 }
 
+/// Hands `client` to the link as soon as there is one. Until then, answers its requests locally.
 async fn serve(
     mut client: ClientAwaitingUplink,
     states: watch::Receiver<UplinkState>,
@@ -79,11 +83,12 @@ async fn serve(
     let mut changes = states.clone();
     loop {
         let linked = async {
-            let is_open =
-                |it: &UplinkState| it.link.as_ref().is_some_and(|(_, it)| !it.is_closed());
+            let is_open = |state: &UplinkState| {
+                state.link.as_ref().is_some_and(|(_, link)| !link.is_closed())
+            };
             changes.wait_for(is_open).await.ok()?.link.clone()
         };
-        let own = tokio::select! {
+        let reply = tokio::select! {
             biased;
             Some((_, link)) = linked => match link.reserve().await {
                 Ok(slot) => {
@@ -92,41 +97,44 @@ async fn serve(
                 }
                 Err(_) => continue,
             },
-            own = answer(&mut client, &states) => own?,
+            reply = answer_offline(&mut client, &states) => reply?,
         };
         let header = Header::of(states.borrow().name.clone());
         let mut line = Vec::new();
-        ReplyLine::new(own.id, header, own.outcome).append_to(&mut line);
+        ReplyLine::new(reply.id, header, reply.outcome).append_to(&mut line);
         line.push(b'\n');
         client.socket.write_all(&line).await?;
-        let Some(length) = own.length else { return Ok(()) };
+        let Some(length) = reply.length else { return Ok(()) };
         client.unsent.advance(length);
     }
 }
 
-/// The agent's own answer to a request.
+/// The agent's own reply to a request, while it has no link to a member.
 struct AgentOfflineReply {
     id: Option<Id>,
     outcome: Result<Reply, Failure>,
-    /// The length of the request; `None` if the connection can't go on.
+    /// The request's length in the input buffer, or `None` to close the connection after this
+    /// reply.
     length: Option<usize>,
 }
 
-/// Answers the next request, unless this is cancelled because there is a link.
-async fn answer(
+/// Reads the client's next request, waits a while for a link, and then answers the request locally.
+/// The caller cancels this future when a link comes up, so the request stays in `client.unsent`.
+async fn answer_offline(
     client: &mut ClientAwaitingUplink,
     state: &watch::Receiver<UplinkState>,
 ) -> io::Result<AgentOfflineReply> {
-    let last = |failure| Ok(AgentOfflineReply { id: None, outcome: Err(failure), length: None });
+    let refuse_and_close =
+        |failure| Ok(AgentOfflineReply { id: None, outcome: Err(failure), length: None });
     let (call, length) = loop {
         match first_message(&client.unsent, 0) {
             Ok(Some(message)) => break (parse(message), Some(message.len() + 1)),
             Ok(None) if client.unsent.len() <= REQUEST_BYTES_MAX => {}
-            Ok(None) => return last(state.borrow().refusal()),
-            Err(reason) => return last(Failure::bad_request(reason)),
+            Ok(None) => return refuse_and_close(state.borrow().refusal()),
+            Err(reason) => return refuse_and_close(Failure::bad_request(reason)),
         }
         match client.socket.read_buf(&mut client.unsent).await? {
-            // The last line may lack its newline.
+            // At the end of the input, accept a last JSON line that lacks its newline.
             0 if client.unsent.starts_with(b"{") => client.unsent.extend(b"\n"),
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             _ => {}
@@ -143,16 +151,16 @@ async fn answer(
     let mut changes = state.clone();
     tokio::select! {
         () = sleep(link_timeout) => {}
-        _ = changes.wait_for(|it| it.denial().is_some()) => {}
+        _ = changes.wait_for(|state| state.denial().is_some()) => {}
         () = hangup(&client.socket) => return Err(io::ErrorKind::BrokenPipe.into()),
     }
     Ok(AgentOfflineReply { outcome: state.borrow().answer(&call.request), id: call.id, length })
 }
 
-/// How long a request waits for a link.
+/// Returns how long `call` waits for a link to a member before the agent answers it locally.
 fn link_timeout(call: &Call, state: &UplinkState) -> Duration {
     let timeout = call.timeout.unwrap_or(Duration::MAX);
-    if matches!(&call.request, Request::Wait(it) if *it != Condition::Stopping) {
+    if matches!(&call.request, Request::Wait(condition) if *condition != Condition::Stopping) {
         return timeout;
     }
     (state.since + FAILOVER_TIME).duration_since(Instant::now()).min(timeout / 2)

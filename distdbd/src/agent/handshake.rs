@@ -1,8 +1,11 @@
-//! The first frames between an agent and a member, and the agent's side of them.
+//! The handshake frames between an agent and a member, and the agent's side of the handshake.
 //!
-//! TLS proves both keys. A member knows an agent by its key, or enrols it for the proof of a token.
-//! An agent knows a member by its key, or else by a proof: of the token while it enrols, and of its
-//! [`AgentSharedSecret`] from then on. Other agents may have the same token.
+//! TLS authenticates both keys. A member recognises an enrolled agent by its key, and enrols a new
+//! agent that proves that it has a token.
+//!
+//! An agent recognises a member by its key. A member with an unknown key must prove that it knows a
+//! secret. During enrolment, that is the token. Afterwards it is the [`AgentSharedSecret`], because
+//! other agents may have the same token.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,39 +24,41 @@ use crate::peers::address;
 use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::tls::NodeTlsIdentity;
 
-/// How long a member may take to decide: it may have to wait for the log.
+/// How long a member may take to decide on an agent, which may require waiting for the Raft log.
 pub(super) const DECISION_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// The refusal of an agent whose enrolment and token are those of another cluster.
+/// The reason for refusing an agent whose enrolment and token belong to another cluster.
 pub(super) const OTHER_CLUSTER: &str =
     "it belongs to another cluster; after a restore, agents need new tokens";
 
-/// The refusal of a new agent that may yet replace its namesake.
+/// The reason for refusing a new agent whose name is in use. It may replace the other agent later.
 pub(super) const NAME_TAKEN: &str =
     "another agent has this name, and is replaced only after it has been away for --replace-after";
 
-/// The same for an agent that has had the name before.
+/// The reason for refusing a returning agent whose name has passed to another agent.
 pub(super) const NAME_LOST: &str = "this agent was replaced or has expired, and another one has \
     its name; it returns once that one has been away for --replace-after, or with another role, \
     has expired";
 
-/// The agent's first frame.
+/// The first frame that an agent sends to a member.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct AgentHello {
     pub(super) name: NodeName,
-    /// The agent's cluster, and the log entry that enrolled it.
+    /// If the agent is enrolled: its cluster, and the index of the log entry that enrolled it.
     pub(super) enrolled: Option<(ClusterId, u64)>,
     pub(super) claim: Option<AgentTokenClaim>,
-    /// Instead of that, of the token that it has used or ignored. It lets a former key return.
+    /// Sent instead of `claim` if the agent has already used or ignored its token. It lets an agent
+    /// whose enrolment has ended enrol again with the same key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) used_claim: Option<AgentTokenClaim>,
     pub(super) absence_ms: u64,
-    /// How many clients would come with it from its present member.
+    /// The number of clients that the agent has at its current member, if it is looking for a
+    /// better member.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) clients: Option<usize>,
 }
 
-/// What the agent shows of its token.
+/// Identifies an agent's token, and proves that the agent has it without revealing its secret.
 #[derive(Serialize, Deserialize)]
 pub(super) struct AgentTokenClaim {
     pub(super) cluster: ClusterId,
@@ -62,42 +67,44 @@ pub(super) struct AgentTokenClaim {
     pub(super) proof: [u8; 32],
 }
 
-/// The member's answer.
+/// A member's answer to an [`AgentHello`].
 #[derive(Serialize, Deserialize)]
 pub(super) struct AgentAdmission {
     pub(super) outcome: Result<AgentWelcome, Refusal>,
-    /// For each of the agent's secrets, and for its token.
+    /// Proofs that the sender is a member: one for each secret that it shares with the agent, and
+    /// one for the agent's token.
     pub(super) proofs: Vec<[u8; 32]>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AgentWelcome {
     pub(crate) member: NodeName,
-    /// Whether the agent need not look for a better member.
+    /// Whether this member can serve the agent well. If not, the agent looks for a better one.
     pub(crate) is_fresh: bool,
     pub(crate) role: NodeName,
     pub(crate) cluster: ClusterId,
-    /// The log entry that enrolled the agent.
+    /// The index of the log entry that enrolled the agent.
     pub(crate) index: u64,
     pub(crate) secret: AgentSharedSecret,
 }
 
-/// What an enrolled agent knows, and stores.
+/// What an enrolled agent stores on its disk to find and authenticate the members after a restart.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct StoredAgentEnrolment {
     pub(crate) name: NodeName,
     pub(crate) cluster: ClusterId,
     pub(crate) index: u64,
-    /// The invitation of the last token that the agent has used, or has not needed.
+    /// The invitation of the last token that the agent has used, or ignored because it was already
+    /// enrolled.
     pub(crate) invitation: Option<InvitationId>,
     pub(crate) secret: AgentSharedSecret,
     pub(crate) members: Arc<[Member]>,
-    /// Whether the cluster has refused it for good. Only a new token enrols it again.
+    /// Whether the cluster has refused this agent permanently. Only a new token can enrol it again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_refused: bool,
 }
 
-/// An agent, as it presents itself.
+/// The identity and the settings that an agent presents to a member.
 #[derive(Clone)]
 pub(crate) struct AgentCredentials {
     pub(crate) name: NodeName,
@@ -109,7 +116,8 @@ pub(crate) struct AgentCredentials {
 }
 
 impl AgentCredentials {
-    /// Requests a link at an address.
+    /// Connects to the member at `address`, and requests a link. Network errors become temporary
+    /// refusals.
     pub(crate) async fn apply(
         &self,
         address: &str,
@@ -125,9 +133,9 @@ impl AgentCredentials {
             TlsChannel::open(address::connect(address).await?, self.key.dial_as_agent()?).await?;
         let binding = channel.tls.binding(self.key.public)?;
         let enrolled = self.enrolled.as_ref();
-        let used = enrolled.and_then(|it| it.invitation);
+        let used = enrolled.and_then(|enrolment| enrolment.invitation);
         let token = self.token.as_ref().filter(|token| used != Some(token.invitation));
-        let may_return = enrolled.is_some_and(|it| !it.is_refused);
+        let may_return = enrolled.is_some_and(|enrolment| !enrolment.is_refused);
         let used_token = self.token.as_ref().filter(|_| token.is_none() && may_return);
         let claim_of =
             |&Token { secret, cluster, invitation, index, .. }: &Token| AgentTokenClaim {
@@ -138,7 +146,7 @@ impl AgentCredentials {
             };
         let application = AgentHello {
             name: self.name.clone(),
-            enrolled: enrolled.map(|it| (it.cluster, it.index)),
+            enrolled: enrolled.map(|enrolment| (enrolment.cluster, enrolment.index)),
             claim: token.map(claim_of),
             used_claim: used_token.map(claim_of),
             absence_ms: self.absence_ms,
@@ -146,15 +154,19 @@ impl AgentCredentials {
         };
         channel.say(Kind::Agent, &application).await?;
         let AgentAdmission { outcome, proofs } =
-            channel.hear_within(DECISION_TIME_MAX * 2, |it| it.json_of(Kind::Agent)).await?;
-        let proves = |secret| proofs.iter().any(|it| proof::is_of_member(secret, it, &binding));
+            channel.hear_within(DECISION_TIME_MAX * 2, |frame| frame.json_of(Kind::Agent)).await?;
+        let proves =
+            |secret| proofs.iter().any(|shown| proof::is_of_member(secret, shown, &binding));
         let has_key = |member: &Member| member.keys.contains(channel.peer);
-        let is_member = token.is_some_and(|it| proves(&it.secret))
-            || enrolled.is_some_and(|it| it.members.iter().any(has_key) || proves(&it.secret.0));
+        let is_member = token.is_some_and(|token| proves(&token.secret))
+            || enrolled.is_some_and(|enrolment| {
+                enrolment.members.iter().any(has_key) || proves(&enrolment.secret.0)
+            });
         Ok(match outcome {
             Ok(welcome) if is_member => Ok((AgentTunnel::new(channel, TunnelSide::Agent), welcome)),
             Ok(_) => Err(Refusal::for_now("it can't prove that it is a member")),
-            // A stranger must not end the work of an enrolled agent.
+            // An enrolled agent treats a refusal as final only if it comes from a proven member.
+            // Otherwise any stranger could shut the agent down.
             Err(Refusal { reason, is_final }) => Err(Refusal {
                 reason: reason.replace(char::is_control, " "),
                 is_final: is_final && (is_member || enrolled.is_none()),

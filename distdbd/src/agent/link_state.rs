@@ -1,4 +1,4 @@
-//! Whether the agent has a link, and what it answers without one.
+//! The state of an agent's link to a member, and the agent's own answers while it has no link.
 
 use bytes::BytesMut;
 use common::identity::{ClusterId, NodeId, NodeName};
@@ -22,17 +22,17 @@ use crate::agent::handshake::{
 use crate::agent::member_search::UplinkErrorsByAddress;
 use crate::control::limits::memory_budget::ConnectionPermit;
 
-/// The most addresses that a one-line report names.
-const NAMED_MAX: usize = 5;
+/// The maximum number of addresses that the one-line summary lists.
+const SUMMARY_ADDRESSES_MAX: usize = 5;
 
 const NO_MEMBER: &str = "is connected to no member";
 
-/// A connection on its way to the link.
+/// A client connection that has not been handed to the link to a member yet.
 #[derive(Debug)]
 pub(super) struct ClientAwaitingUplink {
     pub(super) socket: UnixStream,
     pub(super) uid: u32,
-    /// What was read, but not answered.
+    /// The bytes that were read from the client, but neither answered nor forwarded yet.
     pub(super) unsent: BytesMut,
     pub(super) permit: ConnectionPermit,
 }
@@ -41,18 +41,18 @@ pub(super) struct ClientAwaitingUplink {
 pub(super) struct UplinkState {
     pub(super) name: NodeName,
     cluster: Option<ClusterId>,
-    /// The member, and the channel that passes clients to its link.
+    /// While there is a link: the member's name, and the channel that hands clients to the link.
     pub(super) link: Option<(NodeName, mpsc::Sender<ClientAwaitingUplink>)>,
-    /// When the last link ended.
+    /// When the last link ended, or when the agent started if it has had no link yet.
     pub(super) since: Instant,
-    /// The result of the last search since then.
+    /// Why each address failed in the latest search for a member. Empty while there is a link.
     refusals: UplinkErrorsByAddress,
 }
 
 impl UplinkState {
     pub(super) fn new(AgentCredentials { name, enrolled, .. }: &AgentCredentials) -> Self {
         let name = name.clone();
-        let cluster = enrolled.as_ref().map(|it| it.cluster);
+        let cluster = enrolled.as_ref().map(|enrolment| enrolment.cluster);
         Self {
             name,
             cluster,
@@ -79,14 +79,18 @@ impl UplinkState {
         self.refusals = refusals;
     }
 
-    /// Why the cluster does not accept this agent, if it has said so.
+    /// Returns the reason if the cluster has refused this agent permanently.
     pub(super) fn denial(&self) -> Option<&str> {
-        self.refusals.values().find(|it| it.is_final).map(|it| it.reason.as_str())
+        self.refusals
+            .values()
+            .find(|refusal| refusal.is_final)
+            .map(|refusal| refusal.reason.as_str())
     }
 
     pub(super) fn summary(&self) -> String {
-        let named = self.refusals.iter().take(NAMED_MAX);
-        let named: Vec<_> = named.map(|(at, it)| format!("{at}: {}", it.reason)).collect();
+        let named = self.refusals.iter().take(SUMMARY_ADDRESSES_MAX);
+        let named: Vec<_> =
+            named.map(|(at, refusal)| format!("{at}: {}", refusal.reason)).collect();
         match (&self.link, self.denial()) {
             (Some((member, _)), _) => format!("the agent is connected to {member}"),
             (None, Some(denial)) => denial.to_owned(),
@@ -110,7 +114,8 @@ impl UplinkState {
         page.into_text()
     }
 
-    /// The failure of a request that no member has got.
+    /// Returns the error for a request that can't be forwarded, because there is no link to a
+    /// member.
     pub(super) fn refusal(&self) -> Failure {
         match self.denial() {
             Some(denial) => Failure::new(ErrorCode::Denied, denial),
@@ -118,7 +123,7 @@ impl UplinkState {
         }
     }
 
-    /// The answer while there is no link.
+    /// Answers a request locally, while there is no link to a member.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others need a member")]
     pub(super) fn answer(&self, request: &Request) -> Result<Reply, Failure> {
         let reason = self.summary();
@@ -165,7 +170,7 @@ impl UplinkState {
     }
 
     fn status(&self) -> Status {
-        // All other fields describe data, and have defaults.
+        // The fields of `Status` that are omitted here describe stored data, and have defaults.
         let status = serde_json::json!({
             "node": self.name, "id": NodeId(0), "cluster": self.cluster, "role": AGENT,
             "ready": false, "reason": self.summary(), "address": "-", "incarnation": 0,
@@ -182,7 +187,7 @@ impl UplinkState {
             is: refusal.reason.clone(),
             ok: false,
         });
-        let has_refusal = |reason| self.refusals.values().any(|it| it.reason == reason);
+        let has_refusal = |reason| self.refusals.values().any(|refusal| refusal.reason == reason);
         let (is, next) = match self.denial() {
             Some(_) => {
                 (NO_MEMBER, "see distdbctl member agents on a member, and distdbctl help agents")

@@ -1,4 +1,4 @@
-//! Finds a member that serves the agent.
+//! Searches the known addresses for a member that accepts the agent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,8 @@ use tokio::task::JoinSet;
 use crate::agent::handshake::{AgentCredentials, AgentWelcome};
 use crate::agent::tunnel::AgentTunnel;
 
-/// The head start of each address over the next, so that a silent one delays little.
+/// How long to wait for an address before also trying the next one, so that an unresponsive address
+/// causes little delay.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 pub(super) struct AgentToMemberLink {
@@ -18,13 +19,16 @@ pub(super) struct AgentToMemberLink {
     pub(super) address: String,
 }
 
-/// Why each address gave no link.
+/// For each address that was tried, the reason why it did not give the agent a link.
 pub(super) type UplinkErrorsByAddress = BTreeMap<String, Refusal>;
 
-/// Returns the first link to a fresh member. Without one, returns any link once all addresses have
-/// had their head start: stale reads and the other modes need no leader.
+/// Tries the addresses in order, and returns the first link to a member that reports being fresh
+/// (up to date and able to serve the agent).
+///
+/// If there is none after each address has had [`ATTEMPT_DELAY`], returns a link to any member:
+/// stale reads and keys in causal or broadcast mode work without a leader.
 pub(super) async fn search(
-    applicant: AgentCredentials,
+    credentials: AgentCredentials,
     addresses: Vec<String>,
 ) -> Result<AgentToMemberLink, UplinkErrorsByAddress> {
     let mut addresses = addresses.into_iter();
@@ -33,8 +37,8 @@ pub(super) async fn search(
     let mut stale = None;
     loop {
         if let Some(address) = addresses.next() {
-            let applicant = applicant.clone();
-            attempts.spawn(async move { (applicant.apply(&address).await, address) });
+            let credentials = credentials.clone();
+            attempts.spawn(async move { (credentials.apply(&address).await, address) });
         }
         let ended = match tokio::time::timeout(ATTEMPT_DELAY, attempts.join_next()).await {
             Ok(Some(ended)) => ended.expect("an attempt does not panic"),

@@ -1,4 +1,4 @@
-//! A member's side of the links to agents: it admits them, and renews their enrolments.
+//! A member's side of the links to agents: it admits agents, and renews their enrolments.
 //!
 //! ```text
 //!  client ── socket ── TunnelStream ─┐               ┌─ ServedStream ── connection ── driver
@@ -6,10 +6,12 @@
 //!                         agent            (TLS)           member
 //! ```
 //!
-//! While an agent is connected, its enrolment is renewed eight times in its `--forget-after`, and
-//! at least once an hour, so its `seen` time may be that old. Each renewal is a log entry, and
-//! normally replaces the secret that a member proves if the agent has missed a change of keys. Time
-//! in which the cluster has no connection left for an agent does not count towards its expiry.
+//! A connected agent's enrolment is renewed eight times per `--forget-after`, and at least once an
+//! hour. So its `seen` time may be as old as that interval. Each renewal is a log entry, and
+//! normally replaces the shared secret. A member proves that secret to an agent that does not know
+//! its current key.
+//!
+//! An agent does not expire while it is refused only because the cluster has too many clients.
 
 use std::io;
 use std::sync::Arc;
@@ -44,45 +46,50 @@ use crate::join::proof;
 use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::{PeerInput, SharedPeerState, member_of};
 
-/// The first pause of a handshake that waits for the log. It grows, because hundreds may wait.
-const LOOK_PAUSE: Duration = Duration::from_millis(10);
+/// The initial pause between checks while a handshake waits for the Raft log. The pause grows,
+/// because hundreds of handshakes may be waiting.
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(10);
 
-/// How long a link outlasts the driver, to pass on its last answers.
+/// How long a link stays open after the driver has stopped, to deliver the last replies.
 const LAST_ANSWERS_TIME: Duration = Duration::from_millis(100);
 
-/// The part of the node's state that the links to agents need.
+/// A copy of the part of the node's state that the links to agents need. The driver updates it.
 #[derive(Debug, Default)]
 pub(crate) struct AgentRegistry {
     agents: Arc<Agents>,
     now: Stamp,
-    /// The time of the last applied entry. `now` runs ahead if the leader stalls on entries that
-    /// this node lacks, so only this time ends an enrolment.
+    /// The time of the last applied log entry. Only this time may end an enrolment: `now` can run
+    /// ahead if the leader stalls on entries that this node lacks.
     logged: Stamp,
     applied_index: u64,
     members: Arc<[Member]>,
     version: u32,
+    /// Whether this node is ready, hears from a leader, and is not leaving.
     is_fresh: bool,
-    /// The last update that has found the node fresh, or has found that ended.
+    /// The latest time at which this node was known to be fresh, or to have just stopped being so.
     fresh_at: Option<Time>,
-    /// Whether it is fresh, or only waits for an election. If all agents looked for a better member
-    /// then, their handshakes would delay the election, and the renewals of leases after it.
+    /// Whether agents should stay with this node: it is fresh, or only waits for an election. If
+    /// all agents searched for another member during an election, their handshakes would delay both
+    /// the election and the lease renewals after it.
     keeps_agents: bool,
     is_leaving: bool,
     turned_away: TurnedAwayAgents,
 }
 
 impl AgentRegistry {
-    /// A fact for each agent that waits for its name, or is refused.
+    /// Returns a fact for `explain` about each agent that was recently refused, or waits for its
+    /// name to become free.
     pub(crate) fn turned_away(&self) -> Vec<Fact> {
         self.turned_away.facts(|name, key| self.agents.get(name, key, self.now).is_some())
     }
 
-    /// Whether the node's agents have changed since the last update.
+    /// Whether the node's table of agents has changed since the last [`Self::update`].
     pub(crate) fn is_behind(&self, node: &Node) -> bool {
         node.agents().is_some_and(|(agents, _)| !Arc::ptr_eq(agents, &self.agents))
     }
 
-    /// Returns whether all links have to look at once. They may be thousands.
+    /// Copies the current state from `node`. Returns whether the change is urgent enough to wake
+    /// all links to agents, of which there may be thousands.
     pub(crate) fn update(&mut self, node: &Node, now: Time, is_leaving: bool) -> bool {
         let Some((agents, stamp)) = node.agents() else { return false };
         let own = member_of(&node.hello());
@@ -100,7 +107,8 @@ impl AgentRegistry {
             || agents.revocations() != self.agents.revocations();
         self.agents = Arc::clone(agents);
         self.now = stamp;
-        self.logged = Stamp { log_ms: node.raft_mode().map_or(0, |it| it.state().log_ms), ..stamp };
+        self.logged =
+            Stamp { log_ms: node.raft_mode().map_or(0, |mode| mode.state().log_ms), ..stamp };
         self.is_fresh = is_fresh;
         self.keeps_agents = keeps_agents;
         self.is_leaving = is_leaving;
@@ -110,7 +118,7 @@ impl AgentRegistry {
     }
 }
 
-/// Serves agents.
+/// Admits agents at a member, and runs their links.
 #[derive(Debug, Clone)]
 pub(crate) struct MemberSideAgentServer {
     registry: watch::Receiver<AgentRegistry>,
@@ -119,7 +127,7 @@ pub(crate) struct MemberSideAgentServer {
 }
 
 impl MemberSideAgentServer {
-    /// Also returns the registry, which the driver keeps up to date.
+    /// Returns the server, and the sender through which the driver updates its [`AgentRegistry`].
     pub(crate) fn new(
         clients: AgentClientAcceptor,
         shared: SharedPeerState,
@@ -128,12 +136,12 @@ impl MemberSideAgentServer {
         (Self { registry, clients, shared }, sender)
     }
 
-    /// Whether an invitation is for agents.
+    /// Whether `id` is a known invitation for agents, rather than for members.
     pub(crate) fn has_invitation(&self, id: InvitationId) -> bool {
         self.registry.borrow().agents.invitations().get(id).is_some()
     }
 
-    /// Answers an agent, and starts its link if it is enrolled.
+    /// Answers an agent's hello. If the agent is admitted, spawns the task that runs its link.
     pub(crate) async fn receive(
         self,
         mut channel: TlsChannel,
@@ -141,9 +149,9 @@ impl MemberSideAgentServer {
     ) -> Result<(), HandshakeError> {
         let ours = self.shared.view.borrow().hello.cluster;
         let Some(cluster) = ours else { return channel.refuse(HelloError::NoCluster).await };
-        let claim = claim.filter(|it| it.cluster == cluster);
-        let used_claim = used_claim.filter(|it| it.cluster == cluster);
-        let enrolled = enrolled.filter(|(its, _)| *its == cluster).map(|(_, index)| index);
+        let claim = claim.filter(|claim| claim.cluster == cluster);
+        let used_claim = used_claim.filter(|claim| claim.cluster == cluster);
+        let enrolled = enrolled.filter(|(theirs, _)| *theirs == cluster).map(|(_, index)| index);
         let key = channel.peer;
         let binding = channel.tls.binding(channel.peer)?;
         let secret = AgentSharedSecret(rand::random());
@@ -151,8 +159,8 @@ impl MemberSideAgentServer {
             AgentEnrolRequest { name: name.clone(), key, invitation: None, secret, absence_ms };
         let admitted =
             self.admit(&request, enrolled, claim.as_ref(), used_claim.as_ref(), &binding).await;
-        let admitted = admitted.and_then(|it| {
-            let role = it.role.clone();
+        let admitted = admitted.and_then(|enrolment| {
+            let role = enrolment.role.clone();
             let agent = Arc::new(ConnectedAgent {
                 name: name.clone(),
                 role,
@@ -160,27 +168,27 @@ impl MemberSideAgentServer {
                 gone: CancellationToken::new(),
             });
             let Some(permit) = self.clients.permit(&agent) else {
-                self.renew(&it, &request, it.secrets[1]);
+                self.renew(&enrolment, &request, enrolment.secrets[1]);
                 return Err(Refusal::for_now("it has too many clients"));
             };
-            Ok((it, agent, permit))
+            Ok((enrolment, agent, permit))
         });
-        let secrets = admitted.iter().flat_map(|(it, ..)| it.secrets);
+        let secrets = admitted.iter().flat_map(|(enrolment, ..)| enrolment.secrets);
         let proofs = secrets.map(|secret| proof::of_holder(&secret.0, &binding));
-        let proofs = proofs.chain(claim.and_then(|it| self.prove(&it, &binding))).collect();
+        let proofs = proofs.chain(claim.and_then(|claim| self.prove(&claim, &binding))).collect();
         let outcome =
-            admitted.as_ref().map_err(Refusal::clone).map(|(it, agent, _)| AgentWelcome {
+            admitted.as_ref().map_err(Refusal::clone).map(|(enrolment, agent, _)| AgentWelcome {
                 member: self.clients.node.clone(),
                 is_fresh: self.registry.borrow().keeps_agents
                     && self.clients.admits(agent, clients.unwrap_or(0).saturating_add(1)),
-                role: it.role.clone(),
+                role: enrolment.role.clone(),
                 cluster,
-                index: it.index,
-                secret: it.secrets[0],
+                index: enrolment.index,
+                secret: enrolment.secrets[0],
             });
         channel.say(Kind::Agent, &AgentAdmission { outcome, proofs }).await?;
-        let (enrolment, agent, permit) =
-            admitted.map_err(|it| HandshakeError::Denied(format!("{name}: {}", it.reason)))?;
+        let (enrolment, agent, permit) = admitted
+            .map_err(|refusal| HandshakeError::Denied(format!("{name}: {}", refusal.reason)))?;
         if enrolled != Some(enrolment.index) {
             tracing::info!(%name, role = %agent.role, %key, "an agent has enrolled");
         }
@@ -189,7 +197,7 @@ impl MemberSideAgentServer {
             let tunnel = AgentTunnel::new(channel, TunnelSide::Member);
             let inputs = self.shared.inputs.clone();
             let index = enrolment.index;
-            // The receiver ends only when the process does.
+            // Sending fails only if the driver has stopped, and then the process is ending.
             let _ = inputs.send(PeerInput::AgentLink { index, is_up: true }).await;
             let error = self.serve(tunnel, &agent, request, index).await;
             agent.gone.cancel();
@@ -199,14 +207,17 @@ impl MemberSideAgentServer {
         Ok(())
     }
 
-    /// This member's proof of an invitation, if the agent's is right.
+    /// Verifies the agent's proof of its token, and returns this member's proof in response.
+    /// Returns `None` if the invitation is unknown or the agent's proof is wrong.
     fn prove(&self, claim: &AgentTokenClaim, binding: &[u8; 32]) -> Option<[u8; 32]> {
         let verifier = self.registry.borrow().agents.invitations().get(claim.invitation)?.verifier;
         proof::of_member(&verifier, &claim.proof, binding)
     }
 
-    /// Finds the enrolment, or makes one. It decides only once it has applied the entries that the
-    /// agent names, so a stale member never says that an agent is revoked.
+    /// Returns the agent's enrolment, and proposes one first if necessary.
+    ///
+    /// This member refuses an agent only after applying the log entries that the agent refers to.
+    /// So a member that lags never mistakes an agent for a revoked one.
     async fn admit(
         &self,
         request: &AgentEnrolRequest,
@@ -215,7 +226,7 @@ impl MemberSideAgentServer {
         used_claim: Option<&AgentTokenClaim>,
         binding: &[u8; 32],
     ) -> Result<AgentEnrolment, Refusal> {
-        let needed = enrolled.max(claim.map(|it| it.index));
+        let needed = enrolled.max(claim.map(|claim| claim.index));
         let needed = needed.ok_or_else(|| Refusal::for_now(OTHER_CLUSTER))?;
         let begun = Instant::now();
         let mut is_proposed = false;
@@ -226,8 +237,10 @@ impl MemberSideAgentServer {
                 if registry.is_leaving {
                     return Err(Refusal::for_now("it is stopping, or has left its cluster"));
                 }
-                // A token that the agent has ignored must not undo its revocation.
-                let proven = |it: &AgentTokenClaim| self.prove(it, binding).map(|_| it.invitation);
+                // A token that the agent has already used or ignored may only restore its former
+                // enrolment. It must not undo a revocation.
+                let proven =
+                    |claim: &AgentTokenClaim| self.prove(claim, binding).map(|_| claim.invitation);
                 let returns_with = |shown| agents.invitation_for_return(request, shown, now);
                 let invitation = match claim {
                     Some(claim) => proven(claim),
@@ -245,12 +258,13 @@ impl MemberSideAgentServer {
                     is_proposed = is_proposed || registry.is_fresh && self.propose(request);
                 }
             }
-            sleep(LOOK_PAUSE.max(begun.elapsed() / 8)).await;
+            sleep(POLL_PAUSE_MIN.max(begun.elapsed() / 8)).await;
         }
         Err(Refusal::for_now("it lags, or can't reach a majority; run distdbctl explain there"))
     }
 
-    /// Why an agent that is not enrolled can't be enrolled now.
+    /// Returns why the agent can't be enrolled now, or `None` if it can. Also records the refusal
+    /// for `explain`, and proposes to replace an agent that holds the requested name.
     fn refusal(
         &self,
         registry: &AgentRegistry,
@@ -261,7 +275,8 @@ impl MemberSideAgentServer {
         let AgentEnrolRequest { name, key, invitation, .. } = request;
         let (reason, is_final) = match verdict {
             AgentVerdict::AwaitsName { is_returning } => {
-                // The wait is long, so it takes no handshake: the agent asks again.
+                // The name may stay taken for long, so don't keep the handshake open. The agent
+                // will retry.
                 if registry.agents.replaceable(request, registry.now).is_some() {
                     self.propose(request.clone());
                 }
@@ -270,7 +285,7 @@ impl MemberSideAgentServer {
             }
             AgentVerdict::Refused(rejection) => {
                 let unproven = claim.filter(|_| invitation.is_none());
-                (unproven.map_or(rejection.to_string(), |it| self.describe_unknown(it)), true)
+                (unproven.map_or(rejection.to_string(), |claim| self.describe_unknown(claim)), true)
             }
             AgentVerdict::Enrolled(_) | AgentVerdict::MayEnrol => {
                 registry.members.iter().find(|member| member.name == *name)?;
@@ -278,7 +293,7 @@ impl MemberSideAgentServer {
             }
         };
         let refusal = Refusal { reason, is_final: is_final && registry.is_fresh };
-        // Anybody can send a name.
+        // Record only agents with a valid token or a known key, since anybody can claim a name.
         if registry.is_fresh && (invitation.is_some() || registry.agents.has_known(*key)) {
             registry.turned_away.note(name, *key, &refusal);
         }
@@ -287,17 +302,18 @@ impl MemberSideAgentServer {
 
     fn describe_unknown(&self, claim: &AgentTokenClaim) -> String {
         match self.shared.view.borrow().invitations.get(claim.invitation) {
-            Some(_) => FOR_MEMBER.to_owned(),
+            Some(_) => TOKEN_IS_FOR_MEMBER.to_owned(),
             None => AgentEnrolRejection::from(Denial::Unknown).to_string(),
         }
     }
 
-    /// Returns whether the driver had space for it.
+    /// Asks the driver to propose an enrolment. Returns `false` if the driver's queue is full.
     fn propose(&self, request: AgentEnrolRequest) -> bool {
         self.shared.inputs.try_send(PeerInput::Enrol(Box::new(request))).is_ok()
     }
 
-    /// Renews an enrolment if that is due. With its older secret as the new one, it keeps both.
+    /// Proposes to renew an enrolment if a renewal is due, with `secret` as the new shared secret.
+    /// To keep both current secrets valid, pass the older one.
     fn renew(
         &self,
         known: &AgentEnrolment,
@@ -309,7 +325,8 @@ impl MemberSideAgentServer {
         }
     }
 
-    /// Runs a link while the enrolment of the entry at `index` lasts. Returns why it has ended.
+    /// Runs the link to an agent until the connection fails, this node stops, or the enrolment made
+    /// by log entry `index` ends. Returns the reason.
     async fn serve(
         mut self,
         mut tunnel: AgentTunnel,
@@ -319,7 +336,7 @@ impl MemberSideAgentServer {
     ) -> io::Error {
         let mut beats = interval(BEAT_INTERVAL);
         let mut last_sent = None;
-        let mut received = None;
+        let mut confirmed_secret = None;
         let mut is_full = false;
         beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -333,7 +350,7 @@ impl MemberSideAgentServer {
                 _ = beats.tick() => {}
                 secret = serve_clients(&mut tunnel, &self.clients, agent, &mut is_full) => match secret {
                     Ok(secret) => {
-                        received = Some(secret);
+                        confirmed_secret = Some(secret);
                         continue;
                     }
                     Err(error) => return error,
@@ -342,7 +359,7 @@ impl MemberSideAgentServer {
             let AgentRegistry { ref agents, logged, ref members, is_fresh, keeps_agents, .. } =
                 *self.registry.borrow();
             let enrolment = agents.get(&agent.name, agent.key, logged);
-            let Some(enrolment) = enrolment.filter(|it| it.index == index) else {
+            let Some(enrolment) = enrolment.filter(|enrolment| enrolment.index == index) else {
                 return io::Error::other("it is no longer enrolled");
             };
             is_full &= !self.clients.admits(agent, 1);
@@ -351,9 +368,10 @@ impl MemberSideAgentServer {
             if is_fresh && last_sent.replace(roster.clone()).as_ref() != Some(&roster) {
                 tunnel.send_control(TunnelControl::Roster(roster.0, roster.1));
             }
-            // An agent that has not got its new secret must not lose the previous one. Nor must it
-            // expire because this node could not send it.
-            if received == Some(roster.1) {
+            // Replace the shared secret only after the agent has confirmed the newest one, or it
+            // would be left without a valid secret. A node that is not fresh can't send the newest
+            // one, so it renews with the existing secrets to keep the agent from expiring.
+            if confirmed_secret == Some(roster.1) {
                 self.renew(enrolment, &request, AgentSharedSecret(rand::random()));
             } else if !is_fresh {
                 self.renew(enrolment, &request, enrolment.secrets[1]);
@@ -365,11 +383,11 @@ impl MemberSideAgentServer {
 const NOT_FINALIZED: &str = "another agent has this name; to replace it, run distdbctl upgrade \
                              finalize, or get a token with --name";
 
-const FOR_MEMBER: &str =
+const TOKEN_IS_FOR_MEMBER: &str =
     "the token is for a member; get one with distdbctl member invite --agent ROLE";
 
-/// Returns when the agent confirms a secret. Sets `is_full` if another member may take a client
-/// that this one refuses.
+/// Serves the agent's clients until the agent confirms a shared secret, and returns that secret.
+/// Sets `is_full` if this member refuses a client that another member might accept.
 async fn serve_clients(
     tunnel: &mut AgentTunnel,
     clients: &AgentClientAcceptor,

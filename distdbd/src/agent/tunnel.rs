@@ -1,5 +1,5 @@
-//! The link between an agent and its member. It carries the bytes of all the agent's clients, so a
-//! new client costs no handshake. It never looks at these bytes, and never repeats any.
+//! The link between an agent and its member. It multiplexes the byte streams of all the agent's
+//! clients, so a new client needs no handshake. The tunnel neither parses nor resends these bytes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,19 +23,21 @@ use crate::control::served_stream::ServedStream;
 use crate::control::tunnel_stream::{CHUNK_BYTES, TunnelStream, TunnelStreamMessage};
 use crate::peers::handshake::TlsChannel;
 
-/// How often a member reports its state to its agents.
+/// How often a member sends a heartbeat with its state to each of its agents.
 pub(crate) const BEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Enough for a roster of the most members, with the longest addresses.
+/// The maximum frame size. It fits a list of the maximum number of members with the longest
+/// addresses.
 const FRAME_BYTES_MAX: usize = 128 * 1024;
 
-/// The most pieces that wait for the link, and share a write.
-const PIECES_MAX: usize = 16;
+/// The maximum number of stream messages that are queued for the link, and sent in one write.
+const QUEUED_MESSAGES_MAX: usize = 16;
 
-/// Streams wait for the link, but notices and refusals don't. With so many, nobody reads them.
+/// The limit of the send buffer; beyond it, the link is closed because the other side is not
+/// reading. Streams wait for the link, but control messages and refusals don't.
 const UNSENT_BYTES_MAX: usize = 1024 * 1024;
 
-/// The kernel ends a link whose bytes are not acknowledged for so long.
+/// The kernel closes a link if sent bytes stay unacknowledged for this long (`TCP_USER_TIMEOUT`).
 const UNACKNOWLEDGED_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Serialize, Deserialize)]
@@ -44,45 +46,47 @@ pub(super) enum TunnelMessage {
     Notice(TunnelControl),
 }
 
-/// A message for the owner of a tunnel.
+/// A message about the link itself, which [`AgentTunnel::next`] returns to its caller.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum TunnelControl {
-    /// From the agent: a client has connected.
+    /// From the agent: a client with the user id `uid` has connected, and uses the id `stream`.
     Open { stream: u64, uid: u32 },
-    /// From the member: whether the agent need not look for a better one.
+    /// From the member: a heartbeat. If `is_fresh` is false, the agent looks for a better member.
     Beat { is_fresh: bool },
-    /// From a fresh member: all members, and the agent's current secret.
+    /// From an up-to-date member: the list of all members, and the agent's current shared secret.
     Roster(Arc<[Member]>, AgentSharedSecret),
-    /// From the agent: it has this secret.
+    /// From the agent: confirms that it has received this shared secret.
     Received(AgentSharedSecret),
 }
 
-/// The end of a tunnel.
+/// Which end of a tunnel this process is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TunnelSide {
     Agent,
     Member,
 }
 
-/// One end of a link. Dropping it closes the connections of all its clients.
+/// One end of the link between an agent and a member. Dropping it closes all client connections
+/// that it carries.
 pub(crate) struct AgentTunnel {
     channel: TlsChannel,
     side: TunnelSide,
     received: Vec<u8>,
     unsent: BytesMut,
     streams: BTreeMap<u64, Arc<TunnelStream>>,
-    /// Each returns the id of its stream.
+    /// One task per stream, which copies the stream's bytes and returns its id when it ends.
     pumps: JoinSet<u64>,
     sender: mpsc::Sender<(u64, TunnelStreamMessage)>,
-    pieces: mpsc::Receiver<(u64, TunnelStreamMessage)>,
+    outgoing: mpsc::Receiver<(u64, TunnelStreamMessage)>,
     heard_at: Instant,
 }
 
 impl AgentTunnel {
     pub(super) fn new(channel: TlsChannel, side: TunnelSide) -> Self {
-        // Without this option, the kernel only takes longer.
+        // Ignore a failure: without this option, the kernel only takes longer to detect a dead
+        // link.
         let _ = SockRef::from(&channel.stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIME_MAX));
-        let (sender, pieces) = mpsc::channel(PIECES_MAX);
+        let (sender, outgoing) = mpsc::channel(QUEUED_MESSAGES_MAX);
         let received = Vec::with_capacity(CHUNK_BYTES);
         let heard_at = Instant::now();
         Self {
@@ -93,17 +97,17 @@ impl AgentTunnel {
             streams: BTreeMap::new(),
             pumps: JoinSet::default(),
             sender,
-            pieces,
+            outgoing,
             heard_at,
         }
     }
 
-    /// When any bytes last arrived.
+    /// Returns when bytes last arrived from the other side.
     pub(crate) fn heard_at(&self) -> Instant {
         self.heard_at
     }
 
-    /// How many clients it carries.
+    /// Returns the number of client connections that the tunnel carries.
     pub(super) fn clients(&self) -> usize {
         self.streams.len()
     }
@@ -112,7 +116,8 @@ impl AgentTunnel {
         self.send([TunnelMessage::Notice(control)]);
     }
 
-    /// At the agent: joins a socket to the stream `id`. `first` was read from it already.
+    /// At the agent: starts relaying a client's socket as the stream `id`. `first` holds the bytes
+    /// that were already read from the socket.
     pub(crate) fn attach(
         &mut self,
         id: u64,
@@ -129,7 +134,8 @@ impl AgentTunnel {
         });
     }
 
-    /// At the member: the stream that the agent has opened. It must be served or refused.
+    /// At the member: creates the stream for a client that the agent has announced. The caller must
+    /// then call [`Self::serve`] or [`Self::refuse`].
     pub(super) fn opened(&self, id: u64) -> Arc<ServedStream> {
         Arc::new(ServedStream::new(TunnelStream::new(id, self.sender.clone())))
     }
@@ -137,7 +143,7 @@ impl AgentTunnel {
     pub(super) fn serve(&mut self, served: Arc<ServedStream>, permit: ConnectionPermit) {
         let id = served.stream.id;
         self.streams.insert(id, Arc::clone(&served.stream));
-        // The end of the tunnel aborts the task.
+        // Dropping the tunnel aborts the task below. The guard closes the stream in that case, too.
         let closes = served.stream.closed.clone().drop_guard();
         self.pumps.spawn(async move {
             served.pump().await;
@@ -146,26 +152,26 @@ impl AgentTunnel {
         });
     }
 
-    /// Ends a new stream with this line.
+    /// At the member: sends the error reply `line` to the new stream `id`, and closes the stream.
     pub(super) fn refuse(&mut self, id: u64, line: Vec<u8>) {
         self.send(
             [TunnelStreamMessage::Data(line.into()), TunnelStreamMessage::Close]
-                .map(|it| TunnelMessage::Stream(id, it)),
+                .map(|message| TunnelMessage::Stream(id, message)),
         );
     }
 
-    /// Carries the streams until a notice arrives. Nothing is lost if it is cancelled.
+    /// Relays the streams until a control message arrives, and returns it. This is cancel safe.
     pub(crate) async fn next(&mut self) -> io::Result<TunnelControl> {
-        let mut pieces = Vec::new();
+        let mut outgoing = Vec::new();
         loop {
             if self.unsent.len() > UNSENT_BYTES_MAX {
                 return Err(io::Error::other("it does not read"));
             }
-            if let Some(control) = self.take_frames()? {
+            if let Some(control) = self.handle_received_frames()? {
                 return Ok(control);
             }
             if self.received.len() == CHUNK_BYTES {
-                tokio::task::yield_now().await; // A flood leaves time for others.
+                tokio::task::yield_now().await; // A busy link must not starve other tasks.
             }
             self.received.clear();
             let (mut reader, mut writer) = self.channel.stream.split();
@@ -179,15 +185,16 @@ impl AgentTunnel {
                     self.channel.tls.open(&self.received, &mut self.channel.rest)?;
                 }
                 written = writer.write_buf(&mut self.unsent), if !is_sent => drop(written?),
-                _ = self.pieces.recv_many(&mut pieces, PIECES_MAX), if is_sent => {
-                    self.send(pieces.drain(..).map(|(id, piece)| TunnelMessage::Stream(id, piece)));
+                _ = self.outgoing.recv_many(&mut outgoing, QUEUED_MESSAGES_MAX), if is_sent => {
+                    let queued = outgoing.drain(..);
+                    self.send(queued.map(|(id, message)| TunnelMessage::Stream(id, message)));
                 }
                 Some(id) = self.pumps.join_next() => drop(self.streams.remove(&id?)),
             }
         }
     }
 
-    fn take_frames(&mut self) -> io::Result<Option<TunnelControl>> {
+    fn handle_received_frames(&mut self) -> io::Result<Option<TunnelControl>> {
         while let Some(frame) =
             frame::decode(&self.channel.rest, FRAME_BYTES_MAX).map_err(io::Error::other)?
         {
@@ -196,10 +203,12 @@ impl AgentTunnel {
             self.channel.rest.advance(length);
             match message {
                 TunnelMessage::Notice(control) => return Ok(Some(control)),
-                // The stream may have ended at this side.
-                TunnelMessage::Stream(id, piece) => {
+                // Ignore a message for an unknown stream: this side may have closed it already.
+                TunnelMessage::Stream(id, message) => {
                     let stream = self.streams.get(&id);
-                    if let Some(answer) = stream.map_or(Ok(None), |it| it.receive(piece))? {
+                    if let Some(answer) =
+                        stream.map_or(Ok(None), |stream| stream.receive(message))?
+                    {
                         self.send([TunnelMessage::Stream(id, answer)]);
                     }
                 }
@@ -214,13 +223,14 @@ impl AgentTunnel {
             frame::encode(&message, &mut plain);
         }
         if self.unsent.is_empty() {
-            self.unsent = BytesMut::new(); // Thousands of links must not keep long buffers.
+            self.unsent = BytesMut::new(); // Free the buffer: there may be thousands of links.
         }
         self.unsent.extend_from_slice(&self.channel.tls.seal(&plain));
     }
 }
 
-/// An agent's clients still get the answers that have arrived.
+/// At the agent, the streams' tasks keep running, so that clients still get the replies that have
+/// already arrived.
 impl Drop for AgentTunnel {
     fn drop(&mut self) {
         if self.side == TunnelSide::Agent {

@@ -1,4 +1,4 @@
-//! The agents that this member has lately turned away, for `explain`.
+//! Records the agents that this member has recently refused, so that `explain` can list them.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -9,17 +9,18 @@ use common::identity::{NodeName, PublicKey};
 use common::ops::cluster::Fact;
 use tokio::time::Instant;
 
-/// How often an agent that is refused for good shows that it still runs.
+/// How often a permanently refused agent contacts the members again, to show that it still runs.
 pub(super) const REMINDER_PAUSE: Duration = Duration::from_secs(30);
 
-/// An agent that has not asked again within this time is gone. One that waits asks more often.
+/// How long a permanently refused agent stays listed after its last attempt.
 const REFUSAL_KEPT_FOR: Duration = REMINDER_PAUSE.saturating_mul(2);
+/// How long an agent that waits for its name stays listed. Such an agent retries more often.
 const WAIT_KEPT_FOR: Duration = Duration::from_secs(15);
 
-/// More would fill the screen, and say nothing new.
+/// The maximum number of listed agents. More would only fill the screen.
 const AGENTS_MAX: usize = 32;
 
-/// What to say of each, and until when.
+/// For each recently refused agent: the text that `explain` shows, and when the entry expires.
 #[derive(Debug, Default)]
 pub(super) struct TurnedAwayAgents(Mutex<BTreeMap<(NodeName, PublicKey), (String, Instant)>>);
 
@@ -37,7 +38,8 @@ impl TurnedAwayAgents {
         }
     }
 
-    /// Leaves out those that another member has admitted since.
+    /// Returns a fact for each refused agent, except those that have enrolled since, for example
+    /// through another member.
     pub(super) fn facts(&self, is_enrolled: impl Fn(&NodeName, PublicKey) -> bool) -> Vec<Fact> {
         let mut all = self.lock();
         all.retain(|(name, key), _| !is_enrolled(name, *key));

@@ -1,12 +1,13 @@
 //! Keeps the agent linked to one member.
 //!
-//! It leaves a silent member at once. It leaves one that is not fresh, or is full, only for a better
-//! one, so an election or a lost majority breaks no connection.
+//! The agent leaves a silent member without waiting for a replacement. It leaves a member that is
+//! out of date or full only after finding a better one. So neither an election nor a lost majority
+//! breaks a client's connection.
 //!
 //! With the default election timeout, the agent moves:
 //!
 //! - at once, if its member stops, crashes or is removed;
-//! - after 2.5 s of silence: one beat, plus 1.5 times the agent's `--election-timeout`;
+//! - after 2.5 s of silence: one heartbeat interval, plus 1.5 times its `--election-timeout`;
 //! - after about a second, if its member has no leader, lags or is stalled, and another is ready.
 //!   Otherwise it stays, so that stale reads and the other modes keep working. A member that has
 //!   lost its leader, but reaches a majority, first waits two election timeouts for a new one;
@@ -32,60 +33,64 @@ use crate::agent::turned_away::REMINDER_PAUSE;
 use crate::disk::agent_dir::AgentDir;
 use crate::process::DaemonError;
 
-/// The pause between searches grows with the outage, since a whole fleet searches together.
+/// The bounds of the pause between searches for a member. The pause grows with the length of the
+/// outage, because all agents search at the same time.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
-/// The longest pause while no member has a leader. Returning voters need the handshakes more.
+/// The longest pause between searches for a better member while the agent has a link. If there is
+/// no leader, the members' capacity for handshakes is better spent on returning voters.
 const LINKED_PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// The pause after a failure of the disk.
-const SAVE_PAUSE: Duration = Duration::from_secs(30);
+/// The pause before trying again to save the enrolment after a disk error.
+const SAVE_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
-/// A process that was paused, or had no CPU, may see its timer before the bytes that have arrived.
-const SECOND_LOOK_PAUSE: Duration = Duration::from_millis(50);
+/// An extra wait before a member counts as silent. If this process was paused or starved of CPU,
+/// its timer may fire before it has read the bytes that have already arrived.
+const SILENCE_GRACE_TIME: Duration = Duration::from_millis(50);
 
-/// The most new clients that wait for the link's task.
+/// The maximum number of new clients that are queued for the task that runs the link.
 const CLIENTS_MAX: usize = 64;
 
 pub(super) struct AgentUplink {
-    applicant: AgentCredentials,
-    /// The addresses of `--join` and its token.
+    credentials: AgentCredentials,
+    /// The addresses given with `--join`, including those in the token.
     seeds: Vec<String>,
     election_timeout: Duration,
     state: watch::Sender<UplinkState>,
-    /// What the directory should hold.
-    unsaved: watch::Sender<Option<StoredAgentEnrolment>>,
+    /// Passes the latest enrolment to the task that writes it to the disk.
+    enrolment_to_save: watch::Sender<Option<StoredAgentEnrolment>>,
 }
 
 impl AgentUplink {
     pub(super) fn new(
-        applicant: AgentCredentials,
+        credentials: AgentCredentials,
         seeds: Vec<String>,
         directory: AgentDir,
         election_timeout: Duration,
     ) -> (Self, watch::Receiver<UplinkState>) {
-        let (state, states) = watch::channel(UplinkState::new(&applicant));
-        let (unsaved, changes) = watch::channel(None);
+        let (state, states) = watch::channel(UplinkState::new(&credentials));
+        let (enrolment_to_save, changes) = watch::channel(None);
         tokio::spawn(save(Arc::new(directory), changes));
-        (Self { applicant, seeds, election_timeout, state, unsaved }, states)
+        (Self { credentials, seeds, election_timeout, state, enrolment_to_save }, states)
     }
 
-    /// Returns only if the token of a new agent is denied.
+    /// Keeps the agent linked to a member. Returns only if the agent is not enrolled yet, and its
+    /// token is denied.
     pub(super) async fn run(mut self) -> DaemonError {
-        let mut found = search(self.applicant.clone(), self.addresses(None)).await;
+        let mut found = search(self.credentials.clone(), self.addresses(None)).await;
         loop {
             let refusals = match found {
                 Ok(link) => {
-                    found = self.follow(link).await;
+                    found = self.use_link(link).await;
                     continue;
                 }
                 Err(refusals) => refusals,
             };
-            self.report(refusals);
+            self.report_refusals(refusals);
             let state = self.state.borrow().clone();
             let pause = match state.denial() {
-                Some(reason) if self.applicant.enrolled.is_none() => {
+                Some(reason) if self.credentials.enrolled.is_none() => {
                     return DaemonError::Configuration(anyhow!("can't enrol: {reason}"));
                 }
                 Some(_) => {
@@ -95,19 +100,22 @@ impl AgentUplink {
                 None => (state.since.elapsed() / 4).clamp(PAUSE_MIN, PAUSE_MAX),
             };
             sleep(jittered(pause)).await;
-            found = search(self.applicant.clone(), self.addresses(None)).await;
+            found = search(self.credentials.clone(), self.addresses(None)).await;
         }
     }
 
-    /// Lets the `explain` of each member name this agent, until a token that it has not used enrols
-    /// it. Any other welcome could only be from a member that has missed the revocation.
+    /// After a permanent refusal, keeps contacting all members, so that their `explain` lists this
+    /// agent. Returns a link once an unused token has enrolled the agent again.
+    ///
+    /// A welcome for the old enrolment is ignored: it can only come from a member that has missed
+    /// the revocation.
     async fn remind_members(&mut self) -> AgentToMemberLink {
-        let known = self.applicant.enrolled.clone().expect("a new agent exits instead");
+        let known = self.credentials.enrolled.clone().expect("a new agent exits instead");
         let refused = (known.cluster, known.index);
-        self.remember(Some(StoredAgentEnrolment { is_refused: true, ..known }));
+        self.update_enrolment(Some(StoredAgentEnrolment { is_refused: true, ..known }));
         loop {
             for address in self.addresses(None) {
-                if let Ok((tunnel, welcome)) = self.applicant.apply(&address).await
+                if let Ok((tunnel, welcome)) = self.credentials.apply(&address).await
                     && (welcome.cluster != refused.0 || welcome.index > refused.1)
                 {
                     return AgentToMemberLink { tunnel, welcome, address };
@@ -117,17 +125,20 @@ impl AgentUplink {
         }
     }
 
-    /// In random order, which spreads the agents. Seeds may be long gone, so they follow.
+    /// Returns the addresses to try, without `except`. They are shuffled, to spread the agents over
+    /// the members. Seeds come after the known members, because they may be long gone.
     fn addresses(&self, except: Option<&str>) -> Vec<String> {
-        let members = self.applicant.enrolled.iter().flat_map(|it| it.members.iter());
+        let members =
+            self.credentials.enrolled.iter().flat_map(|enrolment| enrolment.members.iter());
         let mut all: Vec<_> = members.map(|member| member.address.clone()).collect();
-        let mut seeds: Vec<_> = self.seeds.iter().filter(|it| !all.contains(it)).cloned().collect();
+        let mut seeds: Vec<_> =
+            self.seeds.iter().filter(|seed| !all.contains(seed)).cloned().collect();
         all.shuffle(&mut rand::rng());
         seeds.shuffle(&mut rand::rng());
-        all.into_iter().chain(seeds).filter(|it| Some(it.as_str()) != except).collect()
+        all.into_iter().chain(seeds).filter(|address| Some(address.as_str()) != except).collect()
     }
 
-    fn report(&self, refusals: UplinkErrorsByAddress) {
+    fn report_refusals(&self, refusals: UplinkErrorsByAddress) {
         let before = self.state.borrow().summary();
         self.state.send_modify(|state| state.on_unlinked(refusals));
         let summary = self.state.borrow().summary();
@@ -136,8 +147,9 @@ impl AgentUplink {
         }
     }
 
-    /// Uses a link until it ends. Returns the result of the search for the next one.
-    async fn follow(
+    /// Uses a link until it fails or the agent leaves it. Returns the result of the search for the
+    /// next link.
+    async fn use_link(
         &mut self,
         link: AgentToMemberLink,
     ) -> Result<AgentToMemberLink, UplinkErrorsByAddress> {
@@ -154,10 +166,12 @@ impl AgentUplink {
         sleep_until(earliest).await;
         let mut addresses = self.addresses(Some(&address));
         addresses.push(address);
-        search(self.applicant.clone(), addresses).await
+        search(self.credentials.clone(), addresses).await
     }
 
-    /// Succeeds if another member is better, or knows that this agent is revoked.
+    /// Relays clients over `link`, and fails if the link breaks. While the member reports that it
+    /// is out of date or full, searches for another one. Returns that search's result if it finds a
+    /// better member, or learns that this agent is revoked.
     async fn relay(
         &mut self,
         link: AgentToMemberLink,
@@ -173,7 +187,7 @@ impl AgentUplink {
             let heard_at = tunnel.heard_at();
             let silence = async {
                 sleep_until(heard_at + silence_max).await;
-                sleep(SECOND_LOOK_PAUSE).await;
+                sleep(SILENCE_GRACE_TIME).await;
             };
             tokio::select! {
                 biased;
@@ -182,7 +196,7 @@ impl AgentUplink {
                     tunnel.send_control(TunnelControl::Open { stream, uid });
                     tunnel.attach(stream, socket, unsent, permit);
                 }
-                Some(Ok(found)) = searches.join_next() => if is_reason_to_leave(&found) {
+                Some(Ok(found)) = searches.join_next() => if should_leave_member(&found) {
                     return Ok(found);
                 },
                 control = tunnel.next() => match control? {
@@ -192,8 +206,8 @@ impl AgentUplink {
                     }
                     TunnelControl::Beat { is_fresh: false } if searches.is_empty() => {
                         let clients = Some(tunnel.clients());
-                        let applicant = AgentCredentials { clients, ..self.applicant.clone() };
-                        let search = search(applicant, self.addresses(Some(&address)));
+                        let credentials = AgentCredentials { clients, ..self.credentials.clone() };
+                        let search = search(credentials, self.addresses(Some(&address)));
                         let paused = sleep(jittered(pause));
                         searches.spawn(async {
                             paused.await;
@@ -217,49 +231,53 @@ impl AgentUplink {
     }
 
     fn on_welcome(&mut self, &AgentWelcome { cluster, index, secret, .. }: &AgentWelcome) {
-        let AgentCredentials { name, token, enrolled, .. } = self.applicant.clone();
-        let invitation = token.filter(|it| it.cluster == cluster).map(|it| it.invitation);
-        let enrolled = match enrolled.filter(|it| (it.cluster, it.index) == (cluster, index)) {
-            None => StoredAgentEnrolment {
-                name,
-                cluster,
-                index,
-                invitation,
-                secret,
-                members: Arc::default(),
-                is_refused: false,
-            },
-            Some(known) => known,
-        };
-        self.remember(Some(enrolled));
+        let AgentCredentials { name, token, enrolled, .. } = self.credentials.clone();
+        let invitation =
+            token.filter(|token| token.cluster == cluster).map(|token| token.invitation);
+        let enrolled =
+            match enrolled.filter(|known| (known.cluster, known.index) == (cluster, index)) {
+                None => StoredAgentEnrolment {
+                    name,
+                    cluster,
+                    index,
+                    invitation,
+                    secret,
+                    members: Arc::default(),
+                    is_refused: false,
+                },
+                Some(known) => known,
+            };
+        self.update_enrolment(Some(enrolled));
     }
 
-    /// A fresh member confirms the enrolment, so a new token could only undo a later revocation.
+    /// Stores the member list and the secret that an up-to-date member has sent. That member
+    /// confirms the enrolment, so an unused token is marked as used: it could only serve to undo a
+    /// later revocation.
     fn on_roster(&mut self, members: Arc<[Member]>, secret: AgentSharedSecret) {
-        let Some(known) = self.applicant.enrolled.clone() else { return };
-        let token = self.applicant.token.as_ref().filter(|it| it.cluster == known.cluster);
-        let invitation = token.map(|it| it.invitation).or(known.invitation);
+        let Some(known) = self.credentials.enrolled.clone() else { return };
+        let token = self.credentials.token.as_ref().filter(|token| token.cluster == known.cluster);
+        let invitation = token.map(|token| token.invitation).or(known.invitation);
         if invitation != known.invitation {
             tracing::warn!(
                 "this agent is enrolled already, and will never use this token; to change its \
                  role, run distdbctl member revoke, and only then give it another token"
             );
         }
-        self.remember(Some(StoredAgentEnrolment { invitation, members, secret, ..known }));
+        self.update_enrolment(Some(StoredAgentEnrolment { invitation, members, secret, ..known }));
     }
 
-    fn remember(&mut self, enrolled: Option<StoredAgentEnrolment>) {
-        if self.applicant.enrolled != enrolled {
-            self.applicant.enrolled.clone_from(&enrolled);
-            self.unsaved.send_replace(enrolled);
+    fn update_enrolment(&mut self, enrolled: Option<StoredAgentEnrolment>) {
+        if self.credentials.enrolled != enrolled {
+            self.credentials.enrolled.clone_from(&enrolled);
+            self.enrolment_to_save.send_replace(enrolled);
         }
     }
 }
 
-fn is_reason_to_leave(found: &Result<AgentToMemberLink, UplinkErrorsByAddress>) -> bool {
+fn should_leave_member(found: &Result<AgentToMemberLink, UplinkErrorsByAddress>) -> bool {
     match found {
         Ok(link) => link.welcome.is_fresh,
-        Err(refusals) => refusals.values().any(|it| it.is_final),
+        Err(refusals) => refusals.values().any(|refusal| refusal.is_final),
     }
 }
 
@@ -267,7 +285,8 @@ fn jittered(pause: Duration) -> Duration {
     pause.mul_f64(rand::random_range(0.5..1.0))
 }
 
-/// No client waits for the agent's disk, and a full one stops nothing.
+/// Saves each change of the enrolment in the background, and retries after errors. So no client
+/// waits for the agent's disk, and a full disk does not stop the agent.
 async fn save(
     directory: Arc<AgentDir>,
     mut changes: watch::Receiver<Option<StoredAgentEnrolment>>,
@@ -277,7 +296,7 @@ async fn save(
         let enrolled = changes.borrow_and_update().clone();
         if let Ok(Err(error)) = spawn_blocking(move || directory.save(&enrolled)).await {
             tracing::error!("{error:#}; after a restart, this agent may not find the members");
-            sleep(SAVE_PAUSE).await;
+            sleep(SAVE_RETRY_PAUSE).await;
             changes.mark_changed();
         }
     }

@@ -1,4 +1,5 @@
-//! Pins what agents send and store. They are upgraded at other times than the members.
+//! Pins the formats that agents send and store, because agents and members are upgraded at
+//! different times.
 
 use common::cluster::members::Member;
 use common::identity::{Keys, NodeId, PublicKey};
@@ -67,7 +68,8 @@ fn the_handshake_and_the_enrolment_file_keep_their_fields() {
 #[test]
 fn only_an_agent_announces_itself_in_its_first_packet() {
     let key = tls::tests::key();
-    let [agent, member] = [key.dial_as_agent(), key.dial()].map(|it| it.expect("a key").seal(&[]));
+    let [agent, member] =
+        [key.dial_as_agent(), key.dial()].map(|session| session.expect("a key").seal(&[]));
     assert!(tls::is_hello_of_agent(&agent) && !tls::is_hello_of_agent(&member));
     assert!((0..agent.len()).all(|length| !tls::is_hello_of_agent(&agent[..length])));
 }
