@@ -1,4 +1,4 @@
-//! The command line, and the settings that follow from it.
+//! The daemon's command line, and the settings that are derived from it.
 
 pub(crate) mod address;
 pub(crate) mod defaults;
@@ -27,8 +27,8 @@ use distdb_input::variables::Variables;
 use distdb_input::{duration, flags, size};
 use distdb_process::logging::LogFormat;
 
-/// The flags that `-h` shows.
-const EVERYDAY: [&str; 7] =
+/// The commonly used flags, which the short help (`-h`) shows.
+const SHORT_HELP_FLAGS: [&str; 7] =
     ["node", "listen", "secret_file", "bootstrap", "join", "advertise", "data_dir"];
 
 const AFTER_HELP: &str = "\
@@ -285,7 +285,7 @@ pub(crate) enum FsyncMode {
     Never,
 }
 
-/// Parses the value of a variable for a flag that takes no value.
+/// Parses the environment variable of a boolean flag, such as `DISTDB_AGENT=yes`.
 pub(crate) fn switch(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "1" | "true" | "yes" | "on" => Ok(true),
@@ -305,7 +305,7 @@ fn names(text: &str) -> Result<BTreeSet<NodeName>, String> {
 }
 
 fn level(text: &str) -> Result<tracing::Level, String> {
-    // These are the names of syslog and journalctl.
+    // Also accept "warning" and "err", as syslog and journalctl spell these levels.
     match text.to_ascii_lowercase().as_str() {
         "warning" => Ok(tracing::Level::WARN),
         "err" => Ok(tracing::Level::ERROR),
@@ -317,14 +317,14 @@ fn moment(text: &str) -> Result<Moment, String> {
     read_moment(text).map(|(moment, _)| moment)
 }
 
-/// A moment, and the warnings about it.
+/// Parses a revision or a time. Also returns warnings if the text may have been meant differently.
 fn read_moment(text: &str) -> Result<(Moment, Vec<String>), String> {
     let clock = Clock::system();
     match text.trim().parse().ok().filter(|_| clock.bare_milliseconds(text).is_none()) {
         Some(revision) => {
             Ok((Moment::Revision(revision), Vec::from_iter(clock.revision_doubt(revision))))
         }
-        None => clock.read(text).map(|it| (Moment::UnixMs(it.unix_ms), it.doubts)),
+        None => clock.read(text).map(|time| (Moment::UnixMs(time.unix_ms), time.doubts)),
     }
 }
 
@@ -337,7 +337,7 @@ fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Parses how long history is kept.
+/// Parses a duration from one second to one year, as for `--history-age`.
 fn age(text: &str) -> Result<Duration, String> {
     let age = duration::read(text)?;
     if (Duration::from_secs(1)..=AGE_MAX).contains(&age) {
@@ -351,7 +351,7 @@ fn age_or_never(text: &str) -> Result<Duration, String> {
     if text.trim().eq_ignore_ascii_case("never") { Ok(Duration::MAX) } else { age(text) }
 }
 
-/// The type can represent more than a year, but that much would not fit in memory.
+/// The maximum of `--history-age` and similar flags. A longer history would not fit in memory.
 const AGE_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 
 fn segment_size(text: &str) -> Result<u64, String> {
@@ -367,7 +367,7 @@ fn size(text: &str) -> Result<u64, String> {
 }
 
 fn user_limit(text: &str) -> Result<usize, String> {
-    // More open requests would not fit into a user's share of the memory.
+    // More than 50,000 open requests would not fit into a user's share of the memory.
     let limit = text.parse().ok().filter(|limit| (16..=50_000).contains(limit));
     limit.ok_or_else(|| "expected a number from 16 to 50000".to_owned())
 }
@@ -379,8 +379,9 @@ fn octal(text: &str) -> Result<u32, String> {
     }
 }
 
-/// The defaults of `--seat-after`: enough for a reboot, and for a restart of the daemon.
+/// The default of `--seat-after`: long enough for a voter's machine to reboot.
 const SEAT_AFTER: Duration = Duration::from_secs(600);
+/// The default of `--seat-after` after a clean stop: long enough for the daemon to restart.
 const SEAT_AFTER_STOP: Duration = Duration::from_secs(5);
 
 impl DaemonArgs {
@@ -401,7 +402,7 @@ impl DaemonArgs {
         Policy { profile, seat_after_stop, memory_bytes: history_size::memory_bytes() }
     }
 
-    /// Raft mode's limits for history, quota and log.
+    /// Returns the limits of raft mode: the size and age of the history, the quota, and the log.
     pub(crate) fn keeping(&self) -> Keeping {
         Keeping {
             age: self.history_age.unwrap_or(Keeping::AGE_BY_VERSION),
@@ -436,20 +437,22 @@ impl DaemonArgs {
             !self.observer || !self.bootstrap && self.restore.is_none(),
             "--observer can't be used with --bootstrap or --restore: a cluster's first member votes"
         );
-        // An address that can't be resolved yet may be when it is needed.
+        // Ignore a name that does not resolve now, because it may resolve by the time it is bound.
         let bound: Vec<_> = self.listen.to_socket_addrs().into_iter().flatten().collect();
-        let is_every = bound.iter().any(|it| it.ip().is_unspecified());
+        let is_wildcard = bound.iter().any(|address| address.ip().is_unspecified());
         anyhow::ensure!(
-            self.advertise.is_some() || self.secret_file.is_some() || !is_every,
+            self.advertise.is_some() || self.secret_file.is_some() || !is_wildcard,
             "--listen {} is a wildcard address; add --advertise HOST:PORT with one that \
              peers can reach",
             self.listen,
         );
         let is_shared = |metrics: SocketAddr| {
-            let overlaps = |it: &SocketAddr| {
-                let is_any = it.ip().is_unspecified() || metrics.ip().is_unspecified();
-                *it == metrics
-                    || (is_any && it.is_ipv4() == metrics.is_ipv4() && it.port() == metrics.port())
+            let overlaps = |peer: &SocketAddr| {
+                let is_any = peer.ip().is_unspecified() || metrics.ip().is_unspecified();
+                *peer == metrics
+                    || (is_any
+                        && peer.is_ipv4() == metrics.is_ipv4()
+                        && peer.port() == metrics.port())
             };
             metrics.port() != 0 && bound.first().is_some_and(overlaps)
         };
@@ -461,15 +464,16 @@ impl DaemonArgs {
     }
 }
 
-/// What the command line and the environment say.
+/// The result of parsing the command line and the environment variables.
 pub(crate) struct ParsedCommandLine<A> {
     pub(crate) read: Result<A, clap::Error>,
-    /// Warnings about what may be meant otherwise.
+    /// Warnings about settings that may have been meant differently, such as a number without a
+    /// unit.
     pub(crate) warnings: Vec<String>,
     pub(crate) variables: Variables,
 }
 
-/// Reads command line and environment.
+/// Parses the command line `words` and the environment variables according to `command`.
 pub(crate) fn read<A: FromArgMatches>(
     command: clap::Command,
     words: &[OsString],
@@ -477,10 +481,10 @@ pub(crate) fn read<A: FromArgMatches>(
     let variables = Variables::read(&command, words, &[("DISTDB_DATA_DIR", "data-dir")]);
     let mut command = flags::ignoring_case(command).mut_args(|arg| {
         let is_rare = arg.get_env().is_some() || arg.get_id() == "check_config";
-        let is_rare = is_rare && !EVERYDAY.contains(&arg.get_id().as_str());
+        let is_rare = is_rare && !SHORT_HELP_FLAGS.contains(&arg.get_id().as_str());
         arg.hide_short_help(is_rare).hide_env_values(true)
     });
-    // The help names all variables.
+    // Leave the command unchanged for `--help`, so that the help lists every variable.
     if !words.iter().any(|word| word == "-h" || word == "--help") {
         command = defaults::apply(variables.apply(command), words);
     }
@@ -488,7 +492,7 @@ pub(crate) fn read<A: FromArgMatches>(
         command = command.term_width(80);
     }
     let mut warnings = variables.doubts();
-    let matches = command.try_get_matches_from_mut(words).map_err(|it| variables.blame(it));
+    let matches = command.try_get_matches_from_mut(words).map_err(|error| variables.blame(error));
     let read = matches.and_then(|matches| {
         warnings.extend(flags::doubts(&command, &matches, &variables, &warnings_about));
         A::from_arg_matches(&matches)
@@ -496,14 +500,15 @@ pub(crate) fn read<A: FromArgMatches>(
     ParsedCommandLine { read, warnings, variables }
 }
 
-/// etcd counts its timeouts in milliseconds, and its history in hours.
+/// Returns warnings about a flag's value that may have been meant in another unit. For example, a
+/// bare number means seconds here, but etcd counts timeouts in milliseconds and history in hours.
 fn warnings_about(arg: &clap::Arg, text: &str) -> Vec<String> {
     Vec::from_iter(match arg.get_id().as_str() {
         "at" => return read_moment(text).map(|(_, warnings)| warnings).unwrap_or_default(),
         "heartbeat_interval" | "slow_request" => duration::milliseconds_doubt(text, 10),
         "election_timeout" => duration::milliseconds_doubt(text, 50),
         "history_age" => {
-            let is_hours = |it: &u64| *it < 60 || [72, 96, 168, 336, 720].contains(it);
+            let is_hours = |number: &u64| *number < 60 || [72, 96, 168, 336, 720].contains(number);
             let few = duration::bare_seconds(text).filter(is_hours);
             few.map(|seconds| duration::unit_doubt(seconds, "h"))
         }

@@ -5,10 +5,10 @@ use std::net::{Ipv6Addr, SocketAddr};
 
 use common::cluster::hello::is_address;
 
-/// The peer port of a node with `--secret-file`, unless its settings name another.
+/// The default peer port of a node with `--secret-file`.
 pub(crate) const DEFAULT_PORT: u16 = 7101;
 
-/// Parses a seed, whose port is optional.
+/// Parses an address of `--join` as `HOST[:PORT]`. The port defaults to [`DEFAULT_PORT`].
 pub(crate) fn seed(text: &str) -> Result<String, String> {
     match text.parse::<Ipv6Addr>() {
         Ok(_) => Err(format!("write IPv6 in brackets, as in [fd00::1]:{DEFAULT_PORT}")),
@@ -23,10 +23,10 @@ pub(super) fn listen(text: &str) -> Result<String, String> {
     check(text.trim()).map(|()| text.trim().to_owned())
 }
 
-/// Parses an address that others can dial.
+/// Parses an address that other nodes can dial, so neither a wildcard nor port 0.
 pub(super) fn reachable(text: &str) -> Result<String, String> {
     let address = listen(text)?;
-    if address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_unspecified()) {
+    if address.parse::<SocketAddr>().is_ok_and(|parsed| parsed.ip().is_unspecified()) {
         return Err("that is a wildcard address; use one that peers can reach".to_owned());
     }
     if is_address(&address) {
@@ -36,7 +36,7 @@ pub(super) fn reachable(text: &str) -> Result<String, String> {
     }
 }
 
-/// Parses `[IP:]PORT`.
+/// Parses `[IP:]PORT`. The IP address defaults to 127.0.0.1.
 pub(super) fn local(text: &str) -> Result<SocketAddr, String> {
     refuse_url(text)?;
     let text = text.trim().to_ascii_lowercase();
@@ -45,7 +45,7 @@ pub(super) fn local(text: &str) -> Result<SocketAddr, String> {
     address.map_err(|_| "expected PORT or IP:PORT".to_owned())
 }
 
-/// Checks the form of `HOST:PORT`.
+/// Checks that `text` has the form `HOST:PORT`, without resolving the host.
 pub(crate) fn check(text: &str) -> Result<(), String> {
     if text.contains(',') {
         return Err("expected a single HOST:PORT".to_owned());
@@ -61,7 +61,7 @@ pub(crate) fn check(text: &str) -> Result<(), String> {
              127.0.0.1:{port} for this machine alone"
         ));
     }
-    if is_host(host.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(host)) {
+    if is_host(host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host)) {
         return Ok(());
     }
     Err(format!("{host} is neither a host name nor an IP address; write IPv6 as [fd00::1]:7101"))
@@ -69,7 +69,8 @@ pub(crate) fn check(text: &str) -> Result<(), String> {
 
 fn refuse_url(text: &str) -> Result<(), String> {
     let Some((_, rest)) = text.split_once("://") else { return Ok(()) };
-    let address = rest.split('/').next().filter(|it| it.contains(':')).unwrap_or("HOST:PORT");
+    let address =
+        rest.split('/').next().filter(|authority| authority.contains(':')).unwrap_or("HOST:PORT");
     Err(format!("that is a URL; write {address}"))
 }
 
@@ -80,10 +81,10 @@ fn is_host(host: &str) -> bool {
     let labels: Vec<_> = host.strip_suffix('.').unwrap_or(host).split('.').collect();
     let numbers: Option<Vec<u64>> = labels.iter().map(|label| label.parse().ok()).collect();
     match numbers.as_deref() {
-        // The last number fills the address, as in 127.1: inet_aton(3).
+        // As in inet_aton(3), the last number fills all remaining bytes: 127.1 is 127.0.0.1.
         Some([bytes @ .., last]) => {
             bytes.len() <= 3
-                && bytes.iter().all(|it| *it < 256)
+                && bytes.iter().all(|byte| *byte < 256)
                 && *last < 1 << (32 - 8 * bytes.len())
         }
         Some([]) | None => labels.iter().all(|label| {

@@ -1,4 +1,4 @@
-//! With `--secret-file` or `--agent`, `--node` and `--listen` are optional.
+//! The defaults of `--node` and `--listen`, which are optional with `--secret-file` or `--agent`.
 
 use std::ffi::OsString;
 use std::fs;
@@ -9,20 +9,22 @@ use common::node::files::{RECORD, name_in_record};
 
 use crate::args::address;
 
-/// The file in which an agent stores its enrolment, with its name.
+/// The file in which an agent stores its enrolment, which includes its name.
 pub(crate) const AGENT_ENROLMENT: &str = "agent.json";
 
-/// Gives both flags their defaults, if the settings name a secret or an agent. That of `--listen`
-/// is empty: it depends on the seeds.
+/// Gives `--node` and `--listen` defaults if `--secret-file` or `--agent` is set. The default of
+/// `--listen` is an empty placeholder, because the real address depends on the seeds.
 pub(super) fn apply(command: Command, words: &[OsString]) -> Command {
     let given = command.clone().ignore_errors(true).try_get_matches_from(words);
-    let is_agent = |it: &ArgMatches| matches!(it.try_get_one::<bool>("agent"), Ok(Some(true)));
-    let given = given.ok().filter(|it| it.contains_id("secret_file") || is_agent(it));
+    let is_agent =
+        |matches: &ArgMatches| matches!(matches.try_get_one::<bool>("agent"), Ok(Some(true)));
+    let given =
+        given.ok().filter(|matches| matches.contains_id("secret_file") || is_agent(matches));
     let Some(given) = given else { return command };
     let name = default_name(given.get_one("data_dir"));
     command.mut_args(|arg| match arg.get_id().as_str() {
         id if given.contains_id(id) => arg,
-        // clap keeps only static texts.
+        // Leak the name, because clap takes only `&'static str` as a default.
         "node" => arg.required(false).default_value(&*name.clone().leak()),
         "listen" => arg.required(false).default_value("").value_parser(|text: &str| match text {
             "" => Ok(String::new()),
@@ -32,7 +34,8 @@ pub(super) fn apply(command: Command, words: &[OsString]) -> Command {
     })
 }
 
-/// A node keeps its name if the host gets another, as a container does when it is created again.
+/// Returns the node name that is stored in `data_dir`, or else the host name. So a node keeps its
+/// name when the host name changes, as it does when a container is recreated.
 fn default_name(data_dir: Option<&PathBuf>) -> String {
     let read = |file: &str| fs::read(data_dir?.join(file)).ok();
     let of_agent = || {

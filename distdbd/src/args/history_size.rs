@@ -4,7 +4,8 @@ use crate::process::memory;
 
 const UNKNOWN_MEMORY_BYTES: u64 = 2 << 30;
 
-/// A compaction leaves half: more than the five minutes for which a busy Kubernetes pages.
+/// The upper limit of the default history size. A compaction keeps half of it, which covers more
+/// than the five minutes that a paginated list may take in a busy Kubernetes cluster.
 const HISTORY_BYTES_MAX: u64 = 1 << 30;
 
 pub(crate) fn history_bytes() -> u64 {

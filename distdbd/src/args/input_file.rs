@@ -1,4 +1,5 @@
-//! Opens a file that a flag names, and explains why the daemon may not see what the operator sees.
+//! Opens a file that a flag names. If that fails, the error explains why the daemon may be unable
+//! to read a file that the operator can read.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -18,9 +19,10 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
     })
 }
 
-/// Whether `ProtectHome=` or `PrivateTmp=` may be why a file seems to be missing.
+/// Whether `path` may only seem missing because of the systemd unit's `ProtectHome=` or
+/// `PrivateTmp=`.
 fn is_hidden_by_unit(path: &Path) -> bool {
     std::env::var_os("NOTIFY_SOCKET").is_some()
-        && ["/home", "/root", "/tmp", "/var/tmp"].iter().any(|it| path.starts_with(it))
+        && ["/home", "/root", "/tmp", "/var/tmp"].iter().any(|hidden| path.starts_with(hidden))
         && !path.exists()
 }
