@@ -31,19 +31,22 @@ use crate::peers::{
 };
 use crate::process::descriptors::DescriptorLimits;
 
-/// The pause after a connection could not be accepted: most likely there is no free descriptor.
+/// The pause after `accept` has failed, most likely because no file descriptor is free.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a dialler waits for the end of this node's join: less than its own timeout.
-const JOINED_TIME_MAX: Duration = Duration::from_secs(1);
+/// How long an incoming handshake waits for this node to finish joining its cluster. This must be
+/// shorter than the dialling node's timeout.
+const JOIN_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Refusals are logged at most once in this time, since anybody may connect as often as they like.
+/// Refused connections are logged at most once per this interval, since anybody can cause them.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// In that time, so many denied invitations are logged as well: an operator waits for each.
+/// How many denied invitations are logged per [`REFUSAL_LOG_INTERVAL`] despite that rate limit. An
+/// operator is usually waiting for the outcome of each.
 const DENIALS_LOGGED_MAX: u32 = 16;
 
-/// Accepts until the process ends.
+/// Accepts connections on the peer port until the process ends, and spawns a task for each
+/// handshake.
 pub(crate) async fn accept(
     (mut listener, rebinder, monitor): (TcpListener, Option<PeerPortRebinder>, AddressMonitor),
     host: MemberSideAgentServer,
@@ -53,11 +56,11 @@ pub(crate) async fn accept(
     if let Some(rebinder) = rebinder {
         tokio::spawn(rebinder.run(host.shared.views(), sender));
     }
-    // The second listener is for the other IP version.
+    // The address monitor may add a second listener, for the other IP version.
     let (sender, mut additions) = mpsc::channel(1);
     let mut second = None;
     tokio::spawn(monitor.run(host.shared.clone(), sender));
-    widen_queue(&listener);
+    increase_backlog(&listener);
     let mut pending = HandshakeLimiter::new(descriptors.handshakes, descriptors.agent_handshakes);
     let refusals = Arc::new(Mutex::new(PeerRefusalLog::default()));
     loop {
@@ -65,12 +68,12 @@ pub(crate) async fn accept(
             accepted = listener.accept() => accepted,
             Some(accepted) = accept_if_open(second.as_ref()) => accepted,
             Some(added) = additions.recv() => {
-                widen_queue(second.insert(added));
+                increase_backlog(second.insert(added));
                 continue;
             }
             Some(moved) = listeners.recv() => {
                 listener = moved;
-                widen_queue(&listener);
+                increase_backlog(&listener);
                 continue;
             }
         };
@@ -92,7 +95,7 @@ pub(crate) async fn accept(
             }
         });
         pending.add(PendingHandshake { source: from.ip(), task, is_agent }).await;
-        // A handshake takes as long as dozens of requests, which get their turn in between.
+        // A handshake costs as much CPU as dozens of client requests, so let those run in between.
         tokio::task::yield_now().await;
     }
 }
@@ -103,16 +106,17 @@ async fn accept_if_open(
     Some(listener?.accept().await)
 }
 
-/// A fleet of agents overflows the default queue, and each dropped connection loses a second.
-fn widen_queue(listener: &TcpListener) {
+/// Raises the listener's backlog. Many agents that reconnect together overflow the default one, and
+/// each dropped connection attempt costs a second.
+fn increase_backlog(listener: &TcpListener) {
     const WAITING_MAX: i32 = 1_024;
     let _ = SockRef::from(listener).listen(WAITING_MAX);
 }
 
-/// The first frame of a connection.
+/// The first frame of an incoming connection, which determines how the connection is handled.
 enum FirstPeerFrame {
     Node(Box<join::WireJoinRequest>),
-    Question(PeerQueryFrame),
+    Query(PeerQueryFrame),
     Agent(handshake::AgentHello),
 }
 
@@ -122,7 +126,7 @@ impl FirstPeerFrame {
             return frame.json().map(Self::Agent);
         }
         if let Some(query) = PeerQueryFrame::of(frame) {
-            return Ok(Self::Question(query));
+            return Ok(Self::Query(query));
         }
         if frame.kind == Kind::Application {
             return frame.json().map(Self::Node);
@@ -134,7 +138,7 @@ impl FirstPeerFrame {
     }
 }
 
-/// The first frame of a connection that only carries a query.
+/// The first frame of a connection that carries only one query and its answer.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum PeerQueryFrame {
@@ -154,9 +158,9 @@ impl PeerQueryFrame {
         shared: &SharedPeerState,
     ) -> Result<(), HandshakeError> {
         match self {
-            Self::Inquiry(it) => node_inquiry::answer(channel, *it, shared).await,
-            Self::Comparison(it) => foreign_cluster::answer(channel, it, shared).await,
-            Self::DialBack(it) => dial_back::answer(channel, *it, shared).await,
+            Self::Inquiry(request) => node_inquiry::answer(channel, *request, shared).await,
+            Self::Comparison(query) => foreign_cluster::answer(channel, query, shared).await,
+            Self::DialBack(request) => dial_back::answer(channel, *request, shared).await,
         }
     }
 }
@@ -168,11 +172,12 @@ async fn receive(
 ) -> Result<(), HandshakeError> {
     if announces_agent(&stream).await? {
         is_agent.store(true, Ordering::Relaxed);
-        handshake_limits::give_way().await?;
+        handshake_limits::wait_for_agent_slot().await?;
     }
     let shared = &host.shared;
     let is_for_agent = |join::WireJoinRequest { hello, claim }: &join::WireJoinRequest| {
-        hello.hello.cluster.is_none() && claim.iter().any(|it| host.has_invitation(it.invitation))
+        hello.hello.cluster.is_none()
+            && claim.iter().any(|claim| host.has_invitation(claim.invitation))
     };
     let mut channel = TlsChannel::open(stream, shared.key().accept()?).await?;
     match channel.hear(FirstPeerFrame::read).await {
@@ -183,8 +188,8 @@ async fn receive(
             channel.say(Kind::Decision, &Decision { reception, proof: None }).await
         }
         Ok(FirstPeerFrame::Node(request)) => receive_node(channel, *request, shared).await,
-        Ok(FirstPeerFrame::Question(query)) => query.answer(channel, shared).await,
-        Err(HandshakeError::Ended) => Ok(()), // It only wanted to see this node's key.
+        Ok(FirstPeerFrame::Query(query)) => query.answer(channel, shared).await,
+        Err(HandshakeError::Ended) => Ok(()), // The peer only wanted to see this node's key.
         Err(error) => Err(error),
     }
 }
@@ -195,8 +200,9 @@ async fn receive_node(
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     if shared.view().hello.cluster.is_none() && greeting.hello.cluster.is_some() {
-        // The member that has admitted this node dials while the node is saving that.
-        drop(tokio::time::timeout(JOINED_TIME_MAX, shared.joining.lock()).await);
+        // The member that admitted this node may dial it before it has saved its membership. Wait
+        // for the join to finish, instead of refusing that member.
+        drop(tokio::time::timeout(JOIN_WAIT_MAX, shared.joining.lock()).await);
     }
     let theirs = greeting.hello.clone();
     if theirs.keys.current != channel.peer {
@@ -239,7 +245,8 @@ async fn receive_node(
         if is_removed && !greeting.is_left_behind_by(ours.generation) {
             return channel.refuse_removed().await;
         }
-        // A new member is dialled by others before it has heard of them.
+        // If this node has just joined, members that it has not heard of yet will dial it. That is
+        // expected, so the refusal is not logged.
         let is_early = error == HelloError::Stranger && ours.is_new;
         return channel.refuse(error).await.or_else(|error| is_early.then_some(()).ok_or(error));
     }
@@ -249,7 +256,8 @@ async fn receive_node(
     } else if matches!(theirs.purpose, Purpose::Report | Purpose::Activity) {
         remote_report::give(channel, &greeting, shared).await?;
     } else if ours.hello.is_dialler_to(theirs.node) {
-        // A node with a larger id only wants to be dialled back.
+        // Links are dialled by the node with the smaller id, which is this one. The peer has
+        // connected only to ask for that.
         let Hello { node, incarnation, address, .. } = theirs;
         let _ = shared.dial.send(DialEvent::Knocked { node, incarnation, address });
     } else {
@@ -258,7 +266,8 @@ async fn receive_node(
     Ok(())
 }
 
-/// Whether a member that has a link asks for one. An idle link can end unnoticed.
+/// Whether the hello comes from a member that already has a link to this node. The sender may be a
+/// second process with that identity, or the idle link may have ended unnoticed.
 fn is_connected_already(theirs: &Hello, shared: &SharedPeerState) -> bool {
     let ours = shared.view.borrow();
     matches!(theirs.purpose, Purpose::Messages | Purpose::Join)
@@ -267,16 +276,17 @@ fn is_connected_already(theirs: &Hello, shared: &SharedPeerState) -> bool {
         && ours.members.get(&theirs.node).is_some_and(|member| member.linked_at.is_some())
 }
 
+/// Logs refused connections, with a rate limit.
 #[derive(Default)]
 struct PeerRefusalLog {
     logged_at: Option<Instant>,
-    since: u64,
+    refused_since_logged: u64,
     denials: u32,
 }
 
 impl PeerRefusalLog {
     fn log(&mut self, from: SocketAddr, error: &HandshakeError) {
-        self.since += 1;
+        self.refused_since_logged += 1;
         if self.logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
             self.logged_at = Some(Instant::now());
             self.denials = 0;
@@ -286,7 +296,7 @@ impl PeerRefusalLog {
             return;
         }
         let error = error.to_string();
-        let refused = std::mem::take(&mut self.since);
+        let refused = std::mem::take(&mut self.refused_since_logged);
         tracing::warn!(%from, error, refused, "refused a connection");
     }
 }

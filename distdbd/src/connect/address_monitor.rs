@@ -1,16 +1,18 @@
-//! Checks that peers can reach this node's advertised address, and corrects one that was detected.
+//! Checks that peers can reach this node's advertised address. If the address was detected rather
+//! than configured, this module also corrects it.
 //!
 //! # The rules
 //!
 //! 1. The node asks a few peers to [dial it back](crate::join::dial_back): at its first link, then
 //!    in rotation. Without a link or an answer, it also asks the seeds, since all stored addresses
 //!    may be wrong.
-//! 2. If one fails, it asks all members, and repeats that until none fails. Both sides report a
-//!    failure only the second time.
-//! 3. After each check of a detected address, [`choice`] says which others to test, and whether to
-//!    move.
+//! 2. If a peer fails to reach the node, the node asks all members, and repeats that until none
+//!    fails. Both sides report a failure only when it occurs a second time.
+//! 3. After each check of a detected address, [`choice`] decides which other addresses to test, and
+//!    whether to switch to one.
 //!
-//! A new address spreads as a new record of the member. Links that work are kept.
+//! A new address reaches the other members as a new version of this member's record. Working links
+//! stay open.
 
 mod choice;
 mod ranking;
@@ -32,25 +34,26 @@ use crate::join::own_address::AddressDetection;
 use crate::join::seeds::JoinSeeds;
 use crate::peers::{PeerLinkClusterView, SharedPeerState, address};
 
-/// The pause between two rounds.
+/// The pause between two rounds of address checks.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
 
-/// After all members were asked, the pause is at least this long for each. If one member can dial
-/// nobody, all the others keep asking.
-const MEMBER_PAUSE: Duration = Duration::from_millis(100);
+/// While the address check fails, the pause between rounds is at least this long per member. This
+/// limits the load if one member can dial nobody, and all others therefore keep asking everyone.
+const PAUSE_PER_MEMBER: Duration = Duration::from_millis(100);
 
-/// How often the names of the seeds are looked up for the ranks of this machine's addresses.
+/// How often the seeds' host names are resolved again. The routes to the seeds determine which of
+/// this machine's addresses is preferred.
 const LOOK_UP_PAUSE: Duration = Duration::from_secs(30);
 
-/// The settings of the checks.
+/// Periodically checks that peers can reach this node's advertised address.
 pub(crate) struct AddressMonitor {
-    /// `None` if the operator has given the address, which is then never changed.
+    /// How the address was detected. `None` if the operator has set it; then it is never changed.
     detection: Option<AddressDetection>,
     seeds: Vec<String>,
     secret: Option<ClusterSecret>,
-    /// The address at the start, unless it is a name.
+    /// The address that was advertised when the process started, unless that was a host name.
     first_address: Option<SocketAddr>,
-    /// The addresses of the seeds at the last look-up that found any.
+    /// The seeds' IP addresses, from the latest look-up that found any.
     known_seeds: watch::Sender<Vec<SocketAddr>>,
 }
 
@@ -65,8 +68,8 @@ impl AddressMonitor {
         }
     }
 
-    /// Runs until the process ends, or is found to be a twin. Sends a second listener if an
-    /// address of the other IP version needs one.
+    /// Checks the address until the process ends, or turns out to duplicate another running node.
+    /// Sends a second listener to `listeners` if an address of the other IP version needs one.
     pub(super) async fn run(
         mut self,
         shared: SharedPeerState,
@@ -94,9 +97,10 @@ impl AddressMonitor {
             }
             let detected = self.detection.and(ours.hello.address.parse::<SocketAddr>().ok());
             let unchecked = |state| detected.filter(|_| state == AddressState::Unchecked);
-            shared.addresses.set_unchecked(unchecked(state).map(|it| it.ip()));
+            shared.addresses.set_unchecked(unchecked(state).map(|address| address.ip()));
             if self.detection.is_some() || members > 0 {
-                // A node with a link waits for no name server.
+                // Stop resolving the seeds once there is a link: a linked member can be asked
+                // instead.
                 let seeds = tokio::select! {
                     biased;
                     _ = views.wait_for(PeerLinkClusterView::has_links) => Vec::new(),
@@ -107,14 +111,14 @@ impl AddressMonitor {
             }
             let mut pause = ROUND_PAUSE;
             if had_links {
-                shared.addresses.set_unchecked(unchecked(state).map(|it| it.ip()));
+                shared.addresses.set_unchecked(unchecked(state).map(|address| address.ip()));
             }
             if had_links && state == AddressState::Failing {
-                pause = pause.max(MEMBER_PAUSE * u32::try_from(members).unwrap_or(0));
+                pause = pause.max(PAUSE_PER_MEMBER * u32::try_from(members).unwrap_or(0));
             }
             number += 1;
-            let first_link = views.wait_for(|it| !had_links && it.has_links());
-            if timeout(pause, first_link).await.is_ok_and(|it| it.is_err()) {
+            let first_link = views.wait_for(|view| !had_links && view.has_links());
+            if timeout(pause, first_link).await.is_ok_and(|result| result.is_err()) {
                 return; // The process is ending.
             }
         }
@@ -140,8 +144,9 @@ impl AddressMonitor {
             addresses.extend(ended.into_iter().flatten().flatten());
         }
         if !addresses.is_empty() {
-            self.known_seeds
-                .send_replace(addresses.iter().filter_map(|it| it.parse().ok()).collect());
+            self.known_seeds.send_replace(
+                addresses.iter().filter_map(|address| address.parse().ok()).collect(),
+            );
         }
         addresses
     }

@@ -1,12 +1,13 @@
 //! Dials every member that is not connected. Nodes are identified by their ids, never by their
 //! addresses.
 //!
-//! At the addresses of `--join`, a new node with a token asks to join. A member also tries them, less
-//! often, while another member is missing: all members may have new addresses (M8).
+//! A new node with a token dials the addresses of `--join` (the seeds), and asks to join. A member
+//! also dials the seeds, less often, while another member is missing, because all members may have
+//! new addresses (M8 in `spec/PROPERTIES.md`).
 //!
-//! A member that returns dials by itself. So while there is a leader, absent non-voters are dialled
-//! rarely. The exception is for `distdbd recover`, which listens briefly for members that it does not
-//! know: the leader keeps dialling those that it has never met.
+//! A member that comes back dials the others itself. So while there is a leader, absent non-voters
+//! are dialled rarely. As an exception, the leader keeps dialling members that it has never met:
+//! `distdbd recover` may run there, which listens only briefly for members that it does not know.
 //!
 //! A removed node that starts again exits with 0 when a member reports its removal. If the members'
 //! keys or addresses have all changed, it only finds no peers.
@@ -26,56 +27,64 @@ use crate::peers::dial_event::{DialEvent, DialTarget};
 use crate::peers::handshake::{self, HandshakeError};
 use crate::peers::{PeerInput, SharedPeerState, link, twin_detection};
 
-/// The pause after the first failure; it doubles with each further one.
+/// The pause after the first failed attempt to dial. It doubles with each further failure.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 
-/// The longest pause. A peer that is back is found within this time, or at once if it dials itself.
+/// The limit of the exponential backoff. A peer that comes back is found within this time, or at
+/// once if it dials this node.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// If a member has answered this often without dialling back, it can't reach this node.
-const KNOCKS_MAX: u32 = 3;
+/// If a member accepts this many consecutive requests to dial back, but no link results, it is
+/// assumed to be unable to reach this node.
+const ANSWERS_WITHOUT_LINK_MAX: u32 = 3;
 
-/// The shortest pause after a handshake that has succeeded: the link is on its way.
+/// The minimum pause after a successful handshake, which gives the link time to come up.
 const ANSWERED_PAUSE: Duration = Duration::from_millis(250);
 
-/// In a cluster of more members than this, each member adds this much to the shortest pause. A node
-/// that joins or starts is dialled by all, and a handshake costs as much as dozens of messages.
-const FEW_MEMBERS: usize = 8;
-const MEMBER_PAUSE: Duration = Duration::from_millis(5);
+/// Each member beyond this number adds [`PAUSE_PER_MEMBER`] to the minimum pause between attempts.
+/// All members dial a node that joins or starts, and a handshake costs as much as dozens of
+/// messages.
+const SMALL_CLUSTER_MEMBERS: usize = 8;
+const PAUSE_PER_MEMBER: Duration = Duration::from_millis(5);
 
-/// After so many attempts, the pause for an absent non-voter is this long for each absent member. So
-/// all of them together cost ten attempts a second.
+/// How often an absent non-voter or a seed is dialled at the normal rate before its slow retries
+/// begin.
 const EAGER_ATTEMPTS: u32 = 10;
-const ABSENT_PAUSE: Duration = Duration::from_millis(100);
+/// The pause between slow retries to an absent non-voter is this time multiplied by the number of
+/// absent members. So all of them together cost ten attempts a second.
+const PAUSE_PER_ABSENT_MEMBER: Duration = Duration::from_millis(100);
 
-/// The pause for a seed while only non-voters are absent.
+/// The pause between attempts at a seed while only non-voters are absent.
 const SEED_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 struct DialState {
     address: String,
-    /// False for a new member that has connected before this node has heard of it.
+    /// Whether to keep dialling after a failure. This is false, for example, for a new member that
+    /// has asked to be dialled before this node has heard of it.
     is_wanted: bool,
     phase: DialPhase,
     pause: Duration,
-    /// How often in a row it has answered without a link being made.
-    knocks: u32,
+    /// The number of consecutive handshakes that succeeded without resulting in a link.
+    answers_without_link: u32,
     was_linked: bool,
-    /// If it may be dialled rarely: the pause for that, and the attempts since it may.
-    rare: Option<(Duration, u32)>,
-    /// The last trouble, to log it only once.
-    trouble: String,
+    /// Set if the target need only be dialled rarely: the longer pause, and the number of attempts
+    /// since this was set.
+    slow_retry: Option<(Duration, u32)>,
+    /// The error of the latest attempt, or an empty string. A repeated error is not logged again.
+    last_error: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DialPhase {
     Waiting(Instant),
     Trying,
-    /// Since this time.
+    /// There has been a link since this time.
     Linked(Instant),
 }
 
-/// Keeps this node connected to all members until the process ends, or is found to be a twin.
+/// Keeps this node connected to all members. It stops if this process turns out to duplicate
+/// another running node.
 pub(crate) struct PeerDialler {
     shared: SharedPeerState,
     seeds: Arc<JoinSeeds>,
@@ -99,9 +108,10 @@ impl PeerDialler {
         }
     }
 
-    /// Returns the reason if this node is denied for good.
+    /// Runs the dialler. Returns `Some(reason)` if this node's request to join is denied
+    /// permanently.
     pub(crate) async fn run(mut self) -> Option<String> {
-        self.reconcile();
+        self.update_targets();
         while !self.shared.excluded.is_cancelled() {
             let due = self.targets.values().filter_map(DialState::due).min();
             let wait = async {
@@ -111,44 +121,53 @@ impl PeerDialler {
                 }
             };
             tokio::select! {
-                changed = self.shared.view.changed() => changed.ok().map(|()| self.reconcile())?,
+                changed = self.shared.view.changed() => {
+                    changed.ok()?;
+                    self.update_targets();
+                }
                 event = self.events.recv() => {
                     if let Some(DialEvent::Tried(by, Err(HandshakeError::Denied(reason)))) = &event
-                        && self.is_last_hope(by)
+                        && self.have_other_seeds_failed(by)
                     {
                         return Some(reason.clone());
                     }
                     self.on_event(event?);
                 }
-                () = wait => self.try_due(),
+                () = wait => self.dial_due_targets(),
             }
         }
         twin_detection::announce(&self.seeds.addresses, &self.shared);
         None
     }
 
-    /// Whether joining has failed at all other addresses. A stranger may answer at any one of them.
-    fn is_last_hope(&self, seed: &DialTarget) -> bool {
+    /// Whether this node has not joined yet, and its attempts at all targets except `seed` have
+    /// failed. One denial alone is not final, because a stranger may answer at any one address.
+    fn have_other_seeds_failed(&self, seed: &DialTarget) -> bool {
         !self.has_joined()
-            && self.targets.iter().all(|(other, state)| other == seed || !state.trouble.is_empty())
+            && self
+                .targets
+                .iter()
+                .all(|(other, state)| other == seed || !state.last_error.is_empty())
     }
 
     fn has_joined(&self) -> bool {
         self.shared.view.borrow().hello.cluster.is_some()
     }
 
-    /// Updates the list of members to dial.
-    fn reconcile(&mut self) {
+    /// Updates the members and seeds to dial from the current view of the cluster.
+    fn update_targets(&mut self) {
         let view = self.shared.view.borrow_and_update().clone();
         let has_joined = view.hello.cluster.is_some();
-        let is_whole = view.members.values().all(|member| member.linked_at.is_some());
-        let size_pause = size_pause(view.members.len());
+        let are_all_linked = view.members.values().all(|member| member.linked_at.is_some());
+        let size_pause = pause_for_size(view.members.len());
         let mut wanted: BTreeMap<DialTarget, String> = BTreeMap::new();
         if has_joined {
             let members = view.members.iter();
-            wanted.extend(members.map(|(id, it)| (DialTarget::Member(*id), it.address.clone())));
+            wanted.extend(
+                members.map(|(id, member)| (DialTarget::Member(*id), member.address.clone())),
+            );
         }
-        let dials_seeds = if has_joined { !is_whole } else { !self.seeds.joins_by_secret() };
+        let dials_seeds = if has_joined { !are_all_linked } else { !self.seeds.joins_by_secret() };
         if dials_seeds {
             wanted.extend(
                 self.seeds
@@ -167,9 +186,9 @@ impl PeerDialler {
             let now = Instant::now();
             let phase = match &target {
                 DialTarget::Member(id) if is_linked(id) => DialPhase::Linked(now),
-                // The members' own addresses come first.
+                // Delay the seeds, so that the members' own addresses are tried first.
                 DialTarget::Seed(_) if has_joined => DialPhase::Waiting(now + PAUSE_MAX),
-                // Most likely it dials this node, and need not be asked to.
+                // This member has the smaller id, so it will most likely dial without being asked.
                 DialTarget::Member(id) if !view.hello.is_dialler_to(*id) => {
                     DialPhase::Waiting(now + size_pause)
                 }
@@ -184,18 +203,19 @@ impl PeerDialler {
             }
             if state.address != address {
                 state.address = address;
-                state.hurry();
+                state.retry_now();
             }
         }
-        self.slow_down();
+        self.update_slow_retries();
     }
 
-    /// Decides which targets may be dialled rarely.
-    fn slow_down(&mut self) {
+    /// Decides which targets need only be dialled rarely. While there is a leader, these are the
+    /// non-voters, and the seeds if no voter is absent.
+    fn update_slow_retries(&mut self) {
         let view = self.shared.view.borrow();
         self.shared.link_errors.retain(|node| view.members.contains_key(node));
         let absent = || view.members.values().filter(|member| member.linked_at.is_none());
-        let pause = ABSENT_PAUSE * u32::try_from(absent().count()).unwrap_or(0);
+        let pause = PAUSE_PER_ABSENT_MEMBER * u32::try_from(absent().count()).unwrap_or(0);
         let leads = view.leader == Some(view.hello.node);
         for (target, state) in &mut self.targets {
             let pause = match target {
@@ -203,11 +223,11 @@ impl PeerDialler {
                 DialTarget::Seed(_) => absent().all(|member| !member.votes).then_some(SEED_PAUSE),
                 DialTarget::Member(_) if leads && !state.was_linked => None,
                 DialTarget::Member(id) => {
-                    view.members.get(id).filter(|it| !it.votes).map(|_| pause)
+                    view.members.get(id).filter(|member| !member.votes).map(|_| pause)
                 }
             };
-            let attempts = state.rare.map_or(0, |(_, attempts)| attempts);
-            state.rare = pause.map(|pause| (pause, attempts));
+            let attempts = state.slow_retry.map_or(0, |(_, attempts)| attempts);
+            state.slow_retry = pause.map(|pause| (pause, attempts));
             if let (None, DialPhase::Waiting(due)) = (pause, &mut state.phase) {
                 *due = (Instant::now() + PAUSE_MAX).min(*due);
             }
@@ -222,9 +242,9 @@ impl PeerDialler {
                 // A member that has just connected to this node may not be among the targets yet.
                 if let Some(state) = self.targets.get_mut(&DialTarget::Member(peer)) {
                     state.phase = DialPhase::Linked(Instant::now());
-                    state.knocks = 0;
+                    state.answers_without_link = 0;
                     state.was_linked = true;
-                    state.rare = None;
+                    state.slow_retry = None;
                 }
             }
             DialEvent::Unlinked(peer) => {
@@ -243,42 +263,45 @@ impl PeerDialler {
     fn on_tried(&mut self, target: DialTarget, outcome: Result<(), HandshakeError>) {
         let has_joined = self.has_joined();
         let Some(state) = self.targets.get_mut(&target) else { return };
-        // A member has answered but is not linked yet: the one with the smaller id has to dial
-        // back.
+        // A successful handshake does not always make a link: if the member has the smaller id, it
+        // still has to dial back.
         let awaited = match target {
             DialTarget::Member(peer) if !self.linked.contains_key(&peer) => Some(peer),
             DialTarget::Member(_) | DialTarget::Seed(_) => None,
         };
-        state.knocks = if outcome.is_ok() && awaited.is_some() { state.knocks + 1 } else { 0 };
-        let outcome = if state.knocks >= KNOCKS_MAX && state.pause == PAUSE_MAX {
-            Err(HandshakeError::OneWay(self.shared.view().hello.address))
-        } else {
-            outcome
-        };
+        state.answers_without_link =
+            if outcome.is_ok() && awaited.is_some() { state.answers_without_link + 1 } else { 0 };
+        let outcome =
+            if state.answers_without_link >= ANSWERS_WITHOUT_LINK_MAX && state.pause == PAUSE_MAX {
+                Err(HandshakeError::OneWay(self.shared.view().hello.address))
+            } else {
+                outcome
+            };
         if let (Some(peer), Err(HandshakeError::Io(error))) = (awaited, &outcome)
             && error.kind() == std::io::ErrorKind::ConnectionRefused
         {
-            // If the driver is busy, the next attempt reports it.
+            // If the driver's queue is full, the next attempt reports the closed port again.
             let _ = self.shared.inputs.try_send(PeerInput::PortClosed(peer));
         }
         let has_failed = outcome.is_err();
         state.on_tried(&target, outcome, has_joined);
         if awaited.is_some() {
-            let pause = size_pause(self.shared.view.borrow().members.len());
+            let pause = pause_for_size(self.shared.view.borrow().members.len());
             state.wait_at_least(if has_failed { pause } else { pause.max(ANSWERED_PAUSE) });
         }
         if let Some(peer) = awaited
             && has_failed
         {
-            self.shared.link_errors.set(peer, state.trouble.clone());
+            self.shared.link_errors.set(peer, state.last_error.clone());
         }
         if has_failed && !state.is_wanted {
             self.targets.remove(&target);
         }
     }
 
-    /// Dials back, unless that is already under way, or the request is older than the current link:
-    /// a second link would end the first, and lose its messages.
+    /// Handles a member's request to be dialled back. Ignores it if an attempt is under way, or if
+    /// that process of the member is already linked: a second link would end the first, and lose
+    /// its messages.
     fn on_knocked(&mut self, node: NodeId, incarnation: Incarnation, address: String) {
         if self.linked.get(&node) == Some(&incarnation) {
             return;
@@ -290,11 +313,11 @@ impl PeerDialler {
         if state.phase != DialPhase::Trying {
             state.address = address;
             state.phase = phase;
-            self.try_due();
+            self.dial_due_targets();
         }
     }
 
-    fn try_due(&mut self) {
+    fn dial_due_targets(&mut self) {
         let now = Instant::now();
         let is_due = |state: &DialState| state.due().is_some_and(|due| due <= now);
         let due: Vec<_> = self.targets.iter().filter(|(_, state)| is_due(state)).collect();
@@ -310,7 +333,7 @@ impl PeerDialler {
     fn spawn(&self, target: DialTarget, address: String) {
         let shared = self.shared.clone();
         let seeds = Arc::clone(&self.seeds);
-        let keeps_failing = self.targets.get(&target).is_some_and(|it| it.pause == PAUSE_MAX);
+        let keeps_failing = self.targets.get(&target).is_some_and(|state| state.pause == PAUSE_MAX);
         let was_invited = seeds.token.is_some() || seeds.secret.is_some();
         let is_stranded = keeps_failing && self.linked.is_empty() && was_invited;
         tokio::spawn(async move {
@@ -319,8 +342,9 @@ impl PeerDialler {
             }
             let outcome = match target {
                 DialTarget::Seed(_) => join::request_any(&address, &seeds, &shared).await,
-                DialTarget::Member(node) => match attempt(node, &address, &shared).await {
-                    // The member that welcomed this node has failed before it informed this one.
+                DialTarget::Member(node) => match dial_member(node, &address, &shared).await {
+                    // The member that admitted this node may have failed before it informed the
+                    // dialled member. Ask to join again there.
                     Err(HandshakeError::RefusedBy(refused))
                         if is_stranded && refused.reason == HelloError::Stranger.to_string() =>
                     {
@@ -342,10 +366,10 @@ impl PeerDialler {
     }
 }
 
-/// The shortest pause between two attempts, with so many other members.
-fn size_pause(members: usize) -> Duration {
-    let many = u32::try_from(members.saturating_sub(FEW_MEMBERS)).unwrap_or(u32::MAX);
-    MEMBER_PAUSE.saturating_mul(many).min(PAUSE_MAX)
+/// Returns the minimum pause between attempts to dial a member, given the number of other members.
+fn pause_for_size(members: usize) -> Duration {
+    let many = u32::try_from(members.saturating_sub(SMALL_CLUSTER_MEMBERS)).unwrap_or(u32::MAX);
+    PAUSE_PER_MEMBER.saturating_mul(many).min(PAUSE_MAX)
 }
 
 impl DialState {
@@ -355,10 +379,10 @@ impl DialState {
             is_wanted: true,
             phase,
             pause: PAUSE_MIN,
-            knocks: 0,
+            answers_without_link: 0,
             was_linked: matches!(phase, DialPhase::Linked(_)),
-            rare: None,
-            trouble: String::new(),
+            slow_retry: None,
+            last_error: String::new(),
         }
     }
 
@@ -375,21 +399,21 @@ impl DialState {
         }
     }
 
-    fn hurry(&mut self) {
+    fn retry_now(&mut self) {
         if let DialPhase::Waiting(due) = &mut self.phase {
             *due = Instant::now();
             self.pause = PAUSE_MIN;
         }
     }
 
-    /// Tries again soon. If the link was very short, waits longer, since something is wrong with
-    /// it.
+    /// Schedules the next attempt after a link has ended. The backoff is reset unless the link was
+    /// very short-lived, which suggests a persistent problem.
     fn on_unlinked(&mut self) {
         if let DialPhase::Linked(since) = self.phase
             && since.elapsed() >= PAUSE_MAX
         {
             self.pause = PAUSE_MIN;
-            self.trouble.clear();
+            self.last_error.clear();
         }
         self.wait();
     }
@@ -399,8 +423,8 @@ impl DialState {
         self.pause = (self.pause * 2).min(PAUSE_MAX);
     }
 
-    /// Tries again later. If the attempt has led to a link, the driver reports that separately,
-    /// before or after this.
+    /// Logs a new error, and schedules the next attempt. If this attempt has led to a link, the
+    /// driver reports that separately, before or after this call.
     fn on_tried(
         &mut self,
         target: &DialTarget,
@@ -408,7 +432,7 @@ impl DialState {
         has_joined: bool,
     ) {
         let trouble = outcome.err().map(|error| error.to_string()).unwrap_or_default();
-        let is_new_error = !trouble.is_empty() && trouble != self.trouble;
+        let is_new_error = !trouble.is_empty() && trouble != self.last_error;
         if is_new_error && !has_joined {
             tracing::warn!(
                 address = self.address,
@@ -419,12 +443,12 @@ impl DialState {
         } else if is_new_error {
             tracing::info!(?target, address = self.address, trouble, "can't connect");
         }
-        self.trouble = trouble;
+        self.last_error = trouble;
         if self.phase == DialPhase::Trying {
             self.wait();
         }
-        if let Some((pause, attempts)) = self.rare {
-            self.rare = Some((pause, attempts.saturating_add(1)));
+        if let Some((pause, attempts)) = self.slow_retry {
+            self.slow_retry = Some((pause, attempts.saturating_add(1)));
             if attempts >= EAGER_ATTEMPTS {
                 self.wait_at_least(pause);
             }
@@ -432,15 +456,16 @@ impl DialState {
     }
 }
 
-/// Connects to a member. If this node has the smaller id, the connection stays; if not, it only
-/// asks to be dialled back.
-async fn attempt(
+/// Connects to a member. If this node has the smaller id, the connection becomes their link.
+/// Otherwise it only asks the member to dial back.
+async fn dial_member(
     node: NodeId,
     address: &str,
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     let ours = shared.view();
-    // Also before the handshake, or the member would count this node as connected for a moment.
+    // Check for an injected partition before the handshake, too. Otherwise the member would briefly
+    // count this node as connected.
     if ours.members.get(&node).is_some_and(|member| shared.faults.is_cut_off(&member.name)) {
         return Err(HandshakeError::Fault);
     }

@@ -1,8 +1,8 @@
-//! Limits the unfinished handshakes.
+//! Limits the number of unfinished handshakes on the peer port.
 //!
-//! Thousands of agents reconnect together, just when the voters need each other most. So an agent
-//! announces itself in its first packet, and has a limit of its own from then on. That claim needs
-//! no proof, because it gains no permission.
+//! Thousands of agents reconnect together after an outage, just when the voters most need to reach
+//! each other. So an agent identifies itself in its first packet, and then counts against a
+//! separate limit. That claim needs no proof, because it grants no permission.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,16 +16,18 @@ use tokio::time::timeout;
 
 use crate::peers::handshake::HandshakeError;
 
-/// An agent that has waited longer might give up during its handshake. A busy member would then
-/// spend all its time on handshakes that never finish.
+/// How long an agent may wait for its handshake to begin. After a longer wait, the agent might time
+/// out during the handshake, and a busy member would spend all its time on handshakes that never
+/// finish.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// So many connections can be accepted for each agent that is served. So the agents wait here, and
-/// not in the kernel's queue, where no member could pass it.
+/// How many connections the accept loop may take per agent handshake that begins. Agents therefore
+/// wait in this process, where members can overtake them, and not in the kernel's backlog.
 const ACCEPTS_PER_AGENT: usize = 4;
 
-/// Waits until an agent's handshake may begin. To fail here costs no cryptography.
-pub(super) async fn give_way() -> Result<(), HandshakeError> {
+/// Waits until an agent's handshake may begin, or fails after [`WAIT_MAX`]. Refusing an agent at
+/// this point is cheap, because no cryptography has been done yet.
+pub(super) async fn wait_for_agent_slot() -> Result<(), HandshakeError> {
     static QUEUE: Mutex<()> = Mutex::const_new(());
     let _first =
         timeout(WAIT_MAX, QUEUE.lock()).await.map_err(|_| HandshakeError::TooManyAgents)?;
@@ -38,7 +40,7 @@ pub(super) async fn give_way() -> Result<(), HandshakeError> {
 pub(super) struct PendingHandshake {
     pub(super) source: IpAddr,
     pub(super) task: JoinHandle<()>,
-    /// Set by the task.
+    /// Set by `task` once the first packet shows that the peer is an agent.
     pub(super) is_agent: Arc<AtomicBool>,
 }
 
@@ -53,9 +55,10 @@ impl HandshakeLimiter {
         Self { others: pool(others_max), agents: pool(agents_max) }
     }
 
-    /// Adds a handshake, and closes those that exceed a limit.
+    /// Adds a handshake, and aborts older ones if a limit is exceeded. Handshakes that have turned
+    /// out to be from agents move to the agents' pool first.
     pub(super) async fn add(&mut self, new: PendingHandshake) {
-        let is_agent = |it: &PendingHandshake| it.is_agent.load(Ordering::Relaxed);
+        let is_agent = |pending: &PendingHandshake| pending.is_agent.load(Ordering::Relaxed);
         while let Some(at) = self.others.open.iter().position(is_agent) {
             self.agents.add(self.others.open.remove(at)).await;
         }
@@ -64,7 +67,7 @@ impl HandshakeLimiter {
 }
 
 struct HandshakePool {
-    /// The oldest first.
+    /// The unfinished handshakes, oldest first.
     open: Vec<PendingHandshake>,
     open_max: usize,
 }
@@ -73,28 +76,28 @@ impl HandshakePool {
     async fn add(&mut self, new: PendingHandshake) {
         let source = new.source;
         self.open.push(new);
-        self.open.retain(|it| !it.task.is_finished());
-        if let Some(at) = self.one_too_many(source) {
+        self.open.retain(|pending| !pending.task.is_finished());
+        if let Some(at) = self.index_to_evict(source) {
             let oldest = self.open.remove(at).task;
             oldest.abort();
-            let _ = oldest.await; // Its descriptor is free then.
+            let _ = oldest.await; // Wait until the task has released its descriptor.
         }
     }
 
-    /// The handshake that is closed for a new one from `source`: the oldest of the address with the
-    /// most. No address gets more than half of the permits.
-    fn one_too_many(&self, source: IpAddr) -> Option<usize> {
-        let mut sources = self.open.iter().map(|it| it.source);
-        let own = sources.clone().filter(|it| *it == source).count();
+    /// Returns the handshake to abort if the pool is over its limit, or if `source` holds more than
+    /// half of that limit. It picks the oldest handshake of the address that has the most.
+    fn index_to_evict(&self, source: IpAddr) -> Option<usize> {
+        let mut sources = self.open.iter().map(|pending| pending.source);
+        let own = sources.clone().filter(|other| *other == source).count();
         if own <= self.open_max / 2 && self.open.len() <= self.open_max {
             return None;
         }
         let mut counts = BTreeMap::new();
-        for it in sources.clone() {
-            *counts.entry(it).or_insert(0_usize) += 1;
+        for address in sources.clone() {
+            *counts.entry(address).or_insert(0_usize) += 1;
         }
         let most = counts.values().max();
-        sources.position(|it| counts.get(&it) == most)
+        sources.position(|address| counts.get(&address) == most)
     }
 }
 
@@ -109,7 +112,7 @@ mod tests {
         for last in [2, 3, 4].into_iter().flat_map(|last| [last; 100]) {
             pending.add(handshake(last, false)).await;
             let open = &pending.others.open;
-            assert!(open.iter().filter(|it| it.source == host(last)).count() <= 32);
+            assert!(open.iter().filter(|pending| pending.source == host(last)).count() <= 32);
             assert!(open.len() <= 64);
         }
         assert_eq!(pending.others.open[0].source, host(1));
@@ -129,14 +132,14 @@ mod tests {
 
     #[tokio::test]
     async fn an_agent_is_turned_away_when_those_before_it_take_too_long() {
-        let mut stalled = Box::pin(give_way());
+        let mut stalled = Box::pin(wait_for_agent_slot());
         tokio::select! {
             biased;
             _ = &mut stalled => panic!("it has let nobody pass"),
             () = std::future::ready(()) => {}
         }
-        assert!(matches!(give_way().await, Err(HandshakeError::TooManyAgents)));
-        assert!(stalled.await.is_ok() && give_way().await.is_ok());
+        assert!(matches!(wait_for_agent_slot().await, Err(HandshakeError::TooManyAgents)));
+        assert!(stalled.await.is_ok() && wait_for_agent_slot().await.is_ok());
     }
 
     fn host(last: u8) -> IpAddr {

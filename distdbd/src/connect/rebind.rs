@@ -1,5 +1,5 @@
-//! Moves the peer port when the host name in `--listen` gets another address. Peers dial the name,
-//! so they would not find a listener that stayed behind.
+//! Rebinds the peer port when the host name in `--listen` resolves to a new address. Peers dial the
+//! name, so they would not find a listener at the old address.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,29 +13,34 @@ use crate::directories;
 use crate::join::own_address;
 use crate::peers::{PeerLinkClusterView, address};
 
-/// The pause between two checks. A missing member is dialled, and so looked up, more often.
+/// The pause between two checks of the host name. Peers resolve the name of a missing member more
+/// often than this, each time that they dial it.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
 
-/// Keeps the peer port at an address of its name. The port number never changes.
+/// Keeps the peer port bound to a current address of the host name in `--listen`. The port number
+/// never changes.
 pub(crate) struct PeerPortRebinder {
-    /// `HOST:PORT`, with the port that is bound.
+    /// `HOST:PORT`, with the host name of `--listen` and the port that is actually bound.
     name: String,
     bound: SocketAddr,
-    /// The file that shows the bound address.
+    /// The path of `peer.addr`, which contains the bound address.
     file: PathBuf,
 }
 
 impl PeerPortRebinder {
-    /// `None` if the listener never has to move.
+    /// Returns `None` if `listen` is a fixed IP address, loopback or a wildcard, so that the
+    /// listener never has to move.
     pub(crate) fn new(listen: &str, bound: SocketAddr, file: PathBuf) -> Option<Self> {
-        // A link-local address counts as a name: an interface that is created again has a new index.
+        // A link-local address with an interface name counts as a host name, because the interface
+        // gets a new index if it is recreated.
         let is_fixed = listen.parse::<SocketAddr>().is_ok()
             || address::is_loopback(listen)
             || bound.ip().to_canonical().is_unspecified();
         (!is_fixed).then(|| Self { name: address::advertised(listen, bound), bound, file })
     }
 
-    /// Sends each listener that replaces the previous one, until the process ends.
+    /// Watches the host name until the process ends, and sends each replacement listener to
+    /// `listeners`.
     pub(super) async fn run(
         mut self,
         mut views: watch::Receiver<PeerLinkClusterView>,
@@ -44,20 +49,20 @@ impl PeerPortRebinder {
         let mut logged = None;
         loop {
             tokio::time::sleep(CHECK_PAUSE).await;
-            if !may_be_sought(&mut views) && self.is_local() {
+            if !may_be_dialled(&mut views) && self.is_local() {
                 continue;
             }
             let moved = self.rebind().await;
-            let trouble = moved.as_ref().err().map(ToString::to_string);
-            if trouble.is_some() && trouble != logged {
+            let error_text = moved.as_ref().err().map(ToString::to_string);
+            if error_text.is_some() && error_text != logged {
                 tracing::warn!(
                     "can't follow the name {}: {}; still listening for peers on {}",
                     self.name,
-                    trouble.as_deref().unwrap_or_default(),
+                    error_text.as_deref().unwrap_or_default(),
                     self.bound,
                 );
             }
-            logged = trouble;
+            logged = error_text;
             if let Ok(Some(listener)) = moved
                 && listeners.send(listener).await.is_ok()
             {
@@ -66,14 +71,15 @@ impl PeerPortRebinder {
         }
     }
 
-    /// A listener at another address of the name, unless the bound one is still right.
+    /// Resolves the host name, and binds one of its addresses. Returns `None` if the bound address
+    /// is still valid.
     async fn rebind(&mut self) -> io::Result<Option<TcpListener>> {
         let mut found = address::look_up_own(&self.name).await?;
-        // The order of a name's addresses may differ in each answer.
+        // Check all of the name's addresses, because their order may differ in each DNS answer.
         if found.contains(&self.bound) && self.is_local() {
             return Ok(None);
         }
-        found.retain(|it| may_replace(self.bound, *it));
+        found.retain(|new| may_replace(self.bound, *new));
         if found.is_empty() {
             return Err(io::Error::other("the name has no address that peers could reach"));
         }
@@ -82,7 +88,8 @@ impl PeerPortRebinder {
         Ok(Some(listener))
     }
 
-    /// Whether this machine still has the bound address. A listener is not notified of its loss.
+    /// Whether this machine still has the bound address. The kernel does not notify a listener when
+    /// its address is removed.
     fn is_local(&self) -> bool {
         own_address::is_own(&self.bound)
     }
@@ -96,19 +103,21 @@ impl PeerPortRebinder {
     }
 }
 
-/// Whether another node may be trying to reach this one. An idle, healthy node makes no look-ups.
-fn may_be_sought(views: &mut watch::Receiver<PeerLinkClusterView>) -> bool {
+/// Whether another node may be trying to reach this one. If not, the DNS look-up is skipped, so an
+/// idle, healthy node makes none.
+fn may_be_dialled(views: &mut watch::Receiver<PeerLinkClusterView>) -> bool {
     let view = views.borrow_and_update();
-    // A new invitation is among the changes.
+    // The view also changes when an invitation is created, after which a new node will dial.
     view.has_changed()
         || view.hello.cluster.is_none()
         || view.members.values().any(|member| member.linked_at.is_none())
 }
 
-/// A name server must not open the port on all interfaces. And while a machine has no network
-/// address, its own name may resolve to loopback (nss-myhostname(8)).
+/// Whether the listener may move from `bound` to `new`. A DNS answer must not open the port on all
+/// interfaces. Nor may the port move to loopback, to which a machine's own name can resolve while
+/// its network is down (nss-myhostname(8)).
 fn may_replace(bound: SocketAddr, new: SocketAddr) -> bool {
-    let is_loopback = |it: SocketAddr| it.ip().to_canonical().is_loopback();
+    let is_loopback = |socket: SocketAddr| socket.ip().to_canonical().is_loopback();
     address::unusable_kind(new.ip()).is_none() && (is_loopback(bound) || !is_loopback(new))
 }
 

@@ -1,23 +1,26 @@
-//! Chooses the address that a node advertises: facts in, the next step out.
+//! Decides which address a node advertises. This is a pure policy: it takes the facts of a round of
+//! checks, and returns the next step.
 //!
 //! # The rules
 //!
-//! 1. **Leaving.** If a peer fails to reach the address, the node takes the one that most peers
-//!    reach, and among those the one of the best [rank](super::ranking). It tests its own again
-//!    first. An address that the machine has lost is kept for [`GRACE_TIME`].
-//! 2. **Returning.** It takes an address of a better rank once all members have reached that for
-//!    some time, also those that are down. The time doubles with each return. Within one network, a
-//!    stable address is as good as any: the other may float between machines.
-//! 3. **Guessing.** Versions before 0.5.0 don't dial back. If only they answer, the node guesses,
-//!    but only if it has nothing to lose: for some time, its address is lost or it has no link. If
-//!    a guess brings no link, the next one undoes it.
-//! 4. **Alone,** it takes the best rank at once. Without seeds, it stays as close to its first
-//!    address as it can.
+//! 1. **Leaving.** If a peer fails to reach the address, the node switches to the address that most
+//!    peers reach. The best [rank](super::ranking) breaks a tie. Before it switches, the node tests
+//!    its current address once more. An address that the machine has lost is kept for
+//!    [`GRACE_TIME`].
+//! 2. **Returning.** The node switches to an address of a better rank once all members have reached
+//!    that address for some time. So a member that is down prevents a return. The required time
+//!    doubles with each return. The node does not leave a stable address for another one in the
+//!    same network, because that one may float between machines.
+//! 3. **Guessing.** Versions before 0.5.0 don't dial back. If only such peers answer, the node
+//!    guesses an address, but only if it has nothing to lose: it has had no link, or has lost its
+//!    address, for some time. If a guess brings no link, the next guess undoes it.
+//! 4. **Alone.** A node without peers takes the address of the best rank at once. Without seeds, it
+//!    stays as close to its first address as it can.
 //!
 //! # The property
 //!
-//! Once the network is stable and all members dial back, each has an address of the best rank that
-//! all reach. Among equals, it keeps its own.
+//! Once the network is stable and all members dial back, each member advertises the best-ranked of
+//! its addresses that all others reach. If several have that rank, it keeps its current one.
 
 #[cfg(test)]
 mod simulation;
@@ -32,91 +35,101 @@ use crate::connect::address_monitor::ranking::{
     AddressRank, RankedAddress, are_neighbours, shared_bits,
 };
 
-/// How long a node keeps an address that its machine has lost, or at which no earlier version dials
-/// it. A network that restarts is back by then.
+/// How long a node keeps an address that its machine has lost, or that gets it no link to peers too
+/// old to dial back. This is long enough for a restart of the network.
 const GRACE_TIME: Duration = Duration::from_secs(6);
 
-/// The most other addresses that a round tries: each may take a timeout.
+/// The maximum number of other addresses that one round tests. Each test may run into a timeout.
 const CANDIDATES_MAX: usize = 8;
 
-/// So many failing rounds in a row try other addresses. After that, one in so many does, since the
-/// fault is probably that of a peer.
+/// Other addresses are tested in this many consecutive failing rounds. After that, they are tested
+/// only once per this many rounds, since the fault probably lies with a peer.
 const SEARCH_ROUNDS: usize = 8;
 
-/// How long all members must have reached a better address before the first return, and at most.
+/// How long all members must have reached a better address before the node switches to it. The wait
+/// starts at the minimum, and doubles with each such switch.
 const RETURN_WAIT_MIN: Duration = Duration::from_secs(4);
 const RETURN_WAIT_MAX: Duration = Duration::from_mins(10);
 
-/// After this long at one address, earlier returns no longer count.
-const RETURNS_COUNT_FOR: Duration = Duration::from_hours(1);
+/// After this long at one address, the wait before a switch to a better one is reset to its
+/// minimum.
+const RETURN_WAIT_RESET_AFTER: Duration = Duration::from_hours(1);
 
-/// The pause between tests of better addresses. All members may make them, so it is at least a
-/// second for each.
+/// The minimum pause between tests of better addresses. The actual pause is at least a second per
+/// member, because all members may be running such tests.
 const RETURN_TEST_PAUSE: Duration = Duration::from_secs(3);
 
-/// What peers have answered about one address.
+/// The result of asking peers to dial this node at one address, as numbers of peers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct AddressTest {
     pub(super) reached: usize,
     pub(super) failed: usize,
-    /// The peers that answer, but don't dial back.
+    /// The peers that answered, but whose version can't dial back.
     pub(super) too_old: usize,
-    /// Those of `reached` that are members.
+    /// How many of the peers in `reached` are members.
     pub(super) members_reached: usize,
 }
 
-/// What a round has found so far.
+/// What the current round of checks has found out about this node's addresses so far.
 #[derive(Debug, Clone, Default)]
 pub(super) struct AddressFacts {
-    /// The advertised address, unless it is a name.
+    /// The advertised address; `None` if it is a host name.
     pub(super) current: Option<SocketAddr>,
     pub(super) rank: AddressRank,
-    /// Whether the machine does not have it.
+    /// Whether the machine no longer has the advertised address.
     pub(super) is_lost: bool,
-    /// The machine's other addresses. Among equals, earlier ones are tried first.
+    /// The machine's other addresses. Addresses of equal rank are tested in this order.
     pub(super) others: Vec<RankedAddress>,
-    /// The addresses from which peers were reached.
+    /// The local addresses of the connections over which peers have answered.
     pub(super) sources: Vec<SocketAddr>,
-    /// The address at the start of the process.
+    /// The address that was advertised when the process started.
     pub(super) first: Option<SocketAddr>,
     pub(super) has_seeds: bool,
-    /// The number of other members, and of those with a link.
+    /// The number of other members.
     pub(super) members: usize,
+    /// The number of other members that have a link to this node.
     pub(super) linked: usize,
-    /// The tests of the current address: the first one, and its repetition.
+    /// The first test of the advertised address in this round.
     pub(super) check: AddressTest,
+    /// The second test of the advertised address, which precedes a switch away from it.
     pub(super) recheck: Option<AddressTest>,
+    /// The tests of other addresses in this round, in the order in which they were made.
     pub(super) tests: Vec<(SocketAddr, AddressTest)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AddressStep {
-    /// Ask all peers about another address.
+    /// Ask the peers to dial this other address.
     Test(SocketAddr),
-    /// Ask them about the current one again.
+    /// Ask the peers to dial the advertised address once more.
     Recheck,
+    /// Switch to this address, because the advertised one fails or there is no peer to ask.
     Leave(SocketAddr),
+    /// Switch to this address, because it has a better rank and all members reach it.
     Return(SocketAddr),
-    /// All members reach this better address, but not for long enough yet.
+    /// Keep the advertised address for now: all members reach this better one, but have not done so
+    /// for long enough.
     Await(SocketAddr),
     Keep,
 }
 
-/// What the choice remembers from round to round.
+/// Chooses the address to advertise, and holds the state that lasts from one round to the next.
 #[derive(Debug, Default)]
 pub(super) struct AddressChooser {
-    /// Since when the address is lost, or brings no link to earlier versions.
+    /// Since when the machine has lacked the address, or the node has had no link while only peers
+    /// too old to dial back answer.
     doubted_since: Option<Time>,
     failing_rounds: usize,
-    /// The better address that all members have reached in each test, and since when.
+    /// A better address that all members have reached in every test since the given time.
     awaited: Option<(SocketAddr, Time)>,
     tested_at: Option<Time>,
     moved_at: Time,
     returns: u32,
-    /// Whether peers have reached the current address.
+    /// Whether the advertised address has passed a check since the node switched to it.
     is_confirmed: bool,
-    /// The first such address that the node had to leave, and still had at its last move.
-    left: Option<SocketAddr>,
+    /// The first working address that the node was forced to leave, provided that the machine still
+    /// had it at the latest switch.
+    abandoned: Option<SocketAddr>,
 }
 
 impl AddressFacts {
@@ -128,20 +141,21 @@ impl AddressFacts {
         self.check.reached + self.check.failed > 0
     }
 
-    /// Whether only earlier versions answer, and none of them has a link.
+    /// Whether this node has no link to any member, and only peers too old to dial back answer.
     pub(super) fn is_unlinked(&self) -> bool {
         !self.has_verdict() && self.check.too_old > 0 && self.members > 0 && self.linked == 0
     }
 
-    /// The other addresses of a better rank, the best first.
+    /// Returns the other addresses that have a better rank, the best first. If the advertised
+    /// address is stable, those in its network are omitted.
     pub(super) fn better(&self) -> Vec<RankedAddress> {
         let mut better = self.others.clone();
         let stable = self.current.filter(|_| self.rank.is_stable());
-        let is_beside = |it: &RankedAddress| {
-            stable.is_some_and(|own| are_neighbours(own.ip(), it.address.ip()))
+        let is_beside = |other: &RankedAddress| {
+            stable.is_some_and(|own| are_neighbours(own.ip(), other.address.ip()))
         };
-        better.retain(|it| it.rank < self.rank && !is_beside(it));
-        better.sort_by_key(|it| it.rank);
+        better.retain(|other| other.rank < self.rank && !is_beside(other));
+        better.sort_by_key(|other| other.rank);
         better
     }
 
@@ -151,15 +165,16 @@ impl AddressFacts {
 }
 
 impl AddressChooser {
-    /// What a node without seeds counts as listed.
-    pub(super) fn left(&self) -> Option<SocketAddr> {
-        self.left
+    /// Returns the working address that the node was forced to leave. A node without seeds ranks it
+    /// as if `--join` listed it, so that it returns there.
+    pub(super) fn abandoned_address(&self) -> Option<SocketAddr> {
+        self.abandoned
     }
 
-    /// `now` is the beginning of the round.
+    /// Returns what to do next in the round that began at `now`.
     pub(super) fn next_step(&self, now: Time, facts: &AddressFacts) -> AddressStep {
         let is_doubted = facts.is_lost || facts.is_unlinked();
-        let has_had_grace = self.doubted_since.is_some_and(|it| now.since(it) >= GRACE_TIME);
+        let has_had_grace = self.doubted_since.is_some_and(|since| now.since(since) >= GRACE_TIME);
         let is_search_due = self.failing_rounds < SEARCH_ROUNDS
             || self.failing_rounds.is_multiple_of(SEARCH_ROUNDS);
         if is_doubted && !has_had_grace {
@@ -177,7 +192,7 @@ impl AddressChooser {
         }
     }
 
-    /// Takes the last step of a round, which is no test.
+    /// Records the outcome of a round. `step` is its final step, so neither `Test` nor `Recheck`.
     pub(super) fn end_round(&mut self, now: Time, facts: &AddressFacts, step: AddressStep) {
         let is_doubted = facts.is_lost || facts.is_unlinked();
         self.doubted_since = is_doubted.then(|| self.doubted_since.unwrap_or(now));
@@ -186,7 +201,7 @@ impl AddressChooser {
         if !facts.tests.is_empty() {
             self.tested_at = Some(now);
         }
-        if now.since(self.moved_at) >= RETURNS_COUNT_FOR {
+        if now.since(self.moved_at) >= RETURN_WAIT_RESET_AFTER {
             self.returns = 0;
         }
         match step {
@@ -194,13 +209,13 @@ impl AddressChooser {
             AddressStep::Leave(_) | AddressStep::Return(_) => {
                 let is_return = matches!(step, AddressStep::Return(_));
                 let returns = self.returns.saturating_add(is_return.into());
-                let is_own = |left: &SocketAddr| {
-                    facts.current == Some(*left)
-                        || facts.others.iter().any(|it| it.address == *left)
+                let is_own = |abandoned: &SocketAddr| {
+                    facts.current == Some(*abandoned)
+                        || facts.others.iter().any(|other| other.address == *abandoned)
                 };
                 let given_up = facts.current.filter(|_| self.is_confirmed && !is_return);
-                let left = self.left.filter(is_own).or(given_up);
-                *self = Self { moved_at: now, returns, left, ..Self::default() };
+                let abandoned = self.abandoned.filter(is_own).or(given_up);
+                *self = Self { moved_at: now, returns, abandoned, ..Self::default() };
             }
             AddressStep::Await(address) => {
                 self.awaited = Some((address, self.awaited_since(address).unwrap_or(now)));
@@ -219,7 +234,7 @@ impl AddressChooser {
             return AddressStep::Keep;
         }
         let mut better = facts.better();
-        better.sort_by_key(|it| (it.rank, self.awaited_since(it.address).is_none()));
+        better.sort_by_key(|other| (other.rank, self.awaited_since(other.address).is_none()));
         let wait = RETURN_WAIT_MIN.saturating_mul(2_u32.saturating_pow(self.returns));
         for RankedAddress { address, .. } in better.into_iter().take(CANDIDATES_MAX) {
             let Some(test) = facts.test_of(address) else { return AddressStep::Test(address) };
@@ -227,7 +242,7 @@ impl AddressChooser {
                 continue;
             }
             let waited = self.awaited_since(address).map(|since| now.since(since));
-            if waited.is_some_and(|it| it >= wait.min(RETURN_WAIT_MAX)) {
+            if waited.is_some_and(|waited| waited >= wait.min(RETURN_WAIT_MAX)) {
                 return AddressStep::Return(address);
             }
             return AddressStep::Await(address);
@@ -242,7 +257,7 @@ impl AddressChooser {
 
 fn step_to_leave(facts: &AddressFacts) -> AddressStep {
     let mut candidates = facts.others.clone();
-    candidates.sort_by_key(|it| (it.rank, !facts.sources.contains(&it.address)));
+    candidates.sort_by_key(|other| (other.rank, !facts.sources.contains(&other.address)));
     let peers = facts.check.reached + facts.check.failed;
     for RankedAddress { address, .. } in candidates.into_iter().take(CANDIDATES_MAX) {
         match facts.test_of(address) {
@@ -251,7 +266,7 @@ fn step_to_leave(facts: &AddressFacts) -> AddressStep {
             Some(_) => {}
         }
     }
-    // They were tested in the order of their ranks.
+    // The tests are in order of rank, so a tie goes to the better rank.
     let best = facts.tests.iter().min_by_key(|(_, test)| Reverse(test.reached));
     let Some(&(address, test)) = best else { return AddressStep::Keep };
     let beats = |own: AddressTest| test.reached > if facts.is_lost { 0 } else { own.reached };
@@ -262,27 +277,30 @@ fn step_to_leave(facts: &AddressFacts) -> AddressStep {
     }
 }
 
-/// Another address to try: one from which peers were reached, or else the first one, or any.
+/// Picks an address that can't be tested, because the peers are too old to dial back. Prefers one
+/// from which peers were reached, and then the one at the start of the process.
 fn guess(facts: &AddressFacts) -> Option<SocketAddr> {
     if facts.check.too_old == 0 {
         return None;
     }
-    let others = facts.others.iter().map(|it| it.address);
-    others.min_by_key(|it| (!facts.sources.contains(it), Some(*it) != facts.first))
+    let others = facts.others.iter().map(|other| other.address);
+    others.min_by_key(|address| (!facts.sources.contains(address), Some(*address) != facts.first))
 }
 
-/// The address for a node that has no peer to ask, if it should change.
+/// Returns the address to switch to for a node that has no peer to ask, or `None` to stay.
 fn choose_alone(facts: &AddressFacts) -> Option<SocketAddr> {
     let has_strayed = !facts.has_seeds && facts.first.is_some() && facts.first != facts.current;
     if !facts.is_lost && !has_strayed {
-        return facts.better().first().map(|it| it.address);
+        return facts.better().first().map(|other| other.address);
     }
     let own = facts.current.filter(|_| !facts.is_lost);
     let own = own.map(|address| RankedAddress { address, rank: facts.rank });
-    // A new lease is in the same network, so it shares the longest prefix.
-    let distance = |it: &RankedAddress| {
-        facts.first.map(|first| Reverse(shared_bits(first.ip(), it.address.ip())))
+    // Prefer the longest common prefix with the first address: a new DHCP lease is usually in the
+    // same network.
+    let distance = |ranked: &RankedAddress| {
+        facts.first.map(|first| Reverse(shared_bits(first.ip(), ranked.address.ip())))
     };
-    let best = own.iter().chain(&facts.others).min_by_key(|it| (it.rank, distance(it)))?;
-    Some(best.address).filter(|it| Some(*it) != facts.current)
+    let best =
+        own.iter().chain(&facts.others).min_by_key(|ranked| (ranked.rank, distance(ranked)))?;
+    Some(best.address).filter(|address| Some(*address) != facts.current)
 }

@@ -1,4 +1,4 @@
-//! Which of a machine's addresses is better, if peers reach both.
+//! Ranks a machine's addresses, to choose among those that peers can reach.
 //!
 //! These criteria decide, the most important one first:
 //!
@@ -13,7 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use crate::join::own_address::{Ipv6Interface, stable_instead_of};
 
-/// Smaller is better.
+/// How desirable an address is. A smaller rank is better; the fields are in order of importance.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct AddressRank {
     pub(super) is_unlisted: bool,
@@ -35,12 +35,13 @@ pub(super) struct RankedAddress {
     pub(super) rank: AddressRank,
 }
 
-/// What a machine knows of its addresses without asking a peer.
+/// What a machine knows about its own addresses without asking a peer.
 #[derive(Debug, Default)]
 pub(super) struct LocalNetwork {
-    /// The seeds that are on this machine. Without any, the address that it had to leave.
+    /// The machine's own addresses that `--join` lists. Without seeds, the address that the node
+    /// was forced to leave.
     pub(super) listed: Vec<SocketAddr>,
-    /// The addresses from which it reaches its seeds, or without any the members.
+    /// The source addresses of the routes to the seeds or, without seeds, to the other members.
     pub(super) routed: Vec<SocketAddr>,
     pub(super) ipv6: Vec<Ipv6Interface>,
 }
@@ -48,38 +49,42 @@ pub(super) struct LocalNetwork {
 impl LocalNetwork {
     pub(super) fn rank(&self, ip: IpAddr) -> AddressRank {
         let is_routed = |source: &SocketAddr| {
-            source.ip() == ip || stable_instead_of(source.ip(), &self.ipv6).any(|it| it == ip)
+            source.ip() == ip
+                || stable_instead_of(source.ip(), &self.ipv6).any(|stable| stable == ip)
         };
         let interface = self.ipv6.iter().find(|interface| interface.address == ip);
         AddressRank {
-            is_unlisted: !self.listed.iter().any(|it| it.ip() == ip),
+            is_unlisted: !self.listed.iter().any(|listed| listed.ip() == ip),
             is_off_route: !self.routed.iter().any(is_routed),
             is_deprecated: interface.is_some_and(|interface| interface.is_deprecated),
             is_temporary: interface.is_some_and(|interface| interface.is_temporary),
         }
     }
 
-    /// The addresses that are listed or on a route.
+    /// Returns the addresses in `listed` and `routed`, plus the stable IPv6 addresses that can
+    /// replace temporary ones in `routed`.
     pub(super) fn preferred(&self) -> impl Iterator<Item = SocketAddr> {
-        let stable = self.routed.iter().flat_map(|it| stable_instead_of(it.ip(), &self.ipv6));
+        let stable =
+            self.routed.iter().flat_map(|source| stable_instead_of(source.ip(), &self.ipv6));
         let stable = stable.map(|ip| SocketAddr::new(ip, 0));
         self.listed.iter().chain(&self.routed).copied().chain(stable)
     }
 }
 
-/// Whether a route to `target` says nothing about the right network: `source` is that of the
-/// default route, and is not even near the target. The target may be a seed that is long gone.
+/// Whether `target` seems to be reached only by the default route: `source` is that route's source,
+/// and is not in a network near the target. Such a route says nothing about which address is right,
+/// since the target may be a seed that is long gone.
 pub(super) fn is_by_default(target: IpAddr, source: IpAddr, default_sources: &[IpAddr]) -> bool {
     let near_bits = if target.is_ipv4() { 8 } else { 48 };
     default_sources.contains(&source) && shared_bits(target, source) < near_bits
 }
 
-/// Whether two addresses are in one network, by its usual size.
+/// Whether two addresses are in the same network, assuming a /24 for IPv4 and a /64 for IPv6.
 pub(super) fn are_neighbours(one: IpAddr, other: IpAddr) -> bool {
     shared_bits(one, other) >= if one.is_ipv4() { 24 } else { 64 }
 }
 
-/// The length of the common prefix.
+/// Returns the length of the addresses' common prefix in bits; 0 if their IP versions differ.
 pub(super) fn shared_bits(one: IpAddr, other: IpAddr) -> u32 {
     match (one, other) {
         (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),

@@ -1,4 +1,5 @@
-//! One round of checks: it gathers the facts for the [choice](super::choice), and takes its steps.
+//! One round of address checks. It gathers the facts for the [choice](super::choice) of the
+//! advertised address, and carries out the steps that the choice returns.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -25,40 +26,44 @@ use crate::peers::address_findings::BetterAddress;
 use crate::peers::handshake::HandshakeError;
 use crate::peers::{PeerInput, PeerLinkClusterView, PeerLinkMemberView, SharedPeerState};
 
-/// While all is well, one connected member is asked in so many rounds, whatever their number.
+/// While the advertised address works, a connected member is asked to check it only once per this
+/// many rounds, whatever the size of the cluster.
 const IDLE_ROUNDS: usize = 3;
 
-/// The most peers of each kind that are asked while no failure is known.
+/// While no failure is known, a round asks at most this many peers of each kind: linked members,
+/// members with connection problems, and seeds.
 const SAMPLE_MAX: usize = 3;
 
-/// The most peers that are asked at the same time: each takes two descriptors.
+/// The maximum number of concurrent dial-back requests. Each takes two file descriptors.
 const QUERIES_MAX: usize = 16;
 
-/// How long a node with links waits for the addresses of its seeds: one silent name server.
+/// How long a node with links waits for its seeds' names to resolve. This allows for the timeout of
+/// one unresponsive name server.
 const RESOLVING_TIME_MAX: Duration = Duration::from_secs(7);
 
-/// The most peers that a finding names.
+/// The maximum number of peers that a diagnostic message lists by name.
 const NAMED_MAX: usize = 3;
 
-/// How long a round waits until a new address is on the disk.
+/// How long a round waits for a new address to be saved to the disk.
 const SAVING_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// The result of the latest checks of the advertised address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AddressState {
     Unchecked,
     Reached,
     Failing,
-    /// Only members of earlier versions answer, and none has a link.
+    /// The node has no link, and only peers too old to dial back answer.
     Unlinked,
 }
 
-/// One round of checks, with the view at its beginning.
+/// One round of address checks. `ours` is the view of the cluster when the round began.
 pub(super) struct CheckRound<'a> {
     pub(super) monitor: &'a AddressMonitor,
     pub(super) shared: &'a SharedPeerState,
     pub(super) listeners: &'a mpsc::Sender<TcpListener>,
     pub(super) ours: PeerLinkClusterView,
-    /// The seeds to ask.
+    /// The resolved addresses of the seeds to ask in this round.
     pub(super) seeds: Vec<String>,
     pub(super) number: usize,
 }
@@ -70,13 +75,14 @@ impl CheckRound<'_> {
         state: AddressState,
         chooser: &mut AddressChooser,
     ) -> AddressState {
-        // The others may be able to find this node only as a seed.
-        for seed in self.seed_addresses().filter(|it| !it.ip().is_loopback()).filter(is_own) {
+        // If a seed is one of this machine's addresses, listen there: the other nodes may know no
+        // other way to find this one.
+        for seed in self.seed_addresses().filter(|seed| !seed.ip().is_loopback()).filter(is_own) {
             self.listen_for(seed);
         }
         let is_lost = self.is_lost();
         let answers = self.check(state, is_lost).await;
-        self.shared.addresses.set_own(self.finding(&answers, is_lost));
+        self.shared.addresses.set_own(self.describe_failure(&answers, is_lost));
         let mut facts = self.facts(&answers, is_lost);
         let next_state = match state {
             _ if facts.is_failing() => AddressState::Failing,
@@ -88,7 +94,7 @@ impl CheckRound<'_> {
             }
         };
         if self.monitor.detection.is_some() {
-            self.add_own_addresses(&mut facts, chooser.left()).await;
+            self.add_own_addresses(&mut facts, chooser.abandoned_address()).await;
             self.choose(now, facts, &answers, chooser).await;
         }
         next_state
@@ -104,8 +110,8 @@ impl CheckRound<'_> {
         let current = &self.ours.hello.address;
         let mut peers: Vec<_> = self.members().collect();
         if facts.is_failing() {
-            let dialling = answers.iter().filter(|it| it.is_reached.is_some());
-            peers = dialling.map(|it| it.peer.clone()).collect();
+            let dialling = answers.iter().filter(|answer| answer.is_reached.is_some());
+            peers = dialling.map(|answer| answer.peer.clone()).collect();
         }
         let mut first_answers = None;
         let step = loop {
@@ -113,11 +119,12 @@ impl CheckRound<'_> {
                 AddressStep::Test(address) => {
                     self.listen_for(address);
                     let answers = self.ask(peers.clone(), &address.to_string()).await;
-                    facts.tests.push((address, self.summary(&answers)));
+                    facts.tests.push((address, self.count_answers(&answers)));
                     first_answers.get_or_insert(answers);
                 }
                 AddressStep::Recheck => {
-                    facts.recheck = Some(self.summary(&self.ask(peers.clone(), current).await));
+                    facts.recheck =
+                        Some(self.count_answers(&self.ask(peers.clone(), current).await));
                     facts.is_lost = self.is_lost();
                 }
                 step @ (AddressStep::Leave(_)
@@ -132,54 +139,55 @@ impl CheckRound<'_> {
             self.listen_for(address);
             return self.advertise(address.to_string()).await;
         }
-        self.explain_rank(&facts, first_answers.as_deref());
+        self.report_better_address(&facts, first_answers.as_deref());
         if !answers.is_empty() && !facts.is_failing() {
             self.advertise(current.clone()).await;
         }
     }
 
-    /// Whether the address was detected, and this machine does not have it.
+    /// Whether the advertised address was detected automatically, and the machine no longer has it.
     fn is_lost(&self) -> bool {
         let detected = self.monitor.detection.and(self.ours.hello.address.parse().ok());
-        detected.is_some_and(|it| !is_own(&it))
+        detected.is_some_and(|address| !is_own(&address))
     }
 
     fn facts(&self, answers: &[DialBackAnswer], is_lost: bool) -> AddressFacts {
-        // A link may have begun during the check.
+        // Use the current view, because a link may have come up during the check.
         let view = self.shared.view.borrow();
         AddressFacts {
             current: self.ours.hello.address.parse().ok(),
             is_lost,
-            sources: answers.iter().map(|it| self.with_port(it.source)).collect(),
+            sources: answers.iter().map(|answer| self.with_port(answer.source)).collect(),
             first: self.monitor.first_address,
             has_seeds: !self.monitor.seeds.is_empty(),
             members: view.members.len(),
-            linked: view.members.values().filter(|it| it.is_linked()).count(),
-            check: self.summary(answers),
+            linked: view.members.values().filter(|member| member.is_linked()).count(),
+            check: self.count_answers(answers),
             ..AddressFacts::default()
         }
     }
 
-    async fn add_own_addresses(&self, facts: &mut AddressFacts, left: Option<SocketAddr>) {
+    async fn add_own_addresses(&self, facts: &mut AddressFacts, abandoned: Option<SocketAddr>) {
         let is_alone = facts.members == 0;
-        let local = self.local_network(is_alone, left);
-        // A name that the members reach is kept. A node that is alone prefers any route to it.
+        let local = self.local_network(is_alone, abandoned);
+        // The advertised address may be a host name. In a cluster, a name gets the best rank, so it
+        // is kept while the members reach it. A node that is alone prefers any routed address.
         facts.rank = match facts.current {
             Some(current) => local.rank(current.ip()),
             None if is_alone => local.rank(Ipv4Addr::UNSPECIFIED.into()),
             None => AddressRank::default(),
         };
         let mut addresses: Vec<_> = local.preferred().collect();
-        // The list of all takes long to read on a router.
+        // Read the addresses of all interfaces only if needed, because that is slow on a router.
         let has_strayed = is_alone && !facts.has_seeds && facts.first != facts.current;
         if facts.is_failing() || facts.is_unlinked() || !facts.rank.is_stable() || has_strayed {
             addresses.extend(spawn_blocking(own_address::of_interfaces).await.unwrap_or_default());
             addresses.extend(&facts.sources);
         }
-        // A machine may have more addresses than a round tries.
+        // Shuffle, so that each address gets its chance if there are more than one round tests.
         addresses.shuffle(&mut rand::rng());
         let allows_ipv6 = self.monitor.detection != Some(AddressDetection::Ipv4Only);
-        for address in addresses.into_iter().map(|it| self.with_port(it)) {
+        for address in addresses.into_iter().map(|address| self.with_port(address)) {
             let ranked = RankedAddress { address, rank: local.rank(address.ip()) };
             let is_new = Some(address) != facts.current && !facts.others.contains(&ranked);
             if is_new && (address.is_ipv4() || allows_ipv6) {
@@ -188,30 +196,32 @@ impl CheckRound<'_> {
         }
     }
 
-    fn local_network(&self, is_alone: bool, left: Option<SocketAddr>) -> LocalNetwork {
+    fn local_network(&self, is_alone: bool, abandoned: Option<SocketAddr>) -> LocalNetwork {
         let mut targets = self.monitor.known_seeds.borrow().clone();
-        // For a secondary address, which may float, this is the primary one of its network.
+        // If a seed is a secondary address of this machine, it may float to another machine. The
+        // route to it yields the primary address of its network, which counts as listed instead.
         let mut listed = own_address::routing_to(targets.iter().copied().filter(is_own));
         if self.monitor.seeds.is_empty() {
-            listed.extend(left.filter(|it| !is_alone && is_own(it)));
-            targets.extend(self.members().filter_map(|it| it.address.parse::<SocketAddr>().ok()));
+            listed.extend(abandoned.filter(|address| !is_alone && is_own(address)));
+            targets
+                .extend(self.members().filter_map(|peer| peer.address.parse::<SocketAddr>().ok()));
         }
         let default_sources = if is_alone { Vec::new() } else { own_address::of_default_routes() };
         let source_for = |target: SocketAddr| {
             let source = own_address::routing_to([target].into_iter()).pop();
-            source.filter(|it| !is_by_default(target.ip(), it.ip(), &default_sources))
+            source.filter(|source| !is_by_default(target.ip(), source.ip(), &default_sources))
         };
         let routed = targets.into_iter().filter_map(source_for).collect();
         LocalNetwork { listed, routed, ipv6: own_address::ipv6_interfaces() }
     }
 
-    fn summary(&self, answers: &[DialBackAnswer]) -> AddressTest {
-        let reached = answers.iter().filter(|it| it.is_reached == Some(true));
+    fn count_answers(&self, answers: &[DialBackAnswer]) -> AddressTest {
+        let reached = answers.iter().filter(|answer| answer.is_reached == Some(true));
         AddressTest {
             reached: count(answers, true),
             failed: count(answers, false),
-            too_old: answers.iter().filter(|it| it.is_reached.is_none()).count(),
-            members_reached: reached.filter_map(|it| self.member_of(it)).count(),
+            too_old: answers.iter().filter(|answer| answer.is_reached.is_none()).count(),
+            members_reached: reached.filter_map(|answer| self.member_of(answer)).count(),
         }
     }
 
@@ -220,66 +230,71 @@ impl CheckRound<'_> {
         members.find(|(id, _)| self.ours.knows(**id, answer.key)).map(|(_, member)| member)
     }
 
-    /// Asks about the current address.
+    /// Asks peers to dial the advertised address: a sample of them, or all if there is a failure.
     async fn check(&mut self, state: AddressState, is_lost: bool) -> Vec<DialBackAnswer> {
         let current = &self.ours.hello.address;
         let asks_everyone = state == AddressState::Failing || is_lost;
-        let peers = if asks_everyone { self.everyone() } else { self.sample(state) };
+        let peers = if asks_everyone { self.members_and_seeds() } else { self.sample(state) };
         if peers.is_empty() {
             return Vec::new();
         }
         let mut answers = self.ask(peers, current).await;
         if answers.is_empty() && self.ours.has_links() {
-            // Links can outlive the addresses at which they began.
+            // No member has answered, although there are links. The members may have changed their
+            // addresses since those links were opened, so ask the seeds.
             let resolving = timeout(RESOLVING_TIME_MAX, self.monitor.resolve_seeds(current));
             self.seeds = resolving.await.unwrap_or_default();
             let count = if asks_everyone { QUERIES_MAX } else { SAMPLE_MAX };
             answers = self.ask(self.seed_peers().take(count).collect(), current).await;
         }
         if !asks_everyone && count(&answers, false) > 0 {
-            answers = self.ask(self.everyone(), current).await;
+            answers = self.ask(self.members_and_seeds(), current).await;
         }
         answers
     }
 
-    fn everyone(&self) -> Vec<DialBackPeer> {
+    fn members_and_seeds(&self) -> Vec<DialBackPeer> {
         self.members().chain(self.seed_peers().take(QUERIES_MAX)).collect()
     }
 
     fn members(&self) -> impl Iterator<Item = DialBackPeer> {
         let members = self.ours.members.iter();
-        let members = members.filter(|(_, it)| !self.shared.faults.is_cut_off(&it.name));
-        members.map(|(id, it)| DialBackPeer { member: Some(*id), address: it.address.clone() })
+        let members = members.filter(|(_, member)| !self.shared.faults.is_cut_off(&member.name));
+        members
+            .map(|(id, member)| DialBackPeer { member: Some(*id), address: member.address.clone() })
     }
 
     fn seed_addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        self.seeds.iter().filter_map(|it| it.parse().ok())
+        self.seeds.iter().filter_map(|seed| seed.parse().ok())
     }
 
-    /// In a random order, since there may be more than a round asks.
+    /// Returns the seeds in random order, since there may be more than one round asks.
     fn seed_peers(&self) -> impl Iterator<Item = DialBackPeer> {
         let mut seeds = self.seeds.clone();
         seeds.shuffle(&mut rand::rng());
         seeds.into_iter().map(|address| DialBackPeer { member: None, address })
     }
 
-    /// The peers to ask while no failure is known: connected members in rotation, those that answer
-    /// but have not dialled back, and those whose own address has failed.
+    /// Returns the peers to ask while no failure is known:
+    ///
+    /// - connected members, in rotation;
+    /// - members that answer but have not dialled this node, or whose own address has failed;
+    /// - a few seeds.
     fn sample(&self, state: AddressState) -> Vec<DialBackPeer> {
         let SharedPeerState { addresses, link_errors, .. } = self.shared;
         let one_way = HandshakeError::OneWay(self.ours.hello.address.clone()).to_string();
-        let (suspects, mut linked): (Vec<_>, Vec<_>) = self.members().partition(|it| {
-            it.member.is_some_and(|id| {
-                addresses.has_failed(id, &it.address)
+        let (suspects, mut linked): (Vec<_>, Vec<_>) = self.members().partition(|peer| {
+            peer.member.is_some_and(|id| {
+                addresses.has_failed(id, &peer.address)
                     || link_errors.of(id).is_some_and(|error| error == one_way)
             })
         });
-        linked.retain(|it| it.member.is_some_and(|id| self.is_linked(id)));
+        linked.retain(|peer| peer.member.is_some_and(|id| self.is_linked(id)));
         let count = match state {
             AddressState::Reached => usize::from(self.number.is_multiple_of(IDLE_ROUNDS)),
             AddressState::Unchecked | AddressState::Failing | AddressState::Unlinked => SAMPLE_MAX,
         };
-        // Each node begins its rotation elsewhere.
+        // Start the rotation at this node's position, so that the nodes ask different members.
         let offset = self.ours.members.range(..self.ours.hello.node).count();
         rotated(linked, offset + self.number / IDLE_ROUNDS, count)
             .chain(rotated(suspects, self.number, SAMPLE_MAX))
@@ -291,7 +306,8 @@ impl CheckRound<'_> {
         self.ours.members.get(&member).is_some_and(PeerLinkMemberView::is_linked)
     }
 
-    /// Asks whether peers reach this node at `address`. Returns one answer for each node.
+    /// Asks `peers` to dial this node at `address`. Returns at most one answer per node, even if
+    /// several of the addresses lead to it.
     async fn ask(&self, peers: Vec<DialBackPeer>, address: &str) -> Vec<DialBackAnswer> {
         let mut waiting = peers.into_iter();
         let mut queries = JoinSet::new();
@@ -308,34 +324,37 @@ impl CheckRound<'_> {
         by_key.into_values().collect()
     }
 
-    fn finding(&self, answers: &[DialBackAnswer], is_lost: bool) -> Option<String> {
+    fn describe_failure(&self, answers: &[DialBackAnswer], is_lost: bool) -> Option<String> {
         let name = &self.ours.hello.name;
         let address = &self.ours.hello.address;
         let name_of = |answer: &DialBackAnswer| {
             let member = self.member_of(answer);
-            member.map_or_else(|| answer.peer.address.clone(), |it| it.name.to_string())
+            member.map_or_else(|| answer.peer.address.clone(), |member| member.name.to_string())
         };
-        let failed = answers.iter().filter(|it| it.is_reached == Some(false));
+        let failed = answers.iter().filter(|answer| answer.is_reached == Some(false));
         let (who, why) = if is_lost {
             ("peers".to_owned(), "its machine does not have that address")
         } else {
-            (listed(failed.map(name_of).collect())?, "check --advertise and the firewall")
+            (join_names(failed.map(name_of).collect())?, "check --advertise and the firewall")
         };
         Some(format!("{who} can't reach {name} at its advertised address {address}; {why}"))
     }
 
-    /// Says why a better address is not advertised. `answers` are about it, if it was tested.
-    fn explain_rank(&self, facts: &AddressFacts, answers: Option<&[DialBackAnswer]>) {
-        let better = facts.better().first().map(|it| it.address);
+    /// Records, for diagnostics, why the node does not advertise an address of a better rank.
+    /// `answers` are the results of testing that address, if this round has tested it.
+    fn report_better_address(&self, facts: &AddressFacts, answers: Option<&[DialBackAnswer]>) {
+        let better = facts.better().first().map(|ranked| ranked.address);
         let Some(better) = better.filter(|_| facts.members > 0 && !facts.is_failing()) else {
             return self.shared.addresses.set_better(None);
         };
         let members = self.ours.members.values();
         let obstacle = if let Some(answers) = answers {
             let who = |outcome| {
-                let answers = answers.iter().filter(|it| it.is_reached == outcome);
-                listed(
-                    answers.filter_map(|it| Some(self.member_of(it)?.name.to_string())).collect(),
+                let answers = answers.iter().filter(|answer| answer.is_reached == outcome);
+                join_names(
+                    answers
+                        .filter_map(|answer| Some(self.member_of(answer)?.name.to_string()))
+                        .collect(),
                 )
             };
             if let Some(who) = who(Some(false)) {
@@ -346,8 +365,9 @@ impl CheckRound<'_> {
                 "until all members have reached that for some time".to_owned()
             }
         } else {
-            let down = members.filter(|it| !it.is_linked()).map(|it| it.name.to_string());
-            let Some(who) = listed(down.collect()) else { return };
+            let down =
+                members.filter(|member| !member.is_linked()).map(|member| member.name.to_string());
+            let Some(who) = join_names(down.collect()) else { return };
             format!("which can't be tested without {who}")
         };
         let better = facts.tests.first().map_or(better, |(tested, _)| *tested);
@@ -355,30 +375,32 @@ impl CheckRound<'_> {
         let current = &self.ours.hello.address;
         let obstacle = format!("{name} advertises {current} instead of {better}, {obstacle}");
         let mut seeds = self.monitor.known_seeds.borrow().clone();
-        seeds.retain(|it| *it != better && !it.ip().is_loopback());
+        seeds.retain(|seed| *seed != better && !seed.ip().is_loopback());
         let addresses = [better].iter().chain(&seeds).map(SocketAddr::to_string).collect();
         self.shared.addresses.set_better(Some(BetterAddress { addresses, obstacle }));
     }
 
-    /// Opens the peer port for the IP version of `address`, if that is allowed.
+    /// Opens the peer port for the IP version of `address`, unless the operator has set `--listen`.
     fn listen_for(&self, address: SocketAddr) {
         if self.monitor.detection == Some(AddressDetection::AnyVersion)
-            // This fails if the port is open already.
+            // Binding fails if the port is already open for this IP version.
             && let Ok(listener) = own_address::listen_on_all(self.with_port(address))
         {
-            let _ = self.listeners.try_send(listener); // There is space for the only one.
+            let _ = self.listeners.try_send(listener); // At most one is ever sent, so it fits.
         }
     }
 
-    /// Gives the address to the core. If it is unchanged, that only repairs an outdated record.
+    /// Passes the address to advertise to the core, and waits until a changed address is saved.
+    /// Passing the current address again only repairs this node's member record if that is
+    /// outdated.
     async fn advertise(&self, address: String) {
         let _ = self.shared.inputs.send(PeerInput::OwnAddress(address.clone())).await;
         let before = &self.ours.hello.address;
         if address != *before {
             tracing::info!("advertising {address} instead of {before}");
             let mut views = self.shared.views();
-            let _ =
-                timeout(SAVING_TIME_MAX, views.wait_for(|it| it.hello.address == address)).await;
+            let _ = timeout(SAVING_TIME_MAX, views.wait_for(|view| view.hello.address == address))
+                .await;
             self.shared.addresses.set_own(None);
         }
     }
@@ -393,12 +415,12 @@ impl CheckRound<'_> {
     }
 }
 
-/// The number of peers that have dialled back with this result.
+/// Counts the peers whose attempt to dial back had the result `is_reached`.
 fn count(answers: &[DialBackAnswer], is_reached: bool) -> usize {
-    answers.iter().filter(|it| it.is_reached == Some(is_reached)).count()
+    answers.iter().filter(|answer| answer.is_reached == Some(is_reached)).count()
 }
 
-/// At most `count` peers, beginning at `first` and wrapping around.
+/// Returns at most `count` peers, starting at the index `first` and wrapping around.
 fn rotated(
     mut peers: Vec<DialBackPeer>,
     first: usize,
@@ -409,8 +431,8 @@ fn rotated(
     peers.into_iter().take(count)
 }
 
-/// The first few names, if there are any.
-fn listed(mut names: Vec<String>) -> Option<String> {
+/// Formats the first few of the sorted names as a list. Returns `None` if there are no names.
+fn join_names(mut names: Vec<String>) -> Option<String> {
     names.sort();
     let more = if names.len() > NAMED_MAX { " and others" } else { "" };
     names.truncate(NAMED_MAX);

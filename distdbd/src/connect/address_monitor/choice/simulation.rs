@@ -1,8 +1,11 @@
-//! Runs the choice on random networks: two sites, links that flap, floating and temporary
-//! addresses, and members that join, leave, are down or don't dial back.
+//! Runs the choice of addresses on random networks: two sites, links that flap, floating and
+//! temporary addresses, and members that join, leave, are down or don't dial back.
 //!
-//! Besides the [property](super), it checks each move. An address that all reach is left only for a
-//! better one, while all members are up. A lost one is kept for its grace time. Returns get rare.
+//! Besides the [property](super), the simulation checks each switch:
+//!
+//! - An address that all members reach is left only for a better one, while all members are up.
+//! - A lost address is kept for its grace time.
+//! - Returns become rarer if the network keeps flapping.
 
 #![expect(clippy::print_stdout, reason = "a failed test shows its seed")]
 
@@ -24,12 +27,12 @@ use crate::join::own_address::Ipv6Interface;
 
 const ROUND: Duration = Duration::from_secs(2);
 
-// The networks. Only the private one ends at a site, unless the VPN is up.
+// The numbers of the two networks. The private one connects the sites only while the VPN is up.
 const PRIVATE: u16 = 1;
 const PUBLIC: u16 = 2;
 
 const FLOATING_HOST: u16 = 99;
-/// Hosts from this number on are temporary.
+/// Addresses with this host number or a higher one are temporary.
 const TEMPORARY_HOST: u16 = 1_000;
 
 struct SimulatedMember {
@@ -50,16 +53,16 @@ struct SimulatedNetwork {
     now: Time,
     members: Vec<SimulatedMember>,
     is_vpn_up: bool,
-    /// Who can't dial which private address.
+    /// Pairs of a member's index and a private address that this member can't dial.
     blocked: BTreeSet<(usize, SocketAddr)>,
     last_temporary: u16,
 }
 
 #[test]
 fn each_member_settles_at_the_best_address_that_all_reach() {
-    let number = |name| std::env::var(name).ok().and_then(|it| it.parse::<u64>().ok());
+    let number = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let first = number("FIRST_SEED").unwrap_or(1);
-    let plays_all = std::env::var("TEST_PART").is_ok_and(|it| it == "all");
+    let plays_all = std::env::var("TEST_PART").is_ok_and(|part| part == "all");
     let count = number("TEST_SEEDS").unwrap_or(if plays_all { 10_000 } else { 500 });
     for seed in first..first + count {
         println!("FIRST_SEED={seed} TEST_SEEDS=1");
@@ -84,8 +87,8 @@ fn a_private_network_that_keeps_flapping_causes_ever_fewer_moves() {
         network.is_vpn_up = round % 30 < 25;
         network.play_round(0.0);
     }
-    let returns: Vec<_> = network.members.iter().map(|it| it.returns).collect();
-    assert!(returns.iter().all(|it| (1..=4).contains(it)), "{returns:?}");
+    let returns: Vec<_> = network.members.iter().map(|member| member.returns).collect();
+    assert!(returns.iter().all(|count| (1..=4).contains(count)), "{returns:?}");
 }
 
 #[test]
@@ -102,7 +105,7 @@ fn members_without_seeds_return_to_the_addresses_that_they_have_left() {
         for _ in 0..20 {
             network.play_round(0.0);
         }
-        assert!(network.members.iter().all(|it| network_of(it.advertised) == expected));
+        assert!(network.members.iter().all(|member| network_of(member.advertised) == expected));
     }
 }
 
@@ -173,20 +176,20 @@ impl SimulatedNetwork {
             2 if self.blocked.remove(&(other, private)) => {}
             2 => drop(self.blocked.insert((other, private))),
             3 if member.addresses.contains(&private) => {
-                member.addresses.retain(|it| *it != private);
+                member.addresses.retain(|own| *own != private);
             }
             3 => member.addresses.insert(0, private),
             4 => {
                 let floating = address(PRIVATE, FLOATING_HOST);
                 for member in &mut self.members {
-                    member.addresses.retain(|it| *it != floating);
+                    member.addresses.retain(|own| *own != floating);
                 }
                 self.members[at].addresses.push(floating);
             }
             5 => {
                 self.last_temporary += 1;
                 let network = *[PRIVATE, PUBLIC].choose(&mut self.rng).expect("there are some");
-                member.addresses.retain(|it| !interface(*it).is_temporary);
+                member.addresses.retain(|own| !interface(*own).is_temporary);
                 member.addresses.insert(0, address(network, self.last_temporary));
             }
             6 => member.is_up ^= true,
@@ -196,11 +199,12 @@ impl SimulatedNetwork {
     }
 
     fn peers(&self, at: usize) -> impl Iterator<Item = usize> {
-        (0..self.members.len()).filter(move |it| *it != at && self.members[*it].is_member)
+        (0..self.members.len()).filter(move |peer| *peer != at && self.members[*peer].is_member)
     }
 
     fn reaches(&self, from: usize, to: usize, address: SocketAddr) -> bool {
-        let has_private = self.members[from].addresses.iter().any(|it| network_of(*it) == PRIVATE);
+        let has_private =
+            self.members[from].addresses.iter().any(|own| network_of(*own) == PRIVATE);
         let is_near = self.is_vpn_up || self.members[from].site == self.members[to].site;
         let has_route = network_of(address) == PUBLIC || has_private && is_near;
         has_route
@@ -210,7 +214,7 @@ impl SimulatedNetwork {
 
     fn test(&self, at: usize, address: SocketAddr) -> AddressTest {
         let mut test = AddressTest::default();
-        for peer in self.peers(at).filter(|it| self.members[*it].is_up) {
+        for peer in self.peers(at).filter(|peer| self.members[*peer].is_up) {
             if !self.members[peer].dials_back {
                 test.too_old += 1;
             } else if self.reaches(peer, at, address) {
@@ -223,22 +227,23 @@ impl SimulatedNetwork {
         test
     }
 
-    /// A route takes the first address of its network, or else a public one.
+    /// Models routing: the source is the member's first address in the target's network, or else
+    /// its public one.
     fn local_network(&self, at: usize) -> LocalNetwork {
         let member = &self.members[at];
         let mut targets = member.seeds.clone();
         if targets.is_empty() {
-            targets.extend(self.peers(at).map(|it| self.members[it].advertised));
+            targets.extend(self.peers(at).map(|peer| self.members[peer].advertised));
         }
-        let in_network = |network| member.addresses.iter().find(|it| network_of(**it) == network);
+        let in_network = |network| member.addresses.iter().find(|own| network_of(**own) == network);
         let source = |target: &SocketAddr| {
-            let own = member.addresses.iter().find(|it| *it == target);
+            let own = member.addresses.iter().find(|own| *own == target);
             own.or(in_network(network_of(*target))).or(in_network(PUBLIC)).copied()
         };
-        let left = member.chooser.left().filter(|_| member.seeds.is_empty());
-        let listed = member.seeds.iter().copied().chain(left);
+        let abandoned = member.chooser.abandoned_address().filter(|_| member.seeds.is_empty());
+        let listed = member.seeds.iter().copied().chain(abandoned);
         LocalNetwork {
-            listed: listed.filter(|it| member.addresses.contains(it)).collect(),
+            listed: listed.filter(|seed| member.addresses.contains(seed)).collect(),
             routed: targets.iter().filter_map(source).collect(),
             ipv6: member.addresses.iter().copied().map(interface).collect(),
         }
@@ -248,9 +253,9 @@ impl SimulatedNetwork {
         let local = self.local_network(at);
         let member = &self.members[at];
         let current = member.advertised;
-        let ranked = |it: &SocketAddr| RankedAddress { address: *it, rank: local.rank(it.ip()) };
+        let ranked = |own: &SocketAddr| RankedAddress { address: *own, rank: local.rank(own.ip()) };
         let mut others: Vec<_> =
-            member.addresses.iter().filter(|it| **it != current).map(ranked).collect();
+            member.addresses.iter().filter(|own| **own != current).map(ranked).collect();
         others.shuffle(&mut self.rng);
         let is_linked = |peer: &usize| {
             let theirs = self.members[*peer].advertised;
@@ -271,7 +276,8 @@ impl SimulatedNetwork {
         }
     }
 
-    /// The network changes with this chance before the round, and also between two tests.
+    /// Runs one round on each running member. The network changes with probability `chance` before
+    /// the round, and with a quarter of that before each test.
     fn play_round(&mut self, chance: f64) {
         self.now = self.now + ROUND;
         if self.rng.random_bool(chance) {
@@ -319,15 +325,16 @@ impl SimulatedNetwork {
         if let AddressStep::Leave(_) = step {
             let is_guess = own.reached + own.failed == 0;
             assert!(is_guess || own.failed > 0, "{at} leaves an address that all reach");
-            let has_waited = member.lost_since.is_some_and(|it| self.now.since(it) >= GRACE_TIME);
+            let has_waited =
+                member.lost_since.is_some_and(|since| self.now.since(since) >= GRACE_TIME);
             let doubted_since = member.chooser.doubted_since;
-            let was_unlinked = doubted_since.is_some_and(|it| Some(it) != member.lost_since);
+            let was_unlinked = doubted_since.is_some_and(|since| Some(since) != member.lost_since);
             assert!(!facts.is_lost || has_waited || was_unlinked, "{at} gives no grace time");
         }
         if let AddressStep::Return(address) = step {
             let members = facts.members;
             assert!(self.test(at, address).reached >= members, "not all reach where {at} returns");
-            assert!(facts.better().iter().any(|it| it.address == address));
+            assert!(facts.better().iter().any(|better| better.address == address));
         }
     }
 
@@ -338,8 +345,8 @@ impl SimulatedNetwork {
             let is_equal = network_of(*other) == network_of(own) && !interface(own).is_temporary;
             !is_equal && local.rank(other.ip()) < local.rank(own.ip())
         };
-        let mut better = self.members[at].addresses.iter().filter(|it| is_better(it));
-        self.test(at, own).failed == 0 && better.all(|it| self.test(at, *it).failed > 0)
+        let mut better = self.members[at].addresses.iter().filter(|other| is_better(other));
+        self.test(at, own).failed == 0 && better.all(|other| self.test(at, *other).failed > 0)
     }
 
     fn settle(&mut self) {
@@ -348,15 +355,18 @@ impl SimulatedNetwork {
             member.dials_back = true;
         }
         let members: Vec<_> = self.peers(usize::MAX).collect();
-        let returns = self.members.iter().map(|it| it.returns).max().unwrap_or(0);
+        let returns = self.members.iter().map(|member| member.returns).max().unwrap_or(0);
         let wait = RETURN_WAIT_MAX.min(RETURN_WAIT_MIN * 2_u32.pow(returns + 1));
-        // A founder without seeds follows the others, so it may have to wait once more.
+        // A first member without seeds ranks its addresses by those of the others, so it may have
+        // to wait a second time.
         let deadline = self.now + (wait + GRACE_TIME + RETURN_TEST_PAUSE + ROUND * 10) * 2;
         while let Some(at) = members.iter().find(|at| !self.is_settled(**at)) {
             assert!(self.now < deadline, "{at} stays at {}", self.members[*at].advertised);
             self.play_round(0.0);
         }
-        let advertised = |it: &Self| it.members.iter().map(|it| it.advertised).collect::<Vec<_>>();
+        let advertised = |network: &Self| {
+            network.members.iter().map(|member| member.advertised).collect::<Vec<_>>()
+        };
         let settled = advertised(self);
         for _ in 0..20 {
             self.play_round(0.0);
