@@ -1,11 +1,12 @@
-//! Joining a cluster. This file has the request to join, on the side of the new node and of the
-//! member that receives it: see [`common::cluster::joining`].
+//! Joining a cluster. This file implements the join request, both for the new node and for the
+//! member that receives it. [`common::cluster::joining`] describes the protocol.
 //!
-//! - [`seeds`] reads the addresses, the token and the secret, and [`proof`] proves the last two.
+//! - [`seeds`] reads the addresses, the token and the secret from the settings.
+//! - [`proof`] proves that a node knows a token or the secret.
 //! - [`discovery`] joins or creates a cluster with a secret, and serves `init`. It queries each
 //!   address with a [`node_inquiry`].
-//! - [`own_address`] chooses this node's address, [`dial_back`] lets a peer test it, and
-//!   [`address_check`] tests a newcomer's.
+//! - [`own_address`] chooses this node's address, and [`dial_back`] lets a peer test it.
+//! - [`address_check`] tests the address of a joining node.
 
 pub(crate) mod address_check;
 pub(crate) mod dial_back;
@@ -36,42 +37,45 @@ use crate::join::seeds::JoinSeeds;
 use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::{PeerInput, PeerLinkClusterView, SharedPeerState, address, member_survey};
 
-/// The pause before the next request. It grows with the wait: members are admitted one at a time,
-/// each request takes a handshake, and hundreds of nodes may start together.
+/// The bounds of the pause before a join request is repeated. The pause grows with the time waited:
+/// nodes are admitted one at a time, each request costs a handshake, and hundreds of nodes may
+/// start together.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(20);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// How long to repeat the request at one address before trying another one. An admission takes
-/// several syncs.
+/// How long to repeat a join request at one address before trying another. This allows for the
+/// several disk syncs that an admission takes.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long each side waits for a disk: a decision is saved before it is sent, and before it is
-/// used. That takes up to two syncs.
+/// How long each side of a join waits for a decision to be saved, which takes up to two disk syncs.
+/// The member saves it before sending it, and the new node before using it.
 const SAVING_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The most bytes for [`WireJoinResponse::others`]: a frame of a handshake also has the decision
-/// itself.
+/// The maximum size of [`WireJoinResponse::others`]. It leaves half of the handshake frame for the
+/// decision itself.
 const OTHERS_BYTES_MAX: usize = HELLO_BYTES_MAX / 2;
 
-/// An [`Application`] as it is sent: with the optional fields of its hello.
+/// The wire form of an [`Application`] to join. Its hello also carries the optional fields of a
+/// [`Greeting`].
 #[derive(Serialize, Deserialize)]
 pub(super) struct WireJoinRequest {
     pub(super) hello: Greeting,
     pub(super) claim: Option<Claim>,
 }
 
-/// A decision as it is sent. Daemons of version 0.2.0 ignore the other members.
+/// The wire form of the answer to a join request. Daemons of version 0.2.0 ignore `others`.
 #[derive(Serialize, Deserialize)]
 struct WireJoinResponse {
     #[serde(flatten)]
     decision: Decision,
-    /// With a welcome: further members, in case its sender fails before it has listed them all.
-    /// The token can't replace their keys, because a removed member knows it, too.
+    /// In a welcome: further members, in case the sender fails before it has sent the full list.
+    /// The new node needs their keys to trust them. A proof of the token is not enough, because a
+    /// removed member can make one, too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     others: Vec<Member>,
 }
 
-/// As many of these members as fit into a [`WireJoinResponse`].
+/// Returns as many of `members` as fit into a [`WireJoinResponse`].
 pub(crate) fn some_of<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<Member> {
     let mut bytes = 0;
     let fitting = members.take_while(|member| {
@@ -81,23 +85,24 @@ pub(crate) fn some_of<'a>(members: impl Iterator<Item = &'a Member>) -> Vec<Memb
     fitting.cloned().collect()
 }
 
-/// Sends the request to the machines behind a name, one after the other. They may include this one,
-/// empty ones, and those of another cluster. A member tries only one, and skips those that it is
-/// connected to.
+/// Sends a join request to each address that `seed` resolves to, until this node has joined. The
+/// addresses may lead to this node itself, to empty nodes, or to another cluster.
+///
+/// A node that is already a member tries only one address, and skips those that it is linked to.
 pub(super) async fn request_any(
     seed: &str,
     seeds: &JoinSeeds,
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
     let ours = shared.view();
-    let mut left = address::look_up_all(&address::seen_from(&ours.hello.address, seed)).await?;
+    let mut untried = address::look_up_all(&address::seen_from(&ours.hello.address, seed)).await?;
     if ours.hello.cluster.is_some() {
-        left.retain(|it| !ours.is_linked_at(&it.to_string()));
-        left.shuffle(&mut rand::rng());
+        untried.retain(|address| !ours.is_linked_at(&address.to_string()));
+        untried.shuffle(&mut rand::rng());
     }
     let mut outcomes = Vec::new();
-    while !left.is_empty() {
-        outcomes.push(match take_reachable(&mut left, &ours).await {
+    while !untried.is_empty() {
+        outcomes.push(match take_reachable(&mut untried, &ours).await {
             Ok(address) => request(&address.to_string(), seeds, shared).await,
             Err(error) => Err(error),
         });
@@ -108,49 +113,56 @@ pub(super) async fn request_any(
     outcomes.into_iter().max_by_key(relevance).unwrap_or(Ok(()))
 }
 
-/// Removes the first address that accepts a connection, or all if none does.
+/// Removes the first address that accepts a connection from `untried`, and returns it. If none
+/// accepts, empties the list and fails. A single address is returned untested.
 async fn take_reachable(
-    left: &mut Vec<SocketAddr>,
+    untried: &mut Vec<SocketAddr>,
     ours: &PeerLinkClusterView,
 ) -> Result<SocketAddr, HandshakeError> {
-    let all = std::mem::take(left);
+    let all = std::mem::take(untried);
     if let [only] = all[..] {
         return Ok(only);
     }
     let stream = address::race(all.clone()).await?;
     let reached = stream.peer_addr()?;
-    // The kernel replaces a wildcard address, which must not be tried for ever.
-    left.extend(all.iter().filter(|it| **it != reached && all.contains(&reached)));
+    // If the kernel has replaced a wildcard address, `reached` is not in the list. Drop all
+    // addresses then, or the wildcard would be tried for ever.
+    untried.extend(all.iter().filter(|address| **address != reached && all.contains(&reached)));
     let is_itself = TlsChannel::open(stream, ours.key.dial()?).await?.peer == ours.key.public;
     if is_itself { Err(HelloError::Itself.into()) } else { Ok(reached) }
 }
 
-/// How much an outcome says about the cluster that this node wants to join.
+/// Ranks an outcome by how much it says about the cluster that this node wants to join. Of several
+/// outcomes, the highest-ranked one is reported.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are troubles of one machine")]
 fn relevance(outcome: &Result<(), HandshakeError>) -> u8 {
     let Err(error) = outcome else { return 4 };
     match error {
         HandshakeError::Denied(_) => 3,
         HandshakeError::Refused(HelloError::Itself) => 0,
-        HandshakeError::RefusedBy(it) if it.reason == HelloError::NoCluster.to_string() => 0,
+        HandshakeError::RefusedBy(refusal)
+            if refusal.reason == HelloError::NoCluster.to_string() =>
+        {
+            0
+        }
         HandshakeError::RefusedBy(_) | HandshakeError::Undecided => 2,
         _ => 1,
     }
 }
 
-/// Repeats the request at an address until there is a decision. Only one address is tried at a
-/// time.
+/// Repeats the join request at `address` until there is a decision, and passes that to the core.
+/// Concurrent calls run one after the other.
 pub(super) async fn request(
     address: &str,
     seeds: &JoinSeeds,
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
-    let _turn = shared.joining.lock().await;
+    let _joining = shared.joining.lock().await;
     check_introduction(address, seeds, &shared.view()).await?;
     let begun = Instant::now();
     while begun.elapsed() < JOIN_TIMEOUT {
         let ours = shared.view().with_purpose(Purpose::Join);
-        let (reception, others) = apply(address, seeds, &ours).await?;
+        let (reception, others) = request_once(address, seeds, &ours).await?;
         let reception = match reception {
             Reception::Wait => {
                 let pause = (begun.elapsed() / 4).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
@@ -163,15 +175,18 @@ pub(super) async fn request(
             Reception::Removed if ours.hello.cluster.is_some() => {
                 return Err(HandshakeError::Removed);
             }
-            it @ (Reception::Welcome(_) | Reception::Refused(_) | Reception::Removed) => it,
+            reception @ (Reception::Welcome(_) | Reception::Refused(_) | Reception::Removed) => {
+                reception
+            }
         };
         let is_welcome = matches!(reception, Reception::Welcome(_));
         let others = if ours.hello.cluster.is_none() { others } else { Vec::new() };
         let _ = shared.inputs.send(PeerInput::Receptions(with_others(reception, others))).await;
         if is_welcome {
-            // The hello to the next address must name this cluster.
+            // Wait until the join is saved, so that the hello to the next address names this
+            // cluster.
             let mut views = shared.views();
-            let has_joined = |it: &PeerLinkClusterView| it.hello.cluster.is_some();
+            let has_joined = |view: &PeerLinkClusterView| view.hello.cluster.is_some();
             let _ = tokio::time::timeout(SAVING_TIME_MAX, views.wait_for(has_joined)).await;
         }
         return Ok(());
@@ -179,7 +194,8 @@ pub(super) async fn request(
     Err(HandshakeError::Undecided)
 }
 
-/// To the core, each member that a welcome names has welcomed this node, too.
+/// Expands a welcome into one welcome from its sender and one from each of `others`. That is how
+/// the core learns of the other members.
 fn with_others(reception: Reception, others: Vec<Member>) -> Vec<Reception> {
     let Reception::Welcome(welcome) = reception else { return vec![reception] };
     let Welcome { cluster, mode, host } = *welcome;
@@ -187,15 +203,17 @@ fn with_others(reception: Reception, others: Vec<Member>) -> Vec<Reception> {
     std::iter::once(host).chain(others).map(from).collect()
 }
 
-/// Fails if the operator has introduced a member from before a recovery that this node continues.
-/// Such a member would welcome it, and both sides would mix their logs.
+/// Fails if the node at `address`, which the operator has introduced with `--join
+/// ID.KEY@HOST:PORT`, was left behind by a recovery that this node has gone through. That node
+/// would welcome this one, and the two sides would mix their logs.
 async fn check_introduction(
     address: &str,
     seeds: &JoinSeeds,
     ours: &PeerLinkClusterView,
 ) -> Result<(), HandshakeError> {
-    // A first generation has left nobody behind.
-    let generation = ours.generation.filter(|it| it.has_left_behind(Generation::default()));
+    // A cluster that is still in its first generation has never been recovered.
+    let generation =
+        ours.generation.filter(|generation| generation.has_left_behind(Generation::default()));
     let Some(generation) = generation.filter(|_| !seeds.introduced.is_empty()) else {
         return Ok(());
     };
@@ -205,10 +223,12 @@ async fn check_introduction(
         return Ok(());
     }
     let knowledge = match member_survey::fetch(channel, ours).await {
-        Err(HandshakeError::RefusedBy(it)) if it.is_removed => return Err(HandshakeError::Removed),
+        Err(HandshakeError::RefusedBy(refusal)) if refusal.is_removed => {
+            return Err(HandshakeError::Removed);
+        }
         fetched => fetched?,
     };
-    let theirs = knowledge.and_then(|it| Generation::of(it.last.index));
+    let theirs = knowledge.and_then(|knowledge| Generation::of(knowledge.last.index));
     if generation.has_left_behind(theirs.ok_or(HandshakeError::Undecided)?) {
         Err(HelloError::Split.into())
     } else {
@@ -216,16 +236,17 @@ async fn check_introduction(
     }
 }
 
-/// Sends the request once. Only a refusal is believed without a proof, or a key that this node
-/// knows.
-async fn apply(
+/// Sends one join request, and returns the answer with the further members that it lists. A welcome
+/// or a removal is accepted only from a node that has a known key, or proves the token.
+async fn request_once(
     address: &str,
     seeds: &JoinSeeds,
     ours: &PeerLinkClusterView,
 ) -> Result<(Reception, Vec<Member>), HandshakeError> {
     let mut channel = TlsChannel::connect(address, ours).await?;
     let binding = channel.tls.binding(ours.key.public)?;
-    // A member believes no token's proof: a removed member can still make that.
+    // A node that is already a member trusts only known keys, because a removed member can still
+    // prove the token.
     let is_known = seeds.trust(channel.peer, ours);
     if ours.hello.cluster.is_some() && !is_known {
         return Err(HandshakeError::Another);
@@ -242,7 +263,7 @@ async fn apply(
     });
     channel.say(Kind::Application, &WireJoinRequest { hello: ours.greeting(), claim }).await?;
     let WireJoinResponse { decision: Decision { reception, proof }, others } =
-        match channel.hear_within(SAVING_TIME_MAX, |it| it.json_of(Kind::Decision)).await {
+        match channel.hear_within(SAVING_TIME_MAX, |frame| frame.json_of(Kind::Decision)).await {
             Err(HandshakeError::Twin { .. }) if !is_known => return Err(HandshakeError::Unproven),
             heard => heard?,
         };
@@ -257,15 +278,15 @@ async fn apply(
     if is_believed { Ok((reception, others)) } else { Err(HandshakeError::Unproven) }
 }
 
-/// Checks the proof of a node that wants to join, and lets the core answer.
+/// Handles a join request: checks its proof, lets the core decide, and sends the decision.
 pub(super) async fn receive(
     mut channel: TlsChannel,
     Application { hello, claim }: Application,
     ours: &PeerLinkClusterView,
     shared: &SharedPeerState,
 ) -> Result<(), HandshakeError> {
-    // Whoever can't even name the cluster does not get as far as the core.
-    match (ours.hello.cluster, hello.cluster.or(claim.as_ref().map(|it| it.cluster))) {
+    // Refuse a request that does not name this cluster here, without involving the core.
+    match (ours.hello.cluster, hello.cluster.or(claim.as_ref().map(|claim| claim.cluster))) {
         (None, _) => return channel.refuse(HelloError::NoCluster).await,
         (_, None) => return channel.refuse(HelloError::Stranger).await,
         (Some(ours), Some(theirs)) if ours != theirs => {

@@ -1,4 +1,4 @@
-//! Checks whether a node can be reached at the address that it gave.
+//! Checks whether another node can be reached at the address that it advertises.
 
 use std::sync::Arc;
 
@@ -7,15 +7,16 @@ use common::identity::{NodeId, PublicKey};
 use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::{PeerInput, SharedPeerState};
 
-/// Dials the address, and reports the result to the driver. Nothing is changed on either side.
+/// Spawns a task that dials a joining node's address, and reports the result to the driver. The
+/// check changes no state on either node.
 pub(crate) fn start(node: NodeId, key: PublicKey, address: String, shared: SharedPeerState) {
     let permit = Arc::clone(&shared.probes).try_acquire_owned();
     tokio::spawn(async move {
         let outcome = match permit {
             Ok(_permit) => probe(&address, key, &shared).await.map_err(|error| {
                 tracing::debug!(id = %node, address, %error, "can't reach a joining node");
-                // The details of a failure are kept secret: whoever gave the address may want to
-                // explore the network.
+                // Don't reveal why the attempt failed: the requester chose the address, and could
+                // use the details to scan the network.
                 format!(
                     "the leader can't reach it at {address}; check --advertise and the firewall"
                 )
@@ -26,6 +27,7 @@ pub(crate) fn start(node: NodeId, key: PublicKey, address: String, shared: Share
     });
 }
 
+/// Connects to `address`, and checks that the node there has `key`.
 pub(super) async fn probe(
     address: &str,
     key: PublicKey,

@@ -1,4 +1,4 @@
-//! Asks a peer whether it can reach this node at an address. Only a peer can know that.
+//! Asks a peer to dial this node at an address, because a node can't test its own reachability.
 //!
 //! ```text
 //!  node                              peer
@@ -7,8 +7,8 @@
 //!    │◀────────────────────── yes or no│
 //! ```
 //!
-//! A peer dials only for a member, or for an empty node that proves the secret. Versions before
-//! 0.5.0 read the request as one for a report, which changes nothing.
+//! A peer dials only for a member, or for an empty node that proves the cluster's secret. Versions
+//! before 0.5.0 mistake the request for a request for their report, which is harmless.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -25,18 +25,20 @@ use crate::join::{address_check, proof};
 use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::{PeerLinkClusterView, PeerLinkMemberView, SharedPeerState};
 
-/// Enough for a connection and a handshake, after one silent name server.
+/// How long to wait for the peer's answer. This allows for its connection and handshake, plus the
+/// timeout of one unresponsive name server.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct DialBackRequest {
     hello: Greeting,
     dial_back: String,
-    /// From an empty node: which secret it has, and the proof of that.
+    /// From a node without a cluster: the id of its secret, and the proof that it knows the secret.
     secret: Option<(InvitationId, [u8; 32])>,
 }
 
-/// A node to ask: a member at its advertised address, or any node at a seed.
+/// A node that is asked to dial back: a member at its advertised address, or whichever node listens
+/// at a seed's address.
 #[derive(Debug, Clone)]
 pub(crate) struct DialBackPeer {
     pub(crate) member: Option<NodeId>,
@@ -47,13 +49,14 @@ pub(crate) struct DialBackPeer {
 pub(crate) struct DialBackAnswer {
     pub(crate) peer: DialBackPeer,
     pub(crate) key: PublicKey,
-    /// This node's end of the connection.
+    /// The local address of the connection that carried the request.
     pub(crate) source: SocketAddr,
-    /// `None` from a peer that does not dial back.
+    /// Whether the peer reached this node; `None` if the peer's version can't dial back.
     pub(crate) is_reached: Option<bool>,
 }
 
-/// Asks one peer about `address`. The attempt also checks the peer's own address.
+/// Asks `peer` to dial this node at `address`, and returns `None` if there is no usable answer.
+/// Also records whether a member was reachable at its own address.
 pub(crate) async fn ask(
     peer: DialBackPeer,
     address: String,
@@ -65,11 +68,15 @@ pub(crate) async fn ask(
     let key = channel.peer;
     let source = channel.stream.local_addr().ok()?;
     let is_empty = ours.hello.cluster.is_none();
-    if key == ours.key.public || !is_empty && !ours.relations.values().any(|it| it.has_key(key)) {
+    if key == ours.key.public
+        || !is_empty && !ours.relations.values().any(|relation| relation.has_key(key))
+    {
         return None;
     }
     let binding = channel.tls.binding(ours.key.public).ok()?;
-    let prove = |ClusterSecret(it)| (proof::verifier(&it).id(), proof::of_newcomer(&it, &binding));
+    let prove = |ClusterSecret(secret)| {
+        (proof::verifier(&secret).id(), proof::of_newcomer(&secret, &binding))
+    };
     let mut hello = ours.greeting();
     let secret = secret.filter(|_| is_empty).map(prove);
     hello.asks_knowledge = true;
@@ -79,7 +86,8 @@ pub(crate) async fn ask(
     let is_reached = match channel.hear_within(ANSWER_TIME_MAX, read).await {
         Ok(Some(is_reached)) => Some(is_reached),
         Ok(None) => {
-            // An earlier version has sent its hello. It would log it if its report were not read.
+            // An older version has answered with its hello, and sends a report next. Read the
+            // report, or that peer would log an error.
             let _ = channel.hear_up_to(LINE_BYTES_MAX, |_| Ok(())).await;
             None
         }
@@ -100,14 +108,15 @@ async fn connect(
         shared.view.borrow().members.get(&node).is_some_and(PeerLinkMemberView::is_linked);
     match &connected {
         Ok(channel) if ours.knows(node, channel.peer) => shared.addresses.on_reached(node, address),
-        Err(HandshakeError::Silent) => {} // It is slow, or hangs.
+        Err(HandshakeError::Silent) => {} // The member is slow or hangs; its address may be fine.
         Ok(_) | Err(_) if is_linked => shared.addresses.on_failed(node, address, 0),
         Ok(_) | Err(_) => {}
     }
     connected.ok()
 }
 
-/// Dials the address of a request, and answers. A node that can't tell closes the connection.
+/// Dials the address in `request`, and replies whether the requester was reached there. If this
+/// node can't find that out, it closes the connection without a reply.
 pub(crate) async fn answer(
     mut channel: TlsChannel,
     request: DialBackRequest,
@@ -119,7 +128,8 @@ pub(crate) async fn answer(
         return Ok(());
     }
     if let Err(error) = check(&request, &channel, shared) {
-        // The sender also dials for a link or to join, and those refusals are logged.
+        // Don't log this refusal. The sender also connects for a link or to join, and those
+        // refusals are logged.
         return channel.refuse(error).await.or(Ok(()));
     }
     let Ok(_permit) = shared.probes.try_acquire() else { return Ok(()) };
@@ -135,7 +145,7 @@ pub(crate) async fn answer(
     channel.say(Kind::Decision, &is_reached).await
 }
 
-/// Checks that this node may dial for the sender.
+/// Checks that the sender may ask this node to dial: it must be a member, or prove the secret.
 fn check(
     DialBackRequest { hello, dial_back, secret }: &DialBackRequest,
     channel: &TlsChannel,
@@ -146,17 +156,23 @@ fn check(
         return Err(HelloError::Stranger);
     }
     let Some((id, theirs)) = secret else {
-        // The check of a hello alone also passes any stranger that asks to join.
+        // Require membership explicitly: `ours.check` alone also accepts any stranger that asks to
+        // join.
         let is_member = ours.knows(hello.hello.node, channel.peer);
         let is_allowed = is_member && hello.hello.purpose == Purpose::Report;
         return if is_allowed { ours.check(hello) } else { Err(HelloError::Stranger) };
     };
     let known = match ours.hello.cluster {
-        Some(_) => ours.invitations.get(*id).filter(|it| it.is_secret()).map(|it| it.verifier),
+        Some(_) => ours
+            .invitations
+            .get(*id)
+            .filter(|stored| stored.is_secret())
+            .map(|stored| stored.verifier),
         None => shared.formation.secret,
     };
     let binding = channel.tls.binding(channel.peer).ok();
-    let proven =
-        known.zip(binding).and_then(|(it, binding)| proof::of_member(&it, theirs, &binding));
+    let proven = known
+        .zip(binding)
+        .and_then(|(verifier, binding)| proof::of_member(&verifier, theirs, &binding));
     proven.map(drop).ok_or(HelloError::Stranger)
 }

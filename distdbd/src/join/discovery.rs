@@ -1,5 +1,5 @@
-//! The task of a node with `--secret-file`. While the node is empty, only this task joins or
-//! creates a cluster, so the two never overlap.
+//! Finds or creates the cluster of a node with `--secret-file`. While the node is empty, a single
+//! task does both, so joining and creating a cluster never overlap.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,26 +18,29 @@ use crate::join::seeds::JoinSeeds;
 use crate::join::{self, node_inquiry, proof, seed_watch};
 use crate::peers::{PeerInput, PeerLinkClusterView, SharedPeerState, address};
 
-/// The most `init` requests in the queue, and the most that a round serves.
+/// The maximum number of `init` requests in the queue, and also in one round of discovery.
 const REQUESTS_MAX: usize = 64;
 
-/// The most addresses that are queried at the same time.
+/// The maximum number of addresses that are queried concurrently.
 const QUERIES_MAX: usize = 32;
 
-/// The pause between rounds while a candidate is at work, and otherwise.
+/// The pause between rounds of discovery while some node is trying to create the cluster.
 const REPEAT_PAUSE: Duration = Duration::from_millis(50);
+/// The pause between rounds of discovery while no node is trying to create the cluster.
 const WAIT_PAUSE: Duration = Duration::from_millis(400);
 
-/// Each address lengthens the second pause: all nodes query all seeds.
-const ADDRESS_PAUSE: Duration = Duration::from_millis(20);
+/// Each queried address adds this much to [`WAIT_PAUSE`]. That limits the total load, because every
+/// node queries every seed.
+const PAUSE_PER_ADDRESS: Duration = Duration::from_millis(20);
 
-/// How long `init` tries before it refuses: the seeds may have been started a moment ago.
+/// How long an `init` request is retried before it fails. The seeds may have only just been
+/// started.
 const INIT_RETRY_TIME: Duration = Duration::from_millis(1_500);
 
-/// The longest pause before the secret is offered again.
+/// The longest pause before this node again proposes its secret to the cluster.
 const OFFER_PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// An `init` that waits for its outcome.
+/// A client's `init` request that waits for its outcome.
 #[derive(Debug)]
 pub(crate) struct PendingClusterInit {
     pub(crate) intent: BootstrapIntent,
@@ -45,14 +48,15 @@ pub(crate) struct PendingClusterInit {
     pub(crate) answer: oneshot::Sender<Result<Initialized, BootstrapWaitReason>>,
 }
 
-/// Starts the task, if the node has a secret. Returns where `init` goes, if the task seeks a cluster.
+/// Starts the discovery task if the node has a secret. Returns the queue for `init` requests, or
+/// `None` if the node does not use a secret to join.
 pub(crate) fn start(
     seeds: &JoinSeeds,
     shared: &SharedPeerState,
     data_dir: &Path,
 ) -> Option<mpsc::Sender<PendingClusterInit>> {
     let (sender, queue) = mpsc::channel(REQUESTS_MAX);
-    let seeks = seeds.joins_by_secret();
+    let needs_discovery = seeds.joins_by_secret();
     let mut discovery = ClusterDiscovery {
         secret: seeds.secret?,
         seeds: seeds.addresses.clone(),
@@ -60,16 +64,20 @@ pub(crate) fn start(
         shared: shared.clone(),
         queue,
         requests: Vec::new(),
-        logged: String::new(),
+        logged_reason: String::new(),
     };
     tokio::spawn(async move {
-        let cluster = if seeks { discovery.seek().await } else { joined(&discovery.shared).await };
-        discovery.report(cluster, false);
+        let cluster = if needs_discovery {
+            discovery.find_or_create_cluster().await
+        } else {
+            wait_for_cluster(&discovery.shared).await
+        };
+        discovery.answer_requests(cluster, false);
         let ClusterDiscovery { seeds, secret, shared, queue, .. } = &mut discovery;
         let watching = seed_watch::watch_seeds(seeds, *secret, shared);
-        tokio::join!(offer_secret(shared), watching, report_all(queue, cluster));
+        tokio::join!(offer_secret(shared), watching, answer_queued_requests(queue, cluster));
     });
-    seeks.then_some(sender)
+    needs_discovery.then_some(sender)
 }
 
 struct ClusterDiscovery {
@@ -78,15 +86,16 @@ struct ClusterDiscovery {
     data_dir: PathBuf,
     shared: SharedPeerState,
     queue: mpsc::Receiver<PendingClusterInit>,
-    /// The requests that the current round serves.
+    /// The `init` requests that the current round of discovery will answer.
     requests: Vec<PendingClusterInit>,
-    /// The last reason for waiting, to log it only once.
-    logged: String,
+    /// The latest reason for waiting. A repeated reason is not logged again.
+    logged_reason: String,
 }
 
 impl ClusterDiscovery {
-    /// Runs rounds until the node has a cluster.
-    async fn seek(&mut self) -> ClusterId {
+    /// Runs rounds of discovery until this node has joined or created a cluster, and returns its
+    /// id.
+    async fn find_or_create_cluster(&mut self) -> ClusterId {
         let mut pause = Duration::ZERO;
         let reason = self.look_for_other_data().await;
         let reason = reason.map_or(BootstrapWaitReason::Init(None), BootstrapWaitReason::OtherData);
@@ -95,34 +104,37 @@ impl ClusterDiscovery {
             if let Some(cluster) = self.shared.view().hello.cluster {
                 return cluster;
             }
-            // The other node may only have been slower to start.
+            // Check again: the other data directory may belong to a node that was only slower to
+            // start.
             let has_other_data = self.shared.formation.lock().other_data.is_some();
             if has_other_data {
                 self.look_for_other_data().await;
             }
             self.requests.retain(|request| !request.answer.is_closed());
-            let intent = self.requests.iter().map(|it| it.intent).max();
-            let canvassing = async {
+            let intent = self.requests.iter().map(|request| request.intent).max();
+            let querying = async {
                 sleep(std::mem::take(&mut pause)).await;
                 let intent = intent.unwrap_or(BootstrapIntent::Unattended);
-                canvass(intent, &self.seeds, self.secret, &self.shared).await
+                query_all_nodes(intent, &self.seeds, self.secret, &self.shared).await
             };
             let round = tokio::select! {
-                round = canvassing => round,
+                round = querying => round,
                 Some(request) = self.queue.recv(), if self.requests.len() < REQUESTS_MAX => {
                     self.requests.push(request);
                     self.look_for_other_data().await;
                     continue;
                 }
             };
-            // A client that has given up no longer wants a cluster.
+            // Discard the round if an `init` client has disconnected: it no longer wants a cluster.
             if self.requests.iter().all(|request| !request.answer.is_closed()) {
-                pause = self.conclude(&round).await;
+                pause = self.act_on_round(&round).await;
             }
         }
     }
 
-    /// Only a default directory changes with the host name.
+    /// Looks for another node's data next to this node's directory, records the result, and returns
+    /// its description. It may be this node's own data, from before a change of the host name. Only
+    /// the default data directory depends on that name, so other directories are not checked.
     async fn look_for_other_data(&self) -> Option<String> {
         let directory = self.data_dir.clone();
         let own = self.shared.view().hello;
@@ -135,8 +147,9 @@ impl ClusterDiscovery {
         found
     }
 
-    /// Carries out the verdict. Returns the pause before the next round.
-    async fn conclude(&mut self, round: &Round) -> Duration {
+    /// Joins, creates or waits, as the round's results require. Returns the pause before the next
+    /// round.
+    async fn act_on_round(&mut self, round: &Round) -> Duration {
         let verdict = self.shared.formation.lock().decide(round);
         match verdict {
             Verdict::Repeat => return REPEAT_PAUSE,
@@ -144,50 +157,53 @@ impl ClusterDiscovery {
             Verdict::Join(cluster, addresses) => self.join(cluster, &addresses).await,
             Verdict::Wait(wait_reason) => self.wait(&wait_reason).await,
         }
-        WAIT_PAUSE + ADDRESS_PAUSE * u32::try_from(round.size()).expect("a round is limited")
+        WAIT_PAUSE + PAUSE_PER_ADDRESS * u32::try_from(round.size()).expect("a round is limited")
     }
 
     async fn create(&mut self) {
-        let drawn = ClusterId(rand::random());
-        let _ = self.shared.inputs.send(PeerInput::Forming(Step::Create(drawn))).await;
-        // An earlier join may still have been on its way to the disk.
-        let cluster = joined(&self.shared).await;
-        if cluster == drawn {
+        let proposed = ClusterId(rand::random());
+        let _ = self.shared.inputs.send(PeerInput::Forming(Step::Create(proposed))).await;
+        // The node may end up in another cluster, if an earlier join was still being saved.
+        let cluster = wait_for_cluster(&self.shared).await;
+        if cluster == proposed {
             tracing::info!(%cluster, "created a new cluster");
         }
         let _ = timeout(INIT_RETRY_TIME, offer_secret(&self.shared)).await;
-        self.report(cluster, cluster == drawn);
+        self.answer_requests(cluster, cluster == proposed);
     }
 
     async fn join(&mut self, cluster: ClusterId, addresses: &[String]) {
-        self.report(cluster, false);
+        self.answer_requests(cluster, false);
         let secret = self.secret.0;
         let invitation = proof::verifier(&self.secret.0).id();
         let token = Token { secret, cluster, invitation, index: 0, addresses: Vec::new() };
         let seeds = JoinSeeds { token: Some(token), ..JoinSeeds::default() };
-        // Any one member may be cut off from the leader.
+        // Pick a member at random, because any single one may be cut off from the leader.
         let address = &addresses[rand::random_range(0..addresses.len())];
         let outcome = tokio::select! {
             outcome = join::request(address, &seeds, &self.shared) => outcome,
-            () = report_all(&mut self.queue, cluster) => return,
+            () = answer_queued_requests(&mut self.queue, cluster) => return,
         };
         if let Err(error) = outcome {
-            self.announce(format!("can't join the cluster {cluster}: {error}"), false).await;
+            self.report_wait_reason(format!("can't join the cluster {cluster}: {error}"), false)
+                .await;
         }
     }
 
     async fn wait(&mut self, wait_reason: &BootstrapWaitReason) {
         if let BootstrapWaitReason::UnknownSecret(cluster) = wait_reason {
-            self.report(*cluster, false);
+            self.answer_requests(*cluster, false);
         }
-        for request in self.requests.extract_if(.., |it| it.since.elapsed() >= INIT_RETRY_TIME) {
+        for request in
+            self.requests.extract_if(.., |request| request.since.elapsed() >= INIT_RETRY_TIME)
+        {
             let _ = request.answer.send(Err(wait_reason.clone())); // Its client may be gone.
         }
-        self.announce(wait_reason.to_string(), wait_reason.is_expected()).await;
+        self.report_wait_reason(wait_reason.to_string(), wait_reason.is_expected()).await;
     }
 
-    async fn announce(&mut self, reason: String, is_expected: bool) {
-        match std::mem::replace(&mut self.logged, reason.clone()) {
+    async fn report_wait_reason(&mut self, reason: String, is_expected: bool) {
+        match std::mem::replace(&mut self.logged_reason, reason.clone()) {
             before if before == reason => {}
             _ if is_expected => tracing::info!("{reason}"),
             _ => tracing::warn!("{reason}"),
@@ -195,8 +211,9 @@ impl ClusterDiscovery {
         let _ = self.shared.inputs.send(waiting(&reason)).await;
     }
 
-    /// Answers the requests of the round. Only one of them has made the change.
-    fn report(&mut self, cluster: ClusterId, mut changed: bool) {
+    /// Answers the current round's `init` requests with `cluster`. If `changed`, only the first
+    /// client that is still waiting is told that it has created the cluster.
+    fn answer_requests(&mut self, cluster: ClusterId, mut changed: bool) {
         for request in self.requests.drain(..) {
             changed &= request.answer.send(Ok(Initialized::from_fields(cluster, changed))).is_err();
         }
@@ -207,8 +224,9 @@ fn waiting(reason: &impl ToString) -> PeerInput {
     PeerInput::Forming(Step::Wait(reason.to_string()))
 }
 
-/// Queries each address of each seed, and those that they name.
-async fn canvass(
+/// Runs one round of discovery: queries each address of each seed, and the addresses that their
+/// answers name.
+async fn query_all_nodes(
     intent: BootstrapIntent,
     seeds: &[String],
     secret: ClusterSecret,
@@ -246,24 +264,29 @@ async fn canvass(
     }
 }
 
-/// Waits until the node's cluster is on its disk.
-async fn joined(shared: &SharedPeerState) -> ClusterId {
+/// Waits until this node has saved its membership of a cluster, and returns the cluster's id.
+async fn wait_for_cluster(shared: &SharedPeerState) -> ClusterId {
     let mut views = shared.views();
-    let found = views.wait_for(|it| it.hello.cluster.is_some()).await.map(|it| it.hello.cluster);
+    let found =
+        views.wait_for(|view| view.hello.cluster.is_some()).await.map(|view| view.hello.cluster);
     match found {
         Ok(Some(cluster)) => cluster,
         Ok(None) | Err(_) => std::future::pending().await, // The process is ending.
     }
 }
 
-/// Answers each `init` with an existing cluster, until the process ends.
-async fn report_all(queue: &mut mpsc::Receiver<PendingClusterInit>, cluster: ClusterId) {
+/// Answers every `init` request in `queue` by saying that `cluster` already exists.
+async fn answer_queued_requests(
+    queue: &mut mpsc::Receiver<PendingClusterInit>,
+    cluster: ClusterId,
+) {
     while let Some(request) = queue.recv().await {
         let _ = request.answer.send(Ok(Initialized::from_fields(cluster, false)));
     }
 }
 
-/// Offers the node's secret until the cluster has one. It may lack a leader, or version 3.
+/// Proposes this node's secret to the cluster until the cluster has a secret, or has withdrawn this
+/// one. Retries are needed while the cluster has no leader, or a cluster version below 3.
 async fn offer_secret(shared: &SharedPeerState) {
     let Some(secret) = shared.formation.secret else { return };
     let is_settled = |view: &PeerLinkClusterView| !view.invitations.would_adopt(secret.id());

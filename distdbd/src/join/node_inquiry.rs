@@ -1,4 +1,5 @@
-//! Requests the [`DiscoveryNodeInfo`] of a node. Both sides prove that they know the secret, as for a join.
+//! Requests the [`DiscoveryNodeInfo`] of another node. As in a join, both sides prove that they
+//! know the cluster's secret.
 
 use std::time::Duration;
 
@@ -18,14 +19,14 @@ use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::{SharedPeerState, address, foreign_cluster, twin_detection};
 use crate::tls::NodeTlsIdentity;
 
-/// Enough for the most contacts with the longest addresses.
+/// The maximum size of a reply. It fits the maximum number of contacts with the longest addresses.
 const ANSWER_BYTES_MAX: usize = 2 * MEMBERS_MAX * ADDRESS_BYTES_MAX;
 
-/// A stranger must not hold up a round by answering slowly.
+/// The timeout for a reply, so that a slow stranger can't hold up a round of discovery.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Versions before 0.4.0 read it as a request to join without a token. Their refusal shows whether
-/// they have a cluster.
+/// The request for a node's [`DiscoveryNodeInfo`]. Versions before 0.4.0 read it as a join request
+/// without a token, and their refusal shows whether they have a cluster.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct NodeInfoRequest {
     hello: Hello,
@@ -56,8 +57,8 @@ pub(super) async fn query(
             "it has this node's key, so empty the data directory that was copied".to_owned(),
         ),
         Ok(answer) => DiscoveryProbeResult::Node(answer.card, answer.contacts),
-        Err(HandshakeError::RefusedBy(it)) => DiscoveryProbeResult::Stranger {
-            has_cluster: it.reason != HelloError::NoCluster.to_string(),
+        Err(HandshakeError::RefusedBy(refusal)) => DiscoveryProbeResult::Stranger {
+            has_cluster: refusal.reason != HelloError::NoCluster.to_string(),
         },
         Err(HandshakeError::Unproven | HandshakeError::Twin { .. }) => {
             DiscoveryProbeResult::Unreachable("it can't prove the secret".to_owned())
@@ -66,14 +67,16 @@ pub(super) async fn query(
     }
 }
 
-/// The cluster of the node at an address, if it has one and proves the secret.
+/// Returns the cluster of the node at `address`, or `None` unless that node answers, has a cluster,
+/// and proves the secret.
 pub(crate) async fn cluster_at(
     address: &str,
     hello: Hello,
     key: &NodeTlsIdentity,
     secret: ClusterSecret,
 ) -> Option<ClusterId> {
-    // As neither a candidate nor an initial member, it leaves no trace at an empty node.
+    // Present this node as neither a candidate nor an initial member, so that the query does not
+    // affect how an empty node forms its cluster.
     let round = ClusterFormation::default().begin(&hello, BootstrapIntent::Unattended);
     exchange(address, hello, key, round.card().clone(), secret).await.ok()?.card.cluster()
 }
@@ -110,14 +113,15 @@ pub(crate) async fn answer(
     }
     let ours = shared.view();
     let binding = channel.tls.binding(channel.peer)?;
-    let stored = ours.invitations.get(secret).filter(|it| it.is_secret());
-    let known = stored.map(|it| it.verifier).or(shared.formation.secret);
+    let stored = ours.invitations.get(secret).filter(|invitation| invitation.is_secret());
+    let known = stored.map(|invitation| invitation.verifier).or(shared.formation.secret);
     let Some(proof) = known.and_then(|known| proof::of_member(&known, &theirs, &binding)) else {
         let error = ours.hello.cluster.map_or(HelloError::NoCluster, |_| HelloError::Stranger);
         return channel.refuse(error).await.or(Err(HandshakeError::OtherSecret(hello.name)));
     };
-    let is_second = ours.hello.cluster.zip(hello.cluster).is_some_and(|(ours, its)| ours != its);
-    if is_second && !stored.is_some_and(|it| it.is_withdrawn) {
+    let is_second =
+        ours.hello.cluster.zip(hello.cluster).is_some_and(|(ours, theirs)| ours != theirs);
+    if is_second && !stored.is_some_and(|invitation| invitation.is_withdrawn) {
         foreign_cluster::note_caller(channel.stream.peer_addr()?.ip(), shared);
     }
     let answer = shared.formation.lock().answer(&ours.hello, stored, &card);

@@ -1,9 +1,11 @@
-//! How a newcomer and a member prove to each other that they know an invitation.
+//! The proofs by which a joining node and a member show each other that they know an invitation.
 //!
-//! As in SCRAM (RFC 5802 §3), the newcomer masks the secret with an HMAC under the secret's hash. A
-//! member has only that hash: enough to check the proof and to answer it, but not to make one. Both
-//! proofs cover the [`binding`](crate::tls::TlsSession::binding), so they are useless on another
-//! connection.
+//! As in SCRAM (RFC 5802 §3), the joining node sends the secret XORed with an HMAC that is keyed
+//! with the secret's hash. A member stores only that hash, the *verifier*. With it, the member can
+//! check the proof and answer it, but can't pose as a joining node.
+//!
+//! Both proofs cover the TLS [`binding`](crate::tls::TlsSession::binding), so they are useless on
+//! another connection.
 
 use common::invitation::Verifier;
 use ring::{digest, hmac};
@@ -19,7 +21,8 @@ pub(crate) fn of_newcomer(secret: &HmacBlock, binding: &HmacBlock) -> HmacBlock 
     mask(secret, &verifier(secret), binding)
 }
 
-/// The member's proof, if that of the newcomer is right.
+/// Checks a joining node's proof `theirs` against the verifier `known`. If the proof is valid,
+/// returns the member's proof to send back.
 pub(crate) fn of_member(
     known: &Verifier,
     theirs: &HmacBlock,
@@ -29,7 +32,7 @@ pub(crate) fn of_member(
     bool::from(shown.0.ct_eq(&known.0)).then(|| sign(known, "member", binding))
 }
 
-/// The proof of a member that has the secret itself.
+/// Computes a member's proof from the secret itself, rather than from its verifier.
 pub(crate) fn of_holder(secret: &HmacBlock, binding: &HmacBlock) -> HmacBlock {
     sign(&verifier(secret), "member", binding)
 }

@@ -10,17 +10,20 @@ use crate::peers::foreign_cluster::{is_foreign, is_known, proven_finding};
 use crate::peers::handshake::TlsChannel;
 use crate::peers::{SharedPeerState, address};
 
-/// A member checks one seed in this time, however many there are.
+/// The pause per seed between checks. So a member checks one seed per this interval on average,
+/// however many there are.
 const SEED_PAUSE: Duration = Duration::from_secs(5);
 
-/// Checks the seeds that are not connected members, until the process ends.
+/// Periodically checks whether a seed belongs to another cluster, skipping the seeds that are
+/// connected members. Runs until the process ends.
 pub(crate) async fn watch_seeds(seeds: &[String], secret: ClusterSecret, shared: &SharedPeerState) {
     while !seeds.is_empty() {
         let mut addresses = Vec::new();
         let ours = shared.view();
         for seed in seeds.iter().filter(|seed| !ours.is_linked_at(seed)) {
             let found = address::each_of(&ours.hello.address, seed).await;
-            addresses.extend(found.into_iter().flatten().filter(|it| !ours.is_linked_at(it)));
+            addresses
+                .extend(found.into_iter().flatten().filter(|address| !ours.is_linked_at(address)));
         }
         shared.formation.unknown.lock().take_if(|(at, _)| !addresses.contains(at));
         let pause = SEED_PAUSE * u32::try_from(addresses.len().max(1)).unwrap_or(1);
@@ -35,15 +38,16 @@ pub(crate) async fn watch_seeds(seeds: &[String], secret: ClusterSecret, shared:
             {
                 *shared.formation.unknown.lock() = Some((address, key));
             } else if let Some((_, true)) = answer {
-                note_seed(&address, secret, 2 * pause, shared).await;
+                record_foreign_seed(&address, secret, 2 * pause, shared).await;
             }
         }
         sleep(pause).await;
     }
 }
 
-/// A seed says that it has another cluster.
-async fn note_seed(
+/// Records, for `kept_for`, that the seed at `address` claims to belong to another cluster. If the
+/// seed also proves this node's secret, records that as a proven second cluster.
+async fn record_foreign_seed(
     address: &str,
     secret: ClusterSecret,
     kept_for: Duration,
@@ -55,11 +59,12 @@ async fn note_seed(
     shared.formation.foreign.note(finding, kept_for);
     let ours = shared.view();
     let stored = ours.invitations.get(proof::verifier(&secret.0).id());
-    if stored.is_some_and(|it| it.is_withdrawn) {
+    if stored.is_some_and(|invitation| invitation.is_withdrawn) {
         return;
     }
-    let its = node_inquiry::cluster_at(address, ours.hello.clone(), &ours.key, secret).await;
-    if its.is_some() && its != ours.hello.cluster {
+    let their_cluster =
+        node_inquiry::cluster_at(address, ours.hello.clone(), &ours.key, secret).await;
+    if their_cluster.is_some() && their_cluster != ours.hello.cluster {
         shared.formation.proven_foreign.note(proven_finding(address), kept_for);
     }
 }

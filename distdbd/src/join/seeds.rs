@@ -1,4 +1,4 @@
-//! The seeds of a node: the addresses, token and secret with which it joins a cluster.
+//! Reads a node's seeds: the addresses, the token and the secret with which it joins a cluster.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -17,18 +17,19 @@ use crate::disk::agent_dir;
 use crate::join::proof;
 use crate::peers::PeerLinkClusterView;
 
-/// Where a node asks to join, and with what.
+/// The addresses at which a node asks to join, and the token or secret that it presents there.
 #[derive(Default)]
 pub(crate) struct JoinSeeds {
     pub(crate) token: Option<Token>,
     pub(crate) secret: Option<ClusterSecret>,
     pub(crate) addresses: Vec<String>,
-    /// Members that have joined while this node was away, and their keys, as the operator says.
+    /// The ids and keys from `--join ID.KEY@HOST:PORT`. With these, the operator vouches for
+    /// members that have joined while this node was away.
     pub(crate) introduced: Vec<(NodeId, String)>,
 }
 
 impl JoinSeeds {
-    /// Whether an empty node uses its secret. A token takes precedence.
+    /// Whether an empty node joins with its secret. It does so only if it has no token.
     pub(crate) fn joins_by_secret(&self) -> bool {
         self.secret.is_some() && self.token.is_none()
     }
@@ -37,7 +38,8 @@ impl JoinSeeds {
         self.secret.as_ref().map(|secret| proof::verifier(&secret.0))
     }
 
-    /// Whether it is a member's key. An introduction counts only until this node knows better.
+    /// Whether `key` belongs to a known member, or to one that the operator has introduced. An
+    /// introduction is ignored once this node has its own record of that id.
     pub(super) fn trust(
         &self,
         key: PublicKey,
@@ -47,11 +49,12 @@ impl JoinSeeds {
             || self
                 .introduced
                 .iter()
-                .any(|(id, its)| *its == key.to_string() && !relations.contains_key(id))
+                .any(|(id, text)| *text == key.to_string() && !relations.contains_key(id))
     }
 }
 
-/// Reads `--join`, `--join-file` and `--secret-file`. A node with data starts whatever they say.
+/// Reads `--join`, `--join-file` and `--secret-file` for a node that is not an agent. If the node
+/// already has data, errors in these flags are only logged.
 pub(crate) fn for_member(args: &DaemonArgs, data_dir: &Path) -> anyhow::Result<JoinSeeds> {
     ensure!(
         !agent_dir::exists(data_dir),
@@ -98,7 +101,8 @@ fn read_secret(args: &DaemonArgs) -> anyhow::Result<Option<ClusterSecret>> {
     Ok(Some(secret))
 }
 
-/// How messages name a flag's file. A secret or a token in its place must not get into a log.
+/// Returns "FLAG PATH" for use in messages. Fails if a secret or a token was given instead of a
+/// path, so that it does not end up in a log.
 fn shown_path(flag: &str, path: &Path) -> anyhow::Result<String> {
     let name = format!("{flag} {}", path.display());
     ensure!(!name.contains(secret::PREFIX), "{flag} takes a path, not the secret itself");
@@ -110,17 +114,18 @@ fn shown_path(flag: &str, path: &Path) -> anyhow::Result<String> {
 }
 
 fn warn_if_public(name: &str, path: &Path) {
-    if path.metadata().is_ok_and(|it| it.is_file() && it.mode() & 0o004 != 0) {
+    if path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.mode() & 0o004 != 0) {
         tracing::warn!("all users can read {name}, and so join the cluster; run chmod o-r on it");
     }
 }
 
 const TOKEN_PREFIX: &str = "distdb1_";
 
-/// Far more than a token and the addresses of all members.
+/// The maximum size of `--join-file`: far more than a token and the addresses of all members need.
 const JOIN_FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// The words of `--join` or its file, without comments, quotes and the name of the variable.
+/// Splits the text of `--join` or `--join-file` into words. Drops comments, quotes and a leading
+/// `DISTDB_JOIN=`.
 fn join_words(text: &str) -> impl Iterator<Item = &str> {
     let lines = text.lines().flat_map(|line| {
         let words = line.split(',').flat_map(str::split_whitespace);
