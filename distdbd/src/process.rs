@@ -13,32 +13,33 @@ use common::storage::is_full;
 use distdb_process::server::notify;
 use sd_notify::NotifyState;
 
-/// Why the daemon can't run. This determines its exit code.
+/// The reason why the daemon can't start or continue. Each variant has its own exit code.
 #[derive(Debug)]
 pub(crate) enum DaemonError {
-    /// 78: a person must correct flags, environment or files.
+    /// Exit code 78: an operator must correct the flags, the environment or a file.
     Configuration(anyhow::Error),
-    /// 71: the system is not ready yet. Start the daemon again later.
+    /// Exit code 71: the system is not ready yet, so a later start may succeed.
     Unready(anyhow::Error),
-    /// 7: `recover` would lose writes without need.
+    /// Exit code 7: `recover` refuses to proceed, because it could lose writes unnecessarily.
     Unwise(anyhow::Error),
-    /// 70: a disk has failed or its data is damaged, or there is a bug in the daemon.
+    /// Exit code 70: a disk has failed, its data is damaged, or the daemon has a bug.
     Broken(anyhow::Error),
 }
 
 impl DaemonError {
-    /// Classifies an error before the node's files were touched. Most errors of the system are
-    /// temporary: a network comes up, a port becomes free, a name server answers.
+    /// Classifies an error during startup, before the node's files were changed. Most I/O errors
+    /// count as temporary, because the network may come up, a port may become free, or a name
+    /// server may answer. All other errors count as configuration errors.
     pub(crate) fn at_start(error: anyhow::Error) -> Self {
         let of_system = error.chain().find_map(|cause| cause.downcast_ref::<io::Error>());
         match of_system {
-            Some(cause) if !needs_a_person(cause.kind()) => Self::Unready(error),
+            Some(cause) if !needs_operator(cause.kind()) => Self::Unready(error),
             Some(_) | None => Self::Configuration(error),
         }
     }
 
-    /// Classifies a write error of a running node. A later start may find free space on the disk,
-    /// but a broken disk stays broken.
+    /// Classifies a failed disk write. A full disk counts as temporary, because a later start may
+    /// find free space. Any other error counts as a broken disk.
     pub(crate) fn of_write(error: io::Error) -> Self {
         let failure = if is_full(&error) { Self::Unready } else { Self::Broken };
         failure(
@@ -65,8 +66,8 @@ impl DaemonError {
     }
 }
 
-/// Whether a person must change a flag or a file before it can work.
-fn needs_a_person(kind: ErrorKind) -> bool {
+/// Whether an I/O error of this kind persists until an operator changes a flag or a file.
+fn needs_operator(kind: ErrorKind) -> bool {
     [
         ErrorKind::InvalidData,
         ErrorKind::InvalidInput,
@@ -80,10 +81,11 @@ fn needs_a_person(kind: ErrorKind) -> bool {
     .contains(&kind)
 }
 
-/// The shortest interval between two reports of the state, which changes with every log entry.
+/// The minimum time between two status updates to systemd. The status text changes with every log
+/// entry, so updates must be rate-limited.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Reports to systemd, if it has started the daemon (`NOTIFY_SOCKET`). Errors are ignored.
+/// Sends state notifications to systemd if `NOTIFY_SOCKET` is set. Errors are ignored.
 #[derive(Debug, Default)]
 pub(crate) struct SystemdNotifier {
     sent_status: String,
@@ -91,13 +93,14 @@ pub(crate) struct SystemdNotifier {
 }
 
 impl SystemdNotifier {
-    /// READY=1: the socket answers. There may be no quorum; STATUS= reports that.
+    /// Sends `READY=1`, which means that the control socket answers. The node may still lack a
+    /// quorum; `STATUS=` reports that.
     pub(crate) fn ready(&self) {
         notify(&[NotifyState::Ready]);
     }
 
-    /// Reports the state in one line if it has changed. This is called again and again, so a report
-    /// that comes too early is sent a little later.
+    /// Sends `summary` as `STATUS=` if it has changed, at most once per [`STATUS_INTERVAL`]. Call
+    /// this regularly: an update that comes too early is dropped, and a later call makes up for it.
     pub(crate) fn status(&mut self, summary: String) {
         if self.sent_at.is_some_and(|at| at.elapsed() < STATUS_INTERVAL) {
             return;
@@ -109,7 +112,7 @@ impl SystemdNotifier {
         }
     }
 
-    /// The last state of a node that was removed.
+    /// Sends the final status of a node that was removed from its cluster.
     pub(crate) fn removed(&self) {
         notify(&[NotifyState::Status("removed from the cluster")]);
     }
@@ -125,9 +128,9 @@ mod tests {
 
     use super::*;
 
-    /// In `sysexits.h` these are EX_OSERR and EX_CONFIG; the unit restarts only after the first.
+    /// In `sysexits.h`, 71 is EX_OSERR and 78 is EX_CONFIG. The unit restarts after 71, but not 78.
     #[test]
-    fn only_what_a_person_must_mend_is_called_a_wrong_configuration() {
+    fn only_what_an_operator_must_fix_is_a_configuration_error() {
         let code = |kind: ErrorKind| {
             let error = anyhow!(io::Error::from(kind)).context("listen for peers");
             DaemonError::at_start(error).exit_code()

@@ -3,32 +3,33 @@
 use common::cluster::capacity::MEMBERS_MAX;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// The most connections before their handshake is complete.
+/// The maximum number of incoming peer connections whose handshake is not complete.
 const HANDSHAKES_MAX: u64 = 64;
 
-/// The most unfinished handshakes of agents, where descriptors are plentiful. Over round trips of
-/// 150 ms, so many admit 3,000 agents a second.
+/// The maximum number of unfinished handshakes with agents, if the descriptor limit is high. With
+/// round trips of 150 ms, this is enough to admit 3,000 agents a second.
 const AGENT_HANDSHAKES_MAX: u64 = 512;
 
-/// The most addresses of joining nodes that are dialled at a time. Each one that does not answer
-/// takes a descriptor for seconds.
+/// The maximum number of concurrent checks whether another node's address is reachable. An address
+/// that does not answer occupies a descriptor for seconds.
 const PROBES_MAX: u64 = 32;
 
-/// The most connections to the port for metrics.
+/// The maximum number of connections to the metrics port.
 const SCRAPES_MAX: u64 = 8;
 
-/// The descriptors that clients can't use: for a link or a dial to each member, for handshakes and
-/// checks of addresses, for snapshots to members, files, listeners, and scrapes.
+/// The descriptors that are kept from clients. They cover a connection to each member, handshakes,
+/// address checks, snapshot transfers, files, listeners and metrics scrapes.
 pub(crate) const RESERVED: u64 = MEMBERS_MAX as u64 + HANDSHAKES_MAX + PROBES_MAX + 160;
 
-/// The reserve where descriptors are plentiful: `explain` and `top` open a second connection to
-/// each member, which would otherwise take from the clients' share.
+/// The larger reserve if the descriptor limit is high. It also covers the extra connections to each
+/// member that `explain` and `top` open, which would otherwise reduce the clients' share.
 const RESERVED_MAX: u64 = RESERVED + 2 * MEMBERS_MAX as u64;
 
-/// With fewer descriptors, busy clients or strangers could keep a node from opening its log.
-const MIN: u64 = 64;
+/// The lowest descriptor limit at which the daemon starts. Below it, connections from clients or
+/// strangers could leave the node no descriptor to open its log.
+const DESCRIPTORS_MIN: u64 = 64;
 
-/// The limits for those who could otherwise take all descriptors.
+/// The maximum number of connections of each kind, so that no kind can use up all descriptors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DescriptorLimits {
     pub(crate) clients: usize,
@@ -39,11 +40,12 @@ pub(crate) struct DescriptorLimits {
 }
 
 impl DescriptorLimits {
-    /// Raises the limit of the process as far as allowed, and divides it.
+    /// Raises the process's descriptor limit to the hard limit, and divides it among the kinds of
+    /// connections.
     ///
     /// # Errors
     ///
-    /// There are too few for a node, which must always be able to open its log.
+    /// Fails if the limit is so low that the node might be unable to open its log.
     pub(crate) fn take() -> anyhow::Result<Self> {
         let limit = match getrlimit(Resource::RLIMIT_NOFILE) {
             Ok((soft, hard)) => {
@@ -52,14 +54,15 @@ impl DescriptorLimits {
             Err(_) => 1_024,
         };
         anyhow::ensure!(
-            limit >= MIN,
-            "a node needs {MIN} file descriptors, but the limit is {limit}; raise ulimit -n, or \
-             LimitNOFILE= in its unit",
+            limit >= DESCRIPTORS_MIN,
+            "a node needs {DESCRIPTORS_MIN} file descriptors, but the limit is {limit}; raise \
+             ulimit -n, or LimitNOFILE= in its unit",
         );
         Ok(Self::of(limit))
     }
 
-    /// A system with few descriptors has few members, too.
+    /// Divides `limit` descriptors. A low limit leaves less than [`RESERVED`] for the node itself,
+    /// on the assumption that such a system has few members.
     fn of(limit: u64) -> Self {
         let reserved = (limit / 8).clamp(RESERVED, RESERVED_MAX + AGENT_HANDSHAKES_MAX);
         let spare = reserved.saturating_sub(RESERVED_MAX);

@@ -1,5 +1,5 @@
-//! Reads facts about the machine, which a sandbox may hide. One that can't be read is unknown, and
-//! is logged once.
+//! Reads facts about the machine, such as files in `/proc`, which a sandbox may hide. If a fact
+//! can't be read, the result is `None`, and the failure is logged once.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -7,12 +7,12 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::{fs, io};
 
-/// A file of the kernel that every machine has.
+/// Reads a kernel file that every machine should have. A failure is logged once.
 pub(crate) fn read(path: &str) -> Option<String> {
     or_log(path, fs::read_to_string(path))
 }
 
-/// A file of the kernel that only some machines have.
+/// Reads a kernel file that only some machines have. A missing file is not logged.
 pub(crate) fn read_if_present(path: &Path) -> Option<String> {
     match fs::read_to_string(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -20,7 +20,8 @@ pub(crate) fn read_if_present(path: &Path) -> Option<String> {
     }
 }
 
-/// `fact` must be one of a fixed set of names, because each is remembered.
+/// Converts `read` to an `Option`, and logs the first failure for each `fact`. Logged names are
+/// kept for ever, so `fact` must come from a fixed set.
 pub(crate) fn or_log<T>(fact: &str, read: Result<T, impl Display>) -> Option<T> {
     static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
     if let Err(error) = &read

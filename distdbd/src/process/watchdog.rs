@@ -1,7 +1,7 @@
-//! Feeds systemd's watchdog as long as the event loop makes progress, or waits for its disk.
+//! Notifies systemd's watchdog as long as the event loop makes progress or waits for the disk.
 //!
-//! A loop that hangs is restarted (O2). A restart would not help with a slow disk: it would only
-//! add the reading of the whole log to its work.
+//! If the loop hangs, systemd restarts the daemon (O2 in `spec/PROPERTIES.md`). A slow disk must
+//! not cause a restart, which would only burden that disk with reading the whole log.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -9,16 +9,17 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
-static HAS_GONE_ROUND: AtomicBool = AtomicBool::new(false);
-static IS_AT_DISK: AtomicBool = AtomicBool::new(false);
+static HAS_LOOP_ADVANCED: AtomicBool = AtomicBool::new(false);
+static IS_WAITING_FOR_DISK: AtomicBool = AtomicBool::new(false);
 
-/// Starts feeding, if systemd asks for that. Returns how often the loop has to go round.
+/// Starts the thread that notifies systemd's watchdog, and returns how often the event loop must
+/// call [`round`]. Returns `None` if the watchdog is not enabled.
 pub(crate) fn start() -> Option<Duration> {
     let interval = sd_notify::watchdog_enabled()? / 4;
     thread::spawn(move || {
         loop {
             thread::sleep(interval);
-            if is_well() {
+            if is_loop_healthy() {
                 let _ = sd_notify::notify(&[NotifyState::Watchdog]);
             }
         }
@@ -26,21 +27,21 @@ pub(crate) fn start() -> Option<Duration> {
     Some(interval)
 }
 
-/// The loop has gone round.
+/// Records that the event loop has completed an iteration.
 pub(crate) fn round() {
-    HAS_GONE_ROUND.store(true, Ordering::Relaxed);
+    HAS_LOOP_ADVANCED.store(true, Ordering::Relaxed);
 }
 
-/// Does work of the loop that may wait for the disk.
+/// Runs `work`, which may block on the disk. The event loop counts as healthy in the meantime.
 pub(crate) fn at_disk<T>(work: impl FnOnce() -> T) -> T {
-    IS_AT_DISK.store(true, Ordering::Relaxed);
+    IS_WAITING_FOR_DISK.store(true, Ordering::Relaxed);
     let outcome = work();
-    IS_AT_DISK.store(false, Ordering::Relaxed);
+    IS_WAITING_FOR_DISK.store(false, Ordering::Relaxed);
     outcome
 }
 
-fn is_well() -> bool {
-    HAS_GONE_ROUND.swap(false, Ordering::Relaxed) || IS_AT_DISK.load(Ordering::Relaxed)
+fn is_loop_healthy() -> bool {
+    HAS_LOOP_ADVANCED.swap(false, Ordering::Relaxed) || IS_WAITING_FOR_DISK.load(Ordering::Relaxed)
 }
 
 #[cfg(test)]
@@ -48,11 +49,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_loop_that_stands_still_is_well_only_at_the_disk() {
+    fn a_stalled_loop_is_healthy_only_while_it_waits_for_the_disk() {
         round();
-        assert!(is_well());
-        assert!(!is_well());
-        assert!(at_disk(is_well));
-        assert!(!is_well());
+        assert!(is_loop_healthy());
+        assert!(!is_loop_healthy());
+        assert!(at_disk(is_loop_healthy));
+        assert!(!is_loop_healthy());
     }
 }
