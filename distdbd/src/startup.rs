@@ -1,6 +1,7 @@
-//! What a node starts with: its files and its key, or the settings to bootstrap or join a cluster.
+//! Prepares a node's start: opens its files and its key, or checks the settings to bootstrap or
+//! join a cluster.
 //!
-//! [`restore`] bootstraps from a backup, and [`recover`] continues without the majority.
+//! [`restore`] bootstraps from a backup, and [`recover`] continues after the loss of the majority.
 //! [`check_config`] only checks whether a start would work.
 
 pub(crate) mod check_config;
@@ -31,24 +32,26 @@ use crate::disk::{self, DataDir, nocow_conversion, other_data};
 use crate::join::seeds::JoinSeeds;
 use crate::process::{DaemonError, memory};
 
-/// What the data directory holds.
+/// An open data directory, with the state and the keys that were read from it.
 pub(crate) struct OpenedDataDir {
     pub(crate) storage: Storage<DataDir>,
     pub(crate) found: Scanned,
     pub(crate) keyring: Keyring,
 }
 
-/// The warning of a restore or a recovery whose revision does not follow from the time.
+/// The warning for a restore or a recovery that can't derive its new revision from the clock.
 const WRONG_CLOCK: &str = "this machine's clock is wrong, or behind the data, so revisions and \
     fencing tokens may be lower than after an earlier restore or recovery, or higher than after \
     the next one; check the clock, and reset any resource that checks tokens";
 
-/// The Unix time in microseconds, from which [`common::kv::revision_jump`] makes revisions.
+/// Returns the Unix time in microseconds, from which [`common::kv::revision_jump`] derives
+/// revisions.
 fn unix_us() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, micros)
 }
 
-/// The time for a revision that is to be used, and that leaves a gap after `reached`.
+/// Sleeps until a revision derived from the clock is far enough above the revision `reached`, if
+/// that takes only a short time. Then returns the Unix time in microseconds.
 fn unix_us_after_pause(reached: u64) -> u64 {
     let wait = wait_for_gap(reached, unix_us());
     if wait > RESTORE_PAUSE {
@@ -58,7 +61,8 @@ fn unix_us_after_pause(reached: u64) -> u64 {
     unix_us()
 }
 
-/// Checks that a node without data can create a cluster, or join one.
+/// Checks that a node without data has `--bootstrap`, a token or a secret, so that it can create or
+/// join a cluster.
 pub(crate) fn check_way_in(args: &DaemonArgs, seeds: &JoinSeeds) -> Result<(), DaemonError> {
     if args.bootstrap || seeds.token.is_some() || seeds.secret.is_some() {
         return Ok(());
@@ -74,8 +78,8 @@ pub(crate) fn check_way_in(args: &DaemonArgs, seeds: &JoinSeeds) -> Result<(), D
     )))
 }
 
-/// Warns of a `--moved` that finds no data, or was left in the settings. Call it before the
-/// directory is opened, which marks a copy as the original.
+/// Warns if `--moved` is set although the directory holds no data, or is not a copy. Call this
+/// before opening the directory, because opening marks a copy as the original.
 pub(crate) fn warn_of_needless_moved(args: &DaemonArgs, path: &Path) {
     if !args.moved {
         return;
@@ -95,11 +99,11 @@ pub(crate) fn warn_of_needless_moved(args: &DaemonArgs, path: &Path) {
     }
 }
 
-/// The data directory need not exist yet.
+/// Warns if the data directory is on NFS. If it does not exist yet, checks its nearest ancestor.
 pub(crate) fn warn_of_nfs(data_dir: &Path) {
     let path = std::path::absolute(data_dir).unwrap_or_default();
-    let file_system = path.ancestors().find_map(|it| statfs(it).ok());
-    if file_system.is_some_and(|it| it.filesystem_type() == NFS_SUPER_MAGIC) {
+    let file_system = path.ancestors().find_map(|ancestor| statfs(ancestor).ok());
+    if file_system.is_some_and(|found| found.filesystem_type() == NFS_SUPER_MAGIC) {
         tracing::warn!(
             "{} is on NFS, which is not supported; use a local disk for --data-dir",
             path.display()
@@ -124,7 +128,8 @@ pub(crate) fn read(
     for warning in warnings {
         tracing::warn!("{warning}");
     }
-    // A directory that was emptied belongs to a new member.
+    // Clear the mark of a duplicated node after `--moved`, or if the directory was emptied and so
+    // belongs to a new member.
     if (args.moved || found.identity.is_none()) && twin_mark::exists(path) {
         twin_mark::clear(path)?;
         tracing::warn!("this node is no longer marked as a twin; its twin must never run again");
@@ -160,7 +165,7 @@ pub(crate) fn open(
         }
         (Some(_), _) => {}
     }
-    let own = known.and_then(|it| it.members.iter().find(|member| member.id == it.node));
+    let own = known.and_then(|known| known.members.iter().find(|member| member.id == known.node));
     let keyring = Keyring::open(path, own.map(|member| member.keys))?;
     if known.is_none() && args.bootstrap {
         let cluster = ClusterId(rand::random());
@@ -177,7 +182,8 @@ pub(crate) fn log_limits(args: &DaemonArgs, disk_bytes: u64) {
     tracing::info!(memory = memory::limit_bytes(), history, quota, "limits");
 }
 
-/// The node's core, as it was found on a disk of this size.
+/// Builds the node's core from its settings, and replays the stored state into it. `disk_bytes`,
+/// the size of the disk, limits the history, the quota and the log.
 pub(crate) fn core(
     args: &DaemonArgs,
     found: Scanned,

@@ -21,7 +21,7 @@ use crate::process::DaemonError;
 use crate::startup::{self, restore};
 use crate::{directories, disk};
 
-/// Every refusal is a [`DaemonError::Configuration`].
+/// Runs the checks of `--check-config`. Every refusal is a [`DaemonError::Configuration`].
 pub(crate) fn check(
     args: &DaemonArgs,
     data_dir: &Path,
@@ -30,7 +30,8 @@ pub(crate) fn check(
 ) -> Result<(), DaemonError> {
     disk::check(data_dir, &args.node, args.moved)?;
     restore::check(args, data_dir)?;
-    // Settings are often checked before the data is there, or on another machine.
+    // An empty directory causes only a warning: settings are often checked before the data is
+    // there, or on another machine.
     let is_empty = !data_dir.join(RECORD).exists() && args.restore.is_none();
     if is_empty && startup::check_way_in(args, seeds).is_err() {
         tracing::warn!(
@@ -63,10 +64,11 @@ fn check_serving(
     directories::SocketDir::check(socket_path.parent().unwrap_or(socket_path))?;
     socket::check_vacant(socket_path)?;
     access.check()?;
-    // The start creates these directories before it opens the trace.
+    // The trace file's directory may be missing if it is one that the daemon creates at its start.
     let is_created = |path: &&PathBuf| {
-        let parent = path.parent().filter(|it| !it.as_os_str().is_empty() && !it.exists());
-        parent.is_some_and(|it| data_dir.starts_with(it) || socket_path.starts_with(it))
+        let parent =
+            path.parent().filter(|parent| !parent.as_os_str().is_empty() && !parent.exists());
+        parent.is_some_and(|parent| data_dir.starts_with(parent) || socket_path.starts_with(parent))
     };
     if let Some(path) = args.trace.as_ref().filter(|path| !is_created(path)) {
         let checked = TraceFile::check(path);
@@ -79,8 +81,10 @@ fn check_serving(
     let addresses = runtime.block_on(address::look_up_own(&args.listen));
     runtime.shutdown_background();
     let mut own = addresses.iter().flatten().copied();
-    let bound = own.find(|it| {
-        address::check_bind(it).err().is_none_or(|error| error.kind() == ErrorKind::AddrInUse)
+    let bound = own.find(|candidate| {
+        address::check_bind(candidate)
+            .err()
+            .is_none_or(|error| error.kind() == ErrorKind::AddrInUse)
     });
     if let Some(warning) = address::warning(&args.listen, args.advertise.as_deref(), bound) {
         tracing::warn!("{warning}");
@@ -88,11 +92,12 @@ fn check_serving(
     check_port(addresses, &format!("can't listen for peers on {}", args.listen))
 }
 
-/// What a start would wait for is only logged: the network may come up later.
+/// Checks that one of `addresses` can be bound. A port that is in use counts as fine. A temporary
+/// error is only logged, because the network may come up later.
 fn check_port(addresses: io::Result<Vec<SocketAddr>>, failure: &str) -> anyhow::Result<()> {
     let bound = addresses
         .and_then(|all| all.iter().map(address::check_bind).reduce(Result::or).unwrap_or(Ok(())));
-    let Some(error) = bound.err().filter(|it| it.kind() != ErrorKind::AddrInUse) else {
+    let Some(error) = bound.err().filter(|error| error.kind() != ErrorKind::AddrInUse) else {
         return Ok(());
     };
     match DaemonError::at_start(anyhow!(error).context(failure.to_owned())) {

@@ -1,7 +1,8 @@
-//! `distdbd recover`: continues from one node when the majority is gone for good.
+//! `distdbd recover`: continues a cluster from one node after the majority is lost permanently.
 //!
-//! It queries the running members, and [`common::cluster::recovery`] decides. The survivor gets a
-//! snapshot in which it is the only member. That is one file, so a crash leaves all or nothing.
+//! The command queries the running members, and [`common::cluster::recovery`] decides whether it is
+//! safe to proceed. The surviving node then gets a snapshot in which it is the only member. That
+//! snapshot is a single file, so the recovery is atomic even if the machine crashes.
 
 use std::fmt;
 use std::io::ErrorKind::{AddrInUse, PermissionDenied};
@@ -34,11 +35,12 @@ use crate::peers::{self, PeerLinkClusterView};
 use crate::process::DaemonError;
 use crate::{directories, startup};
 
-/// How long a member has to show that it runs. Members dial a missing one each second.
+/// How long to wait for a member to answer, or to dial this node. Running members dial a missing
+/// one every second.
 const SURVEY_STEP_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// How long a member that accepts connections has to show that it is slow, and not frozen: a few
-/// syncs of a very slow disk.
+/// How long a member that accepts connections may stay silent before it counts as frozen rather
+/// than slow. This allows for a few syncs of a very slow disk.
 const FROZEN_AFTER: Duration = Duration::from_secs(15);
 
 /// Make one node the only member after losing the majority. Stop the daemons first, and give this
@@ -84,9 +86,10 @@ impl RecoverArgs {
             )));
         }
         let opened = Storage::scan(disk, &args.node, args.segment_size);
-        let (storage, found, _) = opened.map_err(|it| disk::failure(&path, &args.node, it))?;
+        let (storage, found, _) =
+            opened.map_err(|error| disk::failure(&path, &args.node, error))?;
         let known = found.identity.as_ref().map(|identity| &identity.broadcast);
-        let record = known.and_then(|it| it.members.named(&it.name)).cloned();
+        let record = known.and_then(|known| known.members.named(&known.name)).cloned();
         let record =
             record.context("this node has never run").map_err(DaemonError::Configuration)?;
         let keyring = Keyring::open(&path, Some(record.keys))?;
@@ -100,19 +103,21 @@ impl RecoverArgs {
         let mut own = node.knowledge();
         let history = node.configuration_history();
         let mut survey = self.survey(&surveyor, &own)?;
-        let (snapshot, is_by_clock) = self.survivor(node, &survey);
-        // Only the snapshot has the end of the log applied.
+        let (snapshot, is_by_clock) = self.survivor_snapshot(node, &survey);
+        // Take the modes from the snapshot: unlike the node, it has applied the log to its end.
         own.lacks_causal_mode = !snapshot.state.modes.has(Mode::Causal);
         let mut plan = Plan::with_history(&own, &history, &survey, &self.summaries);
-        if matches!(plan.objection(), Some(it @ Objection::Unresponsive(_)) if self.is_stopped_by(it))
+        if let Some(objection @ Objection::Unresponsive(_)) = plan.objection()
+            && self.is_stopped_by(objection)
         {
-            give_up_frozen(&mut survey, &surveyor.ours.hello.address)?;
+            give_up_frozen_members(&mut survey, &surveyor.ours.hello.address)?;
             plan = Plan::with_history(&own, &history, &survey, &self.summaries);
         }
         if self.plan {
             self.print(&summary, &plan);
         }
-        if let Some(objection) = plan.objection().filter(|it| self.is_stopped_by(it)) {
+        if let Some(objection) = plan.objection().filter(|objection| self.is_stopped_by(objection))
+        {
             return Err(DaemonError::Unwise(objection.clone().into()));
         }
         if self.apply {
@@ -124,10 +129,13 @@ impl RecoverArgs {
             }
             let revision = snapshot.state.revision;
             let next = self.step_after_apply(&plan);
-            say(&format!("{} is now the only member, at revision {revision}. {next}", args.node));
-            note(&format!("causal writes lost: {}", plan.causal_losses(&args.node)));
+            print_line(&format!(
+                "{} is now the only member, at revision {revision}. {next}",
+                args.node
+            ));
+            print_to_stderr(&format!("causal writes lost: {}", plan.causal_losses(&args.node)));
             if !is_by_clock {
-                note(&format!("warning: {}", startup::WRONG_CLOCK));
+                print_to_stderr(&format!("warning: {}", startup::WRONG_CLOCK));
             }
         }
         Ok(())
@@ -146,10 +154,11 @@ impl RecoverArgs {
         )
     }
 
-    /// The survivor's snapshot, and whether its revision follows from the clock.
-    fn survivor(&self, node: Node, survey: &Survey) -> (Snapshot, bool) {
+    /// Builds the snapshot in which this node is the only member. Also returns whether its revision
+    /// was derived from the clock.
+    fn survivor_snapshot(&self, node: Node, survey: &Survey) -> (Snapshot, bool) {
         let above = self.args.revision_above.unwrap_or(0);
-        let reached = node.raft_mode().map_or(0, |it| it.state().revision).max(above);
+        let reached = node.raft_mode().map_or(0, |mode| mode.state().revision).max(above);
         let unix_us =
             if self.apply { startup::unix_us_after_pause(reached) } else { startup::unix_us() };
         let mut snapshot = node.into_survivor_at(survey, unix_us).expect("it is a member");
@@ -164,15 +173,16 @@ impl RecoverArgs {
 
     fn print(&self, summary: &LogSummary, plan: &Plan) {
         if !self.summaries.is_empty() {
-            return say(plan);
+            return print_line(plan);
         }
-        say(summary);
-        if !plan.objection().is_some_and(|it| self.is_stopped_by(it)) {
-            note(&format!("If no other node is left:\n{plan}"));
+        print_line(summary);
+        if !plan.objection().is_some_and(|objection| self.is_stopped_by(objection)) {
+            print_to_stderr(&format!("If no other node is left:\n{plan}"));
         }
     }
 
-    /// This node's log summary, if it can be a survivor and the others are of its cluster.
+    /// Returns this node's log summary. Fails if this node is not a Raft member, or if a summary on
+    /// the command line belongs to another cluster.
     fn own_summary(&self, node: &Node) -> anyhow::Result<LogSummary> {
         let name = self.args.node.clone();
         let (Some(raft), Some(cluster)) = (node.raft(), node.cluster()) else {
@@ -180,15 +190,18 @@ impl RecoverArgs {
         };
         ensure!(raft.is_member(), "{name} is not a member, or has not received the log yet");
         let own = LogSummary { name, last: raft.log().last(), cluster };
-        if let Some(other) = self.summaries.iter().find(|it| it.cluster != cluster) {
+        if let Some(other) = self.summaries.iter().find(|summary| summary.cluster != cluster) {
             bail!("{other} belongs to another cluster; this node's log summary is {own}");
         }
         Ok(own)
     }
 
-    /// `--plan` only fails for what its own step can't get past: without summaries it is the first
-    /// step, and with them it may run on any node, and shows what `--force` would do about an
-    /// objection.
+    /// Whether `objection` makes this command fail.
+    ///
+    /// - `--apply` fails on every objection, unless `--force` is given.
+    /// - `--plan` without summaries is the first step, and fails only if later steps can't help.
+    /// - `--plan` with summaries may run on any node. It tolerates some objections, to show what
+    ///   `--force` would do about them.
     fn is_stopped_by(&self, objection: &Objection) -> bool {
         if self.apply {
             !self.force
@@ -210,8 +223,9 @@ impl RecoverArgs {
             let first_surveyor = surveyor.clone();
             let first = Survey::new(own);
             let first = tokio::spawn(async move { first_surveyor.complete(first).await });
-            let callers = self.callers(surveyor).await;
-            let first = first.await.unwrap_or_else(|it| std::panic::resume_unwind(it.into_panic()));
+            let callers = self.listen_for_members(surveyor).await;
+            let first =
+                first.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
             if callers.as_ref().is_ok_and(Vec::is_empty) && !first.has_hearsay(own) {
                 return first;
             }
@@ -230,25 +244,28 @@ impl RecoverArgs {
             second.set_left_behind(left_behind);
             surveyor.complete(second).await
         });
-        // Do not wait for a name server that is silent.
+        // Do not wait for a DNS look-up that hangs.
         runtime.shutdown_background();
         Ok(survey)
     }
 
-    /// Listens instead of the daemon. Members that have joined or moved since it stopped can be
-    /// found in no other way.
+    /// Listens on the stopped daemon's peer port, and returns the nodes that connect. This is the
+    /// only way to find members that have joined or moved since the daemon stopped.
     ///
-    /// Listening fails if the address is this machine's, but can't be used. A disk that was moved
-    /// to another machine only gets a warning: nothing could be heard at its old address.
-    async fn callers(&self, surveyor: &MemberSurveyor) -> anyhow::Result<Vec<InboundPeerTrust>> {
+    /// Fails if the port is in use or not permitted. Other errors only cause a warning: the disk
+    /// may have moved to another machine, which can't listen at the old address anyway.
+    async fn listen_for_members(
+        &self,
+        surveyor: &MemberSurveyor,
+    ) -> anyhow::Result<Vec<InboundPeerTrust>> {
         let listen = &self.args.listen;
         let known = &surveyor.ours.hello.address;
         let address = if listen.is_empty() || listen.ends_with(":0") { known } else { listen };
         let began = Instant::now();
         match peers::address::bind(address).await {
             Ok(listener) => {
-                // Members look up the same name before each attempt, so a slow name server makes
-                // them dial less often.
+                // Add the time that resolving the name took. Members resolve the same name before
+                // each attempt, so a slow name server makes them dial less often.
                 let step_timeout = surveyor.step_timeout + began.elapsed();
                 Ok(MemberSurveyor { step_timeout, ..surveyor.clone() }.listen(listener).await)
             }
@@ -256,7 +273,7 @@ impl RecoverArgs {
                 bail!("can't listen on {address}: {}", error.kind())
             }
             Err(error) => {
-                note(&format!(
+                print_to_stderr(&format!(
                     "can't listen on {address}: {error}. Members that this node does not know may \
                      go unnoticed; pass its usual --listen"
                 ));
@@ -266,21 +283,21 @@ impl RecoverArgs {
     }
 }
 
-/// Waits for the members that accept connections, but have not answered. Unless one of them reacts,
-/// they count as gone.
-fn give_up_frozen(survey: &mut Survey, own_address: &str) -> Result<(), DaemonError> {
+/// Waits up to [`FROZEN_AFTER`] for the members that accept connections, but have not answered. If
+/// none of them reacts, marks them all as lost in `survey`.
+fn give_up_frozen_members(survey: &mut Survey, own_address: &str) -> Result<(), DaemonError> {
     let silent: Vec<_> = survey.responding(Response::Unresponsive).cloned().collect();
-    let names = silent.iter().map(|it| it.name.as_str());
+    let names = silent.iter().map(|member| member.name.as_str());
     let seconds = FROZEN_AFTER.as_secs();
     let names = names.collect::<Vec<_>>().join(", ");
-    note(&format!(
+    print_to_stderr(&format!(
         "waiting up to {seconds} s for daemons that accept connections, but don't answer: {names}"
     ));
     let runtime = runtime()?;
     let is_any_alive = runtime.block_on(async {
         let addresses = silent.iter().map(|member| seen_from(own_address, &member.address));
         let mut probes: JoinSet<_> =
-            addresses.map(|it| async move { reacts(&it, FROZEN_AFTER).await }).collect();
+            addresses.map(|address| async move { reacts(&address, FROZEN_AFTER).await }).collect();
         while let Some(reacted) = probes.join_next().await {
             if reacted.unwrap_or(true) {
                 return true;
@@ -290,7 +307,7 @@ fn give_up_frozen(survey: &mut Survey, own_address: &str) -> Result<(), DaemonEr
     });
     runtime.shutdown_background();
     if !is_any_alive {
-        note(&format!(
+        print_to_stderr(&format!(
             "these daemons are frozen and are treated as lost; kill them before they resume: \
              {names}"
         ));
@@ -306,11 +323,11 @@ fn runtime() -> Result<Runtime, DaemonError> {
     runtime.context("can't start the runtime").map_err(DaemonError::Broken)
 }
 
-fn say(text: &impl fmt::Display) {
-    // If nobody reads it, there is still the exit code.
+fn print_line(text: &impl fmt::Display) {
+    // Ignore a closed stdout: the exit code still reports the outcome.
     let _ = writeln!(io::stdout(), "{text}");
 }
 
-fn note(text: &str) {
+fn print_to_stderr(text: &str) {
     let _ = writeln!(io::stderr(), "{text}");
 }

@@ -26,13 +26,15 @@ use crate::join::seeds::JoinSeeds;
 use crate::process::DaemonError;
 use crate::startup::{self, OpenedDataDir, seed_check};
 
-/// Opens the data directory. If it is empty and there is a backup to restore, fills it first.
+/// Opens the data directory. If it is empty and `--restore` is set, restores the backup into it
+/// first.
 pub(crate) fn open(
     args: &DaemonArgs,
     path: &Path,
     seeds: &JoinSeeds,
 ) -> Result<OpenedDataDir, DaemonError> {
-    let Some((Restored { mut contents, reached, .. }, warnings)) = wanted(args, path)? else {
+    let Some((Restored { mut contents, reached, .. }, warnings)) = backup_to_restore(args, path)?
+    else {
         return open_existing(args, path, seeds);
     };
     if !args.restore_only {
@@ -44,8 +46,9 @@ pub(crate) fn open(
     let hash = contents.hash();
     let revision = contents.state.revision;
     let reached = reached.max(args.revision_above.unwrap_or(0));
-    let mut contents = write(args, path, contents, reached)?;
-    // What counts is what the files hold.
+    let mut contents = write_data_dir(args, path, contents, reached)?;
+    // Verify the restore against what was actually written: read the files back, and compare
+    // hashes.
     let mut start = startup::open(args, path, seeds)?;
     if let Some((raft, causal)) =
         start.found.snapshot.as_ref().zip(start.found.causal_snapshot.as_ref())
@@ -86,21 +89,23 @@ pub(crate) fn open(
     Ok(start)
 }
 
-/// Opens a directory that this process does not restore. If `--restore-only` has filled it, and it
-/// has never run, its revision moves to the present: another restore may have run meanwhile.
+/// Opens a data directory without restoring a backup.
+///
+/// If `--restore-only` has filled the directory and the node has never run, first advances its
+/// revision to match the current time. Another restore may have used higher revisions meanwhile.
 fn open_existing(
     args: &DaemonArgs,
     path: &Path,
     seeds: &JoinSeeds,
 ) -> Result<OpenedDataDir, DaemonError> {
     let mut start = startup::open(args, path, seeds)?;
-    // A node's first election is in term 2.
-    let restored = start.found.snapshot.as_mut().filter(|it| it.last.term == Term(1));
+    // Only a restore writes a snapshot of term 1, because a node's first election is in term 2.
+    let restored = start.found.snapshot.as_mut().filter(|snapshot| snapshot.last.term == Term(1));
     let (Some(snapshot), Some(owner)) = (restored, start.storage.owner()) else { return Ok(start) };
-    if !start.storage.is_log_empty().map_err(|it| disk::failure(path, &args.node, it))? {
+    if !start.storage.is_log_empty().map_err(|error| disk::failure(path, &args.node, error))? {
         return Ok(start);
     }
-    // The restore has left the gap.
+    // Pass 0, because the restore has already left a gap above the backup's revision.
     let unix_us = startup::unix_us_after_pause(0);
     let revision = snapshot.state.revision;
     snapshot.state.revision = clock_reading(revision, unix_us).unwrap_or(0).max(revision);
@@ -111,17 +116,21 @@ fn open_existing(
     startup::open(args, path, seeds)
 }
 
-/// Restores the backup only in memory.
+/// For `--check-config`: restores the backup in memory only, and logs its warnings.
 pub(crate) fn check(args: &DaemonArgs, path: &Path) -> Result<(), DaemonError> {
-    let warnings = wanted(args, path)?.map(|(_, warnings)| warnings);
+    let warnings = backup_to_restore(args, path)?.map(|(_, warnings)| warnings);
     for warning in warnings.iter().flatten() {
         tracing::warn!("{warning}");
     }
     Ok(())
 }
 
-/// Reads the backup, if there is one and the data directory is empty.
-fn wanted(args: &DaemonArgs, path: &Path) -> Result<Option<(Restored, Vec<Doubt>)>, DaemonError> {
+/// Reads the backup of `--restore`, and returns it with its warnings. Returns `None` if the flag is
+/// not set, or the data directory is not empty.
+fn backup_to_restore(
+    args: &DaemonArgs,
+    path: &Path,
+) -> Result<Option<(Restored, Vec<Doubt>)>, DaemonError> {
     let Some(backup) = &args.restore else {
         if args.revision_above.is_none() {
             return Ok(None);
@@ -130,7 +139,7 @@ fn wanted(args: &DaemonArgs, path: &Path) -> Result<Option<(Restored, Vec<Doubt>
         if !path.join(RECORD).exists() {
             return Err(DaemonError::Configuration(anyhow!(misused)));
         }
-        // It is left over from one of these, and must not keep the node down.
+        // The flag is left over from an earlier restore or recovery, and must not prevent a start.
         tracing::warn!("{misused}, and is ignored; remove it");
         return Ok(None);
     };
@@ -147,11 +156,11 @@ fn wanted(args: &DaemonArgs, path: &Path) -> Result<Option<(Restored, Vec<Doubt>
         return Ok(None);
     }
     let restored =
-        read(backup, args.at).with_context(|| format!("can't restore {}", backup.display()));
+        read_backup(backup, args.at).with_context(|| format!("can't restore {}", backup.display()));
     restored.map(Some).map_err(DaemonError::Configuration)
 }
 
-fn read(path: &Path, until: Option<Moment>) -> anyhow::Result<(Restored, Vec<Doubt>)> {
+fn read_backup(path: &Path, until: Option<Moment>) -> anyhow::Result<(Restored, Vec<Doubt>)> {
     let file = input_file::open(path)?;
     if !path.is_dir() {
         let restored = restore(BufReader::new(file), io::empty(), until)?;
@@ -166,9 +175,11 @@ fn read(path: &Path, until: Option<Moment>) -> anyhow::Result<(Restored, Vec<Dou
     Ok(restore_moment(&Chain::traces_among(&names), until, open)?)
 }
 
-/// Writes the files of a founder. Its record comes last: until then the directory counts as empty.
-/// Returns the contents without what the files hold.
-fn write(
+/// Writes the backup as the files of a new cluster's first member. The node's identity record is
+/// written last, so the directory counts as empty until all data is there.
+///
+/// Returns `contents` without the raft and causal data, which have moved into the files.
+fn write_data_dir(
     args: &DaemonArgs,
     path: &Path,
     mut contents: Contents,

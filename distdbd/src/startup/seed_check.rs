@@ -1,4 +1,4 @@
-//! Keeps `--restore` from creating a second cluster beside one that still runs.
+//! Keeps `--restore` from creating a second cluster while the original one still runs.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use crate::peers::address;
 use crate::process::DaemonError;
 use crate::tls::NodeTlsIdentity;
 
-/// A seed that has not answered by then counts as unreachable.
+/// How long to wait for the seeds. One that has not answered by then counts as unreachable.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Fails if a seed proves the secret, and has a cluster.
+/// Fails if a node at one of the seeds knows this node's secret, and belongs to a cluster.
 pub(super) fn refuse_live_cluster(args: &DaemonArgs, seeds: &JoinSeeds) -> Result<(), DaemonError> {
     let Some(secret) = seeds.secret else { return Ok(()) };
     let found = find_cluster(args, &seeds.addresses, secret).map_err(DaemonError::Broken)?;
@@ -37,7 +37,8 @@ fn find_cluster(
     seeds: &[String],
     secret: ClusterSecret,
 ) -> anyhow::Result<Option<(String, ClusterId)>> {
-    // This node has no key yet, and gets none if it is refused.
+    // Use a throwaway key: this node has none yet, and must not store one if the restore is
+    // refused.
     let key = NodeTlsIdentity::read(&NodeTlsIdentity::generate()?)?;
     let hello = Hello {
         protocol_min: PROTOCOL_MIN,
@@ -60,7 +61,7 @@ fn find_cluster(
         let asking = ask_seeds(seeds, &hello, &key, secret);
         timeout(ANSWER_TIME_MAX, asking).await.ok().flatten()
     });
-    // Do not wait for a name server that is silent.
+    // Do not wait for a DNS look-up that hangs.
     runtime.shutdown_background();
     Ok(found)
 }
