@@ -1,4 +1,4 @@
-//! The address of an instance, as the value of its key has it.
+//! Parses the address of a service instance from the value of its key.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -9,26 +9,31 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct InstanceAddress {
     pub(crate) host: InstanceHost,
-    /// 0 if the value has none.
+    /// The port, or 0 if the value names none.
     pub(crate) port: u16,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum InstanceHost {
     Ip(IpAddr),
-    /// In lower case.
+    /// A host name, in lower case.
     Name(Name<Bytes>),
 }
 
 impl InstanceAddress {
-    /// `None` for any other text, which may be a secret.
+    /// Parses `IP`, `IP:PORT` or `HOST:PORT`. Returns `None` for any other value, which may be a
+    /// secret and must not be served.
     pub(crate) fn parse(value: &[u8]) -> Option<Self> {
         let text = str::from_utf8(value).ok()?.trim();
-        let alone = text.strip_prefix('[').and_then(|it| it.strip_suffix(']')).unwrap_or(text);
-        let without_port = |_| alone.parse().map(|ip: IpAddr| SocketAddr::new(ip, 0));
-        let Ok(address) = text.parse().or_else(without_port) else { return Self::named(text) };
-        // A service may listen on 0.0.0.0, but a client would connect to its own machine.
-        let ip = Some(address.ip().to_canonical()).filter(|it| !it.is_unspecified())?;
+        let unbracketed =
+            text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+        let without_port = |_| unbracketed.parse().map(|ip: IpAddr| SocketAddr::new(ip, 0));
+        let Ok(address) = text.parse().or_else(without_port) else {
+            return Self::parse_host_and_port(text);
+        };
+        // Reject wildcards: a service may listen on 0.0.0.0, but a client that dials that address
+        // would reach its own machine.
+        let ip = Some(address.ip().to_canonical()).filter(|ip| !ip.is_unspecified())?;
         Some(Self { host: InstanceHost::Ip(ip), port: address.port() })
     }
 
@@ -39,9 +44,12 @@ impl InstanceAddress {
         }
     }
 
-    /// Its position in one client's order of all addresses (rendezvous hashing). It is the same on
-    /// every server and after a restart, and does not depend on the other instances.
-    /// All machines have the same loopback addresses, so there the `host_name` tells them apart.
+    /// Returns a sort key that gives each client its own order of the addresses (rendezvous
+    /// hashing). The key is the same on every server and after a restart, and does not depend on
+    /// the other instances.
+    ///
+    /// Loopback clients have the same IP address on all machines, so for them this machine's
+    /// `host_name` is hashed, too.
     pub(crate) fn rank_for(&self, client: IpAddr, host_name: &[u8]) -> u64 {
         let hash_ip = |ip, seed| match ip {
             IpAddr::V4(ip) => xxh3_64_with_seed(&ip.octets(), seed),
@@ -57,19 +65,23 @@ impl InstanceAddress {
         }
     }
 
-    /// `HOST:PORT`, with a dotted host name (RFC 1123 §2.1).
-    fn named(text: &str) -> Option<Self> {
+    /// Parses `HOST:PORT`, where the host name must contain a dot (RFC 1123 §2.1).
+    fn parse_host_and_port(text: &str) -> Option<Self> {
         let (host, port) = text.split_once(':').filter(|(_, port)| !port.starts_with('+'))?;
         let host = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();
         let is_label = |label: &str| {
             label.trim_matches('-') == label
-                && label.chars().all(|it| it.is_ascii_alphanumeric() || it == '-')
+                && label
+                    .chars()
+                    .all(|character| character.is_ascii_alphanumeric() || character == '-')
         };
-        // The last label tells a name from a mistyped address, such as 192.0.2.256.
-        let is_name = host.rsplit_once('.')?.1.starts_with(|it: char| it.is_ascii_alphabetic())
-            && host.split('.').all(|label| !label.is_empty() && is_label(label));
+        // The last label must start with a letter. That rejects a mistyped IP address, such as
+        // 192.0.2.256.
+        let is_name =
+            host.rsplit_once('.')?.1.starts_with(|first: char| first.is_ascii_alphabetic())
+                && host.split('.').all(|label| !label.is_empty() && is_label(label));
         let name = host.parse().ok().filter(|_| is_name)?;
-        let port = port.parse().ok().filter(|it| *it != 0)?;
+        let port = port.parse().ok().filter(|port| *port != 0)?;
         Some(Self { host: InstanceHost::Name(name), port })
     }
 }

@@ -1,4 +1,4 @@
-//! Turns a query into its response.
+//! Builds the response to a DNS query.
 //!
 //! Not done: recursion, zone transfers, DNSSEC, and EDNS options, which are ignored.
 
@@ -31,15 +31,16 @@ use crate::zone::{self, DnsZone};
 type DnsResponseBuffer = StaticCompressor<BytesMut>;
 type ParsedDnsQuestion<'a> = domain::base::Question<ParsedName<&'a [u8]>>;
 
-/// Far more than a name and the usual options take.
+/// The maximum size of a query: far more than a name and the usual options need.
 pub(crate) const QUERY_BYTES_MAX: usize = 4_096;
 
-/// An OPT record without options.
+/// The size of an EDNS OPT record without options.
 const OPT_BYTES: usize = 11;
 
-/// `None` for less than a header, and for a response: two servers would answer each other for ever.
+/// Returns the response to `query`, or `None` to send nothing. A message that is shorter than a
+/// header gets no response. Nor does a response, or two servers could answer each other for ever.
 pub(crate) fn respond(server: &DnsServer, query: &[u8], route: DnsRoute) -> Option<BytesMut> {
-    let query = Message::from_slice(query).ok().filter(|it| !it.header().qr())?;
+    let query = Message::from_slice(query).ok().filter(|message| !message.header().qr())?;
     let question = query.sole_question().ok();
     let edns = read_edns(query);
     let found = match (&question, &edns) {
@@ -51,8 +52,9 @@ pub(crate) fn respond(server: &DnsServer, query: &[u8], route: DnsRoute) -> Opti
     };
     let code = found.as_ref().map_or_else(|code| *code, |found| found.code);
     let edns = edns.ok().flatten();
-    let mut answer = begin(query, question.as_ref(), code.rcode())?;
-    // The library's limit is exclusive. A truncated response needs its OPT, too (RFC 6891 §7).
+    let mut answer = start_response(query, question.as_ref(), code.rcode())?;
+    // Reserve space for the OPT record, which even a truncated response needs (RFC 6891 §7). The
+    // push limit of the `domain` crate is exclusive, hence the `+ 1`.
     let reserved = if edns.is_some() { OPT_BYTES } else { 0 };
     let offered = edns.as_ref().map_or(0, OptRecord::udp_payload_size);
     answer.set_push_limit(route.bytes_max(offered) + 1 - reserved);
@@ -69,17 +71,21 @@ pub(crate) fn respond(server: &DnsServer, query: &[u8], route: DnsRoute) -> Opti
             Ok(())
         });
         pushed.ok()?;
-    } else if response.header().tc() && question.is_some_and(|it| it.qtype() != Rtype::SRV) {
+    } else if response.header().tc()
+        && question.is_some_and(|question| question.qtype() != Rtype::SRV)
+    {
         warn_of_truncation(route.client);
     }
     server.count_response(code, response.header().tc());
     Some(response.finish().into_target())
 }
 
-/// It is read once, so that a client keeps its part of an answer.
+/// This machine's host name, which helps to select the records of a truncated answer. It is read
+/// only once, so that a client keeps getting the same records.
 static HOST_NAME: LazyLock<OsString> = LazyLock::new(|| gethostname().unwrap_or_default());
 
-/// musl before 1.2.4 has neither EDNS nor TCP, and dnsmasq empties a truncated response.
+/// Warns once that a client without EDNS got a truncated answer. Some can't handle that: musl
+/// before 1.2.4 has neither EDNS nor TCP, and dnsmasq empties a truncated response.
 fn warn_of_truncation(client: IpAddr) {
     static WARNED: Once = Once::new();
     WARNED.call_once(|| {
@@ -90,7 +96,8 @@ fn warn_of_truncation(client: IpAddr) {
     });
 }
 
-/// SRV queries come mostly from load balancers, which need every instance.
+/// Warns once that `--max-records` has shortened an SRV answer. SRV queries come mostly from load
+/// balancers, which need every instance.
 fn warn_of_sampling(client: IpAddr) {
     static WARNED: Once = Once::new();
     WARNED.call_once(|| {
@@ -101,18 +108,20 @@ fn warn_of_sampling(client: IpAddr) {
     });
 }
 
-/// A query has at most one OPT record, with the root's name (RFC 6891 §6.1).
+/// Returns the query's OPT record, if it has one. Fails with FORMERR if there are several, or if
+/// the record's name is not the root (RFC 6891 §6.1).
 fn read_edns(query: &Message<[u8]>) -> Result<Option<OptRecord<&[u8]>>, OptRcode> {
     let mut found = None;
     for record in query.additional().map_err(|_| OptRcode::FORMERR)?.limit_to::<Opt<_>>() {
-        let record = record.ok().filter(|it| it.owner().is_root() && found.is_none());
+        let record = record.ok().filter(|record| record.owner().is_root() && found.is_none());
         found = Some(record.ok_or(OptRcode::FORMERR)?.into());
     }
     Ok(found)
 }
 
-/// The header and the question. `start_answer` would copy any number of questions.
-fn begin(
+/// Writes the header and the question of a response. The `domain` crate's `start_answer` is not
+/// used, because it would copy any number of questions from the query.
+fn start_response(
     query: &Message<[u8]>,
     question: Option<&ParsedDnsQuestion<'_>>,
     code: Rcode,
@@ -131,7 +140,7 @@ fn begin(
     Some(response.answer())
 }
 
-/// What a zone has for a question.
+/// The result of looking up a question in a zone, with the settings needed to write the response.
 struct ZoneLookup<'a> {
     question: &'a ParsedDnsQuestion<'a>,
     route: DnsRoute,
@@ -140,7 +149,7 @@ struct ZoneLookup<'a> {
     records_max: usize,
     code: OptRcode,
     is_apex: bool,
-    /// One for each record that the name has.
+    /// The addresses to answer with, one per record.
     addresses: Vec<InstanceAddress>,
 }
 
@@ -151,7 +160,7 @@ impl<'a> ZoneLookup<'a> {
         route: DnsRoute,
     ) -> Result<Self, OptRcode> {
         let labels: Vec<_> = question.qname().iter().map(Label::as_slice).collect();
-        let path = catalog::path(labels.into_iter().filter(|it| !it.is_empty()));
+        let path = catalog::path(labels.into_iter().filter(|label| !label.is_empty()));
         let path = path.ok_or(OptRcode::FORMERR)?;
         let is_served = matches!(question.qclass(), Class::IN | Class::ANY)
             && !matches!(question.qtype(), Rtype::AXFR | Rtype::IXFR);
@@ -159,17 +168,19 @@ impl<'a> ZoneLookup<'a> {
         let zone = zones.max_by_key(|zone| zone.path.len()).ok_or(OptRcode::REFUSED)?;
         let below = &path[zone.path.len()..];
         let found = zone::find(server.catalog().as_ref().ok_or(OptRcode::SERVFAIL)?, below);
-        // A name above another of our domains exists, too (RFC 8020 §2).
-        let exists = found.is_some() || server.zones.iter().any(|it| it.path.starts_with(&path));
+        // A name also exists if it is an ancestor of another domain that we serve (RFC 8020 §2).
+        let exists =
+            found.is_some() || server.zones.iter().any(|zone| zone.path.starts_with(&path));
         let code = if exists { OptRcode::NOERROR } else { OptRcode::NXDOMAIN };
         let is_apex = below.is_empty();
         let ttl = server.ttl;
         let records_max = server.records_max;
-        // A cached CNAME would hide the SRV records of a name such as `_web._tcp`.
+        // Never answer with a CNAME for a name such as `_web._tcp`: once cached, it would hide the
+        // name's SRV records.
         let may_alias = !question.qname().first().as_slice().starts_with(b"_");
         let addresses = match question.qtype() {
             Rtype::NS if is_apex => vec![route.server.into()],
-            kind => select(found.unwrap_or_default(), kind, may_alias),
+            kind => select_addresses(found.unwrap_or_default(), kind, may_alias),
         };
         if question.qtype() == Rtype::SRV && addresses.len() > records_max {
             warn_of_sampling(route.client);
@@ -187,29 +198,34 @@ impl<'a> ZoneLookup<'a> {
         };
         let mut authority = answer.authority();
         if authority.counts().ancount() == 0 {
-            // Its TTL limits negative caching (RFC 2308 §3).
+            // An empty answer carries the SOA record, whose TTL limits negative caching (RFC 2308
+            // §3).
             written = written.and_then(|()| authority.push(self.soa()));
         }
         let mut response = authority.additional();
         response.header_mut().set_aa(true);
-        // Over TCP there is no larger response to ask for, and a sample is better than a failure.
+        // Never set the truncation flag over TCP: the client can't get a larger response, and a
+        // partial answer is better than a failure.
         response.header_mut().set_tc(written.is_err() && self.route.transport != DnsTransport::Tcp);
         if written.is_ok() && matches!(self.question.qtype(), Rtype::SRV | Rtype::NS) {
             self.addresses.truncate(self.records_max);
             self.addresses.sort_unstable();
-            self.addresses.dedup_by(|it, other| it.host == other.host);
-            // Those that don't fit are left out without notice (RFC 2181 §9), the same each time.
-            let _ = self.addresses.iter().try_for_each(|it| {
-                let name = self.zone.target(&it.host);
-                it.ip().map_or(Ok(()), |ip| self.write_address(&mut response, name, ip))
+            self.addresses.dedup_by(|address, other| address.host == other.host);
+            // Add the targets' addresses. Those that don't fit are omitted without the truncation
+            // flag (RFC 2181 §9); the sorting makes them the same ones each time.
+            let _ = self.addresses.iter().try_for_each(|address| {
+                let name = self.zone.target(&address.host);
+                address.ip().map_or(Ok(()), |ip| self.write_address(&mut response, name, ip))
             });
         }
         response
     }
 
-    /// Writes a random sample. If that does not fit, a client gets the same part each time, because
-    /// HAProxy takes a missing record for a stopped server. A change of one instance then replaces
-    /// about one record.
+    /// Writes up to `records_max` randomly chosen records, and fails if they don't all fit.
+    ///
+    /// In that case, it writes a subset that is stable for each client, because HAProxy takes a
+    /// missing record for a stopped server. A change of one instance then replaces about one
+    /// record.
     fn write_sample(
         &mut self,
         answer: &mut AnswerBuilder<DnsResponseBuffer>,
@@ -217,8 +233,9 @@ impl<'a> ZoneLookup<'a> {
         self.addresses.shuffle(&mut rand::rng());
         let written = self.write_first(answer, self.records_max);
         if written.is_err() {
-            self.addresses
-                .sort_by_cached_key(|it| it.rank_for(self.route.client, HOST_NAME.as_bytes()));
+            self.addresses.sort_by_cached_key(|address| {
+                address.rank_for(self.route.client, HOST_NAME.as_bytes())
+            });
             let _ = self.write_first(answer, self.records_max);
             let fitting = usize::from(answer.counts().ancount());
             self.addresses[..fitting].shuffle(&mut rand::rng());
@@ -227,7 +244,7 @@ impl<'a> ZoneLookup<'a> {
         written
     }
 
-    /// Replaces the answers with the records of the first addresses.
+    /// Replaces the answer section with the records for the first `count` addresses.
     fn write_first(
         &self,
         answer: &mut AnswerBuilder<DnsResponseBuffer>,
@@ -236,12 +253,12 @@ impl<'a> ZoneLookup<'a> {
         let name = self.question.qname();
         let ttl = self.ttl;
         answer.rewind();
-        self.addresses.iter().take(count).try_for_each(|it| {
-            let target = || self.zone.target(&it.host);
-            match (self.question.qtype(), it.ip()) {
-                (Rtype::SRV, _) => answer.push((name, ttl, Srv::new(1, 1, it.port, target()))),
-                // In a cache, it would replace the parent's delegation (RFC 2181 §5.4.1), which
-                // also names the other servers.
+        self.addresses.iter().take(count).try_for_each(|address| {
+            let target = || self.zone.target(&address.host);
+            match (self.question.qtype(), address.ip()) {
+                (Rtype::SRV, _) => answer.push((name, ttl, Srv::new(1, 1, address.port, target()))),
+                // Use a TTL of 0. If cached, this record would replace the parent zone's delegation
+                // (RFC 2181 §5.4.1), which also names the other servers.
                 (Rtype::NS, _) => answer.push((name, Ttl::ZERO, Ns::new(target()))),
                 (_, Some(ip)) => self.write_address(answer, name, ip),
                 (_, None) => answer.push((name, ttl, Cname::new(target()))),
@@ -261,7 +278,8 @@ impl<'a> ZoneLookup<'a> {
         }
     }
 
-    /// There are no secondary servers, so only the last number matters.
+    /// Returns the zone's SOA record. There are no secondary servers, so of its numbers only the
+    /// last one matters: the TTL for negative caching.
     fn soa(&self) -> impl ComposeRecord {
         let server = self.zone.target(&InstanceHost::Ip(self.route.server));
         let mailbox = Name::root();
@@ -270,28 +288,29 @@ impl<'a> ZoneLookup<'a> {
     }
 }
 
-/// The addresses for records of a type. No record is repeated (RFC 2181 §5).
-fn select(
+/// Returns the addresses that answer a query of type `kind`, without duplicate records (RFC 2181
+/// §5). If `may_alias` and all instances have host names, returns one of them for a CNAME.
+fn select_addresses(
     mut addresses: Vec<InstanceAddress>,
     kind: Rtype,
     may_alias: bool,
 ) -> Vec<InstanceAddress> {
-    // A name has one CNAME or addresses, never both (RFC 2181 §10.1).
+    // A name has either one CNAME or address records, never both (RFC 2181 §10.1).
     if may_alias
         && matches!(kind, Rtype::A | Rtype::AAAA | Rtype::CNAME | Rtype::ANY)
-        && addresses.iter().all(|it| it.ip().is_none())
+        && addresses.iter().all(|address| address.ip().is_none())
     {
         return addresses.choose(&mut rand::rng()).into_iter().cloned().collect();
     }
-    addresses.retain(|it| match kind {
-        Rtype::A => it.ip().is_some_and(|ip| ip.is_ipv4()),
-        Rtype::AAAA => it.ip().is_some_and(|ip| ip.is_ipv6()),
-        Rtype::SRV => it.port != 0,
-        _ => kind == Rtype::ANY && it.ip().is_some(),
+    addresses.retain(|address| match kind {
+        Rtype::A => address.ip().is_some_and(|ip| ip.is_ipv4()),
+        Rtype::AAAA => address.ip().is_some_and(|ip| ip.is_ipv6()),
+        Rtype::SRV => address.port != 0,
+        _ => kind == Rtype::ANY && address.ip().is_some(),
     });
     addresses.sort_unstable();
-    addresses.dedup_by(|it, other| {
-        it.host == other.host && (kind != Rtype::SRV || it.port == other.port)
+    addresses.dedup_by(|address, other| {
+        address.host == other.host && (kind != Rtype::SRV || address.port == other.port)
     });
     addresses
 }

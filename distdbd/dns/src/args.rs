@@ -1,4 +1,4 @@
-//! The command line.
+//! The command line of `distdb-dns`.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,7 +14,8 @@ use domain::base::Ttl;
 
 use crate::zone::DnsZone;
 
-/// A start without a majority waits this long before it takes the node's own copy.
+/// The timeout of requests to the daemon. If the cluster has no majority at the start, the server
+/// waits this long before it falls back to a stale read.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Answers DNS queries for NAME.service.distdb from the keys of 'distdbctl register'
@@ -74,7 +75,7 @@ pub(crate) struct DnsArgs {
 }
 
 impl DnsArgs {
-    /// The settings for connecting to the daemon.
+    /// Returns the client settings for connecting to the daemon.
     pub(crate) fn config(&self) -> anyhow::Result<Config> {
         let find = || discovery::socket_of(self.node.as_ref(), self.runtime_dir.clone());
         let config = Config::new([self.socket.clone().map_or_else(find, Ok)?]).timeout(TIMEOUT);

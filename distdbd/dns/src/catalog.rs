@@ -1,26 +1,27 @@
-//! The registered services, by their names in the DNS.
+//! The registered services, indexed by their DNS names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use crate::address::InstanceAddress;
 
-/// `register` writes `services/NAME/INSTANCE`.
+/// The prefix of all service keys: `distdbctl register` writes `services/NAME/INSTANCE`.
 pub(crate) const PREFIX: &str = "services/";
 
-/// The instances of all services.
+/// The instances of all registered services.
 ///
-/// Invariant: no service is empty.
+/// Invariant: every service has at least one instance.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct ServiceCatalog {
-    /// For the [`path`] of each service, its keys and their addresses.
+    /// Maps each service's name, encoded by [`path`], to its instances' keys and addresses.
     services: BTreeMap<Vec<u8>, BTreeMap<String, InstanceAddress>>,
-    /// The keys that are no instances.
+    /// The keys that are not served, because their name or their value is invalid.
     skipped: BTreeSet<String>,
 }
 
 impl ServiceCatalog {
-    /// Stores or removes a key. Returns why it is skipped, unless it was skipped before.
+    /// Stores an instance's key, or removes it if `value` is `None`. If the key is invalid, returns
+    /// the reason, unless the key was already being skipped.
     pub(crate) fn set(&mut self, key: &str, value: Option<&[u8]>) -> Option<&'static str> {
         let service = service_of(key);
         let was_skipped = self.skipped.remove(key);
@@ -43,7 +44,8 @@ impl ServiceCatalog {
         (!was_skipped).then_some(reason)
     }
 
-    /// The addresses of a service. The list is empty if only names below it exist.
+    /// Returns the addresses of the service with the encoded name `path`. The list is empty if only
+    /// subdomains of that name exist. Returns `None` if the name does not exist at all.
     pub(crate) fn find(&self, path: &[u8]) -> Option<Vec<InstanceAddress>> {
         let onwards = (Bound::Included(path), Bound::Unbounded);
         let (next, instances) = self.services.range::<[u8], _>(onwards).next()?;
@@ -55,18 +57,19 @@ impl ServiceCatalog {
         self.skipped.contains(key)
     }
 
-    /// The numbers of services, instances and skipped keys.
+    /// Returns the numbers of services, instances and skipped keys.
     pub(crate) fn counts(&self) -> [usize; 3] {
         [self.services.len(), self.services.values().map(BTreeMap::len).sum(), self.skipped.len()]
     }
 }
 
-/// A name's labels from right to left, in lower case, each after its length. So a domain is a
-/// prefix of the names below it. `None` if a label is empty or too long (RFC 1035 §2.3.4).
+/// Encodes a DNS name so that a domain is a byte prefix of all its subdomains. The labels are
+/// written from right to left, in lower case, each preceded by its length. Returns `None` if a
+/// label is empty or too long (RFC 1035 §2.3.4).
 pub(crate) fn path<'a>(labels: impl DoubleEndedIterator<Item = &'a [u8]>) -> Option<Vec<u8>> {
     let mut path = Vec::with_capacity(64);
     for label in labels.rev() {
-        path.push(u8::try_from(label.len()).ok().filter(|it| (1..=63).contains(it))?);
+        path.push(u8::try_from(label.len()).ok().filter(|length| (1..=63).contains(length))?);
         path.extend(label.iter().map(u8::to_ascii_lowercase));
     }
     Some(path)

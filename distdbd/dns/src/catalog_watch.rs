@@ -1,4 +1,5 @@
-//! Keeps the catalog up to date. After a failure, the last state stays.
+//! Keeps the catalog of services up to date with a watch. While the watch fails, queries are
+//! answered from the last known state.
 
 use std::convert::Infallible;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,15 +14,16 @@ use crate::visible_keys::{KeysChecksum, VisibleKeys};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// How often the progress of a quiet watch is requested.
+/// How long to wait for events before checking whether the watch is still current.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often a user who may read only some services looks whether these are still the same.
+/// If this user may read only some services: how often to check whether the access rules still show
+/// the same keys.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(4);
 
-/// How long a comparison waits for events that the node has sent before its checksum. If they take
-/// longer, the catalog is loaded needlessly.
-const DELIVERY_MAX: Duration = Duration::from_millis(200);
+/// How long a checksum comparison waits for watch events that the node sent before the checksum. If
+/// they arrive later, the checksums differ, and the catalog is reloaded needlessly.
+const EVENT_WAIT_MAX: Duration = Duration::from_millis(200);
 
 pub(crate) fn run(client: &Client, server: &DnsServer) {
     let mut reported = None;
@@ -35,36 +37,42 @@ pub(crate) fn run(client: &Client, server: &DnsServer) {
     }
 }
 
-/// Watches outlast restarts of the daemon. They fail after a compaction or a restore.
+/// Loads the catalog, and applies changes until an error occurs. A watch survives restarts of the
+/// daemon, but fails after a compaction or a restore.
 fn follow(client: &Client, server: &DnsServer) -> Result<Infallible, Error> {
     if server.catalog().is_none() {
-        load(client, server, |_| {})?; // Only this needs no majority.
+        load(client, server, |_| {})?; // Unlike a watch, this works without a majority.
     }
     loop {
-        // Lists and watches of a prefix silently omit what the user may not read. A watch of the
-        // key `services/` lasts exactly as long as nothing is omitted.
+        // Lists and watches of a prefix silently omit keys that the user may not read. To detect
+        // that, watch the single key `services/`: that watch is allowed exactly as long as nothing
+        // is omitted.
         match client.watch(Watch::key(PREFIX)) {
             Ok(sentinel) => follow_all(client, server, sentinel)?,
-            Err(error) if error.code() == Some(ErrorCode::Denied) => follow_some(client, server)?,
+            Err(error) if error.code() == Some(ErrorCode::Denied) => {
+                follow_visible(client, server)?;
+            }
             Err(error) => return Err(error),
         }
     }
 }
 
-/// Loads and follows the services as long as we may read all of them.
+/// Loads and follows all services. Returns `Ok` when the watch `sentinel` fails, which may mean
+/// that this user can no longer read all of them.
 fn follow_all(client: &Client, server: &DnsServer, mut sentinel: Watcher) -> Result<(), Error> {
     let revision = load(client, server, |_| {})?;
     let mut watcher = client.watch(Watch::prefix(PREFIX).from(revision + 1))?;
     loop {
         apply_next(server, &mut watcher)?;
-        if sentinel.next_within(Duration::ZERO).is_some_and(|it| it.is_err()) {
+        if sentinel.next_within(Duration::ZERO).is_some_and(|changes| changes.is_err()) {
             return Ok(());
         }
     }
 }
 
-/// Loads and follows the services that we may read, as long as the node shows the same ones.
-fn follow_some(client: &Client, server: &DnsServer) -> Result<(), Error> {
+/// Loads and follows the services that this user may read. Returns `Ok` when the node's checksum of
+/// the visible keys no longer matches, so that the caller reloads them.
+fn follow_visible(client: &Client, server: &DnsServer) -> Result<(), Error> {
     let mut keys = VisibleKeys::default();
     let revision = load(client, server, |entry| keys.on_listed(entry))?;
     let mut watcher = client.watch(Watch::prefix(PREFIX).from(revision + 1))?;
@@ -75,14 +83,15 @@ fn follow_some(client: &Client, server: &DnsServer) -> Result<(), Error> {
                 keys.on_event(&event);
             }
         }
-        if !compare(client, server, &mut watcher, &mut keys)? {
+        if !visible_keys_match(client, server, &mut watcher, &mut keys)? {
             return Ok(());
         }
     }
 }
 
-/// Whether the node shows exactly our keys. It follows the watch to the revision of the checksum.
-fn compare(
+/// Whether the node's checksum of the visible keys matches `keys`. Before comparing, applies the
+/// watch's events up to the checksum's revision.
+fn visible_keys_match(
     client: &Client,
     server: &DnsServer,
     watcher: &mut Watcher,
@@ -91,7 +100,7 @@ fn compare(
     let Some(checksum) = KeysChecksum::request(client) else { return Ok(false) };
     let mut later = Vec::new();
     while later.is_empty()
-        && let Some(changes) = watcher.next_within(DELIVERY_MAX)
+        && let Some(changes) = watcher.next_within(EVENT_WAIT_MAX)
     {
         let events = changes?.events;
         apply(server, &events);
@@ -110,7 +119,8 @@ fn compare(
     Ok(is_same)
 }
 
-/// Applies and returns the next changes, if they come soon.
+/// Waits up to [`CHECK_INTERVAL`] for changes, applies them to the catalog, and returns them. Also
+/// updates `server.is_current`.
 fn apply_next(server: &DnsServer, watcher: &mut Watcher) -> Result<Vec<Event>, Error> {
     let mut events = Vec::new();
     if let Some(changes) = watcher.next_within(CHECK_INTERVAL) {
@@ -125,14 +135,16 @@ fn apply_next(server: &DnsServer, watcher: &mut Watcher) -> Result<Vec<Event>, E
     Ok(events)
 }
 
-/// Replaces the catalog, shows each key to `on_listed`, and returns their revision.
+/// Replaces the catalog with a fresh list of the services, and calls `on_listed` for each key.
+/// Returns the revision of the list.
 fn load(
     client: &Client,
     server: &DnsServer,
     mut on_listed: impl FnMut(&Entry),
 ) -> Result<u64, Error> {
     let list = match client.list(PREFIX) {
-        // The node's own copy is better than nothing, but may be older than our last state.
+        // Fall back to a stale read only for the first load. Later, the node's copy may be older
+        // than the catalog.
         Err(error) if error.code().is_some() && server.catalog().is_none() => {
             client.list(Range::prefix(PREFIX).stale())?
         }
@@ -144,7 +156,10 @@ fn load(
         let entry = entry?;
         on_listed(&entry);
         let is_new = || server.catalog().as_ref().is_none_or(|old| !old.skips(&entry.key));
-        report(&entry.key, catalog.set(&entry.key, Some(&entry.value)).filter(|_| is_new()));
+        warn_if_skipped(
+            &entry.key,
+            catalog.set(&entry.key, Some(&entry.value)).filter(|_| is_new()),
+        );
     }
     if server.catalog().as_ref() == Some(&catalog) {
         return Ok(revision);
@@ -155,20 +170,21 @@ fn load(
     Ok(revision)
 }
 
-/// Queries see all changes of a revision at once, and don't wait for the log.
+/// Applies `events` to the catalog under one lock, so that queries see all changes of a revision at
+/// once. Warnings are logged after unlocking, so that queries don't wait for the logger.
 fn apply(server: &DnsServer, events: &[Event]) {
     let mut guard = server.catalog_mut();
     let catalog = guard.as_mut().expect("it is loaded before it is watched");
     let reasons: Vec<_> =
-        events.iter().map(|it| catalog.set(&it.key, it.value.as_deref())).collect();
+        events.iter().map(|event| catalog.set(&event.key, event.value.as_deref())).collect();
     drop(guard);
     for (event, reason) in events.iter().zip(reasons) {
-        report(&event.key, reason);
+        warn_if_skipped(&event.key, reason);
     }
 }
 
-/// The value may be a secret, and is not logged.
-fn report(key: &str, reason: Option<&str>) {
+/// Logs why `key` is skipped, if there is a `reason`. The value may be a secret, so it is omitted.
+fn warn_if_skipped(key: &str, reason: Option<&str>) {
     if let Some(reason) = reason {
         tracing::warn!("skipping {key}: {reason}");
     }

@@ -1,7 +1,7 @@
-//! UDP responses that come from the address that was asked.
+//! Sends each UDP response from the address to which its query was sent.
 //!
-//! On a socket that is bound to all addresses, the kernel would choose the source by its routes,
-//! and the client would drop a response from another address (RFC 2181 §4.1).
+//! On a socket that is bound to a wildcard address, the kernel would choose the source address by
+//! its routes. A client drops a response that comes from an unexpected address (RFC 2181 §4.1).
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -16,7 +16,8 @@ use nix::sys::socket::{
 
 use crate::route::{DnsRoute, DnsTransport};
 
-/// Makes the kernel report each datagram's destination. An IPv6 socket also does so for IPv4.
+/// Makes the kernel report each datagram's destination address. An IPv6 socket then reports it for
+/// IPv4 datagrams, too.
 pub(crate) fn prepare(socket: UdpSocket) -> io::Result<UdpSocket> {
     match socket.local_addr()? {
         SocketAddr::V4(_) => setsockopt(&socket, sockopt::Ipv4PacketInfo, &true)?,
@@ -25,7 +26,8 @@ pub(crate) fn prepare(socket: UdpSocket) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-/// Waits for one datagram, and sends its response. `None` if there is none, or it was not sent.
+/// Waits for one query, and sends the result of `respond` back. Returns the number of bytes sent,
+/// or `None` if there is no response or an error occurs.
 pub(crate) fn exchange(
     socket: &UdpSocket,
     buffer: &mut [u8],
@@ -39,7 +41,8 @@ pub(crate) fn exchange(
     let length = received.bytes;
     let peer = received.address?;
     let info = received.cmsgs().ok()?.next()?;
-    // Interface 0 leaves the choice to the routes, which may be asymmetric.
+    // Reply with interface index 0, so that the routing table picks the interface: routes may be
+    // asymmetric. Only a link-local address keeps its interface.
     let (v4, v6);
     let (client, server, source) = if let ControlMessageOwned::Ipv4PacketInfo(info) = info {
         v4 = in_pktinfo { ipi_ifindex: 0, ..info };

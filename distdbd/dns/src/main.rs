@@ -1,7 +1,7 @@
 //! `distdb-dns`: an authoritative DNS server for the keys of `distdbctl register`.
 //!
 //! ```text
-//!  distdbd ──▶ follow ──▶ Catalog ◀── zone ◀── answer ◀── transport ◀── resolvers
+//!  distdbd ──▶ catalog_watch ──▶ catalog ◀── zone ◀── answer ◀── transport ◀── resolvers
 //! ```
 //!
 //! A query is answered from memory, and never reaches the daemon.
@@ -37,11 +37,11 @@ use tokio::task::JoinSet;
 use crate::args::DnsArgs;
 use crate::server::DnsServer;
 
-/// The exit codes are those of `distdbd`. After this one, systemd tries again.
+/// The exit code after which systemd restarts the server. Both codes are the same as in `distdbd`.
 const UNREADY: u8 = 71;
 const MISCONFIGURED: u8 = 78;
 
-/// The most connections to the metrics port.
+/// The maximum number of connections to the metrics port.
 const SCRAPES_MAX: usize = 8;
 
 fn main() -> ExitCode {
@@ -67,17 +67,18 @@ fn start() -> ExitCode {
     logging::start(args.log, args.log_level);
     let Err(error) = run(&args) else { return ExitCode::SUCCESS };
     let message = format!("{error:#}");
-    let sources = variables.sources(&message).map(|it| format!(" ({it})")).unwrap_or_default();
+    let sources =
+        variables.sources(&message).map(|sources| format!(" ({sources})")).unwrap_or_default();
     logging::last_words(&format!("distdb-dns: {message}{sources}\n"));
-    // An interface may get its address later.
-    let is_early = |it: &io::Error| it.kind() == io::ErrorKind::AddrNotAvailable;
+    // A missing address counts as temporary, because the interface may get it later.
+    let is_early = |cause: &io::Error| cause.kind() == io::ErrorKind::AddrNotAvailable;
     if error.downcast_ref().is_some_and(is_early) { UNREADY } else { MISCONFIGURED }.into()
 }
 
 fn run(args: &DnsArgs) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = runtime.block_on(serve(args));
-    // The blocking tasks never end, and have nothing to save.
+    // Don't wait for the blocking tasks: they never end, and have nothing to save.
     runtime.shutdown_background();
     outcome
 }
@@ -92,7 +93,7 @@ async fn serve(args: &DnsArgs) -> anyhow::Result<()> {
         let listener = listener.with_context(|| format!("can't serve metrics on {address}"))?;
         tracing::info!(metrics = %listener.local_addr()?, "serving metrics");
         let server = Arc::clone(&server);
-        tasks.spawn(probes::serve(listener, SCRAPES_MAX, move |it| ready(server.probe(it))));
+        tasks.spawn(probes::serve(listener, SCRAPES_MAX, move |probe| ready(server.probe(probe))));
     }
     for address in &args.listen {
         let has = |ip: IpAddr| {
@@ -120,7 +121,8 @@ async fn serve(args: &DnsArgs) -> anyhow::Result<()> {
     notify(&[NotifyState::Ready]);
     tokio::select! {
         signal = signals.next() => tracing::info!(signal, "stopping"),
-        // Only a panic ends a task. The others must not go on with a frozen catalog.
+        // A task ends only by panicking. Abort, or the other tasks might keep serving a catalog
+        // that is no longer updated.
         _ = tasks.join_next() => std::process::abort(),
     }
     notify(&[NotifyState::Stopping]);

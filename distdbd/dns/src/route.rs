@@ -1,14 +1,16 @@
-//! How a response travels, and how large it may therefore be.
+//! The transport and the addresses of a DNS query, which determine how large its response may be.
 
 use std::net::IpAddr;
 
-/// What every resolver takes (RFC 1035 §4.2.1).
+/// The UDP response size that every resolver accepts (RFC 1035 §4.2.1).
 pub(crate) const UDP_BYTES_MIN: u16 = 512;
 
-/// A longer datagram may be fragmented, and the Internet often loses fragments.
+/// The UDP response limit for clients with public addresses. A longer datagram may be fragmented,
+/// and the Internet often loses fragments.
 pub(crate) const UDP_BYTES_MAX: u16 = 1_232;
 
-/// HAProxy takes this much, and does not fall back to TCP.
+/// The UDP response limit for clients with private addresses. HAProxy accepts this size, and does
+/// not fall back to TCP.
 const PRIVATE_UDP_BYTES_MAX: u16 = 8_192;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,17 +23,18 @@ pub(crate) enum DnsTransport {
 pub(crate) struct DnsRoute {
     pub(crate) transport: DnsTransport,
     pub(crate) client: IpAddr,
-    /// The address that was asked.
+    /// The local address to which the query was sent.
     pub(crate) server: IpAddr,
 }
 
 impl DnsRoute {
-    /// An IPv6 socket reports IPv4 addresses in their mapped form.
+    /// Creates a route. IPv4-mapped addresses, which an IPv6 socket reports, are converted to IPv4.
     pub(crate) fn new(transport: DnsTransport, client: IpAddr, server: IpAddr) -> Self {
         Self { transport, client: client.to_canonical(), server: server.to_canonical() }
     }
 
-    /// `offered` is the client's size from EDNS, or 0.
+    /// Returns the maximum size of the response. `offered` is the UDP payload size that the client
+    /// has announced with EDNS, or 0 without EDNS.
     pub(crate) fn bytes_max(self, offered: u16) -> usize {
         let limit = if is_private(self.client) { PRIVATE_UDP_BYTES_MAX } else { UDP_BYTES_MAX };
         usize::from(match self.transport {
@@ -41,8 +44,8 @@ impl DnsRoute {
     }
 }
 
-/// Such an address is not routed on the Internet, so a forged query can't direct large responses
-/// at a host there.
+/// Whether `ip` is not routed on the Internet. Only such clients get large UDP responses, so that a
+/// forged query can't direct those at a host on the Internet.
 fn is_private(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => {

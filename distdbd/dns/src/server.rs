@@ -1,4 +1,4 @@
-//! The state that all tasks share, and its metrics.
+//! The state that all tasks of the DNS server share, and its metrics.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -12,6 +12,7 @@ use domain::base::iana::OptRcode;
 use crate::catalog::ServiceCatalog;
 use crate::zone::DnsZone;
 
+/// The response codes that the metrics count.
 const CODES: [OptRcode; 7] = [
     OptRcode::NOERROR,
     OptRcode::FORMERR,
@@ -26,7 +27,7 @@ pub(crate) struct DnsServer {
     pub(crate) zones: Vec<DnsZone>,
     pub(crate) ttl: Ttl,
     pub(crate) records_max: usize,
-    /// Whether changes reach the catalog.
+    /// Whether the watch that updates the catalog is working. If not, answers may be outdated.
     pub(crate) is_current: AtomicBool,
     catalog: RwLock<Option<ServiceCatalog>>,
     responses: [AtomicU64; CODES.len()],
@@ -47,7 +48,7 @@ impl DnsServer {
         }
     }
 
-    /// `None` before the first load.
+    /// Locks the catalog for reading. It is `None` until the services have been loaded.
     pub(crate) fn catalog(&self) -> RwLockReadGuard<'_, Option<ServiceCatalog>> {
         self.catalog.read().expect("a panic ends the process")
     }
@@ -57,7 +58,7 @@ impl DnsServer {
     }
 
     pub(crate) fn count_response(&self, code: OptRcode, is_truncated: bool) {
-        if let Some(at) = CODES.iter().position(|it| *it == code) {
+        if let Some(at) = CODES.iter().position(|counted| *counted == code) {
             self.responses[at].fetch_add(1, Relaxed);
         }
         self.truncated.fetch_add(is_truncated.into(), Relaxed);

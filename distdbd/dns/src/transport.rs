@@ -18,17 +18,19 @@ use crate::route::{DnsRoute, DnsTransport};
 use crate::server::DnsServer;
 use crate::{answer, datagram};
 
-/// For each address; well below the usual limit of 1,024 descriptors.
+/// The maximum number of TCP connections per listening address. It is well below the usual limit of
+/// 1,024 file descriptors.
 const CONNECTIONS_MAX: usize = 256;
 
-/// For a whole query and its response, so that single bytes keep no connection (RFC 7766 §6.2.3).
+/// The timeout for a whole TCP query and its response. A client can't keep a connection open by
+/// sending single bytes (RFC 7766 §6.2.3).
 const EXCHANGE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// A free TCP port may be taken for UDP.
+/// How many ports to try for port 0. The port that the kernel picks for TCP may be in use for UDP.
 const FREE_PORT_TRIES: usize = 16;
 
-/// Adds the tasks for one address, and returns it with its actual port. If `is_ipv6_only`, an IPv6
-/// socket leaves IPv4 to another.
+/// Binds `address` for UDP and TCP, and adds the serving tasks to `tasks`. Returns the address with
+/// its actual port. If `is_ipv6_only`, an IPv6 socket does not receive IPv4.
 pub(crate) fn listen(
     address: SocketAddr,
     is_ipv6_only: bool,
@@ -61,7 +63,7 @@ fn bind(address: SocketAddr, is_ipv6_only: bool) -> io::Result<(TcpListener, Udp
         listener.set_nonblocking(true)?;
         let listener = TcpListener::from_std(listener)?;
         let socket = bound_socket(listener.local_addr()?, SockType::Datagram, is_ipv6_only);
-        match socket.and_then(|it| datagram::prepare(it.into())) {
+        match socket.and_then(|bound| datagram::prepare(bound.into())) {
             Err(_) if address.port() == 0 && tries.next().is_some() => {}
             socket => return Ok((listener, socket?)),
         }
@@ -81,11 +83,11 @@ fn bound_socket(address: SocketAddr, kind: SockType, is_ipv6_only: bool) -> io::
     Ok(socket)
 }
 
-/// With a blocking socket, a query takes only two system calls.
+/// Answers UDP queries for ever. The socket is blocking, so a query takes only two system calls.
 fn serve_datagrams(socket: &UdpSocket, server: &DnsServer) {
     let mut buffer = [0; answer::QUERY_BYTES_MAX];
     loop {
-        // After a failure, the resolver asks again.
+        // Ignore failures: the resolver repeats its query.
         datagram::exchange(socket, &mut buffer, |query, route| {
             answer::respond(server, query, route)
         });
@@ -103,7 +105,7 @@ async fn serve_stream(mut stream: TcpStream, server: Arc<DnsServer>) -> Option<(
     }
 }
 
-/// `None` ends the connection.
+/// Reads one query from a TCP connection, and answers it. Returns `None` to close the connection.
 async fn exchange(stream: &mut TcpStream, server: &DnsServer, route: DnsRoute) -> Option<()> {
     let length = usize::from(stream.read_u16().await.ok()?);
     let mut query = (length <= answer::QUERY_BYTES_MAX).then(|| vec![0; length])?;

@@ -1,7 +1,7 @@
-//! Finds out with a few bytes whether the access rules still show the keys that were loaded.
+//! Detects cheaply whether a change of the access rules has revealed or hidden service keys.
 //!
-//! A watch says nothing when a rule reveals or hides keys, and omits changes while they are hidden.
-//! So the node's checksum of the visible keys is compared with that of our own copy.
+//! A watch does not report such a change, and omits the events of keys while they are hidden. So
+//! the node's checksum of the visible keys is compared with the checksum of this server's copy.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use distdb_protocol::value::Value;
 
 use crate::catalog::PREFIX;
 
-/// The node's checksum of all keys that we may read, at a revision.
+/// The node's checksum of all service keys that this user may read, at one revision.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct KeysChecksum {
     pub(crate) revision: u64,
@@ -22,7 +22,8 @@ pub(crate) struct KeysChecksum {
 }
 
 impl KeysChecksum {
-    /// `None` if the node can't compute one.
+    /// Requests the checksum from the node. Returns `None` if the request fails, or the node can't
+    /// compute one.
     pub(crate) fn request(client: &Client) -> Option<Self> {
         let mut scan = Scan::new(Span::prefix(PREFIX));
         scan.checksum = Some(0);
@@ -31,12 +32,12 @@ impl KeysChecksum {
     }
 }
 
-/// The keys from which the catalog was made.
+/// A copy of the keys from which the catalog was built, for computing their checksum.
 #[derive(Debug, Default)]
 pub(crate) struct VisibleKeys {
     items: BTreeMap<Key, Item>,
-    /// The checksum covers versions and leases, which events lack. They are missing for the keys
-    /// that were written from this revision on.
+    /// Keys written at or after this revision lack their versions and leases. The checksum covers
+    /// those fields, but watch events don't carry them.
     incomplete_from: Option<u64>,
 }
 
@@ -59,9 +60,10 @@ impl VisibleKeys {
         }
     }
 
-    /// Whether they have this checksum. They must have got all events up to its revision.
+    /// Whether these keys have the given checksum. Before the call, all events up to the checksum's
+    /// revision must have been passed to [`Self::on_event`].
     pub(crate) fn matches(&mut self, client: &Client, checksum: KeysChecksum) -> bool {
-        if self.complete(client, checksum.revision).is_err() {
+        if self.fetch_missing_metadata(client, checksum.revision).is_err() {
             return false;
         }
         let mut page = Page::default();
@@ -69,8 +71,9 @@ impl VisibleKeys {
         page.into_checksum(0).checksum == Some(checksum.crc)
     }
 
-    /// Reads what events lack. Keys and values stay those of the catalog.
-    fn complete(&mut self, client: &Client, revision: u64) -> Result<(), Error> {
+    /// Reads the versions and leases that watch events lack, as of `revision`. The keys and values
+    /// stay unchanged, so that they still match the catalog.
+    fn fetch_missing_metadata(&mut self, client: &Client, revision: u64) -> Result<(), Error> {
         let Some(from) = self.incomplete_from else { return Ok(()) };
         let mut scan = Scan::new(Span::prefix(PREFIX));
         scan.revision = Some(revision);
@@ -87,7 +90,8 @@ impl VisibleKeys {
         Ok(())
     }
 
-    /// A key that can't be stored makes the checksums differ, which costs only a new load.
+    /// Stores a key with its value, or returns `None` if either is invalid. The checksums then
+    /// differ, which only causes a reload.
     fn insert(&mut self, key: &str, value: &[u8]) -> Option<&mut Item> {
         let key = Key::try_from(key).ok()?;
         let value = Value::try_from(value.to_vec()).ok()?;
@@ -96,7 +100,7 @@ impl VisibleKeys {
     }
 }
 
-/// All pages of a scan as one.
+/// Runs a scan to its end, and merges all pages into one.
 fn scan_all(client: &Client, scan: Scan) -> Result<Page, Error> {
     let mut all = client.call::<op::Scan>(scan.clone())?;
     while let Some(rest) = scan.rest(&all) {

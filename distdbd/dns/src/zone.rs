@@ -1,4 +1,4 @@
-//! The names below a domain. They have the forms that Consul's users know.
+//! Resolves the names below a served domain. They have the same forms as in Consul's DNS.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -8,14 +8,15 @@ use domain::base::{Name, NameBuilder};
 use crate::address::{InstanceAddress, InstanceHost};
 use crate::catalog::{self, ServiceCatalog};
 
-/// This leaves space for the target of an IPv6 address within the 255 bytes of a name.
+/// The maximum length of a served domain. It leaves enough of a name's 255 bytes for the prefix
+/// that encodes an IPv6 address in an SRV target.
 const DOMAIN_BYTES_MAX: usize = 200;
 
 /// A domain that the server answers for.
 #[derive(Debug, Clone)]
 pub(crate) struct DnsZone {
     pub(crate) name: Name<Bytes>,
-    /// See [`catalog::path`].
+    /// The domain's name, encoded by [`catalog::path`].
     pub(crate) path: Vec<u8>,
 }
 
@@ -23,14 +24,16 @@ impl DnsZone {
     pub(crate) fn new(text: &str) -> Result<Self, &'static str> {
         let wrong = "expected a domain name of up to 200 bytes, such as consul or db.example.org";
         let text = text.trim().trim_matches('.');
-        let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
+        let is_plain =
+            |character: char| character.is_ascii_alphanumeric() || "-_.".contains(character);
         let path = catalog::path(text.split('.').map(str::as_bytes));
         let path = path.filter(|_| text.len() <= DOMAIN_BYTES_MAX && text.chars().all(is_plain));
         Ok(Self { path: path.ok_or(wrong)?, name: text.parse().map_err(|_| wrong)? })
     }
 
-    /// The target of an SRV or NS record. That of an IP address contains the address, so it
-    /// resolves for as long as a resolver keeps that record.
+    /// Returns the target name for an SRV or NS record. For an IP address, that is
+    /// `HEX.addr.DOMAIN`. This name encodes the address, so it still resolves after the instance is
+    /// gone.
     pub(crate) fn target(&self, host: &InstanceHost) -> Name<Bytes> {
         let digits = match host {
             InstanceHost::Ip(IpAddr::V4(ip)) => format!("{:08x}", ip.to_bits()),
@@ -45,8 +48,9 @@ impl DnsZone {
     }
 }
 
-/// The addresses at a path below the domain; `None` if the name does not exist. One that has only
-/// names below it does exist, or resolvers would not ask for those (RFC 8020 §2).
+/// Returns the addresses for a name, given as its encoded `path` relative to the domain. Returns
+/// `None` if the name does not exist. A name that has only subdomains yields an empty list;
+/// otherwise resolvers would not query those subdomains (RFC 8020 §2).
 pub(crate) fn find(catalog: &ServiceCatalog, path: &[u8]) -> Option<Vec<InstanceAddress>> {
     match split(path) {
         None | Some((b"service" | b"addr", [])) => Some(Vec::new()),
@@ -56,10 +60,11 @@ pub(crate) fn find(catalog: &ServiceCatalog, path: &[u8]) -> Option<Vec<Instance
     }
 }
 
-/// `_NAME._tcp` or `_NAME._udp` (RFC 2782), or Consul's `_NAME._TAG` for the service `TAG.NAME`.
+/// Looks up a name of the form `_NAME._tcp` or `_NAME._udp` (RFC 2782), or Consul's `_NAME._TAG`,
+/// which stands for the service `TAG.NAME`.
 fn find_underscored(catalog: &ServiceCatalog, path: &[u8]) -> Option<Vec<InstanceAddress>> {
     let ([b'_', tag @ ..], rest) = split(path)? else { return None };
-    let tag = Some(tag).filter(|it| !matches!(*it, b"tcp" | b"udp"));
+    let tag = Some(tag).filter(|tag| !matches!(*tag, b"tcp" | b"udp"));
     match split(rest) {
         None => Some(Vec::new()),
         Some(([b'_', name @ ..], [])) => {
@@ -71,7 +76,7 @@ fn find_underscored(catalog: &ServiceCatalog, path: &[u8]) -> Option<Vec<Instanc
 
 fn address_in(path: &[u8]) -> Option<IpAddr> {
     let (label, []) = split(path)? else { return None };
-    let digits = str::from_utf8(label).ok().filter(|it| !it.starts_with('+'))?;
+    let digits = str::from_utf8(label).ok().filter(|digits| !digits.starts_with('+'))?;
     match digits.len() {
         8 => Some(Ipv4Addr::from_bits(u32::from_str_radix(digits, 16).ok()?).into()),
         32 => Some(Ipv6Addr::from_bits(u128::from_str_radix(digits, 16).ok()?).into()),
@@ -79,7 +84,7 @@ fn address_in(path: &[u8]) -> Option<IpAddr> {
     }
 }
 
-/// The first label of a path, and the rest.
+/// Splits an encoded name into its first label and the rest.
 fn split(path: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = path.split_first()?;
     rest.split_at_checked(usize::from(*length))

@@ -1,4 +1,4 @@
-//! What `dig` can't send. `tests/bats/dns.bats` has the rest.
+//! Tests with queries that `dig` can't send. The other tests are in `tests/bats/dns.bats`.
 
 use super::*;
 use crate::catalog::ServiceCatalog;
@@ -12,7 +12,10 @@ fn a_query_with_any_wrong_byte_gets_a_readable_response_or_none() {
         query[at] = byte;
         let response = response_to(&server, &query, udp(PUBLIC));
         assert_eq!(response.is_none(), at == 2 && byte >= 0x80, "{byte} at {at}");
-        assert!(response.is_none_or(|it| it.iter().all(|record| record.is_ok())), "{byte} at {at}");
+        assert!(
+            response.is_none_or(|message| message.iter().all(|record| record.is_ok())),
+            "{byte} at {at}"
+        );
     }
 }
 
@@ -25,7 +28,8 @@ fn a_malformed_query_gets_formerr_if_it_has_a_header() {
     let looping_name = [&sound[..12], b"\x01a\xc0\x0c\0\x01\0\x01"].concat();
     let cut = (0..sound.len()).map(|length| sound[..length].to_vec());
     for query in cut.chain([two_opts, looping_name]) {
-        let code = response_to(&server, &query, udp(PUBLIC)).map(|it| it.header().rcode());
+        let code =
+            response_to(&server, &query, udp(PUBLIC)).map(|response| response.header().rcode());
         assert_eq!(code, (query.len() >= 12).then_some(Rcode::FORMERR), "{query:?}");
     }
 }
@@ -35,7 +39,8 @@ fn a_response_is_truncated_only_if_it_exceeds_the_offered_size() {
     let server = server(40);
     let of = |size| response_to(&server, &query(Rtype::A, size), udp(PUBLIC)).expect("a response");
     let exact = u16::try_from(of(1_232).as_slice().len()).expect("a datagram");
-    let outline = |it: Message<_>| (it.header().tc(), it.header_counts().ancount());
+    let outline =
+        |response: Message<_>| (response.header().tc(), response.header_counts().ancount());
     assert_eq!([of(exact), of(exact - 1)].map(outline), [(false, 40), (true, 39)]);
 }
 
@@ -86,12 +91,13 @@ fn server(instances: u16) -> DnsServer {
     server
 }
 
-/// For web.service.distdb, with EDNS.
+/// Builds a query for web.service.distdb that offers `size` bytes with EDNS.
 fn query(kind: Rtype, size: u16) -> Vec<u8> {
     let start = &b"\0\x07\0\0\0\x01\0\0\0\0\0\x01\x03web\x07service\x06distdb\0"[..];
     [start, &kind.to_int().to_be_bytes(), b"\0\x01\0\0\x29", &size.to_be_bytes(), &[0; 6]].concat()
 }
 
 fn response_to(server: &DnsServer, query: &[u8], route: DnsRoute) -> Option<Message<bytes::Bytes>> {
-    respond(server, query, route).map(|it| Message::from_octets(it.freeze()).expect("a header"))
+    respond(server, query, route)
+        .map(|bytes| Message::from_octets(bytes.freeze()).expect("a header"))
 }
