@@ -1,4 +1,4 @@
-//! The directories of a node, and their locks.
+//! Finds, creates and locks a node's data directory and the directory of its socket.
 
 use std::env;
 use std::fs::{self, File, Metadata, OpenOptions, TryLockError};
@@ -16,12 +16,12 @@ use nix::unistd::{AccessFlags, eaccess};
 
 use crate::args::DaemonArgs;
 
-/// Whether it is root, or the daemon's own user.
+/// Whether `uid` is root or the daemon's own user.
 pub(crate) fn is_privileged(uid: u32) -> bool {
     uid == 0 || uid == nix::unistd::geteuid().as_raw()
 }
 
-/// `RUNTIME`: the directory with the sockets of this machine's nodes.
+/// Returns the directory with the sockets of this machine's nodes (`RUNTIME` in the manual).
 pub(crate) fn runtime_dir(args: &DaemonArgs) -> anyhow::Result<PathBuf> {
     if let Some(dir) = &args.runtime_dir {
         return Ok(dir.clone());
@@ -34,7 +34,8 @@ pub(crate) fn runtime_dir(args: &DaemonArgs) -> anyhow::Result<PathBuf> {
     Ok(Path::new(&base).join("distdb"))
 }
 
-/// The directory with this node's files.
+/// Returns this node's data directory: `--data-dir`, or else a default that ends in the node's
+/// name.
 pub(crate) fn data_dir(args: &DaemonArgs) -> anyhow::Result<PathBuf> {
     if let Some(dir) = &args.data_dir {
         return Ok(dir.clone());
@@ -53,8 +54,9 @@ pub(crate) fn data_dir(args: &DaemonArgs) -> anyhow::Result<PathBuf> {
     Ok(base.join(args.node.as_str()))
 }
 
-/// A warning for each variable that names another directory than its flag. The unit passes both
-/// flags, so these variables have no effect in a node's settings.
+/// Returns a warning for each environment variable that is ignored because its flag names another
+/// directory. The systemd unit passes both `--data-dir` and `--runtime-dir`, so their variables
+/// have no effect in a node's settings file.
 pub(crate) fn overridden_variables(args: &DaemonArgs) -> impl Iterator<Item = String> {
     let to_move = "; to keep the data on another disk, see 'distdbctl help storage'";
     let settings = [
@@ -73,55 +75,62 @@ pub(crate) fn overridden_variables(args: &DaemonArgs) -> impl Iterator<Item = St
     })
 }
 
-/// The absolute path, without links if it exists.
+/// Makes `path` absolute. If the path exists, its symbolic links are resolved, too.
 fn resolved(path: &Path) -> PathBuf {
     path.canonicalize().or_else(|_| std::path::absolute(path)).unwrap_or_else(|_| path.to_owned())
 }
 
+/// The name of the file that a daemon locks in each directory that it uses.
 pub(crate) const LOCK: &str = "LOCK";
 
-/// The file beside the socket that shows the address of the peer port.
+/// The name of the file, next to the control socket, that contains the peer port's address.
 pub(crate) const PEER_ADDRESS: &str = "peer.addr";
 
-/// The directory with this node's socket. This process holds its lock as long as this exists.
+/// The directory of this node's control socket. It stays locked until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct SocketDir {
     pub(crate) path: PathBuf,
     lock: File,
-    /// The runtime directory and this one as they were last seen, for their permissions.
-    seen: [Metadata; 2],
+    /// The latest metadata of the runtime directory and of `path`, to recreate them with the same
+    /// permissions if they are deleted.
+    last_metadata: [Metadata; 2],
     peer_address: Option<String>,
 }
 
 impl SocketDir {
-    /// Opens and locks the directory. Every user who may use the socket may enter it.
+    /// Creates the directory if necessary, checks its owner, and locks it. A new directory gets
+    /// mode 0755, so that every user who may use the socket can reach it.
     pub(crate) fn open(path: PathBuf) -> anyhow::Result<Self> {
-        for directory in levels(&path) {
-            // It is created first, or somebody else could do that after the check.
+        for directory in parent_and_self(&path) {
+            // Create the directory before checking its owner. Otherwise another user could create
+            // it right after the check.
             create(directory, 0o755)?;
             check_owner(directory)?;
         }
         let lock = take(&path, 0o755)?;
-        let [outer, inner] = levels(&path).map(Path::metadata);
-        Ok(Self { path, lock, seen: [outer?, inner?], peer_address: None })
+        let [outer, inner] = parent_and_self(&path).map(Path::metadata);
+        Ok(Self { path, lock, last_metadata: [outer?, inner?], peer_address: None })
     }
 
-    /// Notes what [`Self::restore`] needs.
+    /// Records the directories' permissions and the content of `peer.addr`, so that
+    /// [`Self::restore`] can recreate them.
     pub(crate) fn remember(&mut self) {
-        if let [Ok(outer), Ok(inner)] = levels(&self.path).map(Path::metadata) {
-            self.seen = [outer, inner];
+        if let [Ok(outer), Ok(inner)] = parent_and_self(&self.path).map(Path::metadata) {
+            self.last_metadata = [outer, inner];
         }
         if let Ok(address) = fs::read_to_string(self.path.join(PEER_ADDRESS)) {
             self.peer_address = Some(address);
         }
     }
 
-    /// Creates what was deleted again, with its former permissions. Directories above the runtime
-    /// directory are left to their owners.
+    /// Recreates the directories, the lock file and `peer.addr` if they were deleted. The
+    /// directories get their former permissions. Parents of the runtime directory are not created.
     pub(crate) fn restore(&mut self) -> anyhow::Result<()> {
-        for (directory, seen) in levels(&self.path).into_iter().zip(&self.seen) {
+        for (directory, last_metadata) in
+            parent_and_self(&self.path).into_iter().zip(&self.last_metadata)
+        {
             if !directory.exists() {
-                create_like(directory, seen)
+                create_like(directory, last_metadata)
                     .with_context(|| format!("can't create {}", directory.display()))?;
             }
             check_owner(directory)?;
@@ -137,10 +146,15 @@ impl SocketDir {
         Ok(())
     }
 
-    /// Checks that [`Self::open`] would work, apart from the lock.
+    /// Checks that [`Self::open`] would succeed, without creating or locking anything.
     pub(crate) fn check(path: &Path) -> anyhow::Result<()> {
-        match levels(path).into_iter().filter(|it| it.exists()).try_for_each(check_owner) {
-            // Only root can read the settings of a packaged node, which runs as another user.
+        match parent_and_self(path)
+            .into_iter()
+            .filter(|directory| directory.exists())
+            .try_for_each(check_owner)
+        {
+            // A packaged node runs as its own user, but only root can read its settings to check
+            // them. So a directory of another user need not be an error here.
             Err(error) if nix::unistd::geteuid().is_root() => {
                 tracing::warn!("this is an error only if the daemon is started as root: {error:#}");
             }
@@ -150,21 +164,22 @@ impl SocketDir {
     }
 }
 
-/// The runtime directory, and a node's directory in it.
-fn levels(path: &Path) -> [&Path; 2] {
+/// Returns the runtime directory and the node's directory `path` inside it.
+fn parent_and_self(path: &Path) -> [&Path; 2] {
     [path.parent().unwrap_or(path), path]
 }
 
-/// The device and the inode.
+/// Returns the device and inode numbers of `path`, without following a symbolic link.
 pub(crate) fn file_id(path: &Path) -> io::Result<(u64, u64)> {
     path.symlink_metadata().map(|found| (found.dev(), found.ino()))
 }
 
+/// Creates `directory` with the mode and, if permitted, the group of `former`.
 fn create_like(directory: &Path, former: &Metadata) -> io::Result<()> {
     fs::DirBuilder::new().mode(0o700).create(directory)?;
     let mut mode = former.mode();
     if lchown(directory, None, Some(former.gid())).is_err() {
-        // Another group gets only what everybody had.
+        // The directory now has a different group, so give that only the permissions of "other".
         mode = (mode & !0o070) | ((mode & 0o007) << 3);
     }
     fs::set_permissions(directory, fs::Permissions::from_mode(mode))
@@ -183,13 +198,13 @@ fn check_owner(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that [`take`] would work, apart from the lock.
+/// Checks that [`take`] could use the directory `path`, without creating or locking anything.
 pub(crate) fn check_takeable(path: &Path) -> anyhow::Result<()> {
-    let mut existing = path.ancestors().filter(|it| it.symlink_metadata().is_ok());
+    let mut existing = path.ancestors().filter(|ancestor| ancestor.symlink_metadata().is_ok());
     let nearest = existing.next().unwrap_or(Path::new("."));
     let failure = || format!("can't use {} as a directory", path.display());
     match check_writable(nearest) {
-        // systemd creates the directories of a unit.
+        // Only warn: systemd may create the directory before it starts the daemon.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied && nearest != path => {
             tracing::warn!(
                 "this user can't create {}; it must exist before the daemon starts",
@@ -201,7 +216,7 @@ pub(crate) fn check_takeable(path: &Path) -> anyhow::Result<()> {
     check_lock_file(&path.join(LOCK))
 }
 
-/// Checks that this is a directory in which files can be created.
+/// Checks that `directory` is a directory in which this process may create files.
 pub(crate) fn check_writable(directory: &Path) -> io::Result<()> {
     Ok(eaccess(&directory.join("."), AccessFlags::W_OK | AccessFlags::X_OK)?)
 }
@@ -211,13 +226,13 @@ fn check_lock_file(file: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Gives a short file this content. A link in its place is replaced, not followed.
+/// Replaces the content of `file` with `line`. A link at that path is replaced, not followed.
 pub(crate) fn publish(file: &Path, line: &str) -> io::Result<()> {
-    // On a full disk, only an existing file can be written.
-    let is_plain = file.symlink_metadata().is_ok_and(|it| it.is_file() && it.nlink() == 1);
+    // Keep an existing regular file, because a full disk may have no space for a new one.
+    let is_plain = file.symlink_metadata().is_ok_and(|found| found.is_file() && found.nlink() == 1);
     if !is_plain {
         let _ = fs::remove_file(file);
-    } else if fs::read_to_string(file).is_ok_and(|it| it == line) {
+    } else if fs::read_to_string(file).is_ok_and(|content| content == line) {
         return Ok(());
     }
     let mut options = OpenOptions::new();
@@ -230,8 +245,9 @@ fn create(path: &Path, mode: u32) -> anyhow::Result<()> {
     created.with_context(|| format!("can't create the directory {}", path.display()))
 }
 
-/// Gives a file that root has opened in a directory to that directory's owner, who runs the daemon.
-/// The file must have been opened with `O_NOFOLLOW`, so that no link can lead to another one.
+/// If this process runs as root, hands `file` over to the owner of `directory`, which is the
+/// daemon's user. Open the file with `O_NOFOLLOW`, so that a link can't redirect this to another
+/// file.
 pub(crate) fn give_to_owner(file: &File, directory: &Path) {
     if nix::unistd::geteuid().is_root()
         && let (Ok(found), Ok(owner)) = (file.metadata(), directory.metadata())
@@ -239,15 +255,16 @@ pub(crate) fn give_to_owner(file: &File, directory: &Path) {
         && found.uid() != owner.uid()
         && owner.uid() != 0
     {
-        // Some file systems have no owners.
+        // Ignore errors, because some file systems don't support owners.
         let _ = fchown(file, Some(owner.uid()), Some(owner.gid()));
     }
 }
 
-/// An empty node holds its neighbours' locks for a moment, to see whether they run.
-const PROBE_TIME_MAX: Duration = Duration::from_millis(100);
+/// How long to wait before the second attempt to take a lock. A node without data briefly locks the
+/// data directories next to its own, to see whether their daemons are running.
+const LOCK_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// Creates a directory if it does not exist, and locks it.
+/// Creates a directory if it does not exist, and locks it until the returned file is closed.
 pub(crate) fn take(path: &Path, mode: u32) -> anyhow::Result<File> {
     let shown = path.display();
     create(path, mode)?;
@@ -264,7 +281,7 @@ pub(crate) fn take(path: &Path, mode: u32) -> anyhow::Result<File> {
     let lock = lock.with_context(|| format!("can't open {}", file.display()))?;
     give_to_owner(&lock, path);
     let locked = lock.try_lock().or_else(|_| {
-        thread::sleep(PROBE_TIME_MAX);
+        thread::sleep(LOCK_RETRY_PAUSE);
         lock.try_lock()
     });
     match locked {

@@ -1,12 +1,12 @@
 //! The daemon of distdb: it connects the core in `common` to sockets, a clock, a disk and
 //! signals.
 //!
-//! [`driver`] is the event loop around the core. Everything else sends it inputs through bounded
-//! channels, and carries out the results.
+//! [`driver`] is the event loop around the core. The other modules send it inputs through bounded
+//! channels, and carry out the core's effects.
 //!
 //! # The modules, from the top down
 //!
-//! Each imports only from those below it; a test compares this table with the code.
+//! Each module imports only from those below it. A test compares this table with the code.
 //!
 //! ```text
 //! driver: the event loop around the core
@@ -22,10 +22,10 @@
 //!
 //! # Threads
 //!
-//! The core and all request handling run on one thread. Switching threads would cost as much as a
-//! request itself, and a panic in the core ends the whole process rather than leaving it half
-//! alive. Only work that may block runs on other threads, such as syncs, snapshots, backups, the
-//! log and name look-ups.
+//! The core and all request handling run on one thread, because a switch between threads would cost
+//! as much as a request itself. Also, a panic in the core then ends the whole process rather than
+//! leaving it half alive. Only work that may block runs on other threads, such as syncs, snapshots,
+//! backups, the log and name look-ups.
 
 mod agent;
 mod args;
@@ -88,14 +88,14 @@ use crate::process::{DaemonError, SystemdNotifier};
 use crate::startup::recover::RecoverArgs;
 use crate::startup::{OpenedDataDir, check_config, restore};
 
-/// Returns memory to the system after clients have disconnected. That can stall the disk of a
-/// virtual machine. `MIMALLOC_PURGE_DELAY=-1` avoids the stall, but is not the default, because the
-/// daemon then keeps all memory that it has ever used.
+/// mimalloc returns memory to the system after clients have disconnected, which can stall the disk
+/// of a virtual machine. `MIMALLOC_PURGE_DELAY=-1` avoids the stall. It is not the default, because
+/// the daemon would then keep all memory that it has ever used.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // Even with huge pages of 2 MiB, an idle agent's heap takes 8 MiB more.
+    // Agents never use huge pages: even pages of 2 MiB add 8 MiB to an idle agent's heap.
     if agent::is_requested() || huge_pages::are_oversized() {
         huge_pages::turn_off();
     }
@@ -108,31 +108,32 @@ fn run_command() -> ExitCode {
     let at = words.windows(2).position(|pair| pair[0] != "--node" && pair[1] == "recover");
     if let Some(at) = at.filter(|at| *at == 0 || has_step) {
         words.remove(at + 1);
-        let command = RecoverArgs::command().mut_arg("listen", unused);
-        return conclude(
+        let command = RecoverArgs::command().mut_arg("listen", make_optional_and_hidden);
+        return run_and_report(
             args::read(command, &words),
-            |it: &RecoverArgs| &it.args,
+            |recover: &RecoverArgs| &recover.args,
             RecoverArgs::run,
         );
     }
     let mut command = DaemonArgs::command();
     if words.iter().any(|word| word == "--restore-only") {
-        // Nothing listens, so any text will do.
-        command = command.mut_arg("listen", |it| it.value_parser(clap::value_parser!(String)));
+        // `--restore-only` opens no port, so `--listen` need not be a valid address.
+        command = command.mut_arg("listen", |flag| flag.value_parser(clap::value_parser!(String)));
     }
     if agent::is_requested() {
-        command = command.mut_arg("listen", unused);
+        command = command.mut_arg("listen", make_optional_and_hidden);
     }
-    conclude(args::read(command, &words), |args| args, run)
+    run_and_report(args::read(command, &words), |args| args, run)
 }
 
-/// Makes a flag optional, with any text.
-fn unused(flag: clap::Arg) -> clap::Arg {
+/// Makes a required flag optional, hides it from the help, and lets it accept any text.
+fn make_optional_and_hidden(flag: clap::Arg) -> clap::Arg {
     flag.required(false).default_value("").value_parser(clap::value_parser!(String)).hide(true)
 }
 
-/// Runs what the command line asks for, and says why it has failed.
-fn conclude<A>(
+/// Starts logging and calls `run` with the parsed arguments. Prints any usage error or failure, and
+/// returns the exit code.
+fn run_and_report<A>(
     ParsedCommandLine { read, mut warnings, variables }: ParsedCommandLine<A>,
     args_of: fn(&A) -> &DaemonArgs,
     run: fn(&A) -> Result<(), DaemonError>,
@@ -147,7 +148,7 @@ fn conclude<A>(
             return ExitCode::from(78);
         }
         Err(error) => {
-            // If this fails, nobody reads the output of --help.
+            // Printing `--help` fails if the reader has closed the pipe, which is not an error.
             let _ = error.print();
             return ExitCode::SUCCESS;
         }
@@ -155,7 +156,8 @@ fn conclude<A>(
     let args = args_of(&parsed);
     warnings.extend(directories::overridden_variables(args));
     logging::start_with_copy(args.log, args.log_level, || bug_report::RecentLogLines);
-    // They concern what was just typed, so no log level hides them.
+    // Warnings about the command line must always be visible. If the log level hides warnings, log
+    // them as errors.
     if tracing::enabled!(tracing::Level::WARN) {
         for warning in &warnings {
             tracing::warn!("{warning}");
@@ -221,7 +223,7 @@ fn run(args: &DaemonArgs) -> Result<(), DaemonError> {
         let peer_port = PeerPort::open(args, identity, &socket_dir.path, monitor).await;
         let peer_port = peer_port.map_err(DaemonError::at_start)?;
         let scrapes = metrics_port::listen(args.metrics).await.map_err(DaemonError::at_start)?;
-        // The control socket comes last, so that a client that finds it gets answers.
+        // Bind the control socket last, so that a client that finds it also gets answers.
         let socket = ControlSocket::bind(socket_dir, access).map_err(DaemonError::at_start)?;
         serve(args, start, seeds, peer_port, scrapes, socket, descriptors).await
     });
@@ -230,7 +232,7 @@ fn run(args: &DaemonArgs) -> Result<(), DaemonError> {
     outcome
 }
 
-/// The port for peers, and the address that is advertised to them.
+/// The listener for peers, and the address that this node advertises to them.
 struct PeerPort {
     listening: (TcpListener, Option<PeerPortRebinder>, AddressMonitor),
     address: String,
@@ -243,7 +245,7 @@ impl PeerPort {
         socket_dir: &Path,
         monitor: AddressMonitor,
     ) -> anyhow::Result<Self> {
-        let listener = match bind_again(args, identity).await {
+        let listener = match bind_previous_port(args, identity).await {
             Some(listener) => Ok(listener),
             None => address::bind(&args.listen).await,
         };
@@ -269,9 +271,9 @@ impl PeerPort {
     }
 }
 
-/// If any free port will do, tries the node's previous one first: its peers know it, and find the
-/// node there even if all have restarted at the same time.
-async fn bind_again(args: &DaemonArgs, identity: Option<&Identity>) -> Option<TcpListener> {
+/// If `--listen` has port 0, tries to bind the port that the node had before its restart. Its peers
+/// know that port, so they find the node even if all of them have restarted at the same time.
+async fn bind_previous_port(args: &DaemonArgs, identity: Option<&Identity>) -> Option<TcpListener> {
     let host = args.listen.strip_suffix(":0")?;
     let known = identity?.broadcast.members.named(&args.node)?;
     let (_, port) = known.address.rsplit_once(':')?;
@@ -359,7 +361,8 @@ fn snapshot_dir(args: &DaemonArgs, path: &Path) -> SnapshotDir {
     SnapshotDir { path: Arc::from(path), sync: args.fsync == FsyncMode::Always }
 }
 
-/// The node's clock continues after the last event in the trace.
+/// Opens the sink for logs and traces. Advances the node's logical clock past the last event in an
+/// existing trace file.
 fn open_event_sink(args: &DaemonArgs, node: &mut Node) -> Result<DiagnosticEventSink, DaemonError> {
     let event_sink =
         DiagnosticEventSink::new(args.node.clone(), node.hello().node, args.trace.as_deref())
@@ -369,8 +372,8 @@ fn open_event_sink(args: &DaemonArgs, node: &mut Node) -> Result<DiagnosticEvent
     Ok(event_sink)
 }
 
-/// Starts to accept clients. Returns the driver's view of them, and the acceptor for those of
-/// agents.
+/// Starts accepting clients on the control socket. Returns the driver's table of connected clients,
+/// and the acceptor for clients that connect through agents.
 fn serve_clients(
     args: &DaemonArgs,
     listener: ControlListener,
@@ -396,14 +399,15 @@ fn serve_clients(
     )
 }
 
-/// Runs until the node stops, or its invitation is denied.
+/// Runs the driver and the dialler until the node stops, or its request to join is denied.
 async fn drive(
     driver: Driver,
     dialler: PeerDialler,
     signals: ShutdownSignals,
 ) -> Result<(), DaemonError> {
-    // As a normal task, the driver runs after the tasks of connections that have input, so that
-    // their requests share a commit. The future that the runtime blocks on has no such order.
+    // Spawn the driver instead of awaiting it directly. A spawned task runs after the connection
+    // tasks that have input, so their requests share one commit. Tokio does not give that order to
+    // the future in `block_on`.
     let ended = tokio::select! {
         ended = tokio::spawn(driver.run(signals)) => ended,
         Ok(Some(reason)) = tokio::spawn(dialler.run()) => {

@@ -1,7 +1,7 @@
-//! TLS 1.3 with raw public keys (RFC 7250), without any IO.
+//! TLS 1.3 with raw public keys (RFC 7250), without any I/O.
 //!
-//! The handshake proves which key the other side has. It accepts any key: the membership decides
-//! what that key may do, before any other data is sent.
+//! The handshake accepts any key, and only proves that the other side owns it. The caller then
+//! checks that key against the membership, before it sends any other data.
 
 use std::io::{self, BufRead, Write};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -22,32 +22,36 @@ use rustls::{
     DistinguishedName, Error, ServerConfig, ServerConnection, SignatureScheme,
 };
 
-/// What stands before the 32 bytes of an Ed25519 key on the wire (RFC 8410 §4).
-const KEY_HEAD: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
+/// The DER prefix of a 32-byte Ed25519 public key on the wire (RFC 8410 §4).
+const PUBLIC_KEY_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
 
-/// What stands before the 32 bytes of a private key in its file: version 1 of PKCS #8 (RFC 8410 §7).
-/// ring itself would write version 2, which is not what data format 3 has.
-const PRIVATE_KEY_HEAD: [u8; 16] =
+/// The DER prefix of a 32-byte private key in a key file: PKCS #8 version 1 (RFC 8410 §7). Our data
+/// format 3 has that version, whereas `ring` would generate version 2.
+const PRIVATE_KEY_PREFIX: [u8; 16] =
     [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
 
 fn public_key(raw: &[u8]) -> Result<PublicKey, Error> {
-    let bytes = raw.strip_prefix(&KEY_HEAD).and_then(|key| key.try_into().ok());
+    let bytes = raw.strip_prefix(&PUBLIC_KEY_PREFIX).and_then(|key| key.try_into().ok());
     bytes.map(PublicKey).ok_or(CertificateError::BadEncoding.into())
 }
 
-/// The protocol that an agent offers (RFC 7301). A member sees it before the handshake.
+/// The ALPN protocol name that agents offer (RFC 7301). It lets a member recognise an agent before
+/// the handshake begins.
 const AGENT_PROTOCOL: &[u8] = b"distdb-agent";
 
-/// Whether these bytes are a complete first message from [`NodeTlsIdentity::dial_as_agent`].
+/// Whether `bytes` are a complete TLS ClientHello from [`NodeTlsIdentity::dial_as_agent`].
 pub(crate) fn is_hello_of_agent(mut bytes: &[u8]) -> bool {
     let mut acceptor = Acceptor::default();
     let (Ok(_), Ok(Some(accepted))) = (acceptor.read_tls(&mut bytes), acceptor.accept()) else {
         return false;
     };
-    accepted.client_hello().alpn().is_some_and(|mut offered| offered.any(|it| it == AGENT_PROTOCOL))
+    accepted
+        .client_hello()
+        .alpn()
+        .is_some_and(|mut offered| offered.any(|name| name == AGENT_PROTOCOL))
 }
 
-/// A node's key, ready to dial and to accept.
+/// A node's key pair, with the TLS configurations for outgoing and incoming connections.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeTlsIdentity {
     pub(crate) public: PublicKey,
@@ -62,13 +66,13 @@ impl PartialEq for NodeTlsIdentity {
 }
 
 impl NodeTlsIdentity {
-    /// A new private key, in PKCS #8.
+    /// Generates a private key, encoded as PKCS #8.
     pub(crate) fn generate() -> io::Result<Vec<u8>> {
-        // Any 32 random bytes are a key (RFC 8032 §5.1.5).
+        // Any 32 random bytes are a valid Ed25519 private key (RFC 8032 §5.1.5).
         let mut key = [0; 32];
         let drawn = SystemRandom::new().fill(&mut key);
         drawn.map_err(|_| io::Error::other("the system's random number generator failed"))?;
-        Ok([PRIVATE_KEY_HEAD.as_slice(), &key].concat())
+        Ok([PRIVATE_KEY_PREFIX.as_slice(), &key].concat())
     }
 
     pub(crate) fn read(pkcs8: &[u8]) -> Result<Self, Error> {
@@ -94,7 +98,7 @@ impl NodeTlsIdentity {
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(key)));
-        // Every connection proves its key anew.
+        // Disable session resumption, so that every connection has to prove its key.
         client.resumption = Resumption::disabled();
         server.send_tls13_tickets = 0;
         client.enable_sni = false;
@@ -120,14 +124,14 @@ impl NodeTlsIdentity {
     }
 }
 
-/// The state of one connection, which its sender and its reader share.
+/// The TLS state of one connection. Clones share it, so that one task can send while another reads.
 #[derive(Debug, Clone)]
 pub(crate) struct TlsSession(Arc<Mutex<Connection>>);
 
 impl TlsSession {
     fn of(connection: Result<Connection, Error>) -> io::Result<Self> {
         let mut connection = connection.map_err(io::Error::other)?;
-        connection.set_buffer_limit(None); // `seal` takes all out at once.
+        connection.set_buffer_limit(None); // `seal` always drains the whole buffer.
         Ok(Self(Arc::new(Mutex::new(connection))))
     }
 
@@ -135,11 +139,12 @@ impl TlsSession {
         self.0.lock().expect("no holder panics")
     }
 
-    /// Encrypts `plain`, after whatever TLS itself has to say. The results must be sent in order.
+    /// Encrypts `plain`, and returns the bytes to send, preceded by any pending handshake messages.
+    /// The results of successive calls must be sent in order.
     pub(crate) fn seal(&self, plain: &[u8]) -> Vec<u8> {
         let mut tls = self.lock();
         let mut sealed = Vec::with_capacity(plain.len() + plain.len() / 512 + 32);
-        // Only a connection that has failed takes nothing, and its reader reports that.
+        // This write fails only if the connection has failed, which the reading side reports.
         let _ = tls.writer().write_all(plain);
         while tls.wants_write() {
             tls.write_tls(&mut sealed).expect("memory takes it");
@@ -147,7 +152,7 @@ impl TlsSession {
         sealed
     }
 
-    /// Takes received bytes, and appends the content of all complete records to `plain`.
+    /// Decrypts received bytes, and appends the content of all complete TLS records to `plain`.
     pub(crate) fn open(&self, mut sealed: &[u8], plain: &mut BytesMut) -> io::Result<()> {
         let mut tls = self.lock();
         while !sealed.is_empty() {
@@ -165,8 +170,8 @@ impl TlsSession {
         Ok(())
     }
 
-    /// Like [`Self::open`]. Returns whether the bytes end with a complete record, which rustls does
-    /// not tell: then their last byte yields content.
+    /// Decrypts like [`Self::open`], and returns whether `sealed` ends exactly at the end of a TLS
+    /// record. rustls does not report that, so this checks whether the last byte yields plaintext.
     pub(crate) fn open_part(&self, sealed: &[u8], plain: &mut BytesMut) -> io::Result<bool> {
         let (most, last) = sealed.split_at(sealed.len().saturating_sub(1));
         self.open(most, plain)?;
@@ -175,14 +180,17 @@ impl TlsSession {
         Ok(plain.len() > before)
     }
 
-    /// The key that the other side has proven; `None` during the handshake.
+    /// Returns the other side's authenticated public key, or `None` until the handshake is
+    /// complete.
     pub(crate) fn peer(&self) -> Option<PublicKey> {
         let tls = self.lock();
         let raw = tls.peer_certificates().filter(|_| !tls.is_handshaking())?.first()?;
         public_key(raw).ok()
     }
 
-    /// A secret of the two ends of this very connection (RFC 8446 §7.5), and of a newcomer's key.
+    /// Returns the channel binding for proofs of an invitation. Only the two ends of this
+    /// connection can compute it (RFC 8446 §7.5), and it also depends on the key of the joining
+    /// node.
     pub(crate) fn binding(&self, newcomer: PublicKey) -> io::Result<[u8; 32]> {
         let label = b"EXPERIMENTAL distdb invitation";
         let exported = self.lock().export_keying_material([0; 32], label, Some(&newcomer.0));
@@ -194,7 +202,7 @@ impl TlsSession {
 #[derive(Debug)]
 struct AnyPeerKeyVerifier(WebPkiSupportedAlgorithms);
 
-/// What the two traits of rustls have in common.
+/// Expands to the methods that `ServerCertVerifier` and `ClientCertVerifier` have in common.
 macro_rules! verifies_signatures {
     () => {
         fn verify_tls12_signature(
@@ -266,7 +274,7 @@ pub(crate) mod tests {
         NodeTlsIdentity::read(&NodeTlsIdentity::generate().expect("randomness")).expect("a key")
     }
 
-    /// Both ends after their handshake.
+    /// Returns the client's and the server's session after a complete handshake.
     pub(crate) fn pair(
         client: &NodeTlsIdentity,
         server: &NodeTlsIdentity,
@@ -305,7 +313,7 @@ pub(crate) mod tests {
         let mut plain = BytesMut::new();
         let parts = [&[&first, start].concat(), rest];
         assert_eq!(
-            parts.map(|it| server.open_part(it, &mut plain).expect("intact")),
+            parts.map(|part| server.open_part(part, &mut plain).expect("intact")),
             [false, true]
         );
         assert_eq!(&plain[..], b"onetwo");
@@ -313,7 +321,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_public_key_without_its_private_half_is_refused() {
-        let stolen = [KEY_HEAD.as_slice(), &key().public.0].concat();
+        let stolen = [PUBLIC_KEY_PREFIX.as_slice(), &key().public.0].concat();
         let signer = sign::any_eddsa_type(&NodeTlsIdentity::generate().expect("randomness").into());
         let forged = Arc::new(CertifiedKey::new(vec![stolen.into()], signer.expect("a key")));
         let mut thief = key();
