@@ -297,7 +297,7 @@ pub(crate) fn take(path: &Path, mode: u32) -> anyhow::Result<File> {
 mod tests {
     use super::*;
 
-    /// D6: two processes never use the same directory.
+    /// Two processes never use the same directory (D6 in `spec/PROPERTIES.md`).
     #[test]
     fn d6_a_directory_in_use_is_refused() {
         let dir = tempfile::tempdir().expect("a directory");

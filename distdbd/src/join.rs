@@ -113,8 +113,9 @@ pub(super) async fn request_any(
     outcomes.into_iter().max_by_key(relevance).unwrap_or(Ok(()))
 }
 
-/// Removes the first address that accepts a connection from `untried`, and returns it. If none
-/// accepts, empties the list and fails. A single address is returned untested.
+/// Removes the first address that accepts a connection from `untried`, and returns it. Fails if
+/// that address leads to this node itself. If none accepts, empties the list and fails. A single
+/// address is returned untested.
 async fn take_reachable(
     untried: &mut Vec<SocketAddr>,
     ours: &PeerLinkClusterView,
@@ -203,9 +204,9 @@ fn with_others(reception: Reception, others: Vec<Member>) -> Vec<Reception> {
     std::iter::once(host).chain(others).map(from).collect()
 }
 
-/// Fails if the node at `address`, which the operator has introduced with `--join
-/// ID.KEY@HOST:PORT`, was left behind by a recovery that this node has gone through. That node
-/// would welcome this one, and the two sides would mix their logs.
+/// Fails if a recovery of this node's cluster has left the node at `address` behind. That node
+/// would welcome this one, and the two sides would mix their logs. Only a node that the operator
+/// has introduced with `--join ID.KEY@HOST:PORT` is checked.
 async fn check_introduction(
     address: &str,
     seeds: &JoinSeeds,

@@ -50,8 +50,8 @@ fn unix_us() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, micros)
 }
 
-/// Sleeps until a revision derived from the clock is far enough above the revision `reached`, if
-/// that takes only a short time. Then returns the Unix time in microseconds.
+/// Sleeps, and then returns the Unix time in microseconds from which to derive a new revision. The
+/// sleep lasts [`RESTORE_PAUSE`], plus a short time if that leaves a gap above revision `reached`.
 fn unix_us_after_pause(reached: u64) -> u64 {
     let wait = wait_for_gap(reached, unix_us());
     if wait > RESTORE_PAUSE {

@@ -139,7 +139,7 @@ impl TlsSession {
         self.0.lock().expect("no holder panics")
     }
 
-    /// Encrypts `plain`, and returns the bytes to send, preceded by any pending handshake messages.
+    /// Returns the bytes to send: any pending messages of TLS itself, and then `plain`, encrypted.
     /// The results of successive calls must be sent in order.
     pub(crate) fn seal(&self, plain: &[u8]) -> Vec<u8> {
         let mut tls = self.lock();

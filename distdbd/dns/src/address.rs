@@ -65,7 +65,7 @@ impl InstanceAddress {
         }
     }
 
-    /// Parses `HOST:PORT`, where the host name must contain a dot (RFC 1123 §2.1).
+    /// Parses `HOST:PORT`. The host must be a valid host name (RFC 1123 §2.1), and contain a dot.
     fn parse_host_and_port(text: &str) -> Option<Self> {
         let (host, port) = text.split_once(':').filter(|(_, port)| !port.starts_with('+'))?;
         let host = host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase();

@@ -37,8 +37,8 @@ pub(crate) const QUERY_BYTES_MAX: usize = 4_096;
 /// The size of an EDNS OPT record without options.
 const OPT_BYTES: usize = 11;
 
-/// Returns the response to `query`, or `None` to send nothing. A message that is shorter than a
-/// header gets no response. Nor does a response, or two servers could answer each other for ever.
+/// Returns the response to `query`, or `None` to send nothing. A message is ignored if it is
+/// shorter than a header, or is itself a response: two servers could answer each other for ever.
 pub(crate) fn respond(server: &DnsServer, query: &[u8], route: DnsRoute) -> Option<BytesMut> {
     let query = Message::from_slice(query).ok().filter(|message| !message.header().qr())?;
     let question = query.sole_question().ok();
@@ -198,8 +198,7 @@ impl<'a> ZoneLookup<'a> {
         };
         let mut authority = answer.authority();
         if authority.counts().ancount() == 0 {
-            // An empty answer carries the SOA record, whose TTL limits negative caching (RFC 2308
-            // §3).
+            // An empty answer needs the SOA, whose TTL limits negative caching (RFC 2308 §3).
             written = written.and_then(|()| authority.push(self.soa()));
         }
         let mut response = authority.additional();
@@ -288,8 +287,8 @@ impl<'a> ZoneLookup<'a> {
     }
 }
 
-/// Returns the addresses that answer a query of type `kind`, without duplicate records (RFC 2181
-/// §5). If `may_alias` and all instances have host names, returns one of them for a CNAME.
+/// Returns the addresses that answer a query of type `kind`, without duplicates (RFC 2181 §5). If
+/// `may_alias` and all instances have host names, an address query gets one name as a CNAME.
 fn select_addresses(
     mut addresses: Vec<InstanceAddress>,
     kind: Rtype,

@@ -70,8 +70,8 @@ fn follow_all(client: &Client, server: &DnsServer, mut sentinel: Watcher) -> Res
     }
 }
 
-/// Loads and follows the services that this user may read. Returns `Ok` when the node's checksum of
-/// the visible keys no longer matches, so that the caller reloads them.
+/// Loads and follows the services that this user may read. Returns `Ok`, so that the caller reloads
+/// them, when the node's checksum of the visible keys differs or can't be fetched.
 fn follow_visible(client: &Client, server: &DnsServer) -> Result<(), Error> {
     let mut keys = VisibleKeys::default();
     let revision = load(client, server, |entry| keys.on_listed(entry))?;

@@ -42,7 +42,7 @@ pub(crate) fn exchange(
     let peer = received.address?;
     let info = received.cmsgs().ok()?.next()?;
     // Reply with interface index 0, so that the routing table picks the interface: routes may be
-    // asymmetric. Only a link-local address keeps its interface.
+    // asymmetric. Only a link-local IPv6 address keeps its interface.
     let (v4, v6);
     let (client, server, source) = if let ControlMessageOwned::Ipv4PacketInfo(info) = info {
         v4 = in_pktinfo { ipi_ifindex: 0, ..info };

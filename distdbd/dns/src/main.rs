@@ -37,8 +37,9 @@ use tokio::task::JoinSet;
 use crate::args::DnsArgs;
 use crate::server::DnsServer;
 
-/// The exit code after which systemd restarts the server. Both codes are the same as in `distdbd`.
+/// The exit code for a temporary failure, as in `distdbd`. systemd then restarts the server.
 const UNREADY: u8 = 71;
+/// The exit code for wrong settings, as in `distdbd`. systemd does not restart the server.
 const MISCONFIGURED: u8 = 78;
 
 /// The maximum number of connections to the metrics port.

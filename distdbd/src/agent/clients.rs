@@ -113,8 +113,7 @@ async fn serve(
 struct AgentOfflineReply {
     id: Option<Id>,
     outcome: Result<Reply, Failure>,
-    /// The request's length in the input buffer, or `None` to close the connection after this
-    /// reply.
+    /// The request's length in bytes, or `None` to close the connection after this reply.
     length: Option<usize>,
 }
 

@@ -7,9 +7,9 @@
 //! ```
 //!
 //! A connected agent's enrolment is renewed eight times per `--forget-after`, and at least once an
-//! hour. So its `seen` time may be as old as that interval. Each renewal is a log entry, and
-//! normally replaces the shared secret. A member proves that secret to an agent that does not know
-//! its current key.
+//! hour. So the agent's `seen` time may be as old as that interval. Each renewal is a log entry,
+//! and normally replaces the secret that the agent shares with the cluster. A member authenticates
+//! itself with that secret if the agent does not know the member's current key.
 //!
 //! An agent does not expire while it is refused only because the cluster has too many clients.
 
@@ -66,7 +66,7 @@ pub(crate) struct AgentRegistry {
     version: u32,
     /// Whether this node is ready, hears from a leader, and is not leaving.
     is_fresh: bool,
-    /// The latest time at which this node was known to be fresh, or to have just stopped being so.
+    /// The time of the last update that found `is_fresh` true, or changed it to false.
     fresh_at: Option<Time>,
     /// Whether agents should stay with this node: it is fresh, or only waits for an election. If
     /// all agents searched for another member during an election, their handshakes would delay both
@@ -216,8 +216,8 @@ impl MemberSideAgentServer {
 
     /// Returns the agent's enrolment, and proposes one first if necessary.
     ///
-    /// This member refuses an agent only after applying the log entries that the agent refers to.
-    /// So a member that lags never mistakes an agent for a revoked one.
+    /// This member refuses an agent permanently only after applying the log entries that the agent
+    /// refers to. So a member that lags never mistakes an agent for a revoked one.
     async fn admit(
         &self,
         request: &AgentEnrolRequest,
@@ -263,8 +263,8 @@ impl MemberSideAgentServer {
         Err(Refusal::for_now("it lags, or can't reach a majority; run distdbctl explain there"))
     }
 
-    /// Returns why the agent can't be enrolled now, or `None` if it can. Also records the refusal
-    /// for `explain`, and proposes to replace an agent that holds the requested name.
+    /// Returns why the agent can't be enrolled now, or `None` if it can. May also record the
+    /// refusal for `explain`, and propose to replace an agent of the same name and role.
     fn refusal(
         &self,
         registry: &AgentRegistry,
@@ -368,9 +368,9 @@ impl MemberSideAgentServer {
             if is_fresh && last_sent.replace(roster.clone()).as_ref() != Some(&roster) {
                 tunnel.send_control(TunnelControl::Roster(roster.0, roster.1));
             }
-            // Replace the shared secret only after the agent has confirmed the newest one, or it
-            // would be left without a valid secret. A node that is not fresh can't send the newest
-            // one, so it renews with the existing secrets to keep the agent from expiring.
+            // Rotate the shared secret only after the agent has confirmed the newest one, or the
+            // agent would have no valid secret left. While this node is out of date, it can't send
+            // that secret. It then renews without rotating, so that the agent does not expire.
             if confirmed_secret == Some(roster.1) {
                 self.renew(enrolment, &request, AgentSharedSecret(rand::random()));
             } else if !is_fresh {

@@ -33,8 +33,8 @@ const FRAME_BYTES_MAX: usize = 128 * 1024;
 /// The maximum number of stream messages that are queued for the link, and sent in one write.
 const QUEUED_MESSAGES_MAX: usize = 16;
 
-/// The limit of the send buffer; beyond it, the link is closed because the other side is not
-/// reading. Streams wait for the link, but control messages and refusals don't.
+/// The link is closed if its send buffer exceeds this size, because the other side is not reading.
+/// Only control messages and refusals can pile up: stream data has backpressure.
 const UNSENT_BYTES_MAX: usize = 1024 * 1024;
 
 /// The kernel closes a link if sent bytes stay unacknowledged for this long (`TCP_USER_TIMEOUT`).

@@ -250,9 +250,9 @@ impl AgentUplink {
         self.update_enrolment(Some(enrolled));
     }
 
-    /// Stores the member list and the secret that an up-to-date member has sent. That member
-    /// confirms the enrolment, so an unused token is marked as used: it could only serve to undo a
-    /// later revocation.
+    /// Stores the member list and the secret that an up-to-date member has sent. This message
+    /// confirms that the agent is enrolled. So an unused token is marked as used, or it could undo
+    /// a later revocation.
     fn on_roster(&mut self, members: Arc<[Member]>, secret: AgentSharedSecret) {
         let Some(known) = self.credentials.enrolled.clone() else { return };
         let token = self.credentials.token.as_ref().filter(|token| token.cluster == known.cluster);

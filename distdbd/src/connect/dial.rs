@@ -6,8 +6,9 @@
 //! new addresses (M8 in `spec/PROPERTIES.md`).
 //!
 //! A member that comes back dials the others itself. So while there is a leader, absent non-voters
-//! are dialled rarely. As an exception, the leader keeps dialling members that it has never met:
-//! `distdbd recover` may run there, which listens only briefly for members that it does not know.
+//! are dialled rarely. But the leader keeps dialling members that it has never been linked to. Such
+//! a member may run `distdbd recover`, which listens only briefly for members that it does not
+//! know.
 //!
 //! A removed node that starts again exits with 0 when a member reports its removal. If the members'
 //! keys or addresses have all changed, it only finds no peers.
@@ -47,8 +48,7 @@ const ANSWERED_PAUSE: Duration = Duration::from_millis(250);
 const SMALL_CLUSTER_MEMBERS: usize = 8;
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(5);
 
-/// How often an absent non-voter or a seed is dialled at the normal rate before its slow retries
-/// begin.
+/// After this many attempts, an absent non-voter or a seed may be dialled at a slower rate.
 const EAGER_ATTEMPTS: u32 = 10;
 /// The pause between slow retries to an absent non-voter is this time multiplied by the number of
 /// absent members. So all of them together cost ten attempts a second.

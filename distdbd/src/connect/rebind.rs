@@ -13,8 +13,8 @@ use crate::directories;
 use crate::join::own_address;
 use crate::peers::{PeerLinkClusterView, address};
 
-/// The pause between two checks of the host name. Peers resolve the name of a missing member more
-/// often than this, each time that they dial it.
+/// The pause between two DNS look-ups of the `--listen` host name. These add little load, because
+/// peers already resolve a missing member's name more often, each time that they dial it.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
 
 /// Keeps the peer port bound to a current address of the host name in `--listen`. The port number

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A peer dials only for a member, or for an empty node that proves the cluster's secret. Versions
-//! before 0.5.0 mistake the request for a request for their report, which is harmless.
+//! before 0.5.0 don't dial, but answer with their status report, which is harmless.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -51,7 +51,8 @@ pub(crate) struct DialBackAnswer {
     pub(crate) key: PublicKey,
     /// The local address of the connection that carried the request.
     pub(crate) source: SocketAddr,
-    /// Whether the peer reached this node; `None` if the peer's version can't dial back.
+    /// Whether the peer reached this node. `None` if the peer did not try: its version is too old,
+    /// or it refused a request from a node without a cluster.
     pub(crate) is_reached: Option<bool>,
 }
 

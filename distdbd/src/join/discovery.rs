@@ -132,9 +132,8 @@ impl ClusterDiscovery {
         }
     }
 
-    /// Looks for another node's data next to this node's directory, records the result, and returns
-    /// its description. It may be this node's own data, from before a change of the host name. Only
-    /// the default data directory depends on that name, so other directories are not checked.
+    /// Finds, records and describes data that this node may have stored under a former host name.
+    /// Only the default data directory depends on the host name, so others are not checked.
     async fn look_for_other_data(&self) -> Option<String> {
         let directory = self.data_dir.clone();
         let own = self.shared.view().hello;

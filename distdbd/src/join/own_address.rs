@@ -172,8 +172,7 @@ pub(crate) struct Ipv6Interface {
     pub(crate) prefix_length: u32,
     /// Whether this is a privacy address, which is replaced about once a day (RFC 8981).
     pub(crate) is_temporary: bool,
-    /// Whether the address is about to expire, and should not be used for new connections (RFC
-    /// 4862).
+    /// Whether the address is about to expire, so new connections should avoid it (RFC 4862).
     pub(crate) is_deprecated: bool,
 }
 

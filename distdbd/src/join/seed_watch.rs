@@ -10,8 +10,8 @@ use crate::peers::foreign_cluster::{is_foreign, is_known, proven_finding};
 use crate::peers::handshake::TlsChannel;
 use crate::peers::{SharedPeerState, address};
 
-/// The pause per seed between checks. So a member checks one seed per this interval on average,
-/// however many there are.
+/// The pause between rounds of checks is this time multiplied by the number of addresses. So a
+/// member's average rate of checks does not depend on the number of seeds.
 const SEED_PAUSE: Duration = Duration::from_secs(5);
 
 /// Periodically checks whether a seed belongs to another cluster, skipping the seeds that are

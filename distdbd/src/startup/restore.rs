@@ -47,8 +47,7 @@ pub(crate) fn open(
     let revision = contents.state.revision;
     let reached = reached.max(args.revision_above.unwrap_or(0));
     let mut contents = write_data_dir(args, path, contents, reached)?;
-    // Verify the restore against what was actually written: read the files back, and compare
-    // hashes.
+    // Verify the restore: read the files back, and compare their hash with that of the backup.
     let mut start = startup::open(args, path, seeds)?;
     if let Some((raft, causal)) =
         start.found.snapshot.as_ref().zip(start.found.causal_snapshot.as_ref())
@@ -105,7 +104,7 @@ fn open_existing(
     if !start.storage.is_log_empty().map_err(|error| disk::failure(path, &args.node, error))? {
         return Ok(start);
     }
-    // Pass 0, because the restore has already left a gap above the backup's revision.
+    // Wait for no gap in the revisions, because `--restore-only` has already left one.
     let unix_us = startup::unix_us_after_pause(0);
     let revision = snapshot.state.revision;
     snapshot.state.revision = clock_reading(revision, unix_us).unwrap_or(0).max(revision);

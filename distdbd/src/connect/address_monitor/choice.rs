@@ -35,8 +35,8 @@ use crate::connect::address_monitor::ranking::{
     AddressRank, RankedAddress, are_neighbours, shared_bits,
 };
 
-/// How long a node keeps an address that its machine has lost, or that gets it no link to peers too
-/// old to dial back. This is long enough for a restart of the network.
+/// How long a node keeps a doubtful address: long enough for the network to restart. An address is
+/// doubtful if the machine has lost it, or if the node has no link and no peer can test it.
 const GRACE_TIME: Duration = Duration::from_secs(6);
 
 /// The maximum number of other addresses that one round tests. Each test may run into a timeout.
@@ -64,7 +64,7 @@ const RETURN_TEST_PAUSE: Duration = Duration::from_secs(3);
 pub(super) struct AddressTest {
     pub(super) reached: usize,
     pub(super) failed: usize,
-    /// The peers that answered, but whose version can't dial back.
+    /// The peers that answered, but did not dial back, normally because their version is too old.
     pub(super) too_old: usize,
     /// How many of the peers in `reached` are members.
     pub(super) members_reached: usize,
@@ -103,7 +103,7 @@ pub(super) enum AddressStep {
     Test(SocketAddr),
     /// Ask the peers to dial the advertised address once more.
     Recheck,
-    /// Switch to this address, because the advertised one fails or there is no peer to ask.
+    /// Switch to this address, because the advertised one fails, or no peer can test addresses.
     Leave(SocketAddr),
     /// Switch to this address, because it has a better rank and all members reach it.
     Return(SocketAddr),
@@ -116,8 +116,8 @@ pub(super) enum AddressStep {
 /// Chooses the address to advertise, and holds the state that lasts from one round to the next.
 #[derive(Debug, Default)]
 pub(super) struct AddressChooser {
-    /// Since when the machine has lacked the address, or the node has had no link while only peers
-    /// too old to dial back answer.
+    /// Since when the advertised address has been in doubt: the machine has lost it, or the node
+    /// has no link and its peers are too old to dial back.
     doubted_since: Option<Time>,
     failing_rounds: usize,
     /// A better address that all members have reached in every test since the given time.

@@ -2,8 +2,8 @@
 //!
 //! These criteria decide, the most important one first:
 //!
-//! 1. An address that `--join` lists is better, because the operator has chosen it. If `--join`
-//!    lists none, the address that the node had to leave since its start counts as listed.
+//! 1. An address that `--join` lists is better, because the operator has chosen it. Without
+//!    seeds, the address that the node had to leave since its start counts as listed.
 //! 2. An address from which the machine reaches its seeds is better; without seeds, one from which
 //!    it reaches the other members. A default route does not count, because it leads to any target.
 //! 3. A deprecated IPv6 address is worse than any other, because it is about to expire.

@@ -184,7 +184,7 @@ impl CheckRound<'_> {
             addresses.extend(spawn_blocking(own_address::of_interfaces).await.unwrap_or_default());
             addresses.extend(&facts.sources);
         }
-        // Shuffle, so that each address gets its chance if there are more than one round tests.
+        // A round tests only a few addresses, so shuffle them to give each one a chance.
         addresses.shuffle(&mut rand::rng());
         let allows_ipv6 = self.monitor.detection != Some(AddressDetection::Ipv4Only);
         for address in addresses.into_iter().map(|address| self.with_port(address)) {
@@ -268,7 +268,7 @@ impl CheckRound<'_> {
         self.seeds.iter().filter_map(|seed| seed.parse().ok())
     }
 
-    /// Returns the seeds in random order, since there may be more than one round asks.
+    /// Returns the seeds in random order, because a round may ask only some of them.
     fn seed_peers(&self) -> impl Iterator<Item = DialBackPeer> {
         let mut seeds = self.seeds.clone();
         seeds.shuffle(&mut rand::rng());
@@ -380,7 +380,8 @@ impl CheckRound<'_> {
         self.shared.addresses.set_better(Some(BetterAddress { addresses, obstacle }));
     }
 
-    /// Opens the peer port for the IP version of `address`, unless the operator has set `--listen`.
+    /// Opens the peer port for the IP version of `address`, unless the operator has set `--listen`
+    /// or `--advertise`.
     fn listen_for(&self, address: SocketAddr) {
         if self.monitor.detection == Some(AddressDetection::AnyVersion)
             // Binding fails if the port is already open for this IP version.
@@ -390,9 +391,8 @@ impl CheckRound<'_> {
         }
     }
 
-    /// Passes the address to advertise to the core, and waits until a changed address is saved.
-    /// Passing the current address again only repairs this node's member record if that is
-    /// outdated.
+    /// Tells the core to advertise `address`, and waits until a change is saved. If the address is
+    /// unchanged, the core only repairs this node's member record, in case that is outdated.
     async fn advertise(&self, address: String) {
         let _ = self.shared.inputs.send(PeerInput::OwnAddress(address.clone())).await;
         let before = &self.ours.hello.address;
