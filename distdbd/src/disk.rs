@@ -1,4 +1,4 @@
-//! The data directory: files that are complete or missing, and a log that is synced.
+//! The node's data directory. Files are replaced atomically, and the log is synced in place.
 //!
 //! A failed sync is never retried: the kernel may have dropped the data, and would report success
 //! the next time. The process exits, and its next start reads what is really there.
@@ -43,24 +43,24 @@ use crate::disk::segments::preallocation;
 use crate::disk::temp_file::TempFile;
 use crate::process::{DaemonError, system_facts};
 
-/// A node's data directory. This process holds its lock as long as this exists.
+/// A node's data directory, which stays locked for as long as this value exists.
 #[derive(Debug)]
 pub(crate) struct DataDir {
     path: PathBuf,
-    /// False with `--fsync never`.
+    /// Whether writes are synced; false with `--fsync never`.
     sync: bool,
-    /// The file that was written last.
+    /// The file that was last written in place. It stays open for the next write.
     open: Option<InPlaceWriteFile>,
     lengths: KnownFileLengths,
     read_back: DiskReadBackCheck,
     releaser: FileReleaser,
-    /// Holds the lock. The kernel releases it when the process ends, for whatever reason.
+    /// The open lock file. The kernel releases its lock when the process ends, for whatever reason.
     lock: File,
 }
 
 impl DataDir {
-    /// Opens and locks the directory. It is not changed if it is in use, or is a copy; `is_moved`
-    /// says that the copy has replaced the original.
+    /// Opens and locks the directory. Fails without changing it if it is in use, or is a copy. With
+    /// `is_moved`, a copy is accepted as the replacement of the original.
     pub(crate) fn open(path: PathBuf, sync: bool, is_moved: bool) -> Result<Self, DaemonError> {
         old_format::check(&path)?;
         let mut lock = directories::take(&path, 0o700).map_err(DaemonError::at_start)?;
@@ -83,13 +83,13 @@ impl DataDir {
         })
     }
 
-    /// The path of the directory.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The lock file if the directory is no longer the one that was opened, the file being written
-    /// if it was replaced or truncated, or else the key if it is gone or truncated.
+    /// Returns the name of a file that was lost while the node ran, if any. It checks that the lock
+    /// file and the open file were not replaced, and that the open file was not truncated. With
+    /// `needs_key`, it also checks that the key file was not deleted or truncated.
     pub(crate) fn lost_file(&self, needs_key: bool) -> Option<&'static str> {
         // A btrfs snapshot has the same inode numbers, but another device number.
         let id = |file: &fs::Metadata| (file.dev(), file.ino());
@@ -112,7 +112,7 @@ impl DataDir {
             .then_some(keyring::CURRENT)
     }
 
-    /// The total size of the disk; other users may take part of it.
+    /// The total size of the directory's file system; `u64::MAX` if that is unknown or unlimited.
     pub(crate) fn total_bytes(&self) -> u64 {
         known_space(&self.path).map_or(u64::MAX, |(_, total)| total)
     }
@@ -122,7 +122,8 @@ impl DataDir {
         self.lengths.record(&self.path, keyring::CURRENT);
     }
 
-    /// Refuses a truncated file: the write could restore its length, and so hide the loss.
+    /// Writes to a file of the running node. Fails with `NotFound` if the file was truncated,
+    /// because the write could restore its length and hide the loss.
     fn write_after_recovery(&mut self, file: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let length = self.handle(file)?.length()?;
         if self.lengths.is_truncated(file, length) {
@@ -132,7 +133,8 @@ impl DataDir {
         self.handle(file)?.write_after_recovery(offset, bytes)
     }
 
-    /// Opens a file for writing.
+    /// Returns a handle for writing to `file`, which is reused if `file` was also the last one
+    /// written.
     fn handle(&mut self, file: &str) -> io::Result<&mut InPlaceWriteFile> {
         if self.open.as_ref().is_none_or(|open| open.name != file) {
             self.open = Some(InPlaceWriteFile::open(&self.path, file, self.sync)?);
@@ -150,7 +152,7 @@ impl Disk for DataDir {
     fn files(&self) -> io::Result<Vec<String>> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.path)? {
-            // Names that are not UTF-8 are not ours.
+            // Skip names that are not UTF-8: the node creates no such files.
             files.extend(entry?.file_name().into_string());
         }
         Ok(files)
@@ -207,13 +209,13 @@ impl Disk for DataDir {
     }
 }
 
-/// Whether a path leads to no file: the file is gone, or so is a directory on the way to it.
+/// Whether `error` means that a file, or a directory on its path, is gone.
 pub(crate) fn is_missing(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
         || error.raw_os_error() == Some(Errno::ELOOP as i32)
 }
 
-/// The free part of a file system, from 0 to 1.
+/// The free fraction of the file system at `path`, from 0 to 1; `None` if it can't be queried.
 pub(crate) fn free_ratio(path: &Path) -> Option<f64> {
     known_space(path).map(|(free, total)| free as f64 / total as f64)
 }
@@ -222,8 +224,8 @@ fn known_space(path: &Path) -> Option<(u64, u64)> {
     system_facts::or_log("the size of the disk", space(path))
 }
 
-/// The free and the total bytes of a file system. One in memory without a limit reports 0, and
-/// counts as unlimited.
+/// Returns the free and the total bytes of a file system. A size of 0, which an in-memory file
+/// system without a limit reports, counts as unlimited.
 fn space(path: &Path) -> io::Result<(u64, u64)> {
     let disk = statvfs(path)?;
     let bytes = |blocks| if disk.blocks() == 0 { u64::MAX } else { blocks * disk.fragment_size() };
@@ -254,7 +256,8 @@ pub(crate) fn check(path: &Path, name: &NodeName, is_moved: bool) -> Result<(), 
     }
 }
 
-/// The failure of a process that can't start from the files in `path`.
+/// Converts an error from opening the data directory at `path` into the daemon's error, which
+/// decides the exit code.
 pub(crate) fn failure(path: &Path, name: &NodeName, error: StorageError) -> DaemonError {
     let shown = path.display();
     match error {

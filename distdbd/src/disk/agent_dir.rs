@@ -1,4 +1,5 @@
-//! The data directory of an agent: its private key, and how to find its cluster.
+//! The data directory of an agent. It holds the agent's private key, and its enrolment, which says
+//! how to find the cluster.
 
 use std::fs::{self, File};
 use std::io;
@@ -16,14 +17,14 @@ use crate::tls::NodeTlsIdentity;
 
 const KEY: &str = "agent.key";
 
-/// This process holds the directory's lock as long as this exists.
+/// An agent's data directory, which stays locked for as long as this value exists.
 pub(crate) struct AgentDir {
     path: PathBuf,
     _lock: File,
 }
 
 impl AgentDir {
-    /// Locks the directory, and reads or makes the key.
+    /// Locks the directory, and reads the agent's key. A new agent first generates the key.
     pub(crate) fn open(path: &Path) -> anyhow::Result<(Self, NodeTlsIdentity)> {
         let directory = Self { path: path.to_owned(), _lock: directories::take(path, 0o700)? };
         if !path.join(KEY).exists() && !exists(path) {
@@ -49,7 +50,7 @@ pub(crate) fn exists(directory: &Path) -> bool {
     directory.join(ENROLMENT).exists()
 }
 
-/// What was last saved.
+/// Reads the enrolment that [`AgentDir::save`] has stored; `None` if there is none.
 pub(crate) fn read<T: DeserializeOwned>(directory: &Path) -> anyhow::Result<Option<T>> {
     ensure!(
         !directory.join(RECORD).exists(),

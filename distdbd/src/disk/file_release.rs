@@ -1,8 +1,9 @@
 //! Frees the space of removed files gradually.
 //!
-//! A file system frees a file when its last handle is closed. With `discard`, the log's next write
-//! then waits until the disk has trimmed all of it. So a thread holds the removed files, and
-//! shortens one at a time. A removed file has no name, so a crash leaves nothing behind.
+//! A file system frees a file when its last handle is closed. On a mount with `discard`, the log's
+//! next write then waits until the disk has trimmed the whole file. So a thread keeps the removed
+//! files open, and truncates them in steps, one file at a time. A removed file has no name, so a
+//! crash leaves nothing behind.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,18 +18,21 @@ use std::time::Duration;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::statvfs::fstatvfs;
 
-/// So much is freed between two pauses: up to 800 MB in a second, which is more than a log writes.
+/// The bytes that are freed between two pauses. That gives up to 800 MB a second, which is more
+/// than the log writes.
 const STEP_BYTES: u64 = 4 * 1024 * 1024;
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// The most files that wait, and their largest share of the process's descriptors.
+/// The most removed files that are kept open while they wait to be freed.
 const WAITING_MAX: u64 = 128;
+/// Waiting files may use at most the process's descriptor limit divided by this number.
 const DESCRIPTOR_PARTS: u64 = 64;
 
-/// Files are freed at once unless the disk has so many times their size free.
+/// Files are freed gradually only while the disk's free space exceeds this multiple of their total
+/// size.
 const FREE_FACTOR: u64 = 4;
 
-/// The queue of a thread that ends when this is dropped.
+/// Passes removed files to the thread that frees them. Dropping it ends the thread.
 #[derive(Debug)]
 pub(super) struct FileReleaser {
     files: SyncSender<(File, u64)>,
@@ -45,8 +49,8 @@ impl FileReleaser {
         let waiting = Arc::clone(&waiting_bytes);
         spawn(move || {
             for (file, bytes) in removed {
-                // After an error, closing the file frees the rest.
-                let _ = sync.then(|| shorten(&directory, &file, &waiting));
+                // If truncating fails, closing the file frees the rest of its space.
+                let _ = sync.then(|| truncate_gradually(&directory, &file, &waiting));
                 waiting.fetch_sub(bytes, Ordering::Relaxed);
             }
         });
@@ -56,7 +60,7 @@ impl FileReleaser {
     /// Removes a file's name at once, and its content later.
     pub(super) fn remove(&self, path: &Path) -> io::Result<()> {
         let held = match File::options().write(true).open(path).or_else(|_| File::open(path)) {
-            // The file was being written, and has its final name now.
+            // This was a temporary file, which has been renamed since.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             opened => opened?,
         };
@@ -65,35 +69,42 @@ impl FileReleaser {
         self.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
         if let Err(refused) = self.files.try_send((held, bytes)) {
             self.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
-            // Even freeing its page cache can take longer than the log should wait.
+            // The queue is full. Close the file on another thread: even freeing its page cache can
+            // take longer than the log should wait.
             spawn(move || drop(refused));
         }
         Ok(())
     }
 }
 
-/// If there is no thread, the caller drops the files of `work`, and so has to wait.
+/// Runs `work` on a new thread. If that can't start, `work` is dropped here, so the caller waits
+/// until its files are closed.
 fn spawn(work: impl FnOnce() + Send + 'static) {
     let _ = thread::Builder::new().name("release".to_owned()).spawn(work);
 }
 
-fn shorten(directory: &Path, file: &File, waiting_bytes: &AtomicU64) -> io::Result<()> {
-    let has_time = || {
-        let free = fstatvfs(file).map_or(0, |it| it.blocks_available() * it.fragment_size());
+fn truncate_gradually(directory: &Path, file: &File, waiting_bytes: &AtomicU64) -> io::Result<()> {
+    let has_ample_space = || {
+        let free = fstatvfs(file).map_or(0, |disk| disk.blocks_available() * disk.fragment_size());
         free / FREE_FACTOR > waiting_bytes.load(Ordering::Relaxed)
     };
     let found = file.metadata()?;
-    // Another name, or the transfer of a snapshot, still needs the content.
-    if found.len() < STEP_BYTES || !has_time() || found.nlink() > 0 || file.try_lock().is_err() {
+    // A file with another hard link, or with the lock of a snapshot transfer, is still needed.
+    if found.len() < STEP_BYTES
+        || !has_ample_space()
+        || found.nlink() > 0
+        || file.try_lock().is_err()
+    {
         return Ok(());
     }
-    // A crash must not bring back the name of a shortened file.
+    // Sync the removal first, or a crash could bring back the file with part of its content.
     File::open(directory)?.sync_all()?;
     let mut bytes = found.len();
-    while bytes > 0 && has_time() {
+    while bytes > 0 && has_ample_space() {
         bytes = bytes.saturating_sub(STEP_BYTES);
         file.set_len(bytes)?;
-        // Otherwise the steps of several seconds would share one commit of the journal.
+        // Sync each step, or the file system's journal would commit several seconds of steps at
+        // once.
         file.sync_all()?;
         thread::sleep(PAUSE);
     }
@@ -115,7 +126,8 @@ mod tests {
             let reader = File::open(&path).expect("it exists");
             prepare(&reader);
             fs::remove_file(&path).expect("it exists");
-            shorten(dir.path(), &file, &AtomicU64::new(waiting)).expect("the disk works");
+            truncate_gradually(dir.path(), &file, &AtomicU64::new(waiting))
+                .expect("the disk works");
             reader.metadata().expect("it is open").len()
         };
         assert_eq!(left(&|_| (), 0), 0);

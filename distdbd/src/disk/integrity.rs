@@ -1,5 +1,5 @@
-//! Detects a data directory that the node must not use: a copy, one in an old format, one with a
-//! twin, and one whose files were truncated or replaced.
+//! Detects a data directory that the node must not use. It may be a copy, have an old format, have
+//! truncated or replaced files, or be marked as a twin (a second process ran as the same member).
 
 pub(crate) mod copy_detection;
 pub(crate) mod old_format;

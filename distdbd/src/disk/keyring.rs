@@ -1,4 +1,5 @@
-//! The node's private keys: `key`, and `key.next` until the cluster has accepted it.
+//! The node's private keys. The file `key` holds the key in use, and `key.next` holds a new key
+//! until the cluster has accepted it.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,19 +15,21 @@ use crate::tls::NodeTlsIdentity;
 pub(super) const CURRENT: &str = "key";
 const NEXT: &str = "key.next";
 
-/// The keys in a data directory.
+/// The node's current private key, and the next one during a join or a key rotation.
 #[derive(Debug)]
 pub(crate) struct Keyring {
     directory: PathBuf,
     pub(crate) used: NodeTlsIdentity,
     next: Option<NodeTlsIdentity>,
-    /// The content of `key.next`, if this process has made it for a rotation.
-    made: Option<Vec<u8>>,
+    /// The content of `key.next`, if this process has generated that key for a rotation.
+    generated: Option<Vec<u8>>,
 }
 
 impl Keyring {
-    /// Reads the keys by which a member is `known`. Any other node gets a key that has never been a
-    /// member's: it has lost that member's votes. It keeps the one that it has tried to join with.
+    /// Reads the private keys for `known`, the public keys that the cluster has for this member.
+    ///
+    /// If `known` is `None`, the node gets a key that was never a member's, because it may have
+    /// lost that member's votes. It reuses the key of an earlier attempt to join.
     pub(crate) fn open(directory: &Path, known: Option<Keys>) -> Result<Self, DaemonError> {
         let mut next = read(directory, NEXT)?;
         let directory = directory.to_owned();
@@ -34,11 +37,11 @@ impl Keyring {
             let used = next.map_or_else(|| write_next(&directory), Ok);
             let used = used.context("can't store the node's key").map_err(DaemonError::at_start)?;
             next = Some(used.clone());
-            return Ok(Self { directory, used, next, made: None });
+            return Ok(Self { directory, used, next, generated: None });
         };
         let held = [read(&directory, CURRENT)?, next.clone()];
         let find = |key, file| {
-            held.iter().flatten().find(|it| it.public == key).cloned().ok_or_else(|| {
+            held.iter().flatten().find(|identity| identity.public == key).cloned().ok_or_else(|| {
                 DaemonError::Broken(anyhow!(
                     "{} is missing or damaged; restore it, or empty the directory and join with a \
                      token from distdbctl member invite --name NAME",
@@ -48,38 +51,42 @@ impl Keyring {
         };
         known.next.map(|key| find(key, NEXT)).transpose()?;
         let used = find(known.current, CURRENT)?;
-        Ok(Self { directory, used, next, made: None })
+        Ok(Self { directory, used, next, generated: None })
     }
 
-    /// The id of a new node. It is as random as the key, and stays if a join is cut off.
+    /// The id for a new node. It is derived from the key, so it is random, but stays the same if an
+    /// interrupted join is repeated.
     pub(crate) fn first_id(&self) -> NodeId {
         NodeId(u64::from_be_bytes(*self.used.public.0.first_chunk().expect("it has more")))
     }
 
-    /// Makes the next key, but only once, since the members may already have heard of it. The
-    /// result stores the key, and so waits for the disk.
+    /// Generates the next key, unless there is one, which the members may already know. Returns a
+    /// closure that stores the key, and blocks on the disk.
     pub(crate) fn make_next(
         &mut self,
     ) -> io::Result<impl FnOnce() -> io::Result<PublicKey> + Send + use<>> {
         let next = match self.next.take() {
             Some(next) => next,
-            None => NodeTlsIdentity::read(self.made.insert(NodeTlsIdentity::generate()?))
+            None => NodeTlsIdentity::read(self.generated.insert(NodeTlsIdentity::generate()?))
                 .map_err(io::Error::other)?,
         };
         let key = self.next.insert(next).public;
-        let made = self.made.clone();
+        let generated = self.generated.clone();
         let directory = self.directory.clone();
-        Ok(move || made.map_or(Ok(()), |made| store_next(&directory, &made)).map(|()| key))
+        Ok(move || {
+            generated.map_or(Ok(()), |generated| store_next(&directory, &generated)).map(|()| key)
+        })
     }
 
-    /// The node has saved that it is a member with this key. If that is the next one, the result
-    /// deletes the previous one, and so waits for the disk.
+    /// Switches to `key` once the node has durably recorded it as its member key. Returns a closure
+    /// that renames `key.next` to `key`, and blocks on the disk. `None` if `key` is not the next
+    /// key.
     pub(crate) fn settle(
         &mut self,
         key: PublicKey,
     ) -> Option<impl FnOnce() -> io::Result<()> + Send + use<>> {
         self.used = self.next.take_if(|next| next.public == key)?;
-        self.made = None;
+        self.generated = None;
         tracing::info!(%key, "using a new key");
         let directory = self.directory.clone();
         Some(move || {
@@ -88,13 +95,13 @@ impl Keyring {
         })
     }
 
-    /// Whether the key in use is in the file `key`, or about to be.
+    /// Whether the key in use is in the file `key`, or its rename to that file is queued.
     pub(crate) fn is_settled(&self) -> bool {
         self.next.as_ref().is_none_or(|next| next.public != self.used.public)
     }
 }
 
-/// `None` if the file is missing or holds no key.
+/// Reads a private key; `None` if the file is missing or holds no valid key.
 fn read(directory: &Path, file: &str) -> Result<Option<NodeTlsIdentity>, DaemonError> {
     let path = directory.join(file);
     match fs::read(&path) {
@@ -135,7 +142,7 @@ mod tests {
     #[test]
     fn a_restart_at_each_step_of_a_rotation_finds_the_key() {
         let dir = tempfile::tempdir().expect("a directory");
-        let used = |known| Keyring::open(dir.path(), Some(known)).ok().map(|it| it.used.public);
+        let used = |known| Keyring::open(dir.path(), Some(known)).ok().map(|ring| ring.used.public);
         let mut ring = Keyring::open(dir.path(), None).expect("a key");
         let old = ring.used.public;
         ring.settle(old).expect("new")().expect("renamed");

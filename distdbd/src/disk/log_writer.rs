@@ -1,4 +1,5 @@
-//! The log writer: a thread that changes the data directory, so that the loop never waits for it.
+//! The log writer: a thread that makes the changes to the data directory, so that the event loop
+//! does not wait for the disk.
 
 use std::io;
 use std::sync::mpsc;
@@ -10,22 +11,22 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use crate::disk::{DataDir, is_missing};
 
-/// One change of the directory. After an error, no further one is made.
+/// One change to the data directory. If it fails, the log writer makes no further changes.
 pub(super) type QueuedDiskOperation = Box<dyn FnOnce(&mut DataDir) -> io::Result<()> + Send>;
 
-/// Changes that are made in their order.
+/// A batch of changes that the log writer makes in order.
 pub(super) struct LogWriterJob {
     pub(super) changes: Vec<QueuedDiskOperation>,
-    /// The records among them, whose sync is reported to the loop.
+    /// The group of log records that `changes` write, if any. It is reported when it is durable.
     pub(super) group: Option<Group>,
-    /// A fault that slows the disk.
+    /// The delay before the job that an injected disk fault adds.
     pub(super) delay: Duration,
 }
 
-/// What the writer reports to the loop.
+/// A report from the log writer to the event loop.
 #[derive(Debug)]
 pub(crate) enum DiskSyncOutcome {
-    /// The group is durable, and took so long.
+    /// The group of records is durable. Writing and syncing it took the given time.
     Group(Group, Duration),
     /// A change has failed because this file, or the directory, was deleted or truncated. Later
     /// groups are reported without being written.
@@ -35,16 +36,18 @@ pub(crate) enum DiskSyncOutcome {
 }
 
 impl DiskSyncOutcome {
-    /// The writer has ended without a report.
+    /// The outcome if the log writer's channel closes without a report, which means that it
+    /// panicked.
     pub(crate) fn ended() -> Self {
         Self::Failed(io::Error::other("the log writer has panicked"))
     }
 }
 
-/// One group is synced at a time, and a loss or a failure is reported once.
+/// The capacity of the channel for outcomes. It can be small: one group is synced at a time, and a
+/// loss or a failure is reported only once.
 const SYNCED_MAX: usize = 4;
 
-/// Starts the thread. It ends when the sender is dropped and all jobs are done.
+/// Starts the log writer's thread. It ends when the job sender is dropped and all jobs are done.
 pub(super) fn start(
     disk: DataDir,
 ) -> io::Result<(mpsc::Sender<LogWriterJob>, Receiver<DiskSyncOutcome>)> {
@@ -57,7 +60,7 @@ pub(super) fn start(
 }
 
 fn run(mut disk: DataDir, jobs: &mpsc::Receiver<LogWriterJob>, outcomes: &Sender<DiskSyncOutcome>) {
-    // The loop ends only when the process does.
+    // Sending fails only if the event loop has ended, and the process with it.
     let report = |synced| drop(outcomes.blocking_send(synced));
     let mut is_lost = false;
     for LogWriterJob { changes, group, delay } in jobs {
@@ -65,7 +68,8 @@ fn run(mut disk: DataDir, jobs: &mpsc::Receiver<LogWriterJob>, outcomes: &Sender
         if !delay.is_zero() {
             thread::sleep(delay);
         }
-        if !is_lost && let Err(error) = changes.into_iter().try_for_each(|it| it(&mut disk)) {
+        if !is_lost && let Err(error) = changes.into_iter().try_for_each(|change| change(&mut disk))
+        {
             let any = is_missing(&error).then_some("*");
             let Some(file) = disk.lost_file(false).or(any) else {
                 return report(DiskSyncOutcome::Failed(error));

@@ -1,4 +1,5 @@
-//! No copy-on-write for the files that are overwritten: the record and the segments of the log.
+//! Turns off copy-on-write on btrfs for the files that are overwritten in place: the `node` file
+//! and the segments of the log.
 //!
 //! Their space is allocated in advance, so that votes and deletions work on a full disk. But btrfs
 //! writes every change to new blocks, unless the file has the attribute NOCOW (`chattr +C`), which
@@ -17,19 +18,20 @@ use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 
 pub(super) const SEGMENT_PREFIX: &str = "wal-";
 
-/// Whether the file could have the attribute, and does not.
-pub(super) fn is_lacking(file: &File) -> bool {
+/// Whether the file is on btrfs and lacks the attribute NOCOW.
+pub(super) fn lacks_nocow(file: &File) -> bool {
     is_on_btrfs(file) && ioctl_getflags(file).is_ok_and(|flags| !flags.contains(IFlags::NOCOW))
 }
 
 pub(super) fn is_on_btrfs(file: &File) -> bool {
-    fstatfs(file).is_ok_and(|it| it.filesystem_type() == BTRFS_SUPER_MAGIC)
+    fstatfs(file).is_ok_and(|disk| disk.filesystem_type() == BTRFS_SUPER_MAGIC)
 }
 
-/// Turns off copy-on-write for an empty file, if its `name` is one of those that are overwritten.
+/// Turns off copy-on-write for a new, empty file on btrfs, if it is the `node` file or a log
+/// segment.
 pub(super) fn prepare(file: &File, name: &str) {
     if (name == RECORD || name.starts_with(SEGMENT_PREFIX)) && is_on_btrfs(file) {
-        // Without the attribute everything works until the disk is full.
+        // A failure is only logged: without NOCOW, everything works until the disk is full.
         let _ = set_nocow(file).inspect_err(|error| warn(name, error));
     }
 }

@@ -1,4 +1,4 @@
-//! Rewrites files at a start, so that they can be overwritten in place; see [`nocow`].
+//! Rewrites files at startup, so that they can be overwritten in place; see [`nocow`].
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
@@ -14,23 +14,24 @@ use crate::disk::temp_file::TempFile;
 /// Only the current segment of the log and the next one are still written.
 const OPEN_SEGMENTS: usize = 2;
 
-/// The size of a read.
 const READ_BYTES: usize = 256 * 1024;
 
-/// Replaces files that can't be overwritten in place by copies that can: those without NOCOW, and
-/// all if the directory `is_moved`, since it may share its blocks with the original. The directory
-/// must be locked, and none of its files open. A lack of space is only logged.
+/// Rewrites the `node` file and the last log segments if they lack NOCOW. With `is_moved`, they are
+/// always rewritten, since they may share blocks with the original directory.
+///
+/// The directory must be locked, and none of its files open. A lack of space is only logged.
 pub(crate) fn convert(directory: &Path, sync: bool, is_moved: bool) -> io::Result<()> {
     let names = fs::read_dir(directory)?.flatten();
-    let mut names: Vec<_> = names.filter_map(|it| it.file_name().into_string().ok()).collect();
+    let mut names: Vec<_> =
+        names.filter_map(|entry| entry.file_name().into_string().ok()).collect();
     names.sort_unstable();
     let is_segment =
         |name: &&String| name.starts_with(SEGMENT_PREFIX) && !name.ends_with(TEMPORARY);
     let segments = names.iter().rev().filter(is_segment).take(OPEN_SEGMENTS);
     for name in names.iter().filter(|name| *name == RECORD).chain(segments) {
-        // Recovery reports a file that can't be read.
+        // Skip a file that can't be read: the recovery of the log reports it.
         let Ok(file) = File::open(directory.join(name)) else { continue };
-        if is_moved || nocow::is_lacking(&file) {
+        if is_moved || nocow::lacks_nocow(&file) {
             match copy(file, directory, name, sync) {
                 Ok(copy) => copy.rename(name)?,
                 Err(error) if is_full(&error) => nocow::warn(name, &error),
@@ -41,10 +42,12 @@ pub(crate) fn convert(directory: &Path, sync: bool, is_moved: bool) -> io::Resul
     Ok(())
 }
 
-/// Writes all bytes again. `io::copy` would let the file system share the blocks.
+/// Copies `file` to a temporary file with plain writes. `io::copy` would let the file system share
+/// the blocks.
 fn copy(file: File, directory: &Path, name: &str, sync: bool) -> io::Result<TempFile> {
     let mut temporary = TempFile::create(directory, name, sync)?;
-    // Root may start a node on the files of its service's user. Others can't give files away.
+    // Keep the owner, because root may start a node on the files of the service's user. For other
+    // users, the call may fail.
     let owner = file.metadata()?;
     let _ = fchown(temporary.file(), Some(owner.uid()), Some(owner.gid()));
     let mut input = BufReader::with_capacity(READ_BYTES, file);

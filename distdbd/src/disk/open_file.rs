@@ -14,12 +14,13 @@ pub(super) struct InPlaceWriteFile {
     pub(super) name: String,
     file: File,
     inode: u64,
-    /// A second handle of the file, if it is a segment that takes direct I/O.
+    /// A second handle for direct I/O, if the file is a log segment on a suitable file system.
     direct: Option<DirectIoSegment>,
 }
 
 impl InPlaceWriteFile {
-    /// `sync` says whether each write will be synced.
+    /// Opens an existing file. A log segment uses direct I/O only if `sync` says that each write
+    /// will be synced.
     pub(super) fn open(directory: &Path, name: &str, sync: bool) -> io::Result<Self> {
         let path = directory.join(name);
         let file = OpenOptions::new().write(true).open(&path)?;
@@ -49,8 +50,8 @@ impl InPlaceWriteFile {
         self.file.sync_data()
     }
 
-    /// Finds the length by seeking, because after a `stat` Linux updates the file's timestamps at
-    /// the next write.
+    /// Returns the file's length. It seeks, because after a `stat` Linux would update the file's
+    /// timestamps at the next write.
     pub(super) fn length(&mut self) -> io::Result<FileLength> {
         Ok(FileLength { inode: self.inode, bytes: self.file.seek(io::SeekFrom::End(0))? })
     }
@@ -132,7 +133,8 @@ mod tests {
         }
     }
 
-    /// Beside the test program: the usual temporary directory may be in memory.
+    /// Creates a directory beside the test program, because the usual temporary directory may be in
+    /// memory.
     fn directory_on_disk() -> tempfile::TempDir {
         let program = std::env::current_exe().expect("it has a path");
         tempfile::tempdir_in(program.with_file_name("")).expect("a directory")

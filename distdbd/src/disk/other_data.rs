@@ -9,18 +9,18 @@ use common::node::files::{RECORD, name_in_record};
 
 use crate::directories::LOCK;
 
-/// The parent directory may be a large one, such as `/tmp`.
+/// The most entries of the parent directory that are examined. It may be as large as `/tmp`.
 const ENTRIES_MAX: usize = 1_024;
 
-/// The most directories in a message.
+/// The most data directories that the warning names.
 const NAMED_MAX: usize = 3;
 
-/// Names the stopped nodes beside `directory`, and says how to use their data. `None` if there are
-/// none.
+/// Returns a warning that names the stopped nodes whose data is beside `directory`, and says how to
+/// use that data. `None` if there are no such nodes.
 pub(crate) fn describe(directory: &Path, own: &NodeName) -> Option<String> {
     let directory = std::path::absolute(directory).ok()?;
     let entries = fs::read_dir(directory.parent()?).ok()?.take(ENTRIES_MAX).flatten();
-    let nodes = entries.filter_map(|it| Some((stopped_node(&it.path())?, it.path())));
+    let nodes = entries.filter_map(|entry| Some((stopped_node(&entry.path())?, entry.path())));
     let mut nodes: Vec<_> = nodes.filter(|(name, _)| name != own).collect();
     nodes.sort();
     let (name, path) = nodes.first()?;
@@ -33,9 +33,10 @@ pub(crate) fn describe(directory: &Path, own: &NodeName) -> Option<String> {
     ))
 }
 
-/// A directory that was moved aside, such as `NAME.old`, does not count.
+/// Returns the name of the stopped node whose data is in `directory`. The directory's name must end
+/// with the node's, so one that was moved aside, such as `NAME.old`, does not count.
 fn stopped_node(directory: &Path) -> Option<NodeName> {
-    let record = Some(directory.join(RECORD)).filter(|it| it.is_file())?;
+    let record = Some(directory.join(RECORD)).filter(|path| path.is_file())?;
     let name = name_in_record(&fs::read(record).ok()?)?;
     (directory.to_string_lossy().ends_with(name.as_str()) && !is_locked(&directory.join(LOCK)))
         .then_some(name)

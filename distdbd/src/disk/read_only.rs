@@ -6,7 +6,8 @@ use common::storage::Disk;
 
 use crate::disk::DataDir;
 
-/// Opening a log repairs what a crash has left. This disk leaves that to the next start.
+/// A data directory that ignores all writes. Opening a log normally repairs what a crash has left;
+/// on this disk, the repair is left to the next start.
 #[derive(Debug)]
 pub(crate) struct ReadOnlyDisk(pub(crate) DataDir);
 

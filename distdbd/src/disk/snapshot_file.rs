@@ -12,11 +12,10 @@ use common::storage::snapshot::{Content, Kind, SnapshotError};
 use crate::disk::integrity::truncation::FileLength;
 use crate::disk::temp_file::TempFile;
 
-/// The size of a read.
 const READ_BYTES: usize = 256 * 1024;
 
-/// Writes a snapshot, and returns its size. After an error no part of the file is left, and nothing
-/// else has changed. If the disk was full, it can be tried again later.
+/// Writes a snapshot file, and returns its length. An error leaves no partial file behind, so after
+/// a full disk the write can be tried again.
 pub(crate) fn write<C: Content>(
     directory: &Path,
     owner: Owner,
@@ -34,11 +33,12 @@ pub(crate) fn write<C: Content>(
     Ok(length)
 }
 
-/// Opens the frames of the snapshot up to `index`, to send them to a peer. They can be read to the
-/// end even if the file is removed meanwhile.
+/// Opens the snapshot at `index` for sending to a peer, positioned after its header. The file can
+/// be read to the end even if it is removed meanwhile.
 pub(crate) fn frames(directory: &Path, owner: Owner, index: u64) -> Result<File, SnapshotError> {
     let mut file = File::open(directory.join(Kind::Raft.name(index)))?;
-    // This keeps it from being shortened. Where there are no locks, no file is shortened.
+    // The shared lock keeps `FileReleaser` from truncating the file. Where locks are unsupported,
+    // it truncates no file.
     if let Err(TryLockError::WouldBlock) = file.try_lock_shared() {
         return Err(io::Error::from(io::ErrorKind::NotFound).into());
     }
@@ -46,8 +46,8 @@ pub(crate) fn frames(directory: &Path, owner: Owner, index: u64) -> Result<File,
     Ok(file)
 }
 
-/// A snapshot that is being received from a peer. If this is dropped before the end, its file is
-/// removed.
+/// A snapshot that is being received from a peer. Dropping it before [`Self::finish`] removes its
+/// file.
 #[derive(Debug)]
 pub(crate) struct IncomingSnapshot {
     owner: Owner,
@@ -55,9 +55,9 @@ pub(crate) struct IncomingSnapshot {
 }
 
 impl IncomingSnapshot {
-    /// Creates the file, with this node's header.
+    /// Creates the temporary file, and writes this node's header to it.
     pub(crate) fn begin(directory: &Path, owner: Owner, sync: bool) -> io::Result<Self> {
-        // The file of an aborted transfer may still be open when the next one begins.
+        // Each transfer gets its own name, because the file of an aborted one may still be open.
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let name = format!("snapshot-incoming-{}", COUNT.fetch_add(1, Ordering::Relaxed));
         let mut temporary = TempFile::create(directory, &name, sync)?;
@@ -74,7 +74,7 @@ impl IncomingSnapshot {
         self.temporary.length()
     }
 
-    /// Checks the complete snapshot, and makes it durable.
+    /// Reads and checks the received snapshot, and makes it durable under its final name.
     pub(crate) fn finish(self) -> Result<Snapshot, SnapshotError> {
         let mut file = self.temporary.file();
         file.rewind()?;

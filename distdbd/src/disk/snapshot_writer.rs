@@ -15,30 +15,33 @@ use tokio::sync::mpsc;
 use crate::disk;
 use crate::disk::integrity::truncation::FileLength;
 
-/// How long after a failure for lack of space the node is notified, and then tries the next
-/// snapshot. The pause grows with each failure, and with the time that the attempt took, since a
-/// large snapshot has written much by then.
+/// The first and the longest delay before the node learns that a snapshot did not fit on the disk,
+/// and tries again. The delay doubles with each failure.
 const SPACE_PAUSE_MIN: Duration = Duration::from_millis(100);
 const SPACE_PAUSE_MAX: Duration = Duration::from_secs(10);
-const SPACE_PAUSE_SHARE: u32 = 64;
+/// The delay after a failed snapshot is at least this multiple of the time that the attempt took,
+/// since a large snapshot writes much before it fails.
+const SPACE_PAUSE_FACTOR: u32 = 64;
 
-/// The most results that wait for the driver. There is one snapshot of each kind at a time, so this
-/// is plenty.
+/// The capacity of the channel for results. It can be small, because only one snapshot of each kind
+/// is written at a time.
 const OUTCOMES_MAX: usize = 4;
 
-/// How far a written snapshot goes; `None` if there was no free space, or its file was lost.
+/// The kind of a snapshot, with the log position that it covers and its file's length. The latter
+/// two are `None` if the disk was full, or the unfinished file was lost.
 pub(crate) type SnapshotWriteResult = io::Result<(Kind, Option<(u64, FileLength)>)>;
 
-/// The files of this node, for tasks that read and write snapshots in the background.
+/// The data directory, for tasks that read and write snapshots in the background.
 #[derive(Debug, Clone)]
 pub(crate) struct SnapshotDir {
     pub(crate) path: Arc<Path>,
-    /// False with `--fsync never`.
+    /// Whether writes are synced; false with `--fsync never`.
     pub(crate) sync: bool,
 }
 
 impl SnapshotDir {
-    /// The index of the newest snapshot of Lab 3, the only one that is sent to peers.
+    /// The index of the newest Raft snapshot on the disk. Causal snapshot files are never sent to
+    /// peers.
     pub(crate) fn newest_snapshot(&self) -> io::Result<Option<u64>> {
         let mut newest = None;
         for entry in fs::read_dir(&self.path)? {
@@ -49,15 +52,15 @@ impl SnapshotDir {
     }
 }
 
-/// Accepts snapshots to be written.
+/// The handle of the task that writes snapshots.
 #[derive(Debug)]
 pub(crate) struct SnapshotWriter {
     snapshots: mpsc::UnboundedSender<(Owner, Snapshot)>,
 }
 
 impl SnapshotWriter {
-    /// Starts the task. The channel returns for each snapshot how far it goes, or why the disk has
-    /// failed.
+    /// Starts the task that writes snapshots. The returned channel delivers the result of each
+    /// write.
     pub(crate) fn start(files: SnapshotDir) -> (Self, mpsc::Receiver<SnapshotWriteResult>) {
         let (snapshots, coming) = mpsc::unbounded_channel();
         let (outcomes, outcomes_receiver) = mpsc::channel(OUTCOMES_MAX);
@@ -66,7 +69,7 @@ impl SnapshotWriter {
     }
 
     pub(crate) fn write(&self, owner: Owner, snapshot: Snapshot) {
-        // The task ends only when the process does.
+        // Sending fails only while the process is exiting.
         let _ = self.snapshots.send((owner, snapshot));
     }
 }
@@ -80,11 +83,11 @@ async fn run(
     let mut pauses = [SPACE_PAUSE_MIN; 2];
     loop {
         while let Ok(next) = coming.try_recv() {
-            put(&mut waiting, next);
+            enqueue(&mut waiting, next);
         }
         let Some((owner, snapshot)) = waiting.pop_front() else {
             let Some(next) = coming.recv().await else { return };
-            put(&mut waiting, next);
+            enqueue(&mut waiting, next);
             continue;
         };
         let files = files.clone();
@@ -99,25 +102,24 @@ async fn run(
         let pause = if matches!(outcome, Ok((_, None))) {
             let pause = *next;
             *next = SPACE_PAUSE_MAX.min(pause * 2);
-            pause.max(begun.elapsed() * SPACE_PAUSE_SHARE)
+            pause.max(begun.elapsed() * SPACE_PAUSE_FACTOR)
         } else {
             *next = SPACE_PAUSE_MIN;
             Duration::ZERO
         };
-        // There may be free space for the other kind meanwhile.
+        // Delay the result in another task, because a snapshot of the other kind may fit meanwhile.
         let outcomes = outcomes.clone();
         tokio::spawn(async move {
             tokio::time::sleep(pause).await;
-            // The driver ends only when the process does.
+            // Sending fails only while the process is exiting.
             let _ = outcomes.send(outcome).await;
         });
     }
 }
 
-/// A new snapshot replaces a waiting one of the same kind. The old one is dropped here, together
-/// with the data that the state has changed since then: freeing a million keys takes longer than
-/// the loop should wait.
-fn put(waiting: &mut VecDeque<(Owner, Snapshot)>, next: (Owner, Snapshot)) {
+/// Queues a snapshot, which replaces a waiting one of the same kind. The replaced one is dropped on
+/// another thread, because freeing a million keys would block the event loop for too long.
+fn enqueue(waiting: &mut VecDeque<(Owner, Snapshot)>, next: (Owner, Snapshot)) {
     let Some(held) = waiting.iter_mut().find(|(_, held)| held.kind() == next.1.kind()) else {
         waiting.push_back(next);
         return;
@@ -126,8 +128,8 @@ fn put(waiting: &mut VecDeque<(Owner, Snapshot)>, next: (Owner, Snapshot)) {
     tokio::task::spawn_blocking(move || drop(older));
 }
 
-/// Writes a snapshot, if there is free space for it. It is written and dropped on a separate
-/// thread.
+/// Writes a snapshot and logs the outcome. A full disk or a lost file is not an error. This blocks,
+/// so it must not run on the event loop.
 fn write<C: Content>(files: &SnapshotDir, owner: Owner, snapshot: &C) -> SnapshotWriteResult {
     let mark = snapshot.mark();
     match disk::snapshot_file::write(&files.path, owner, snapshot, files.sync) {
@@ -139,7 +141,7 @@ fn write<C: Content>(files: &SnapshotDir, owner: Owner, snapshot: &C) -> Snapsho
             tracing::warn!(%error, "no disk space for a snapshot; the log is kept until there is");
             Ok((C::KIND, None))
         }
-        // If needed files are gone too, the driver notices that.
+        // If files that the node needs are gone too, the driver detects that separately.
         Err(error) if disk::is_missing(&error) => {
             tracing::warn!(%error, "an unfinished snapshot was lost; the log is kept");
             Ok((C::KIND, None))

@@ -13,11 +13,12 @@ use crate::disk::integrity::truncation::FileLength;
 use crate::disk::nocow;
 use crate::disk::segments::rename_reserve::RenameSpaceReserve;
 
-/// How many bytes are written between two syncs. A single sync of a long file would delay those of
-/// the log.
+/// A large file is synced after each of this many bytes, because a single sync at its end would
+/// delay the syncs of the log.
 const SYNC_BYTES: usize = 4 * 1024 * 1024;
 
-/// A file that is being written. It is removed if this is dropped before [`Self::rename`].
+/// A file that is being written under a temporary name. Dropping it before [`Self::rename`] removes
+/// it.
 #[derive(Debug)]
 pub(super) struct TempFile {
     directory: PathBuf,
@@ -31,12 +32,13 @@ pub(super) struct TempFile {
 }
 
 impl TempFile {
-    /// Creates the file that will be called `name`.
+    /// Creates the temporary file for `name` in `directory`.
     pub(super) fn create(directory: &Path, name: &str, sync: bool) -> io::Result<Self> {
         let path = directory.join(format!("{name}{TEMPORARY}"));
         let mut options = OpenOptions::new();
         options.create(true).read(true).write(true).truncate(true).mode(0o600);
-        // An append can't restore the length of a truncated file. Segments are preallocated.
+        // With `O_APPEND`, a write can't restore the length of a truncated file and hide the loss.
+        // Segments can't use it, because they are preallocated.
         let mut flags = OFlag::O_NOFOLLOW;
         flags.set(OFlag::O_APPEND, !name.starts_with(nocow::SEGMENT_PREFIX));
         let file = options.custom_flags(flags.bits()).open(&path)?;
@@ -59,12 +61,12 @@ impl TempFile {
         &self.file
     }
 
-    /// The length that it must have by now.
+    /// The number of bytes written so far, with the file's inode. A truncation does not lower it.
     pub(super) fn length(&self) -> io::Result<FileLength> {
         Ok(FileLength { bytes: self.bytes, ..FileLength::of(&self.file.metadata()?) })
     }
 
-    /// Appends bytes.
+    /// Appends `bytes`, and syncs after every [`SYNC_BYTES`].
     pub(super) fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all(bytes)?;
         self.bytes += bytes.len() as u64;
@@ -76,8 +78,8 @@ impl TempFile {
         Ok(())
     }
 
-    /// Makes it durable, and gives it its final name. If it was deleted or truncated, the error is
-    /// `NotFound`.
+    /// Makes the file durable, and gives it its final name. Fails with `NotFound` if the file was
+    /// deleted or truncated.
     pub(super) fn rename(mut self, name: &str) -> io::Result<()> {
         if self.sync {
             self.file.sync_all()?;

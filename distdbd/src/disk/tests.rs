@@ -85,7 +85,7 @@ fn r23_what_was_saved_is_found_again() {
     drop(storage);
     let (_, found) = open(dir.path());
     assert_eq!(found.records, (1..=200).map(entry).collect::<Vec<_>>());
-    // Another one may be in preparation.
+    // One more segment may be in preparation.
     assert!(names(dir.path()).iter().filter(|file| file.starts_with("wal-")).count() > 2);
     for file in names(dir.path()) {
         let metadata = fs::metadata(dir.path().join(&file)).expect("a file");
@@ -142,7 +142,8 @@ fn a_directory_that_is_replaced_by_a_file_or_a_loop_of_links_is_lost() {
     }
 }
 
-/// The write would restore the file's length, and no listing has seen the file.
+/// The write must not hide the loss by restoring the file's length, even before any listing has
+/// seen the file.
 #[test]
 fn a_write_to_a_truncated_or_deleted_file_reports_the_loss() {
     let cases = [
@@ -173,7 +174,7 @@ fn a_write_to_a_truncated_or_deleted_file_reports_the_loss() {
         drop(disk);
         let outcome = synced.blocking_recv();
         assert!(
-            matches!(outcome, Some(log_writer::DiskSyncOutcome::Lost(it)) if it == expected),
+            matches!(outcome, Some(log_writer::DiskSyncOutcome::Lost(lost)) if lost == expected),
             "{file}: {outcome:?}"
         );
     }
@@ -237,7 +238,7 @@ fn a_new_snapshot_that_is_lost_replaces_nothing() {
 }
 
 fn truncate(path: &Path, bytes: u64) {
-    File::options().write(true).open(path).and_then(|it| it.set_len(bytes)).expect("it exists");
+    File::options().write(true).open(path).and_then(|file| file.set_len(bytes)).expect("it exists");
 }
 
 /// D6: two processes never use the same data directory.
@@ -318,8 +319,8 @@ fn d4_full_is_full() {
     assert!(!is_full(&nix::errno::Errno::EIO.into()));
 }
 
-/// A disk in memory may report a size of 0, as /proc does. A quota derived from that once refused
-/// every put.
+/// An in-memory file system may report a size of 0, as /proc does. A quota derived from that size
+/// would refuse every put.
 #[test]
 fn a_disk_without_a_size_has_no_limit() {
     let path = PathBuf::from("/proc");

@@ -2,8 +2,9 @@
 //! applies them in order, so a crash leaves what it would leave without a queue. Queries are
 //! answered from the writer's last listing.
 //!
-//! The handover costs a single client a tenth of its puts, but a slow disk never blocks the loop.
-//! A sync does not wait for a larger group, because that lowers the rate.
+//! Passing changes to another thread costs a single client a tenth of its puts, but a slow disk
+//! never blocks the event loop. A sync is not delayed to collect more records, because that lowers
+//! the rate of writes.
 //!
 //! If writes outrun the allocation of the next segment, the loop waits briefly for its space; see
 //! [`crate::disk::segments::preallocation`].
@@ -30,26 +31,29 @@ pub(crate) struct BackgroundWriteDisk {
     path: PathBuf,
     sync: bool,
     jobs: Sender<LogWriterJob>,
-    /// The changes that the writer was not given yet.
+    /// The changes that were not submitted to the log writer yet.
     changes: Vec<QueuedDiskOperation>,
+    /// The next segment, while a thread is still filling it with zeros.
     filling: Option<SegmentPreallocation>,
+    /// The next segment, from its reservation until the first write to it.
     spare: Option<PreallocatedSegment>,
-    /// Whether the sync of its new size is among `changes`.
-    has_grown: bool,
-    /// Whether the last reservation has failed.
-    was_refused: bool,
+    /// Whether `changes` already has a sync for the new size of `spare`.
+    is_growth_sync_queued: bool,
+    /// Whether the last reservation of a segment has failed.
+    has_reservation_failed: bool,
     listing: DataDirListing,
     listed_at: Instant,
-    /// The listing that was requested from the writer.
-    coming: Option<Receiver<DataDirListing>>,
+    /// Receives the listing that was requested from the log writer; `None` if none is pending.
+    pending_listing: Option<Receiver<DataDirListing>>,
 }
 
-/// What the writer has found in the directory.
+/// The state of the data directory, as the log writer has found it.
 #[derive(Debug)]
 struct DataDirListing {
-    /// With their sizes.
+    /// The name of each file, and the disk space that it uses.
     files: Vec<(String, u64)>,
     free_bytes: u64,
+    /// A file that the node needs, but that was deleted, truncated or replaced.
     missing: Option<String>,
 }
 
@@ -61,7 +65,8 @@ impl DataDirListing {
         }
         let names = disk.files()?;
         let missing = needed.missing_among(&disk.lengths.intact(&disk.path, &names));
-        let missing = missing.or_else(|| disk.read_back.reverted(&disk.path, Instant::now()));
+        let missing =
+            missing.or_else(|| disk.read_back.find_reverted_file(&disk.path, Instant::now()));
         let sized = names.into_iter().map(|file| disk.length(&file).map(|bytes| (file, bytes)));
         Ok(Self {
             files: sized.collect::<io::Result<_>>()?,
@@ -72,7 +77,8 @@ impl DataDirListing {
 }
 
 impl BackgroundWriteDisk {
-    /// Starts the log writer. The receiver reports when groups are durable.
+    /// Starts the log writer. The returned channel reports each durable group of records, and
+    /// failures.
     pub(crate) fn start(
         mut disk: DataDir,
     ) -> io::Result<(Self, tokio::sync::mpsc::Receiver<DiskSyncOutcome>)> {
@@ -88,21 +94,20 @@ impl BackgroundWriteDisk {
             changes: Vec::new(),
             filling: None,
             spare: None,
-            has_grown: false,
-            was_refused: false,
+            is_growth_sync_queued: false,
+            has_reservation_failed: false,
             listing,
             listed_at,
-            coming: None,
+            pending_listing: None,
         };
         Ok((disk, synced))
     }
 
-    /// The path of the directory.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Adds a change to the queue.
+    /// Queues a change, which the next [`Self::submit`] passes to the log writer.
     pub(crate) fn queue(
         &mut self,
         change: impl FnOnce(&mut DataDir) -> io::Result<()> + Send + 'static,
@@ -110,13 +115,13 @@ impl BackgroundWriteDisk {
         self.changes.push(Box::new(change));
     }
 
-    /// Gives the queued changes to the writer. It reports the end of `group`, after a fault's
-    /// `delay`.
+    /// Passes the queued changes to the log writer, which reports when `group` is durable. `delay`
+    /// is that of an injected disk fault, and applies only if there is a group.
     pub(crate) fn submit(&mut self, group: Option<Group>, delay: Duration) {
         if group.is_some() || !self.changes.is_empty() {
-            self.has_grown = false;
+            self.is_growth_sync_queued = false;
             let delay = group.map_or(Duration::ZERO, |_| delay);
-            // If the writer has ended, it has reported why.
+            // Sending fails only if the log writer has ended, which it has reported.
             let _ = self.jobs.send(LogWriterJob {
                 changes: std::mem::take(&mut self.changes),
                 group,
@@ -125,7 +130,7 @@ impl BackgroundWriteDisk {
         }
     }
 
-    /// Blocks until the writer has made all changes, or has failed.
+    /// Blocks until the log writer has made all queued changes, or has failed.
     pub(crate) fn wait(&mut self) {
         let (done, ended) = mpsc::channel::<()>();
         self.queue(move |_| {
@@ -136,14 +141,15 @@ impl BackgroundWriteDisk {
         let _ = ended.recv();
     }
 
-    /// Takes a new listing if one has come. Returns a needed file that it lacks.
+    /// Adopts the requested directory listing, if it has arrived. Returns the name of a needed file
+    /// that was lost, if any.
     pub(crate) fn take_listing(&mut self) -> Option<String> {
-        let listing = match self.coming.as_ref()?.try_recv() {
+        let listing = match self.pending_listing.as_ref()?.try_recv() {
             Err(mpsc::TryRecvError::Empty) => return None,
             listing => listing,
         };
-        self.coming = None;
-        // Other errors of the disk are left to the next write.
+        self.pending_listing = None;
+        // Ignore a failed listing: if the disk is broken, the next write reports that.
         let mut listing = listing.ok()?;
         let missing = listing.missing.take();
         if missing.is_none() {
@@ -152,15 +158,16 @@ impl BackgroundWriteDisk {
         missing
     }
 
-    /// Whether the last listing has come, and was requested at least `age` ago.
+    /// Whether no listing is pending, and the last one was requested at least `age` ago.
     pub(crate) fn is_listing_older(&self, age: Duration) -> bool {
-        self.coming.is_none() && self.listed_at.elapsed() >= age
+        self.pending_listing.is_none() && self.listed_at.elapsed() >= age
     }
 
-    /// Requests a listing after the changes so far, which leave the `needed` files.
+    /// Requests a directory listing from the log writer, after the changes queued so far. The
+    /// listing checks that the `needed` files are intact.
     pub(crate) fn list(&mut self, needed: Needed, needs_key: bool) {
-        let (result_sender, coming) = mpsc::channel();
-        self.coming = Some(coming);
+        let (result_sender, pending_listing) = mpsc::channel();
+        self.pending_listing = Some(pending_listing);
         self.listed_at = Instant::now();
         self.queue(move |disk| {
             let _ = DataDirListing::of(disk, &needed, needs_key)
@@ -169,7 +176,8 @@ impl BackgroundWriteDisk {
         });
     }
 
-    /// Gives the writer the length of a new snapshot.
+    /// Records the length of a new snapshot file with the log writer, so that a truncation is
+    /// detected.
     pub(crate) fn on_snapshot(&mut self, file: String, length: FileLength) {
         self.queue(move |disk| {
             disk.lengths.insert(file, length);
@@ -184,8 +192,8 @@ impl BackgroundWriteDisk {
         length: usize,
         bytes: impl FnOnce() -> Vec<u8> + Send + 'static,
     ) {
-        // Its handle would keep the space after the segment is removed.
-        let spare = self.spare.take_if(|it| it.name == file);
+        // Drop the spare segment's handle, which would keep its space in use after it is removed.
+        let spare = self.spare.take_if(|spare| spare.name == file);
         self.changes.extend(spare.and_then(PreallocatedSegment::into_last_growth));
         if let Some(filling) = &mut self.filling {
             filling.pace.on_logged(length);
@@ -194,42 +202,49 @@ impl BackgroundWriteDisk {
         self.queue(move |disk| disk.write_after_recovery(&file, offset, &bytes()));
     }
 
-    /// Makes `file` the next segment, with at least so many bytes.
+    /// Makes `file` the next segment of the log, and reserves at least `bytes` for it.
     fn reserve(&mut self, file: &str, bytes: u64) -> io::Result<()> {
-        // After a refusal, success can't be assumed.
-        let timeout = if self.was_refused { Duration::MAX } else { preallocation::WAIT_MAX };
-        if let Some(filling) = self.filling.take_if(|it| it.name == file) {
+        // After a failed reservation, the disk may still be full, so wait for the real outcome.
+        let timeout =
+            if self.has_reservation_failed { Duration::MAX } else { preallocation::WAIT_MAX };
+        if let Some(filling) = self.filling.take_if(|filling| filling.name == file) {
             self.add_spare(filling.take(timeout)?);
         }
-        let Some(spare) = self.spare.as_mut().filter(|it| it.name == file) else {
-            // There is no time for zeros.
+        let Some(spare) = self.spare.as_mut().filter(|spare| spare.name == file) else {
+            // The segment is needed at once, so there is no time to fill it with zeros.
             let filling =
                 SegmentPreallocation::begin(self.path.clone(), file, bytes, 0, self.sync)?;
             self.add_spare(filling.take(timeout)?);
             return Ok(());
         };
-        // After an error, it was longer for a moment, and the writer may have listed it then.
+        // A failed attempt extends the file for a moment. Record its length again, or a listing
+        // from that moment would make the file look truncated.
         match spare.grow(bytes, timeout).inspect_err(|_| self.record_spare())? {
             SegmentGrowOutcome::Unchanged => return Ok(()),
             SegmentGrowOutcome::Done => {}
             SegmentGrowOutcome::Running(end) => {
                 self.changes.push(end);
-                self.has_grown = false;
+                self.is_growth_sync_queued = false;
             }
         }
         self.record_spare();
         // The new size must be durable before a frame relies on it.
-        if std::mem::replace(&mut self.has_grown, true) { Ok(()) } else { self.sync(file) }
+        if std::mem::replace(&mut self.is_growth_sync_queued, true) {
+            Ok(())
+        } else {
+            self.sync(file)
+        }
     }
 
     fn add_spare(&mut self, (spare, naming): (PreallocatedSegment, QueuedDiskOperation)) {
         self.changes.push(naming);
         self.spare = Some(spare);
-        self.has_grown = false;
+        self.is_growth_sync_queued = false;
         self.record_spare();
     }
 
-    /// Gives the writer the length of the next segment.
+    /// Records the length of the next segment with the log writer, so that a truncation is
+    /// detected.
     fn record_spare(&mut self) {
         let Some(spare) = &self.spare else { return };
         let file = spare.name.clone();
@@ -259,12 +274,12 @@ impl Disk for BackgroundWriteDisk {
 
     fn create(&mut self, file: &str, bytes: u64) -> io::Result<()> {
         let outcome = self.reserve(file, bytes);
-        self.was_refused = outcome.is_err();
+        self.has_reservation_failed = outcome.is_err();
         outcome
     }
 
     fn prepare(&mut self, file: &str, bytes: u64) -> io::Result<bool> {
-        let is_begun = self.spare.as_ref().is_some_and(|it| it.name == file);
+        let is_begun = self.spare.as_ref().is_some_and(|spare| spare.name == file);
         match &self.filling {
             Some(filling) if filling.name == file && !filling.is_finished() => return Ok(false),
             Some(filling) if filling.name == file => {}
@@ -317,10 +332,12 @@ impl Disk for BackgroundWriteDisk {
         Ok(())
     }
 
-    /// The listing may lack a snapshot that was just written. A lost one replaces nothing.
+    /// Removes the old snapshots on the log writer, because the last listing may lack one that was
+    /// just written. If the new snapshot was lost, the old ones are kept, and the loss is reported.
     fn remove_snapshots(&mut self, kind: Kind, before: u64) -> io::Result<()> {
         self.queue(move |disk| {
-            let mut new = disk.files()?.into_iter().filter(|it| kind.mark_of(it) >= Some(before));
+            let mut new =
+                disk.files()?.into_iter().filter(|file| kind.mark_of(file) >= Some(before));
             if before > 0 && !new.any(|file| disk.lengths.record(&disk.path, &file)) {
                 return Err(io::ErrorKind::NotFound.into());
             }

@@ -1,14 +1,14 @@
 //! Recognises a copy of a data directory.
 //!
 //! Two nodes with the same state would both act as the same member: votes would count twice, and
-//! acknowledged writes would be lost. So the lock file contains its own inode and time of creation.
-//! A copy has different ones, whether it is in another directory or was restored from a backup to
-//! the same one. A btrfs snapshot keeps both, so the lock file also names its subvolume. Device
+//! acknowledged writes would be lost. So the lock file records its own inode and creation time.
+//! These differ in a copy, whether it is in another directory or was restored from a backup to the
+//! same one. A btrfs snapshot keeps both, so the lock file also records its subvolume. Device
 //! numbers are not compared, because they may change with each boot. A copy of a whole disk or
-//! machine is not recognised here, but by the members (`peers::twin_detection`).
+//! machine is not recognised here, but by the other members (`peers::twin_detection`).
 //!
-//! The mark is one line: `INODE [CREATED_NS] [subvol=HEX | fsid=HEX]`. Version 0.2.0 ignores the
-//! last word.
+//! The record, called the mark, is one line: `INODE [CREATED_NS] [subvol=HEX | fsid=HEX]`. Version
+//! 0.2.0 ignores the last field.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -24,23 +24,24 @@ use crate::disk::integrity::twin_mark;
 use crate::disk::nocow::is_on_btrfs;
 use crate::process::DaemonError;
 
-/// Identifies a file.
+/// The attributes that distinguish a file from its copies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct FileIdentity {
     inode: u64,
-    /// `None` if the file system does not know it.
-    made_ns: Option<u128>,
-    /// `None` if the file system has none.
+    /// The creation time since the Unix epoch; `None` if the file system does not record it.
+    created_ns: Option<u128>,
+    /// `None` if the file system has no subvolumes.
     subvolume: Option<SubvolumeId>,
 }
 
-/// Identifies a subvolume. Only two of the same kind can be compared: the kernel may have changed.
+/// Identifies a subvolume. A kernel upgrade may change which variant is available, so only ids of
+/// the same variant are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SubvolumeId {
     /// The subvolume's number, which `statx` reports since Linux 6.10.
     Number(u64),
-    /// The `f_fsid` of btrfs, which is made of that number and the file system's UUID. On XFS and
-    /// others it is made of the device number, so it is not used there.
+    /// The `f_fsid` of btrfs, which combines the subvolume's number and the file system's UUID. It
+    /// is not used on other file systems, such as XFS, which derive it from the device number.
     Fsid(u64),
 }
 
@@ -48,19 +49,19 @@ impl FileIdentity {
     fn of(file: &File) -> io::Result<Self> {
         let metadata = file.metadata()?;
         let made = metadata.created().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
-        let made_ns = made.map(|since| since.as_nanos());
-        Ok(Self { inode: metadata.ino(), made_ns, subvolume: SubvolumeId::of(file) })
+        let created_ns = made.map(|since| since.as_nanos());
+        Ok(Self { inode: metadata.ino(), created_ns, subvolume: SubvolumeId::of(file) })
     }
 
     fn read(text: &str) -> Option<Self> {
         let mut words = text.split_whitespace();
         let inode = words.next()?.parse().ok()?;
-        let made_ns = words.clone().next().and_then(|word| word.parse().ok());
-        Some(Self { inode, made_ns, subvolume: words.find_map(SubvolumeId::read) })
+        let created_ns = words.clone().next().and_then(|word| word.parse().ok());
+        Some(Self { inode, created_ns, subvolume: words.find_map(SubvolumeId::read) })
     }
 
     fn line(self) -> String {
-        let made = self.made_ns.map_or_else(String::new, |made| format!(" {made}"));
+        let made = self.created_ns.map_or_else(String::new, |made| format!(" {made}"));
         let subvolume = match self.subvolume {
             Some(SubvolumeId::Number(number)) => format!(" subvol={number:x}"),
             Some(SubvolumeId::Fsid(fsid)) => format!(" fsid={fsid:x}"),
@@ -69,8 +70,9 @@ impl FileIdentity {
         padded(&format!("{}{made}{subvolume}", self.inode))
     }
 
-    fn is_of_same(self, other: Self) -> bool {
-        let is_other_time = self.made_ns.zip(other.made_ns).is_some_and(|(one, two)| one != two);
+    fn is_same_file(self, other: Self) -> bool {
+        let is_other_time =
+            self.created_ns.zip(other.created_ns).is_some_and(|(one, two)| one != two);
         let is_other_subvolume = matches!(
             self.subvolume.zip(other.subvolume),
             Some((SubvolumeId::Number(one), SubvolumeId::Number(two))
@@ -88,7 +90,7 @@ impl SubvolumeId {
         if found.stx_mask & SUBVOLUME.bits() != 0 {
             return Some(Self::Number(found.stx_subvol));
         }
-        fstatvfs(file).ok().filter(|_| is_on_btrfs(file)).map(|it| Self::Fsid(it.f_fsid))
+        fstatvfs(file).ok().filter(|_| is_on_btrfs(file)).map(|volume| Self::Fsid(volume.f_fsid))
     }
 
     fn read(word: &str) -> Option<Self> {
@@ -102,13 +104,14 @@ impl SubvolumeId {
     }
 }
 
-/// A line of the lock file. The length is fixed, so that nothing is left of an earlier one.
+/// Pads `mark` to the fixed length of the lock file's line, so that it overwrites all of an earlier
+/// line.
 pub(crate) fn padded(mark: &str) -> String {
     format!("{mark:<63}\n")
 }
 
-/// The mark that the lock file needs, unless it has it. Refuses a directory that is a copy, unless
-/// `is_moved` says that it has replaced the original.
+/// Returns the identity line to write to the lock file; `None` if the file needs no change. Fails
+/// if the directory is a copy, unless `is_moved` says that it has replaced the original.
 pub(crate) fn needed_mark(
     directory: &Path,
     lock: &mut File,
@@ -121,28 +124,29 @@ pub(crate) fn needed_mark(
     if noted.starts_with(twin_mark::LINE) {
         return Ok(None);
     }
-    // Earlier versions wrote the directory instead.
+    // Earlier versions recorded the identity of the directory, not that of the lock file.
     let is_of_directory = |noted: FileIdentity| {
         File::open(directory)
-            .and_then(|it| FileIdentity::of(&it))
-            .is_ok_and(|it| noted.is_of_same(it))
+            .and_then(|opened| FileIdentity::of(&opened))
+            .is_ok_and(|identity| noted.is_same_file(identity))
     };
     match FileIdentity::read(&noted) {
-        Some(noted) if noted.is_of_same(present) && noted.subvolume == present.subvolume => {
+        Some(noted) if noted.is_same_file(present) && noted.subvolume == present.subvolume => {
             return Ok(None);
         }
-        Some(noted) if noted.is_of_same(present) || is_of_directory(noted) => {}
+        Some(noted) if noted.is_same_file(present) || is_of_directory(noted) => {}
         Some(_) if !is_moved => return Err(refusal(directory)),
         Some(_) | None => {}
     }
     Ok(Some(present.line()))
 }
 
-/// Refuses a copy like [`needed_mark`], and writes the mark.
+/// Refuses a copied directory like [`needed_mark`], and records the lock file's identity in that
+/// file.
 pub(crate) fn check(directory: &Path, lock: &mut File, is_moved: bool) -> Result<(), DaemonError> {
     let Some(mark) = needed_mark(directory, lock, is_moved)? else { return Ok(()) };
     match lock.write_all_at(mark.as_bytes(), 0).and_then(|()| lock.sync_all()) {
-        // The next start can write it: a full disk is no reason not to start.
+        // A full disk is no reason not to start: the next start can write the mark.
         Err(error) if is_full(&error) => Ok(()),
         outcome => outcome.map_err(|error| failure(directory, error)),
     }
@@ -208,7 +212,7 @@ mod tests {
         ] {
             let one = mark(one);
             let other = mark(other);
-            assert_eq!([one.is_of_same(other), other.is_of_same(one)], [is_same; 2], "{one:?}");
+            assert_eq!([one.is_same_file(other), other.is_same_file(one)], [is_same; 2], "{one:?}");
             assert_eq!(FileIdentity::read(&one.line()), Some(one));
         }
     }

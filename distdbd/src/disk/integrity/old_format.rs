@@ -1,4 +1,4 @@
-//! Recognises a data directory of format 2, which only its own version can read.
+//! Recognises a data directory of format 2, which only distdb 0.1 can read.
 
 use std::fs::File;
 use std::io::Read;
@@ -9,14 +9,15 @@ use common::node::files::RECORD;
 
 use crate::process::DaemonError;
 
-/// How the record of such a directory begins: magic and format.
+/// The first bytes of the `node` file in format 2: the magic string and the format number.
 const FORMAT_2: [u8; 8] = *b"distdb\0\x02";
 
-/// Refuses such a directory, with the steps of the migration. It only reads, so that the old
-/// version finds the directory as it left it.
+/// Fails, with the steps for a migration, if the directory has format 2. Nothing is written, so the
+/// old version can still use the directory.
 pub(crate) fn check(directory: &Path) -> Result<(), DaemonError> {
     let mut begin = [0; FORMAT_2.len()];
-    let read = File::open(directory.join(RECORD)).and_then(|mut it| it.read_exact(&mut begin));
+    let read =
+        File::open(directory.join(RECORD)).and_then(|mut record| record.read_exact(&mut begin));
     if read.is_err() || begin != FORMAT_2 {
         return Ok(());
     }

@@ -1,8 +1,8 @@
 //! Notices that an older copy has replaced a file that this process has written. A segment's length
 //! never changes, and `cp` keeps the inode, so only the content shows that.
 //!
-//! Only samples of its own writes are read back. So other changes inside a file can go unnoticed,
-//! as can a copy that lacks only the last second of writes.
+//! Only samples of this process's own writes are read back. So other changes inside a file can go
+//! unnoticed, as can a copy that lacks only the last second of writes.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -15,13 +15,13 @@ use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
 use crate::disk::segments::direct_io::BLOCK_BYTES;
 
-/// This much of the start of a write includes its checksum.
+/// How many bytes from the start of a write are kept as its sample: enough to include its checksum.
 const SAMPLE_BYTES: usize = 64;
 
-/// The least time between two checks: the log waits while the disk reads.
+/// The least time between two checks, because each check delays the log while the disk reads.
 const INTERVAL: Duration = Duration::from_millis(750);
 
-/// Samples of recent writes, by file.
+/// Keeps samples of recent writes to each file, and checks that the files still contain them.
 #[derive(Debug, Default)]
 pub(crate) struct DiskReadBackCheck {
     files: BTreeMap<String, FileReadBackSamples>,
@@ -31,12 +31,14 @@ pub(crate) struct DiskReadBackCheck {
 #[derive(Debug)]
 struct FileReadBackSamples {
     first: ReadBackSample,
-    /// The latest write of an earlier block: a direct write restores all of its own block.
+    /// The latest write that began in an earlier block than `latest`. A direct write rewrites its
+    /// whole block, so a sample in the current block could match even in an older copy.
     settled: ReadBackSample,
     latest: ReadBackSample,
-    /// `settled` and `latest` as of the previous check. Later writes may have gone into the copy.
+    /// `settled` and `latest` as of the previous check. If a copy has replaced the file since,
+    /// later writes may have gone into the copy, and so prove nothing.
     earlier: [ReadBackSample; 2],
-    /// The inode and its change time at that check. An unchanged file is not read.
+    /// The file's inode and change time at the previous check. An unchanged file is not read again.
     version: Option<(u64, i64, i64)>,
 }
 
@@ -50,7 +52,8 @@ impl DiskReadBackCheck {
     pub(crate) fn on_write(&mut self, name: &str, offset: u64, bytes: &[u8]) {
         let latest =
             ReadBackSample { offset, bytes: bytes[..bytes.len().min(SAMPLE_BYTES)].to_vec() };
-        let is_untouched = |it: &ReadBackSample| it.offset + it.bytes.len() as u64 <= offset;
+        let is_untouched =
+            |sample: &ReadBackSample| sample.offset + sample.bytes.len() as u64 <= offset;
         match self.files.get_mut(name).filter(|file| is_untouched(&file.latest)) {
             Some(file) => {
                 let before = std::mem::replace(&mut file.latest, latest);
@@ -67,25 +70,28 @@ impl DiskReadBackCheck {
         }
     }
 
-    /// The node itself replaces or removes the file.
+    /// Drops the samples of a file that the node itself replaces or removes.
     pub(crate) fn forget(&mut self, name: &str) {
         self.files.remove(name);
     }
 
-    /// If a check is due, returns a file that lacks a write.
-    pub(crate) fn reverted(&mut self, directory: &Path, now: Instant) -> Option<String> {
+    /// Returns the name of a file that has lost one of its sampled writes. Checks at most once per
+    /// [`INTERVAL`].
+    pub(crate) fn find_reverted_file(&mut self, directory: &Path, now: Instant) -> Option<String> {
         if self.next_check.is_some_and(|next| now < next) {
             return None;
         }
         self.next_check = Some(now + INTERVAL);
         self.files.iter_mut().find_map(|(name, file)| {
-            // The listing reports missing and short files, and the next write a failed disk.
+            // Ignore errors: the directory listing reports missing and short files, and the next
+            // write reports a failed disk.
             matches!(file.check(&directory.join(name)), Ok(false)).then(|| name.clone())
         })
     }
 }
 
 impl FileReadBackSamples {
+    /// Returns whether the file at `path` still contains the samples.
     fn check(&mut self, path: &Path) -> io::Result<bool> {
         let found = fs::metadata(path)?;
         let version = Some((found.ino(), found.ctime(), found.ctime_nsec()));
@@ -93,7 +99,7 @@ impl FileReadBackSamples {
             return Ok(true);
         }
         let file = File::open(path)?;
-        // Direct writes would have to evict what is read ahead.
+        // Turn off read-ahead, whose cached pages direct writes would have to evict.
         let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM);
         for ReadBackSample { offset, bytes } in
             self.earlier.iter().chain([&self.first, &self.latest])
@@ -124,7 +130,7 @@ mod tests {
         let mut write = |offset, bytes: &[u8], intervals| {
             file.write_all_at(bytes, offset).expect("space");
             read_back.on_write("file", offset, bytes);
-            read_back.reverted(directory.path(), start + INTERVAL * intervals)
+            read_back.find_reverted_file(directory.path(), start + INTERVAL * intervals)
         };
         assert_eq!(write(0, b"ab", 0), None);
         assert_eq!(write(1, b"c", 1), None, "the node may overwrite its own bytes");

@@ -1,18 +1,18 @@
-//! Notices truncated files. They keep their names and inodes, but the node never shortens a file
-//! that it needs. So the log writer records a file's length when it learns of the file.
+//! Detects truncated files, which keep their names and inodes. The node never shortens a file that
+//! it needs, so the log writer records each file's length, and treats a shorter file as lost.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// The files of a directory as they were last seen.
+/// The last known length of each file in the data directory, by name.
 #[derive(Debug, Default)]
 pub(crate) struct KnownFileLengths {
     seen: BTreeMap<String, FileLength>,
 }
 
-/// The length of one file; another may get its name later.
+/// A file's length, with its inode, because another file may get the same name later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FileLength {
     pub(crate) inode: u64,
@@ -31,22 +31,22 @@ impl KnownFileLengths {
         found.bytes == 0 || self.seen.get(name).is_some_and(was_longer)
     }
 
-    /// Sets the length that a file must have, whatever it had before.
+    /// Records `bytes` as the length that a file must have, even if it was longer before.
     pub(crate) fn set(&mut self, directory: &Path, name: &str, bytes: u64) {
         if let Ok(found) = fs::metadata(directory.join(name)) {
             self.seen.insert(name.to_owned(), FileLength { inode: found.ino(), bytes });
         }
     }
 
-    /// Sets the length of a file that another thread has written.
+    /// Records the length of a file that another thread has written.
     pub(crate) fn insert(&mut self, name: String, length: FileLength) {
         self.seen.insert(name, length);
     }
 
-    /// Records a file's length, or returns false if the file is truncated. It then stays so,
-    /// because the node may need it only later.
+    /// Records a file's current length. If the file was truncated, returns false and keeps the old
+    /// length, so that the loss still shows when the node needs the file later.
     pub(crate) fn record(&mut self, directory: &Path, name: &str) -> bool {
-        // If it is gone, the next listing shows that.
+        // A missing file is reported by the next directory listing.
         let Ok(found) = fs::metadata(directory.join(name)) else { return true };
         let is_intact = !self.is_truncated(name, FileLength::of(&found));
         if is_intact {
@@ -55,7 +55,8 @@ impl KnownFileLengths {
         is_intact
     }
 
-    /// Takes the names of all files, and returns those that are not truncated.
+    /// Records the lengths of `names`, which must be all files of the directory. Returns the names
+    /// of those that are not truncated.
     pub(crate) fn intact(&mut self, directory: &Path, names: &[String]) -> Vec<String> {
         let mut before = std::mem::take(&mut self.seen);
         self.seen.extend(names.iter().filter_map(|name| before.remove_entry(name)));

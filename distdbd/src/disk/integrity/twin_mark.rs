@@ -1,4 +1,5 @@
-//! Records that a data directory has a twin (`peers::twin_detection`).
+//! Marks a data directory whose node has a twin: another process that has run as the same member
+//! (see `peers::twin_detection`).
 //!
 //! The mark has two parts, and either counts, because a full disk may refuse one of them:
 //!
@@ -19,31 +20,33 @@ use crate::process::DaemonError;
 
 const FILE: &str = "TWIN";
 
-/// How the lock file begins.
+/// The start of the lock file's line in a marked directory.
 pub(super) const LINE: &str = "0 twin";
 
-/// What the mark means, and what to do, for all messages.
+/// The description of a twin in log and error messages.
 pub(crate) const CAUSE: &str = "this node has a twin: another process has run as the same member, from a copy or clone of \
      the same data directory";
+/// The advice in all messages about a twin.
 pub(crate) const ADVICE: &str = "stop both, and replace the node: distdbctl member invite --name NAME, then join with an empty \
      directory. To override, start it once with --moved; see distdbctl help restore";
 
-/// Whether the directory is marked.
+/// Whether the directory is marked as having a twin.
 pub(crate) fn exists(directory: &Path) -> bool {
     directory.join(FILE).exists()
         || fs::read(directory.join(LOCK)).is_ok_and(|line| line.starts_with(LINE.as_bytes()))
 }
 
-/// Marks the directory of this process.
+/// Writes both parts of the twin mark. Succeeds if at least one part is durable.
 pub(crate) fn write(directory: &Path) -> io::Result<()> {
     let line = copy_detection::padded(LINE);
-    let lock = open_lock(directory).and_then(|it| it.write_all_at(line.as_bytes(), 0).map(|()| it));
+    let lock =
+        open_lock(directory).and_then(|lock| lock.write_all_at(line.as_bytes(), 0).map(|()| lock));
     let file = File::options().create(true).append(true).mode(0o600).open(directory.join(FILE));
     let file = file.and_then(|file| file.sync_all()).and_then(|()| sync(directory));
     lock.and_then(|lock| lock.sync_all()).or(file)
 }
 
-/// Removes the mark from a directory that this process has locked.
+/// Removes the twin mark from a directory that this process has locked.
 pub(crate) fn clear(directory: &Path) -> Result<(), DaemonError> {
     let remove = || -> io::Result<File> {
         match fs::remove_file(directory.join(FILE)) {

@@ -1,11 +1,11 @@
 //! Appends to a segment of the log with direct I/O (`O_DIRECT`).
 //!
-//! Every frame is synced at once and read only at the next start, so the page cache adds nothing
-//! but the cost of its writeback. A sync still follows each frame. Together with
-//! [`super::zero_fill_pacing`], this lowers the 99th percentile of puts by a seventh at 64 clients;
-//! the rate hardly changes.
+//! Every frame is synced at once, and is read only at the next start, so the page cache only adds
+//! the cost of its writeback. A sync still follows each frame. Together with
+//! [`super::zero_fill_pacing`], direct I/O lowers the 99th percentile of puts by a seventh at 64
+//! clients; the rate hardly changes.
 //!
-//! This is used only on ext4 and XFS. Other file systems emulate direct I/O, or allocate space
+//! Direct I/O is used only on ext4 and XFS. Other file systems emulate it, or allocate space
 //! differently for it, and the log relies on its preallocated space when the disk is full.
 
 use std::fs::{File, OpenOptions};
@@ -18,19 +18,22 @@ use nix::fcntl::{OFlag, PosixFadviseAdvice, posix_fadvise};
 use nix::sys::statfs::{EXT4_SUPER_MAGIC, FsType, fstatfs};
 use rustix::fs::{SeekFrom, seek};
 
-/// Offsets, lengths and addresses are multiples of this, which suits sectors of up to 4 KiB.
+/// The alignment of offsets, lengths and buffers for direct I/O. It suits sectors of up to 4 KiB.
 pub(crate) const BLOCK_BYTES: usize = 4096;
 
-/// The longest write. At this size, a disk's bandwidth matters more than its latency.
+/// The size of the largest direct write. At this size, a disk's bandwidth matters more than its
+/// latency.
 const WRITE_BYTES_MAX: usize = 1024 * 1024;
 
+/// The length to which a write is padded with zeros if it reaches blocks that were never written.
+/// Writes above half of this length get no padding.
+///
 /// A segment that was needed at once, like a node's first, is reserved but not filled with zeros.
-/// The first write to each of its blocks also changes the file's metadata, which slows the sync. So
-/// such a write is padded with zeros to this length, if a second one would fit into them.
+/// The first write to each of its blocks also changes the file's metadata, which slows the sync.
 /// Buffered writes get no padding: on btrfs, a sync takes as long with it as without.
 const FILL_BYTES: usize = 256 * 1024;
 
-/// nix does not define it for musl.
+/// The file system type of XFS, which nix does not define for musl.
 pub(super) const XFS_SUPER_MAGIC: FsType = FsType(0x5846_5342);
 
 /// A segment that is open for direct I/O.
@@ -44,35 +47,38 @@ pub(crate) struct DirectIoSegment {
     /// All blocks before this offset have been written.
     filled: u64,
     buffer: Vec<u8>,
-    /// The end of the last write.
+    /// The file offset at which the last write ended; `None` before the first write, or after an
+    /// error.
     end: Option<u64>,
 }
 
 impl DirectIoSegment {
-    /// Returns `None` if the file is better written through the page cache.
+    /// Opens a segment for direct I/O; `None` if it has to be written through the page cache.
     pub(crate) fn open(path: &Path) -> Option<Self> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).custom_flags(OFlag::O_DIRECT.bits());
-        let file = options.open(path).ok().filter(suits)?;
-        // Otherwise each write would have to evict the cached zeros first.
+        let file = options.open(path).ok().filter(supports_direct_io)?;
+        // Drop the cached zeros now, or each direct write would have to evict them first.
         let _ = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED);
         let file_bytes = file.metadata().ok()?.len();
-        // Reserved blocks count as a hole unless they are cached.
+        // The first hole is where the unwritten blocks begin: reserved blocks count as a hole
+        // unless they are cached.
         let filled = seek(&file, SeekFrom::Hole(0)).unwrap_or(file_bytes);
         let buffer = vec![0; BLOCK_BYTES + WRITE_BYTES_MAX];
         Some(Self { file, file_bytes, filled, buffer, end: None })
     }
 
-    /// Writes `bytes` at `offset`, after which the file must have only zeros. Returns false if the
-    /// caller has to write them, and all later ones, through the page cache instead.
+    /// Writes `bytes` at `offset`. The file must have only zeros from `offset` on. Returns false if
+    /// the caller must use the page cache instead, for this write and all later ones.
     pub(crate) fn append(&mut self, mut offset: u64, mut bytes: &[u8]) -> io::Result<bool> {
         if (offset + bytes.len() as u64).next_multiple_of(BLOCK_BYTES as u64) > self.file_bytes {
             return Ok(false);
         }
         while !bytes.is_empty() {
-            // A piece ends at a block boundary. After a power failure, a sector with only a part of
-            // its new bytes would count as damaged, not as torn.
-            let (piece, rest) = bytes.split_at(bytes.len().min(WRITE_BYTES_MAX - head_of(offset)));
+            // Split only at block boundaries. After a power failure, a sector with only a part of
+            // its new bytes would count as damaged, not as a torn write.
+            let (piece, rest) =
+                bytes.split_at(bytes.len().min(WRITE_BYTES_MAX - offset_in_block(offset)));
             match self.write_blocks(offset, piece) {
                 // The device needs a larger alignment, or the file system lacks space for metadata.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput || is_full(&error) => {
@@ -87,7 +93,7 @@ impl DirectIoSegment {
     }
 
     fn write_blocks(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let head = head_of(offset);
+        let head = offset_in_block(offset);
         let has_head = self.end.take() == Some(offset);
         let start = offset - head as u64;
         let used = head + bytes.len();
@@ -111,19 +117,20 @@ impl DirectIoSegment {
         if start + needed as u64 <= self.filled || needed > FILL_BYTES / 2 {
             return needed;
         }
-        // The zeros stop before the last block: they would hide that the file has been truncated.
+        // Never pad into the file's last block: that could restore the length of a truncated file,
+        // and hide the loss.
         let left = usize::try_from(self.file_bytes - start - 1).unwrap_or(usize::MAX);
         needed.max(FILL_BYTES.min(left - left % BLOCK_BYTES))
     }
 }
 
 /// Whether the log uses direct I/O on this file's file system.
-pub(super) fn suits(file: &File) -> bool {
+pub(super) fn supports_direct_io(file: &File) -> bool {
     fstatfs(file)
-        .is_ok_and(|it| [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC].contains(&it.filesystem_type()))
+        .is_ok_and(|disk| [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC].contains(&disk.filesystem_type()))
 }
 
 /// The number of bytes between the last block boundary and `offset`.
-fn head_of(offset: u64) -> usize {
+fn offset_in_block(offset: u64) -> usize {
     usize::try_from(offset % BLOCK_BYTES as u64).expect("it is less than a block")
 }

@@ -1,11 +1,12 @@
-//! The next segment of the log: its space is reserved before the node accepts writes for it.
+//! Reserves the space for the next segment of the log, before the node accepts writes for it.
 //!
-//! Other threads reserve the space, because the file system may hang. The loop waits for them only
-//! as long as a refusal may take. After that it assumes success, and the log writer waits instead.
-//! If the disk is full after all, the writer fails before anything in the segment is acknowledged.
+//! Other threads reserve the space, because the file system may hang. The event loop waits for them
+//! at most [`WAIT_MAX`], which is enough to learn of a full disk. After that it assumes success,
+//! and the log writer waits instead.
 //!
-//! The node then exits with 71. If the disk was already full when it hung, the loop waits until it
-//! responds.
+//! If the disk is full after all, the log writer fails before anything in the segment is
+//! acknowledged, and the node exits with 71. If the previous reservation has failed, the event loop
+//! assumes nothing, and waits until the disk responds.
 
 use std::fs::File;
 use std::io;
@@ -25,47 +26,50 @@ use crate::disk::segments::rename_reserve::RenameSpaceReserve;
 use crate::disk::segments::zero_fill_pacing::{self, PIECE_BYTES, ZeroFillPacer};
 use crate::disk::temp_file::TempFile;
 
-/// How long the loop waits for a reservation: half of the default election timeout. A refusal must
-/// come sooner, although XFS and btrfs first write their caches. Ample free space is no reason to
-/// wait less, because it does not show quotas.
+/// How long the event loop waits for a reservation: half of the default election timeout. A full
+/// disk must report its error within this time, although XFS and btrfs first flush their caches.
+/// The wait is not shortened if there is ample free space, because a quota may still apply.
 pub(crate) const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// A segment that is being reserved and filled with zeros on a thread of its own. The first sync of
-/// blocks that are only reserved would cost an additional commit of the file system's journal.
+/// A segment that a background thread is reserving and filling with zeros. Without the zeros, the
+/// first sync of each block would cost an additional commit of the file system's journal.
 #[derive(Debug)]
 pub(crate) struct SegmentPreallocation {
     pub(crate) name: String,
     bytes: u64,
     begun: Instant,
-    /// Reports when the space is reserved.
+    /// Receives a handle of the segment's file once its space is reserved.
     reserved: Receiver<File>,
     pub(crate) pace: ZeroFillPacer,
     thread: JoinHandle<io::Result<TempFile>>,
 }
 
-/// A segment that the log counts on.
+/// The next segment of the log, whose space is reserved or assumed to be.
 #[derive(Debug)]
 pub(crate) struct PreallocatedSegment {
     pub(crate) name: String,
-    /// `None` once a reservation has taken too long.
+    /// The segment's file; `None` once a reservation has timed out. Further growth is then left to
+    /// the log writer.
     file: Option<Arc<File>>,
-    /// The segment's length after the changes so far.
+    /// The segment's length once the log writer has made the queued changes.
     pub(crate) bytes: u64,
-    /// The length that it must have before it is written.
-    promised: u64,
+    /// The length that the log relies on. The segment must reach it before it is written.
+    promised_bytes: u64,
 }
 
 /// The outcome of [`PreallocatedSegment::grow`].
 pub(crate) enum SegmentGrowOutcome {
-    /// The length is as before.
+    /// No reservation was started: the segment is long enough, or the log writer will extend it.
     Unchanged,
+    /// The space is reserved.
     Done,
-    /// The change waits for its end.
+    /// The reservation has timed out. The log writer must run this operation, which waits for it.
     Running(QueuedDiskOperation),
 }
 
 impl SegmentPreallocation {
-    /// Reserves `bytes`, and writes `zeros` bytes.
+    /// Starts a thread that reserves `bytes` for the segment `name`, and fills the first `zeros`
+    /// bytes with zeros.
     pub(crate) fn begin(
         directory: PathBuf,
         name: &str,
@@ -78,9 +82,11 @@ impl SegmentPreallocation {
         let (pace, pauses) = zero_fill_pacing::start();
         let thread = spawn(move || {
             let mut temporary = reserve(&directory, &own, bytes, sync)?;
-            let _ = result_sender.send(temporary.file().try_clone()?); // The loop may not have waited.
-            // Pacing evicts the zeros from the page cache, where buffered writes need them.
-            let is_paced = sync && direct_io::suits(temporary.file());
+            // Sending fails if the event loop has stopped waiting.
+            let _ = result_sender.send(temporary.file().try_clone()?);
+            // Pace only for direct I/O. Pacing evicts the zeros from the page cache, where buffered
+            // writes need them.
+            let is_paced = sync && direct_io::supports_direct_io(temporary.file());
             fill(&mut temporary, zeros, || is_paced && pauses.wait(zero_fill_pacing::PAUSE_MAX))
                 .map(|()| temporary)
         })?;
@@ -91,8 +97,9 @@ impl SegmentPreallocation {
         self.thread.is_finished()
     }
 
-    /// Waits until the space is reserved, or that has taken as long as `timeout`. The change gives
-    /// the file its name.
+    /// Waits until the space is reserved, but at most until `timeout` after the start of the
+    /// thread. Returns the segment, and the log writer's operation that gives the file its final
+    /// name.
     pub(crate) fn take(
         self,
         timeout: Duration,
@@ -109,17 +116,22 @@ impl SegmentPreallocation {
             Box::new(move |_| join(thread)?.rename(&own))
         };
         Ok((
-            PreallocatedSegment { name, file: file.ok().map(Arc::new), bytes, promised: bytes },
+            PreallocatedSegment {
+                name,
+                file: file.ok().map(Arc::new),
+                bytes,
+                promised_bytes: bytes,
+            },
             change,
         ))
     }
 }
 
 impl PreallocatedSegment {
-    /// Reserves more space if it has less than `bytes`, and waits for that as long as `timeout`.
+    /// Extends the segment to `bytes` if it is shorter, and waits at most `timeout` for the space.
     pub(crate) fn grow(&mut self, bytes: u64, timeout: Duration) -> io::Result<SegmentGrowOutcome> {
         let Some(file) = self.file.clone().filter(|_| bytes > self.bytes) else {
-            self.promised = self.promised.max(bytes);
+            self.promised_bytes = self.promised_bytes.max(bytes);
             return Ok(SegmentGrowOutcome::Unchanged);
         };
         let (running, ended) = mpsc::channel::<()>();
@@ -135,18 +147,19 @@ impl PreallocatedSegment {
             join(thread).map(|()| SegmentGrowOutcome::Done)?
         };
         self.bytes = bytes;
-        self.promised = bytes;
+        self.promised_bytes = bytes;
         Ok(growth)
     }
 
-    /// The change that makes the promised length durable, if the file is shorter.
+    /// Returns the log writer's operation that extends the file to the length that the log relies
+    /// on, and syncs it. `None` if the file is long enough.
     pub(crate) fn into_last_growth(self) -> Option<QueuedDiskOperation> {
-        let Self { name, bytes, promised, .. } = self;
-        (promised > bytes).then(|| -> QueuedDiskOperation {
+        let Self { name, bytes, promised_bytes, .. } = self;
+        (promised_bytes > bytes).then(|| -> QueuedDiskOperation {
             Box::new(move |disk| {
                 let file = File::options().write(true).open(disk.path.join(&name))?;
-                allocate(&file, bytes, promised)?;
-                disk.lengths.set(&disk.path, &name, promised);
+                allocate(&file, bytes, promised_bytes)?;
+                disk.lengths.set(&disk.path, &name, promised_bytes);
                 disk.sync(&name)
             })
         })
@@ -160,25 +173,28 @@ pub(crate) fn create(directory: &Path, name: &str, bytes: u64, sync: bool) -> io
     temporary.rename(name)
 }
 
-/// A full disk is noticed here, and not by a later write.
+/// Creates a temporary file with `bytes` of allocated space, so that a full disk fails here and not
+/// in a later write.
 fn reserve(directory: &Path, name: &str, bytes: u64, sync: bool) -> io::Result<TempFile> {
     let mut temporary = TempFile::create(directory, name, sync)?;
     temporary.rename_reserve = RenameSpaceReserve::reserve(directory)?;
     allocate(temporary.file(), 0, bytes).map(|()| temporary)
 }
 
-/// Signals are rare, so more interruptions in a row mean that something else is wrong.
+/// How often an allocation is tried if signals interrupt it. Signals are rare, so more
+/// interruptions in a row mean that something else is wrong.
 const ATTEMPTS_MAX: usize = 16;
 
 fn allocate(file: &File, from: u64, to: u64) -> io::Result<()> {
     let offset = |bytes| i64::try_from(bytes).map_err(|_| io::ErrorKind::FileTooLarge);
     let (from, length) = (offset(from)?, offset(to - from)?);
-    // On tmpfs any signal may interrupt it, also one that the node ignores.
+    // On tmpfs, any signal may interrupt `fallocate`, even one that the node ignores.
     let mut attempts = (0..ATTEMPTS_MAX).map(|_| posix_fallocate(file, from, length));
-    Ok(attempts.find(|it| *it != Err(Errno::EINTR)).unwrap_or(Err(Errno::EINTR))?)
+    Ok(attempts.find(|outcome| *outcome != Err(Errno::EINTR)).unwrap_or(Err(Errno::EINTR))?)
 }
 
-/// Calls `pause` between the pieces; it returns whether they are still paced.
+/// Writes `bytes` zeros in pieces. Calls `pause` between the pieces, and starts the writeback
+/// whenever that returns true.
 fn fill(temporary: &mut TempFile, bytes: u64, pause: impl Fn() -> bool) -> io::Result<()> {
     static ZEROS: [u8; PIECE_BYTES] = [0; PIECE_BYTES];
     let mut left = bytes;

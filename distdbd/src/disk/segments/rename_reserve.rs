@@ -1,5 +1,6 @@
-//! Space for the rename of a new segment. The node counts on a segment once its space is reserved,
-//! but the log writer names it later, and on ext4 and XFS a new name may need free blocks.
+//! Reserves space for the rename of a new segment. The node relies on a segment once it is
+//! allocated, but the log writer renames it only later. On ext4 and XFS, that rename may need free
+//! blocks.
 //!
 //! The node still exits with 71 if another program takes the last free blocks just before the
 //! rename.
@@ -15,14 +16,15 @@ use nix::sys::statfs::{EXT4_SUPER_MAGIC, statfs};
 
 use crate::disk::segments::direct_io::XFS_SUPER_MAGIC;
 
-/// A file without a name that only holds space, where that is needed.
+/// An unnamed file that holds disk space for a later rename; `None` where no space is held.
 #[derive(Debug, Default)]
 pub(crate) struct RenameSpaceReserve(Option<File>);
 
 impl RenameSpaceReserve {
-    /// Fails only if the disk is full.
+    /// Reserves space for one rename in `directory`, if its file system needs that. Fails only if
+    /// the disk is full.
     pub(crate) fn reserve(directory: &Path) -> io::Result<Self> {
-        let bytes = match statfs(directory).map(|it| it.filesystem_type()) {
+        let bytes = match statfs(directory).map(|disk| disk.filesystem_type()) {
             Ok(EXT4_SUPER_MAGIC) => 16 * 1024,
             // XFS demands space for the worst case of splits in the directory's trees.
             Ok(XFS_SUPER_MAGIC) => 512 * 1024,
@@ -36,14 +38,15 @@ impl RenameSpaceReserve {
         }
     }
 
-    /// Renames a file, and gives up the space if the disk is too full for that.
+    /// Renames a file. If the disk is too full for that, frees the reserved space and tries again.
     pub(crate) fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let Some(file) = &self.0 else { return fs::rename(from, to) };
         let retry = |outcome: io::Result<()>, free: fn(&File) -> io::Result<()>| match outcome {
             Err(error) if is_full(&error) => free(file).and_then(|()| fs::rename(from, to)),
             outcome => outcome,
         };
-        // At once, before another process takes the space; but ext4 reuses it only after a sync.
+        // Retry at once, before another process takes the freed space. Then retry after a sync,
+        // because ext4 reuses the space only then.
         let outcome = retry(fs::rename(from, to), |file| file.set_len(0));
         retry(outcome, File::sync_all)
     }

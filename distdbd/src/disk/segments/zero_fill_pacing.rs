@@ -1,31 +1,31 @@
-//! Spreads the zeros of the next segment over time, so that a sync of the log does not wait behind
+//! Paces the filling of the next segment with zeros, so that a sync of the log does not wait behind
 //! megabytes of them. All members fill a segment at about the same time, so a majority would wait.
 
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::time::Duration;
 
-/// The zeros between two pauses.
+/// How many zeros are written between two pauses.
 pub(super) const PIECE_BYTES: usize = 256 * 1024;
 
-/// The pause while the log grows slowly.
+/// The length of a pause between two pieces of zeros, unless the growth of the log ends it early.
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(8);
 
-/// So many bytes of the log end one pause. Filling begins in the middle of the current segment, so
-/// no pause is left when a quarter of it remains.
+/// One pause is skipped for each of this many bytes written to the log. Filling begins when the
+/// current segment is half full, so all pauses are skipped by the time it is three quarters full.
 const LOGGED_BYTES: usize = PIECE_BYTES / 4;
 
-/// The most pauses that are skipped in advance: those of the largest segment.
+/// The most pauses that can be skipped in advance: as many as filling the largest segment has.
 const SKIPS_MAX: usize = (1 << 30) / PIECE_BYTES;
 
-/// Shortens the pauses as the log grows. All pauses end when it is dropped.
+/// Speeds up the filling of the next segment as the log grows. Dropping it ends all pauses.
 #[derive(Debug)]
 pub(crate) struct ZeroFillPacer {
     skips: SyncSender<()>,
-    /// The bytes that have not ended a pause yet.
+    /// The bytes written to the log since the last skipped pause.
     logged: usize,
 }
 
-/// The pauses of the thread that writes the zeros.
+/// Makes the thread that writes the zeros pause, unless the [`ZeroFillPacer`] skips the pause.
 #[derive(Debug)]
 pub(super) struct ZeroFillPauses(Receiver<()>);
 
@@ -45,7 +45,8 @@ impl ZeroFillPacer {
 }
 
 impl ZeroFillPauses {
-    /// Waits until the next piece is due. Returns false once the log needs the segment.
+    /// Pauses for `at_most`, unless the pause is skipped. Returns false once the log needs the
+    /// segment.
     pub(super) fn wait(&self, at_most: Duration) -> bool {
         self.0.recv_timeout(at_most) != Err(RecvTimeoutError::Disconnected)
     }
