@@ -1,4 +1,4 @@
-//! Faults of this node's own links, disk and clock, made on request (`--enable-faults`).
+//! Injects faults into this node's own links, disk and clock, on request (`--enable-faults`).
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,13 +16,13 @@ pub(crate) struct FaultInjector {
 #[derive(Debug, Default)]
 struct InjectedFaults {
     rules: Vec<LinkFaultRule>,
-    /// The additional time of each sync.
+    /// The delay that is added to each sync of the log.
     disk: Duration,
-    /// How far the wall clock is ahead.
+    /// How far the wall clock is set ahead; negative if it is set back.
     clock_offset_ms: i64,
 }
 
-/// A fault of one link, or of all.
+/// An injected fault on the link to `peer`, or on all links if `peer` is `None`.
 #[derive(Debug, Clone, PartialEq)]
 struct LinkFaultRule {
     effect: LinkFaultEffect,
@@ -39,33 +39,33 @@ enum LinkFaultEffect {
     Rate(BandwidthLimit),
 }
 
-/// The bytes that a connection may send in a second; never 0.
+/// The bytes per second that a connection may send; never 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BandwidthLimit(u32);
 
 impl BandwidthLimit {
-    /// What is sent at once: enough for 10 ms.
+    /// The most bytes to send in one write: as many as the limit allows in 10 ms.
     pub(crate) fn slice_bytes(self) -> usize {
         self.0.div_ceil(100) as usize
     }
 
-    /// How long so many bytes take.
+    /// How long sending `bytes` takes at this rate.
     pub(crate) fn time_for(self, bytes: usize) -> Duration {
         Duration::from_secs(bytes as u64) / self.0
     }
 }
 
-/// The direction of a frame.
+/// Whether this node receives or sends a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FrameDirection {
     In,
     Out,
 }
 
-/// What happens to a frame.
+/// The effect of the injected faults on one frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FrameFaultOutcome {
-    /// How often it is delivered; 0 if it is lost.
+    /// How many times the frame is delivered; 0 if it is dropped.
     pub(crate) copies: u32,
     pub(crate) delay: Duration,
 }
@@ -88,12 +88,12 @@ impl FaultInjector {
         self.with_active(|active| !active.rules.is_empty()).unwrap_or(false)
     }
 
-    /// The additional time of each sync of the disk.
+    /// The delay that an injected fault adds to each sync of the log.
     pub(crate) fn disk_delay(&self) -> Duration {
         self.with_active(|active| active.disk).unwrap_or_default()
     }
 
-    /// How many milliseconds the wall clock is ahead; negative if it is behind.
+    /// How far an injected fault sets the wall clock ahead; negative if it sets the clock back.
     pub(crate) fn clock_offset_ms(&self) -> i64 {
         self.with_active(|active| active.clock_offset_ms).unwrap_or_default()
     }
@@ -104,14 +104,15 @@ impl FaultInjector {
         Some(look(&mut active))
     }
 
-    /// Whether `peer` is cut off in at least one direction, so that there can be no connection.
+    /// Whether an injected partition blocks `peer` in at least one direction, which prevents
+    /// connections.
     pub(crate) fn is_cut_off(&self, peer: &NodeName) -> bool {
         let cuts =
             |rule: &LinkFaultRule| rule.effect == LinkFaultEffect::Partition && rule.concerns(peer);
         self.with_active(|active| active.rules.iter().any(cuts)).unwrap_or(false)
     }
 
-    /// The limit for what is sent to `peer`, if there is one.
+    /// The lowest injected bandwidth limit for sending to `peer`, if there is one.
     pub(crate) fn rate(&self, peer: &NodeName) -> Option<BandwidthLimit> {
         let limit = |rule: &LinkFaultRule| match rule.effect {
             LinkFaultEffect::Rate(rate) => rule.concerns(peer).then_some(rate),
@@ -123,18 +124,18 @@ impl FaultInjector {
         self.with_active(|active| active.rules.iter().filter_map(limit).min())?
     }
 
-    /// Decides at random what happens to a frame.
+    /// Decides whether the injected faults drop, duplicate or delay one frame to or from `peer`.
     pub(crate) fn delivery(
         &self,
         peer: &NodeName,
         frame_direction: FrameDirection,
     ) -> FrameFaultOutcome {
-        let throw = |active: &mut InjectedFaults| {
+        let decide = |active: &mut InjectedFaults| {
             let mut delivery = FrameFaultOutcome::NORMAL;
             for rule in active
                 .rules
                 .iter()
-                .filter(|rule| rule.concerns(peer) && rule.works(frame_direction))
+                .filter(|rule| rule.concerns(peer) && rule.applies_in(frame_direction))
             {
                 match rule.effect {
                     LinkFaultEffect::Partition => delivery.copies = 0,
@@ -148,10 +149,10 @@ impl FaultInjector {
             }
             delivery
         };
-        self.with_active(throw).unwrap_or(FrameFaultOutcome::NORMAL)
+        self.with_active(decide).unwrap_or(FrameFaultOutcome::NORMAL)
     }
 
-    /// Changes the faults as requested, and returns all active ones.
+    /// Applies `fault`, if given, and returns all active faults.
     pub(crate) fn apply(
         &self,
         fault: Option<&Fault>,
@@ -165,21 +166,22 @@ impl FaultInjector {
             .with_hint("start distdbd with --enable-faults"));
         }
         let peers = match fault {
-            Some(fault) => named(fault, is_member)?,
+            Some(fault) => target_peers(fault, is_member)?,
             None => Vec::new(),
         };
         let faults = self.with_active(|active| {
             for peer in peers {
                 active.set(fault.expect("peers come of a fault"), peer);
             }
-            active.shown()
+            active.describe()
         });
         Ok(FaultsReply { faults: faults.unwrap_or_default() })
     }
 }
 
-/// The peers that a fault applies to; `None` in the list means all.
-fn named(
+/// Checks `fault`, and returns the peers that it applies to. An element `None` stands for all
+/// peers.
+fn target_peers(
     fault: &Fault,
     is_member: impl Fn(&str) -> bool,
 ) -> Result<Vec<Option<NodeName>>, Failure> {
@@ -234,7 +236,7 @@ impl InjectedFaults {
         self.rules.push(rule);
     }
 
-    fn shown(&self) -> Vec<ActiveFault> {
+    fn describe(&self) -> Vec<ActiveFault> {
         let of_node = |fault: &str, amount: f64| ActiveFault {
             fault: fault.to_owned(),
             peer: "*".to_owned(),
@@ -248,7 +250,7 @@ impl InjectedFaults {
             .into_iter()
             .filter(|(_, amount)| *amount != 0.0)
             .map(|(fault, amount)| of_node(fault, amount));
-        self.rules.iter().map(LinkFaultRule::shown).chain(of_node).collect()
+        self.rules.iter().map(LinkFaultRule::describe).chain(of_node).collect()
     }
 }
 
@@ -257,7 +259,7 @@ impl LinkFaultRule {
         self.peer.as_ref().is_none_or(|one| one == peer)
     }
 
-    fn works(&self, frame_direction: FrameDirection) -> bool {
+    fn applies_in(&self, frame_direction: FrameDirection) -> bool {
         match self.direction {
             Direction::Both => true,
             Direction::In => frame_direction == FrameDirection::In,
@@ -272,7 +274,7 @@ impl LinkFaultRule {
         same_kind && covers && self.peer == later.peer
     }
 
-    fn shown(&self) -> ActiveFault {
+    fn describe(&self) -> ActiveFault {
         let (fault, amount) = match self.effect {
             LinkFaultEffect::Partition => ("partition", None),
             LinkFaultEffect::Drop(probability) => ("drop", Some(probability)),
