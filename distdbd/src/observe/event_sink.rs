@@ -14,7 +14,7 @@ use common::storage::is_full;
 use crate::observe::flight_recorder::FlightRecorder;
 use crate::observe::trace_file::TraceFile;
 
-/// The receivers of events.
+/// Passes each event of the core to the log, the flight recorder and the trace file.
 #[derive(Debug)]
 pub(crate) struct DiagnosticEventSink {
     node: NodeName,
@@ -24,7 +24,8 @@ pub(crate) struct DiagnosticEventSink {
     names: NodeNameCache,
 }
 
-/// The names of other nodes, for people, each with the number of its last mention.
+/// The names of other nodes, for log messages. Each name has the sequence number of its last
+/// mention, so that the oldest can be evicted.
 #[derive(Debug, Default)]
 struct NodeNameCache {
     known: BTreeMap<NodeId, (NodeName, u64)>,
@@ -32,7 +33,8 @@ struct NodeNameCache {
 }
 
 impl NodeNameCache {
-    /// Far more than a cluster has members. Beyond it, the node mentioned longest ago goes by its id.
+    /// The most cached names: far more than a cluster has members. An evicted node is logged by its
+    /// id.
     const MAX: usize = 4_096;
 
     fn learn(&mut self, event: &Event) {
@@ -63,16 +65,18 @@ impl DiagnosticEventSink {
         })
     }
 
-    /// The Lamport clock in the last line of the trace: the node continues from there.
+    /// The Lamport clock in the last line of the trace file, from which the node continues; 0
+    /// without a trace.
     pub(crate) fn clock(&self) -> u64 {
         self.trace.as_ref().map_or(0, |trace| trace.clock)
     }
 
-    /// Takes the events of one commit. Returns whether the node's surroundings may have to react.
+    /// Records the events of one commit. Returns whether a member, a link, a role or the node's
+    /// readiness has changed.
     ///
     /// # Errors
     ///
-    /// The trace can't be written although the disk has free space.
+    /// Fails if the trace file can't be written. A full disk is no error: it only ends the trace.
     pub(crate) fn observe(&mut self, at: Duration, events: Vec<Observed>) -> io::Result<bool> {
         let written =
             self.trace.as_mut().map(|trace| trace.write((&self.node, self.id), at, &events));
@@ -94,12 +98,12 @@ impl DiagnosticEventSink {
         Ok(has_changed)
     }
 
-    /// The recent events.
+    /// Returns the events in the flight recorder that `recent` selects.
     pub(crate) fn recent(&self, now: Duration, recent: Recent) -> ops::trace::Trace {
         self.recorder.query((&self.node, self.id), now, recent)
     }
 
-    /// The last events about links, roles and members.
+    /// Returns the last `limit` events about links, roles and members.
     pub(crate) fn state_changes(&self, limit: usize) -> Vec<serde_json::Value> {
         self.recorder.state_changes((&self.node, self.id), limit)
     }

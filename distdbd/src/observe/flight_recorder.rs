@@ -14,10 +14,11 @@ use common::ops::trace::Trace;
 use common::sizes::CONTENTS_BYTES_MAX;
 use common::time::micros;
 
-/// The most events of each kind. With the keys in them, they take a few MiB at most.
+/// The most state changes, and the most routine events, that are kept. Including their keys, they
+/// take a few MiB at most.
 const EVENTS_MAX: usize = 4_096;
 
-/// The most events in an answer, which is one line.
+/// The most events in one reply, which has to fit into a single line.
 const ANSWER_EVENTS_MAX: usize = 4_096;
 
 #[derive(Debug, Default)]
@@ -31,7 +32,7 @@ pub(crate) struct FlightRecorder {
 #[derive(Debug)]
 struct RecordedEvent {
     seq: u64,
-    /// Since the daemon's start.
+    /// The time of the event, since the daemon's start.
     at: Duration,
     observed: Observed,
 }
@@ -47,7 +48,7 @@ impl FlightRecorder {
         events.push_back(RecordedEvent { seq: self.seq, at, observed });
     }
 
-    /// The last events about links, roles and members.
+    /// Returns the last `limit` events about links, roles and members.
     pub(crate) fn state_changes(
         &self,
         node: (&NodeName, NodeId),
@@ -55,11 +56,11 @@ impl FlightRecorder {
     ) -> Vec<serde_json::Value> {
         self.state_changes
             .range(self.state_changes.len().saturating_sub(limit)..)
-            .map(|it| it.line(node))
+            .map(|event| event.line(node))
             .collect()
     }
 
-    /// The requested events, in the order in which they were observed.
+    /// Returns the newest events within the requested age and count, oldest first.
     pub(crate) fn query(
         &self,
         node: (&NodeName, NodeId),

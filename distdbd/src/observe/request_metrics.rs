@@ -1,8 +1,8 @@
 //! Counts and times the requests of clients, and logs the slow ones.
 //!
-//! A request's time is split into waiting and working, in the same way as the event loop's time
-//! during that request. If the end of a sync releases the answer, the request has waited for the
-//! disk: for that sync and the one before it. All other waiting is attributed to peers.
+//! For the log, a request's time is split into waiting and working, according to what the event
+//! loop did meanwhile. If the end of a sync releases the answer, that sync and the one before it
+//! count as waiting for the disk. All other waiting is attributed to peers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -14,44 +14,45 @@ use common::ops::metrics::Histogram;
 use common::ops::request::{Kind, Request};
 use common::time::millis;
 
-/// The shortest interval between two lines about slow requests.
+/// The shortest interval between two log lines about slow requests.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The busiest prefixes are those of the last requests: at most so many, and not older than this.
+/// The busiest prefixes are computed from at most this many requests, none older than
+/// [`RECENT_TIME`].
 const RECENT_MAX: usize = 1_024;
 const RECENT_TIME: Duration = Duration::from_secs(5);
 
-/// Everything since the start of the process.
+/// The counts and durations of requests and syncs since the start of the process.
 #[derive(Debug, Default)]
 pub(crate) struct RequestMetrics {
-    /// A request that takes longer is logged.
+    /// A request that takes at least this long is logged as slow.
     slow_after: Duration,
     pub(crate) reads: Histogram,
     pub(crate) writes: Histogram,
     pub(crate) syncs: Histogram,
-    /// The times of the last two syncs.
+    /// The durations of the last two syncs.
     last_syncs: [Duration; 2],
-    /// Whether the last one has ended in this round of the loop.
+    /// Whether a sync has ended in the current round of the event loop.
     pub(crate) has_synced: bool,
-    /// How long the loop has waited for input.
+    /// The total time that the event loop has waited for input.
     pub(crate) idle: Duration,
     pub(crate) failures: BTreeMap<ErrorCode, u64>,
     pub(crate) leader_changes: u64,
     leader: Option<NodeId>,
     recent: VecDeque<(Instant, Selection)>,
     pub(crate) slow: u64,
-    /// When the last slow request was logged, and how many there had been.
+    /// When a slow request was last logged, and the value of `slow` at that time.
     logged: Option<(Instant, u64)>,
 }
 
-/// The beginning of a request.
+/// The timing of a request in progress.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RequestStopwatch {
     op: &'static str,
     kind: Kind,
     read_at: Instant,
     queued: Duration,
-    /// The total of the loop at that time.
+    /// The value of [`RequestMetrics::idle`] when the driver received the request.
     idle: Duration,
 }
 
@@ -75,19 +76,20 @@ impl RequestMetrics {
         RequestStopwatch { op, kind, read_at, queued: read_at.elapsed(), idle: self.idle }
     }
 
-    /// Counts a sync.
+    /// Records the duration of a sync of the log.
     pub(crate) fn on_synced(&mut self, took: Duration) {
         self.syncs.add(took);
         self.last_syncs = [self.last_syncs[1], took];
         self.has_synced = true;
     }
 
-    /// Counts an answer.
+    /// Records the duration and the outcome of an answered request, and logs it if it was slow.
     pub(crate) fn end(&mut self, begun: RequestStopwatch, failure: Option<ErrorCode>) {
         if let Some(code) = failure {
             *self.failures.entry(code).or_default() += 1;
         }
-        // Who has no right to a key must not put its name before an administrator.
+        // Forget the key of a denied request, so that its sender can't make text appear in an
+        // administrator's `top`.
         if failure == Some(ErrorCode::Denied) {
             let position = self.recent.iter().rposition(|(at, _)| *at == begun.read_at);
             position.and_then(|position| self.recent.remove(position));
@@ -125,13 +127,13 @@ impl RequestMetrics {
         );
     }
 
-    /// Counts a leader that is not the last one.
+    /// Records the current leader, and counts a leader change if it differs from the previous one.
     pub(crate) fn see_leader(&mut self, leader: NodeId) {
         self.leader_changes +=
-            u64::from(self.leader.replace(leader).is_some_and(|it| it != leader));
+            u64::from(self.leader.replace(leader).is_some_and(|previous| previous != leader));
     }
 
-    /// The busiest prefixes, with their requests per second.
+    /// Returns up to `limit` prefixes with their requests per second, busiest first.
     pub(crate) fn busiest(&self, now: Instant, limit: usize) -> Vec<(String, f64)> {
         let oldest = self.recent.front().filter(|_| self.recent.len() == RECENT_MAX);
         let span = oldest.map_or(RECENT_TIME, |(at, _)| RECENT_TIME.min(now - *at));
@@ -145,7 +147,8 @@ impl RequestMetrics {
     }
 }
 
-/// Up to the second slash, or the only one; without any, all of it.
+/// The prefix under which a request is counted: its key up to the second slash, or up to the only
+/// one. A key without a slash is its own prefix.
 fn prefix_of(keys: &Selection) -> &str {
     let text = match keys {
         Selection::Key(key) => common::key::text_prefix(key.as_bytes()),
@@ -168,7 +171,8 @@ mod tests {
             meter.begin(&Request::get(Key::try_from(key).expect("a key"), None), begun);
         }
         let busiest = meter.busiest(begun + Duration::from_secs(1), 2);
-        let rounded: Vec<_> = busiest.iter().map(|(it, rate)| (&**it, rate.round())).collect();
+        let rounded: Vec<_> =
+            busiest.iter().map(|(prefix, rate)| (&**prefix, rate.round())).collect();
         assert_eq!(rounded, [("a/b/", 3.0), ("d/", 2.0)]);
         assert_eq!(meter.busiest(begun + 2 * RECENT_TIME, 2), []);
     }

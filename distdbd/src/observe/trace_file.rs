@@ -1,7 +1,8 @@
 //! The trace file: one line for each event. A checker compares it with the specification.
 //!
 //! Events are written before their effects leave the node. So if an effect is in another node's
-//! trace, its cause is in this one. The file is not synced: a power failure may destroy its end.
+//! trace, its cause is in this node's trace. The file is not synced, so a power failure may lose
+//! its end.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
@@ -15,21 +16,21 @@ use serde::Deserialize;
 
 use crate::directories;
 
-/// The beginning of every line.
+/// The first bytes of every line of a trace file.
 const BEGINNING: &[u8] = b"{\"v\":2,";
 
-/// The longest line.
+/// The assumed upper bound of a line's length, for finding the last line of an existing file.
 const LINE_BYTES_MAX: u64 = 1024 * 1024;
 
 #[derive(Debug)]
 pub(crate) struct TraceFile {
     file: BufWriter<File>,
     seq: u64,
-    /// The Lamport clock of the last line.
+    /// The Lamport clock in the last line that the file had when it was opened.
     pub(crate) clock: u64,
 }
 
-/// The last line, as far as a restart needs it.
+/// The fields of the last line that a restart needs: the format version and the Lamport clock.
 #[derive(Deserialize)]
 struct LastTraceLine {
     v: u32,
@@ -37,7 +38,7 @@ struct LastTraceLine {
 }
 
 impl TraceFile {
-    /// Continues the file of the previous process. An incomplete last line is removed.
+    /// Opens the trace file for appending, or creates it. An incomplete last line is removed.
     pub(crate) fn open(path: &Path) -> io::Result<Self> {
         let mut file =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
@@ -73,7 +74,7 @@ impl TraceFile {
     }
 }
 
-/// The end of the last complete line, and its Lamport clock.
+/// Returns the offset after the file's last complete line, and the Lamport clock in that line.
 fn end_of(file: &mut File) -> io::Result<(u64, u64)> {
     let length = file.seek(SeekFrom::End(0))?;
     let tail_start = length.saturating_sub(2 * LINE_BYTES_MAX);
@@ -81,15 +82,15 @@ fn end_of(file: &mut File) -> io::Result<(u64, u64)> {
     let mut tail = Vec::new();
     file.read_to_end(&mut tail)?;
     let whole = tail.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-    // There is no complete line: either a process was killed while writing the first one, or the
-    // file is not ours.
+    // Without a complete line, either a process was killed while writing the first one, or the file
+    // is not a trace.
     if whole == 0 && !tail.iter().zip(BEGINNING).all(|(byte, ours)| byte == ours) {
         return Err(no_trace());
     }
     Ok((tail_start + whole as u64, clock_of(&tail[..whole])?))
 }
 
-/// The Lamport clock in the last of these complete lines.
+/// The Lamport clock in the last of the complete `lines`; 0 if there are none.
 fn clock_of(lines: &[u8]) -> io::Result<u64> {
     let Some(lines) = lines.strip_suffix(b"\n") else { return Ok(0) };
     let line = lines.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
