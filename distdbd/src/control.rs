@@ -40,29 +40,31 @@ use crate::control::limits::memory_budget::{ClientMemoryBudget, RequestPermits};
 use crate::control::socket::ControlListener;
 use crate::control::user_lookup::UnixPeerCredentials;
 
-/// The most requests that wait for the driver. While there are so many, connections are not read.
+/// The capacity of the channel from clients to the driver. While it is full, connections are not
+/// read.
 pub(crate) const INPUTS_MAX: usize = 1_024;
 
-/// The pause after a connection could not be accepted: most likely there is no free descriptor.
+/// The pause after a failed `accept`, whose most likely cause is a lack of file descriptors.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Inputs from clients.
+/// An input to the driver from a client of the control socket, an agent, or the metrics port.
 #[derive(Debug)]
 pub(crate) enum ClientInput {
     /// A client has connected.
     Opened { connection: u64, client: ClientConnection },
-    /// A client has sent a request, which has taken some space. It is moved many times.
+    /// A client has sent a request, which holds the permits in `taken`. The call is boxed because
+    /// the input is moved many times.
     Request { id: RequestId, call: Box<Call>, taken: RequestPermits },
-    /// A request that was worked on beside the loop has its answer.
+    /// A background task or thread has finished a request.
     Answered { id: RequestId, outcome: Result<Reply, Failure> },
-    /// A request on the metrics port.
+    /// An HTTP request has arrived on the metrics port. The driver sends the response's text back.
     Scraped(Probe, oneshot::Sender<Result<String, String>>),
     /// A client has disconnected.
     Closed { connection: u64 },
 }
 
 impl ClientInput {
-    /// The budget that it takes, in bytes.
+    /// The bytes of the memory budget that a request holds; 0 for other inputs.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Request { taken, .. } => taken.bytes,
@@ -74,13 +76,13 @@ impl ClientInput {
     }
 }
 
-/// The listener's side of the control socket.
+/// Accepts clients on the control socket, and starts the tasks of each connection.
 pub(crate) struct ClientAcceptor {
     pub(crate) listener: ControlListener,
     pub(crate) node: NodeName,
     pub(crate) inputs: mpsc::Sender<ClientInput>,
     pub(crate) budget: Arc<ClientMemoryBudget>,
-    /// The writers that must finish before the process ends.
+    /// The tasks that write replies. The shutdown waits for them.
     pub(crate) writers: TaskTracker,
 }
 
@@ -104,7 +106,8 @@ impl ClientAcceptor {
         }
     }
 
-    /// Serves a client as the user that the kernel reports, if that user has a permit left.
+    /// Serves a client as the user that the kernel reports, or refuses the client if a connection
+    /// limit is reached.
     fn admit(&self, stream: UnixStream, connection: u64) -> io::Result<()> {
         let peer = UnixPeerCredentials::of(&stream)?;
         let Some(flow) = ClientFlowControl::new(&self.budget, peer.credentials.uid) else {
@@ -125,7 +128,7 @@ impl ClientAcceptor {
     }
 }
 
-/// Counts a client that has found no permit, and returns its only line.
+/// Counts a client that is refused at a connection limit, and returns the error line to send to it.
 pub(crate) fn too_many(budget: &ClientMemoryBudget, node: NodeName) -> Vec<u8> {
     budget.refused.fetch_add(1, Ordering::Relaxed);
     let message = "too many clients are connected, in total or for this user";

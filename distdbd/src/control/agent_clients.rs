@@ -1,5 +1,5 @@
-//! The clients of agents. A member serves each like a client of its own. To the access rules,
-//! all of them are the agent's role; to the limits, each agent is one user.
+//! Serves the clients that connect through an agent, in the same way as local clients. Access rules
+//! see all clients of an agent as the agent's role. Resource limits treat each agent as one user.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,7 +24,8 @@ use crate::control::transport::split_stream;
 use crate::control::user_lookup::UnixPeerCredentials;
 use crate::control::{ClientInput, connection, too_many};
 
-/// The number of the next connection; those of the socket never get so high.
+/// The id of the next connection through an agent. The ids start far above those of the control
+/// socket, so that the two never collide.
 static CONNECTION: AtomicU64 = AtomicU64::new(1 << 48);
 
 /// An agent with a link to this node.
@@ -33,28 +34,31 @@ pub(crate) struct ConnectedAgent {
     pub(crate) name: NodeName,
     pub(crate) role: NodeName,
     pub(crate) key: PublicKey,
-    /// Cancelled when the link ends. No further request of its clients is read then.
+    /// Cancelled when the link to the agent ends, which stops reading the requests of its clients.
     pub(crate) gone: CancellationToken,
 }
 
 impl ConnectedAgent {
-    /// What it has instead of a uid in the [`ClientMemoryBudget`].
+    /// The number that stands for this agent in the [`ClientMemoryBudget`], in place of a uid.
     pub(super) fn account(&self) -> u64 {
         u64::from_be_bytes(*self.key.0.first_chunk().expect("it has more")) | 1 << 63
     }
 
-    /// The uid is only the agent's claim, so it is recorded, but grants nothing.
+    /// The user as whom a client of this agent acts, which is the agent's role. `uid` is only the
+    /// agent's claim, so it is recorded, but grants nothing.
     pub(super) fn user(&self, uid: u32) -> Arc<User> {
         let role = format!("{ROLE}{}", self.role);
         let actor = Actor::new(uid, &role, &self.name);
         Arc::new(User { actor, names: vec![role], is_privileged: false })
     }
 
-    /// Makes an answer about this node one about the agent.
+    /// Rewrites an answer that describes this node, such as `status`, so that it describes the
+    /// agent.
     pub(super) fn adapt(&self, answer: &mut Answer) {
         match answer {
             Answer::Reply(_, Ok(Reply::Hello(hello))) => {
-                // With a uid of 0, a client would believe that no key is hidden from it.
+                // Omit the credentials: with a uid of 0, a client would believe that no key is
+                // hidden from it.
                 hello.node = self.name.clone();
                 hello.peer = None;
                 hello.features.push(AGENT.to_owned());
@@ -106,17 +110,19 @@ pub(crate) struct AgentClientAcceptor {
 }
 
 impl AgentClientAcceptor {
-    /// Counts a link or a stream as a connection of the agent.
+    /// Counts a link or a stream as one connection of the agent; `None` if a limit is reached.
     pub(crate) fn permit(&self, agent: &ConnectedAgent) -> Option<ConnectionPermit> {
         self.budget.agent_connection(agent.account(), &agent.role)
     }
 
-    /// Whether the agent's role may have so many more clients here. Each counts as two connections.
+    /// Whether the agent's role may have `clients` more clients on this node. Each client counts as
+    /// two connections.
     pub(crate) fn admits(&self, agent: &ConnectedAgent, clients: usize) -> bool {
         self.budget.admits(&agent.role, clients.saturating_mul(2))
     }
 
-    /// Serves a new client. Returns the permit for its stream, or the line that refuses it.
+    /// Serves a new client of the agent. Returns the connection permit for the client's stream, or
+    /// the error line to send if a connection limit is reached.
     pub(crate) fn open(
         &self,
         agent: &Arc<ConnectedAgent>,

@@ -1,4 +1,4 @@
-//! The driver's view of its clients.
+//! The driver's state for each client: its unanswered requests, and the lines to be sent to it.
 
 #[cfg(test)]
 mod tests;
@@ -30,49 +30,54 @@ use crate::control::reply_writer::{
 };
 use crate::observe::request_metrics::{RequestMetrics, RequestStopwatch};
 
-/// The most unread lines for each watch of a connection. A client with more is too slow, and its
-/// watch ends.
+/// The most unread lines that a connection may have for each of its watches. Beyond that, the
+/// client is too slow, and its watch is ended.
 const WATCH_LINES_MAX: usize = 10_000;
 
-/// The most unread bytes of keys and values for each watch of a connection.
+/// The most unread bytes of keys and values that a connection may have for each of its watches.
 const WATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The most unread bytes for all watches of a connection.
 const CONNECTION_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// A watch that is catching up gets more when less than this is unread.
+/// A watch that is catching up is sent more changes only while its connection has fewer unread
+/// watch bytes and lines than these limits.
 const CATCH_UP_BYTES: usize = 1024 * 1024;
 const CATCH_UP_LINES: usize = 1_000;
 
-// A client that reads must not lose a watch just because of what is sent before the watch asks.
+// One step of catching up must not exceed the limit of unread lines, or even a client that keeps
+// reading would lose its watch.
 const _: () = assert!(CATCH_UP_LINES + UNREAD_LINES_MAX < WATCH_LINES_MAX);
 
-/// How long a list request keeps its permit: it may be waiting for a majority, while others need
-/// none.
+/// How long a read request keeps its list permit. A list that waits for a majority must not block
+/// lists that need none.
 const LIST_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The driver's end of a connection. If it is dropped, the connection ends after everything was
-/// written.
+/// The driver's end of a client's connection. When it is dropped, the connection ends after the
+/// queued lines are written.
 #[derive(Debug)]
 pub(crate) struct ClientConnection {
-    outlet: ReplySender,
+    reply_sender: ReplySender,
     flow: Arc<ClientFlowControl>,
     credentials: Option<PeerCredentials>,
     user: Option<Arc<User>>,
-    /// Lines that were not sent yet.
+    /// Lines that were not passed to `reply_sender` yet.
     lines: VecDeque<OutgoingReplyLine>,
     /// The approximate size of `lines`.
     bytes: usize,
+    /// The unanswered requests, by sequence number.
     waiting: BTreeMap<u64, UnansweredRequest>,
-    /// The requests whose last lines are among `lines`.
+    /// The requests whose last lines are still in `lines`. They hold their permits until these are
+    /// sent.
     answered: Vec<UnansweredRequest>,
     /// The number of watches among the waiting requests.
     watches: usize,
-    /// Whether its latest request was a watch or a wait. The end of that is its last line.
+    /// Whether the client's latest request was a watch or a wait. If so, the end of that request
+    /// must be the last line that the client gets.
     is_listening: bool,
 }
 
-/// A request that was not completely answered.
+/// A request whose last answer is still to come.
 #[derive(Debug)]
 struct UnansweredRequest {
     id: Option<Id>,
@@ -80,37 +85,41 @@ struct UnansweredRequest {
     stopwatch: Option<RequestStopwatch>,
     is_watch: bool,
     may_change: bool,
-    /// Whether it is a watch that has got its reply.
+    /// Whether the request is a watch whose initial reply was given.
     has_begun: bool,
-    /// Set if the answer may be long: whether this node answers alone.
+    /// `Some` if the reply may be large. The value says whether this node answers without
+    /// contacting other nodes.
     long_reply: Option<bool>,
-    /// The request had a permit among the lists, and lost it because it took too long.
-    is_displaced: bool,
-    /// If a watch is ended here, the revision at which it can be resumed.
+    /// Whether the request is a list that holds no list permit, because it had to wait too long.
+    lacks_list_permit: bool,
+    /// The revision at which the client can resume the watch if the daemon ends it.
     resume: u64,
     taken: RequestPermits,
 }
 
-/// All connections, with their waiting requests.
+/// All client connections, with their unanswered requests.
 #[derive(Debug)]
 pub(crate) struct ConnectedClients {
     budget: Arc<ClientMemoryBudget>,
     pub(crate) meter: RequestMetrics,
     clients: FxHashMap<u64, ClientConnection>,
-    /// Connections with unsent lines of this commit.
-    written_to: Vec<u64>,
-    /// Other connections with unsent lines: long ones, for which clients may need time.
-    later: VecDeque<u64>,
+    /// The connections that have got new lines since the last flush.
+    with_new_lines: Vec<u64>,
+    /// The connections whose lines were left for a later flush, because they are large or too much
+    /// was queued already.
+    deferred: VecDeque<u64>,
     buffer: EncodedReplyLines,
-    /// The number of waiting requests, without long ones.
+    /// The number of unanswered requests, not counting watches and waits.
     unanswered: usize,
-    /// Requests of closed connections that the node still has.
+    /// The unanswered requests of closed connections. The core has yet to be told to drop them.
     abandoned: Vec<RequestId>,
-    /// The requests that have a permit among the lists, and since when.
+    /// The read requests that hold a list permit, each with the time at which the driver received
+    /// it.
     lists: VecDeque<(Instant, RequestId)>,
-    /// The requests that are in their users' windows, and until when.
+    /// The requests that count towards their user's window (see `fair_scheduler`), each with the
+    /// time at which it stops counting.
     in_flight: VecDeque<(Instant, RequestId)>,
-    /// What the requests of this round have taken.
+    /// The time slice permits of the requests in this round of the event loop. `flush` frees them.
     time_slices: Vec<OwnedSemaphorePermit>,
 }
 
@@ -120,8 +129,8 @@ impl ConnectedClients {
             budget,
             meter,
             clients: FxHashMap::default(),
-            written_to: Vec::new(),
-            later: VecDeque::new(),
+            with_new_lines: Vec::new(),
+            deferred: VecDeque::new(),
             buffer: EncodedReplyLines::default(),
             unanswered: 0,
             abandoned: Vec::new(),
@@ -135,7 +144,7 @@ impl ConnectedClients {
         self.clients.insert(connection, client);
     }
 
-    /// How many clients are connected, how many can be, and how many were refused.
+    /// Returns the number of connected clients, their limit, and the number of refused connections.
     pub(crate) fn connections(&self) -> (usize, usize, usize) {
         (
             self.clients.len(),
@@ -146,19 +155,20 @@ impl ConnectedClients {
 
     fn close(&mut self, connection: u64) {
         let Some(client) = self.clients.remove(&connection) else { return };
-        self.unanswered -= client.waiting.values().filter_map(|it| it.stopwatch).count();
+        self.unanswered -= client.waiting.values().filter_map(|request| request.stopwatch).count();
         let id = |sequence| RequestId { connection, sequence };
         self.abandoned.extend(client.waiting.into_keys().map(id));
     }
 
-    /// A connection has ended. Returns the requests for which nobody waits any more.
+    /// Removes a closed connection. Returns the requests of all closed connections that the core
+    /// should drop.
     pub(crate) fn on_closed(&mut self, connection: u64) -> Vec<RequestId> {
         self.close(connection);
         std::mem::take(&mut self.abandoned)
     }
 
-    /// Adds a request that waits for its answer. Returns `false` if its connection has already
-    /// ended: then nobody is to be answered.
+    /// Registers a request that awaits its answer. Returns `false` if its connection has already
+    /// closed, in which case the request needs no answer.
     #[must_use]
     pub(crate) fn expect(
         &mut self,
@@ -179,8 +189,8 @@ impl ConnectedClients {
             self.in_flight.push_back((Instant::now() + WINDOW_TIME_MAX, request));
         }
         let id = call.id.clone();
-        let is_displaced = call.request.lists() && taken.list.is_none();
-        // An injected fault is not stored, so it also works without a disk.
+        let lacks_list_permit = call.request.lists() && taken.list.is_none();
+        // Injecting a fault stores nothing, so it works even on a node that has lost its files.
         let may_change = call.request.may_change() && !matches!(call.request, Request::Fault(_));
         let waiting = UnansweredRequest {
             id,
@@ -189,7 +199,7 @@ impl ConnectedClients {
             may_change,
             has_begun: false,
             long_reply,
-            is_displaced,
+            lacks_list_permit,
             resume: 0,
             taken,
         };
@@ -200,30 +210,35 @@ impl ConnectedClients {
         true
     }
 
-    /// Who is at the other end of a connection, as the kernel has reported.
+    /// The uid, gid and pid of a connection's client.
     pub(crate) fn credentials(&self, connection: u64) -> Option<PeerCredentials> {
         self.clients.get(&connection)?.credentials
     }
 
-    /// The connected users for whom access rules would apply, once for each connection.
+    /// The connected local users to whom access rules would apply, once for each connection.
     pub(crate) fn unprivileged_users(&self) -> impl Iterator<Item = (&User, PeerCredentials)> {
-        let peers = self.clients.values().filter_map(|it| it.user.as_deref().zip(it.credentials));
+        let peers = self
+            .clients
+            .values()
+            .filter_map(|client| client.user.as_deref().zip(client.credentials));
         peers.filter(|(user, _)| !user.is_privileged && !user.is_role())
     }
 
-    /// Whether this is a change that waits for its answer.
+    /// Whether `request` is still unanswered, and may change data or settings.
     pub(crate) fn may_change(&self, request: RequestId) -> bool {
         let client = self.clients.get(&request.connection);
-        client.and_then(|it| it.waiting.get(&request.sequence)).is_some_and(|it| it.may_change)
+        client
+            .and_then(|client| client.waiting.get(&request.sequence))
+            .is_some_and(|waiting| waiting.may_change)
     }
 
-    /// Whether all requests are answered, except those that may take any amount of time.
+    /// Whether all requests are answered, not counting watches and waits.
     pub(crate) fn are_answered(&self) -> bool {
         self.unanswered == 0
     }
 
-    /// Adds an answer; [`Self::flush`] sends it. Returns the request if it was a watch that had to
-    /// end because its client reads too slowly.
+    /// Queues an answer for [`Self::flush`] to send. Returns the request if it is a watch that was
+    /// ended because its client reads too slowly.
     #[must_use]
     pub(crate) fn answer(&mut self, request: RequestId, mut answer: Answer) -> Option<RequestId> {
         // A client that has disconnected needs no answer.
@@ -233,20 +248,20 @@ impl ConnectedClients {
             agent.adapt(&mut answer);
         }
         if client.lines.is_empty() {
-            self.written_to.push(request.connection);
+            self.with_new_lines.push(request.connection);
         }
         let id = waiting.id.clone();
         let stopwatch = waiting.stopwatch;
         let is_watch = waiting.is_watch;
         let long_reply = waiting.long_reply.is_some();
         let resume = waiting.resume;
-        let has_permit = !waiting.is_displaced || {
+        let has_permit = !waiting.lacks_list_permit || {
             waiting.taken.list = client.flow.share.lists.try_take();
             waiting.taken.list.is_some()
         };
         waiting.taken.in_flight = None;
         waiting.has_begun = is_watch;
-        waiting.resume = next_of(&answer).unwrap_or(resume);
+        waiting.resume = resume_revision_of(&answer).unwrap_or(resume);
         let is_writable = client.is_writable();
         let is_slow = matches!(answer, Answer::Watch(_)) && !answer.is_last() && !is_writable;
         if answer.is_last() || is_slow {
@@ -267,7 +282,8 @@ impl ConnectedClients {
                 client.bytes += if long_reply { bytes_of_reply(&outcome) } else { 0 };
                 client.reply(id, header, outcome);
             }
-            // It was sent all its changes before this revision, however old its last line is.
+            // The client was sent all changes before `revision`, so it can resume there, even if
+            // its last line has an older revision.
             Answer::Watch(WatchLine::Events { revision, mode: None, .. }) if is_slow => {
                 client.send_watch(too_slow(id, revision));
             }
@@ -277,8 +293,8 @@ impl ConnectedClients {
         is_slow.then_some(request)
     }
 
-    /// Adds a line of a watch like [`Self::answer`], without the work that only its reply or its
-    /// end needs.
+    /// Queues a line of a watch. This is a fast path for [`Self::answer`], which skips the work
+    /// that only a watch's reply or last line needs.
     #[must_use]
     #[inline]
     pub(crate) fn send_watch_line(
@@ -292,16 +308,21 @@ impl ConnectedClients {
         if !is_usual || client.lines.is_empty() {
             return self.answer(request, Answer::Watch(line));
         }
-        waiting.resume = next_after(&line).unwrap_or(waiting.resume);
+        waiting.resume = resume_revision_after(&line).unwrap_or(waiting.resume);
         client.send_watch(line);
         None
     }
 
-    /// Fails the requests that may take any amount of time. Returns them, for the core to forget.
-    pub(crate) fn end_long(&mut self, header: &Header, failure: &Failure) -> Vec<RequestId> {
+    /// Fails all watches and waits with `failure`. Returns their ids, so that the core can drop
+    /// them.
+    pub(crate) fn fail_watches_and_waits(
+        &mut self,
+        header: &Header,
+        failure: &Failure,
+    ) -> Vec<RequestId> {
         let mut ends = Vec::new();
         for (&connection, client) in &self.clients {
-            let long = client.waiting.iter().filter(|(_, it)| it.stopwatch.is_none());
+            let long = client.waiting.iter().filter(|(_, waiting)| waiting.stopwatch.is_none());
             ends.extend(long.map(|(&sequence, waiting)| {
                 (RequestId { connection, sequence }, waiting.end(header, failure.clone()))
             }));
@@ -310,37 +331,40 @@ impl ConnectedClients {
         ends.into_iter().map(end).collect()
     }
 
-    /// Sends answers: short ones at once. Long ones have to wait while clients have too many unread
-    /// ones.
+    /// Sends the queued answers, short ones first. Once [`QUEUE_BYTES`] could not be written to the
+    /// sockets, the remaining answers are left for the next call.
     pub(crate) fn flush(&mut self) {
         self.free_permits();
         let mut queued = 0;
-        for connection in std::mem::take(&mut self.written_to) {
+        for connection in std::mem::take(&mut self.with_new_lines) {
             let is_long = |client: &ClientConnection| client.bytes > SHORT_BYTES_MAX;
             if queued >= QUEUE_BYTES || self.clients.get(&connection).is_some_and(is_long) {
-                self.later.push_back(connection);
+                self.deferred.push_back(connection);
             } else {
                 queued += self.flush_client(connection);
             }
         }
         while queued < QUEUE_BYTES
-            && let Some(connection) = self.later.pop_front()
+            && let Some(connection) = self.deferred.pop_front()
         {
             queued += self.flush_client(connection);
         }
     }
 
-    /// When [`Self::flush`] is due, for a user who may wait for its window.
+    /// When [`Self::flush`] must run next, to free a window permit for which other requests may
+    /// wait.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.in_flight.front().map(|(until, _)| *until)
     }
 
-    /// Frees the time slices, and the permits of requests that take too long.
+    /// Frees this round's time slices, and the window and list permits that were held too long.
     fn free_permits(&mut self) {
         self.time_slices.clear();
         while let Some((until, request)) = self.in_flight.front() {
             let client = self.clients.get_mut(&request.connection);
-            if let Some(waiting) = client.and_then(|it| it.waiting.get_mut(&request.sequence)) {
+            if let Some(waiting) =
+                client.and_then(|client| client.waiting.get_mut(&request.sequence))
+            {
                 if Instant::now() < *until {
                     break;
                 }
@@ -352,57 +376,59 @@ impl ConnectedClients {
             && since.elapsed() > LIST_TIME_MAX
         {
             let client = self.clients.get_mut(&request.connection);
-            if let Some(waiting) = client.and_then(|it| it.waiting.get_mut(&request.sequence)) {
+            if let Some(waiting) =
+                client.and_then(|client| client.waiting.get_mut(&request.sequence))
+            {
                 waiting.taken.list = None;
-                waiting.is_displaced = true;
+                waiting.lacks_list_permit = true;
             }
             self.lists.pop_front();
         }
     }
 
-    /// Returns how many bytes could not be sent at once.
+    /// Sends the lines of one connection. Returns how many bytes had to be queued for its writer.
     fn flush_client(&mut self, connection: u64) -> usize {
         let Some(client) = self.clients.get_mut(&connection) else { return 0 };
         let before = client.flow.unread.bytes();
         client.flush(&mut self.buffer);
         let queued = client.flow.unread.bytes() - before;
         if !client.lines.is_empty() {
-            self.later.push_back(connection);
+            self.deferred.push_back(connection);
         }
-        if self.budget.is_clogged() {
-            self.end_slowest();
+        if self.budget.is_over_unread_limit() {
+            self.disconnect_slowest();
         }
         queued
     }
 
     /// Whether [`Self::flush`] has left answers unsent.
     pub(crate) fn has_more(&self) -> bool {
-        !self.later.is_empty()
+        !self.deferred.is_empty()
     }
 
-    /// Too much is unread, which affects other clients: disconnects the client that has read
-    /// nothing for longest, of the user with the most.
-    fn end_slowest(&mut self) {
+    /// Disconnects clients until the unread answers are well below their limit. The user with the
+    /// most unread bytes goes first, starting with its client that has read nothing for longest.
+    fn disconnect_slowest(&mut self) {
         let behind = self.clients.iter().filter(|(_, client)| client.flow.is_behind());
         let rank = |flow: &ClientFlowControl| (Reverse(flow.unread.user_bytes()), flow.read_at());
-        let mut slow: Vec<_> = behind.map(|(id, it)| (rank(&it.flow), *id)).collect();
+        let mut slow: Vec<_> = behind.map(|(id, client)| (rank(&client.flow), *id)).collect();
         slow.sort_unstable();
         for (_, connection) in slow {
-            if self.budget.is_clear() {
+            if self.budget.is_well_below_unread_limit() {
                 break;
             }
             let client = &self.clients[&connection];
-            if let Err(error) = client.outlet.end() {
+            if let Err(error) = client.reply_sender.end() {
                 tracing::warn!(connection, %error, "can't disconnect a stalled client");
             }
-            // Its other requests are no longer read.
+            // Stop reading the client's further requests.
             client.flow.broken.cancel();
             client.flow.unread.give_back(usize::MAX);
             self.close(connection);
         }
     }
 
-    /// Whether a client has read most of the lines of its watches.
+    /// Whether a client has read enough of its watch lines to be sent more missed changes.
     pub(crate) fn is_writable(&self, connection: u64) -> bool {
         self.clients.get(&connection).is_some_and(|client| {
             client.flow.watch_bytes.load(Ordering::Relaxed) < CATCH_UP_BYTES
@@ -414,15 +440,16 @@ impl ConnectedClients {
         self.clients.contains_key(&connection)
     }
 
-    /// Lets no client send anything more.
+    /// Shuts down the input of every connection, so that clients can send no further requests.
     pub(crate) fn close_inputs(&self) {
         for client in self.clients.values() {
             client.close_input();
         }
     }
 
-    /// Ends all connections. A last line with `failure` informs a client that its unanswered
-    /// requests were not carried out, if that is so.
+    /// Sends the remaining answers, and ends all connections. A client without unanswered requests
+    /// gets a last line with `failure`, which means that its later requests were not carried out.
+    /// That line is omitted if the client's latest request was a watch or a wait.
     pub(crate) fn finish(mut self, header: &Header, failure: &Failure) {
         while self.has_more() {
             self.flush();
@@ -430,14 +457,14 @@ impl ConnectedClients {
         for client in self.clients.values() {
             client.flow.broken.cancel();
             if client.waiting.is_empty() && !client.is_listening {
-                client.outlet.refuse(None, header.clone(), failure.clone());
+                client.reply_sender.refuse(None, header.clone(), failure.clone());
             }
         }
     }
 }
 
 impl UnansweredRequest {
-    /// The last answer to a request that is given up.
+    /// The final answer when the daemon fails this request. For a change, the outcome is unknown.
     fn end(&self, header: &Header, mut failure: Failure) -> Answer {
         if self.has_begun {
             let id = self.id.clone();
@@ -453,13 +480,13 @@ impl UnansweredRequest {
 
 impl ClientConnection {
     pub(super) fn new(
-        outlet: ReplySender,
+        reply_sender: ReplySender,
         flow: Arc<ClientFlowControl>,
         peer: Option<(PeerCredentials, Arc<User>)>,
     ) -> Self {
         let (credentials, user) = peer.unzip();
         Self {
-            outlet,
+            reply_sender,
             flow,
             credentials,
             user,
@@ -473,11 +500,11 @@ impl ClientConnection {
     }
 
     pub(crate) fn close_input(&self) {
-        self.outlet.close_input();
+        self.reply_sender.close_input();
     }
 
     fn flush(&mut self, buffer: &mut EncodedReplyLines) {
-        self.outlet.send(&mut self.lines, buffer);
+        self.reply_sender.send(&mut self.lines, buffer);
         if !self.lines.is_empty() {
             return;
         }
@@ -503,6 +530,7 @@ impl ClientConnection {
         self.lines.push_back(OutgoingReplyLine::watch(line, bytes));
     }
 
+    /// Whether the connection's unread watch lines are within their limits.
     fn is_writable(&self) -> bool {
         let bytes_max = CONNECTION_BYTES_MAX.min(WATCH_BYTES_MAX * self.watches);
         let bytes = self.flow.watch_bytes.load(Ordering::Relaxed);
@@ -513,15 +541,15 @@ impl ClientConnection {
 }
 
 /// The revision at which a watch can be resumed after this answer, if the answer has one.
-fn next_of(answer: &Answer) -> Option<u64> {
+fn resume_revision_of(answer: &Answer) -> Option<u64> {
     match answer {
         Answer::Reply(_, Ok(Reply::Watch(begun))) => Some(begun.from),
         Answer::Reply(..) => None,
-        Answer::Watch(line) => next_after(line),
+        Answer::Watch(line) => resume_revision_after(line),
     }
 }
 
-fn next_after(line: &WatchLine) -> Option<u64> {
+fn resume_revision_after(line: &WatchLine) -> Option<u64> {
     match line {
         WatchLine::Events { revision, more: false, mode: None, .. } => Some(*revision + 1),
         WatchLine::Progress { progress, .. } => Some(*progress + 1),

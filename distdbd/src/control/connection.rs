@@ -21,17 +21,20 @@ use crate::control::ClientInput;
 use crate::control::clients::ClientConnection;
 use crate::control::limits::fair_scheduler::RequestCost;
 use crate::control::limits::flow_control::ClientFlowControl;
-use crate::control::limits::memory_budget::{REQUEST_BYTES, RequestPermits, unless_wanted};
+use crate::control::limits::memory_budget::{
+    REQUEST_BYTES, RequestPermits, unless_permit_is_needed,
+};
 use crate::control::limits::user_share::UserQuotaPermit;
 use crate::control::reply_writer::ReplySender;
 use crate::control::request_buffer::{RequestBuffer, first_message};
 use crate::control::transport::{ClientReadHalf, ClientWriteHalf};
 use crate::control::user_lookup::UnixPeerCredentials;
 
-/// How long a request without a timeout waits for space.
+/// The longest wait for a request permit or for memory. A request without a timeout also waits this
+/// long for a list permit.
 const ADMISSION_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// After a connection was closed for reading: how long the client has to read its answers.
+/// How long a client has to read its answers after the daemon has stopped reading its requests.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Serves a client until it disconnects. A panic ends only this connection.
@@ -46,15 +49,15 @@ pub(super) fn serve(
 ) -> impl Future<Output = ()> + use<> {
     let credentials = Some(peer.credentials);
     tracing::debug!(connection, ?credentials, "client connected");
-    let (outlet, writer) = ReplySender::new(write_half, Arc::clone(&flow));
+    let (reply_sender, writer) = ReplySender::new(write_half, Arc::clone(&flow));
     let tasks = tasks.clone();
     async move {
         let user = match &flow.agent {
             Some(agent) => agent.user(peer.credentials.uid),
             None => flow.share.names.of_client(peer, node.clone()).await,
         };
-        let known = credentials.map(|it| (it, Arc::clone(&user)));
-        let client = ClientConnection::new(outlet.clone(), Arc::clone(&flow), known);
+        let known = credentials.map(|credentials| (credentials, Arc::clone(&user)));
+        let client = ClientConnection::new(reply_sender.clone(), Arc::clone(&flow), known);
         if inputs.send(ClientInput::Opened { connection, client }).await.is_err() {
             return; // The process ends.
         }
@@ -64,7 +67,7 @@ pub(super) fn serve(
             connection,
             node,
             sequence: 0,
-            outlet,
+            reply_sender,
             inputs: inputs.clone(),
             flow: Arc::clone(&flow),
             user,
@@ -88,49 +91,51 @@ struct RequestReader {
     connection: u64,
     node: NodeName,
     sequence: u64,
-    outlet: ReplySender,
+    reply_sender: ReplySender,
     inputs: mpsc::Sender<ClientInput>,
     flow: Arc<ClientFlowControl>,
     user: Arc<User>,
 }
 
-/// Whether to go on reading the connection.
+/// What the reader of a connection does next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ReadLoopAction {
     Read,
     /// The client has finished sending.
     Finish,
+    /// Stop reading, send the remaining answers, and close the connection.
     Close,
-    /// Closes the connection, because others need its permit for a long line.
-    GiveWay,
+    /// Close the connection, because other clients need its permit for a large request.
+    RefuseSlowRequest,
     /// The client has disconnected.
     Leave,
 }
 
 impl RequestReader {
     async fn run(mut self) {
-        // Frees the buffer before waiting for anything.
+        // `read_lines` owns the buffer, so the buffer is freed before any of these waits.
         match self.read_lines().await {
             ReadLoopAction::Read | ReadLoopAction::Leave => {}
             ReadLoopAction::Finish => self.finish().await,
             ReadLoopAction::Close => self.close().await,
-            ReadLoopAction::GiveWay => self.give_way().await,
+            ReadLoopAction::RefuseSlowRequest => self.refuse_slow_request().await,
         }
     }
 
-    /// Reads until the client stops sending, or is not allowed to continue.
+    /// Reads and handles requests until the client stops sending, or the connection must be closed.
     async fn read_lines(&mut self) -> ReadLoopAction {
         let mut incoming = RequestBuffer::default();
         loop {
-            let next = self.take_lines(&mut incoming).await;
+            let next = self.handle_lines(&mut incoming).await;
             if next != ReadLoopAction::Read {
                 return next;
             }
             incoming.make_space(&self.flow.share, self.flow.agent.is_some()).await;
             let RequestBuffer { bytes, permit, .. } = &mut incoming;
-            let read = unless_wanted(permit.as_ref(), pin!(self.stream.read(bytes))).await;
+            let read =
+                unless_permit_is_needed(permit.as_ref(), pin!(self.stream.read(bytes))).await;
             match read {
-                None => return ReadLoopAction::GiveWay,
+                None => return ReadLoopAction::RefuseSlowRequest,
                 Some(Ok(0)) if incoming.bytes.is_empty() => return ReadLoopAction::Finish,
                 Some(Ok(0)) if self.flow.is_input_closed.load(Ordering::Relaxed) => {
                     return ReadLoopAction::Finish;
@@ -142,8 +147,8 @@ impl RequestReader {
                 // The last line may lack its newline.
                 Some(Ok(0)) => incoming.bytes.push(b'\n'),
                 Some(Ok(read)) => {
-                    if let Some(it) = &mut incoming.permit {
-                        it.on_read(read);
+                    if let Some(permit) = &mut incoming.permit {
+                        permit.on_read(read);
                     }
                 }
                 Some(Err(_)) => return ReadLoopAction::Leave,
@@ -151,16 +156,16 @@ impl RequestReader {
         }
     }
 
-    /// Handles all complete lines and frames.
-    async fn take_lines(&mut self, incoming: &mut RequestBuffer) -> ReadLoopAction {
+    /// Handles all complete lines and frames in `incoming`, and removes them.
+    async fn handle_lines(&mut self, incoming: &mut RequestBuffer) -> ReadLoopAction {
         let RequestBuffer { bytes, searched, permit, .. } = incoming;
         let mut taken = 0;
         while *searched < bytes.len() {
-            // A request without an id is answered before the next is looked at. Most clients wait
-            // for that themselves, and then this task need not wake for the answer.
-            let answered = self.until(|flow| flow.nameless.load(Ordering::Relaxed) == 0);
-            if unless_wanted(permit.as_ref(), pin!(answered)).await.is_none() {
-                return ReadLoopAction::GiveWay;
+            // A request without an id must be answered before the next one is handled. Most clients
+            // wait for the answer anyway, so checking only here usually saves this task a wake-up.
+            let answered = self.until(|flow| flow.requests_without_id.load(Ordering::Relaxed) == 0);
+            if unless_permit_is_needed(permit.as_ref(), pin!(answered)).await.is_none() {
+                return ReadLoopAction::RefuseSlowRequest;
             }
             let line = match first_message(&bytes[taken..], *searched - taken) {
                 Ok(Some(line)) => line,
@@ -176,21 +181,23 @@ impl RequestReader {
                 self.flow.reads_frames.store(true, Ordering::Relaxed);
             }
             let call = self.flow.share.throttle.paced(line.len(), || parse(line)).await;
-            let next = unless_wanted(permit.as_ref(), pin!(self.on_line(line, call))).await;
+            let next =
+                unless_permit_is_needed(permit.as_ref(), pin!(self.on_line(line, call))).await;
             match next {
                 Some(ReadLoopAction::Read) => {}
                 Some(next) => return next,
-                None => return ReadLoopAction::GiveWay,
+                None => return ReadLoopAction::RefuseSlowRequest,
             }
         }
         incoming.consume(taken);
         ReadLoopAction::Read
     }
 
-    /// Other clients needed the permit of this connection's long line. The refusal has no id, so it
-    /// must not be taken for the answer to an accepted request without one.
-    async fn give_way(&self) {
-        let answered = self.until(|flow| flow.nameless.load(Ordering::Relaxed) == 0);
+    /// Refuses a slow, large request whose permit other clients need, and closes the connection.
+    /// The refusal has no id, so it first waits for the answer to any earlier request without an
+    /// id. The client would confuse the two.
+    async fn refuse_slow_request(&self) {
+        let answered = self.until(|flow| flow.requests_without_id.load(Ordering::Relaxed) == 0);
         if tokio::time::timeout(ADMISSION_TIME_MAX, answered).await.is_ok() {
             self.refuse(overloaded(
                 "a large request arrived too slowly while other clients were waiting",
@@ -208,7 +215,7 @@ impl RequestReader {
             Ok(call) => call,
             Err(error) => {
                 let LineError { id, failure, close } = *error;
-                // A client that does not read the refusals can't add to them.
+                // Wait first, so that a client that reads nothing can't pile up error replies.
                 self.until(|flow| flow.unread.allows(flow.unread.bytes())).await;
                 self.decline(line, id, failure).await;
                 return if close { ReadLoopAction::Close } else { self.await_capacity().await };
@@ -217,13 +224,14 @@ impl RequestReader {
         call.user = Some(Arc::clone(&self.user));
         let is_last = self.flow.outstanding.load(Ordering::Relaxed) + 1 >= OUTSTANDING_MAX;
         if is_last && call.request.is_watch() {
-            // It may last forever, and there would be no space for the request that cancels it.
+            // A watch may last forever, so keep the last slot free for a request to cancel one.
             let failure = overloaded("this connection has too many open watches and requests");
             self.decline(line, call.id, failure).await;
             return self.await_capacity().await;
         }
-        if let Request::AccessCheck(it) = &mut call.request {
-            it.subject = self.flow.share.names.called(it.who.clone(), self.node.clone()).await;
+        if let Request::AccessCheck(check) = &mut call.request {
+            check.subject =
+                self.flow.share.names.look_up_subject(check.who.clone(), self.node.clone()).await;
         }
         let Some(taken) = self.await_admission(line, &call).await else {
             let what = if call.request.is_watch() { "watches" } else { "open requests" };
@@ -232,11 +240,11 @@ impl RequestReader {
             self.decline(line, call.id, failure).await;
             return self.await_capacity().await;
         };
-        let is_nameless = call.id.is_none();
+        let has_no_id = call.id.is_none();
         self.sequence += 1;
         let id = RequestId { connection: self.connection, sequence: self.sequence };
         self.flow.outstanding.fetch_add(1, Ordering::Relaxed);
-        self.flow.nameless.fetch_add(usize::from(is_nameless), Ordering::Relaxed);
+        self.flow.requests_without_id.fetch_add(usize::from(has_no_id), Ordering::Relaxed);
         if call.request.tells() {
             self.flow.expect_long_reply(call.request.is_local());
         }
@@ -246,7 +254,8 @@ impl RequestReader {
         self.await_capacity().await
     }
 
-    /// Takes space for a request, and waits until it is its user's turn.
+    /// Takes all permits that a request needs: memory, and a share of its user's window and time
+    /// slice. `None` if the request must be refused as overloaded.
     async fn await_admission(&self, line: &[u8], call: &Call) -> Option<RequestPermits> {
         let read_at = Some(Instant::now());
         let request = &call.request;
@@ -264,7 +273,8 @@ impl RequestReader {
         Some(RequestPermits { time_slice: share.throttle.time_slice(cost).await, read_at, ..taken })
     }
 
-    /// If there is not enough space, waits until other requests of the connection are answered.
+    /// Takes the memory and the request and list permits for a request, and waits if there are
+    /// none. `None` if the wait times out or can't succeed.
     async fn await_space(&self, line: &[u8], call: &Call) -> Option<RequestPermits> {
         if call.request.tells() {
             let is_local = call.request.is_local();
@@ -273,7 +283,7 @@ impl RequestReader {
         let share = &self.flow.share;
         let timeout = call.timeout.unwrap_or(ADMISSION_TIME_MAX);
         let request = if matches!(call.request, Request::Cancel(_)) {
-            UserQuotaPermit::default() // It frees one.
+            UserQuotaPermit::default() // A cancellation needs no permit: it frees one.
         } else {
             share.requests.take_within(timeout.min(ADMISSION_TIME_MAX)).await?
         };
@@ -296,7 +306,8 @@ impl RequestReader {
         })
     }
 
-    /// Answers a line without the driver. Reading it was work, too, so it takes a time slice.
+    /// Answers a line with `failure`, without involving the driver. Parsing the line was work, so
+    /// it still counts towards the user's time slice.
     async fn decline(&self, line: &[u8], id: Option<Id>, failure: Failure) {
         self.reply(id, failure);
         if let Some(_time_slice) = self.flow.share.throttle.time_slice(RequestCost::of(line)).await
@@ -305,15 +316,16 @@ impl RequestReader {
         }
     }
 
-    /// Waits until there are fewer unanswered requests than allowed.
+    /// Waits until the connection has fewer than [`OUTSTANDING_MAX`] unanswered requests.
     async fn await_capacity(&self) -> ReadLoopAction {
         self.until(|flow| flow.outstanding.load(Ordering::Relaxed) < OUTSTANDING_MAX).await;
         ReadLoopAction::Read
     }
 
-    /// Every wait of the reader goes through here, so none outlasts the client.
-    async fn until(&self, mut is_so: impl FnMut(&ClientFlowControl) -> bool) {
-        while !is_so(&self.flow) {
+    /// Waits until `condition` holds, and checks it after each write to the client. If the client
+    /// hangs up meanwhile, this cancels the reader.
+    async fn until(&self, mut condition: impl FnMut(&ClientFlowControl) -> bool) {
+        while !condition(&self.flow) {
             tokio::select! {
                 biased;
                 () = self.flow.written.notified() => {}
@@ -327,22 +339,22 @@ impl RequestReader {
     }
 
     fn reply(&self, id: Option<Id>, failure: Failure) {
-        self.outlet.refuse(id, Header::of(self.node.clone()), failure);
+        self.reply_sender.refuse(id, Header::of(self.node.clone()), failure);
     }
 
-    /// The client has finished sending: its requests are answered, then the connection ends. A
-    /// watch goes on as long as the client reads.
+    /// Waits for the answers to all requests of a client that has finished sending. A watch
+    /// continues as long as the client reads.
     async fn finish(&self) {
         self.until(|flow| flow.outstanding.load(Ordering::Relaxed) == 0).await;
     }
 
-    /// Answers the earlier requests, but reads nothing more, and soon ends all watches. The client
-    /// must read everything in time. If not, it is disconnected, since it would take up space and a
+    /// Closes the connection once the earlier requests are answered, or after [`CLOSE_TIME_MAX`].
+    /// Without that limit, a watch or a client that does not read would hold memory and a file
     /// descriptor forever.
     async fn close(&self) {
         let is_written = |flow: &ClientFlowControl| flow.outstanding.load(Ordering::Relaxed) == 0;
         let _ = tokio::time::timeout(CLOSE_TIME_MAX, self.until(is_written)).await;
-        if let Err(error) = self.outlet.end() {
+        if let Err(error) = self.reply_sender.end() {
             tracing::warn!(self.connection, %error, "can't close a connection");
         }
     }

@@ -1,4 +1,4 @@
-//! Limits what clients can take of this node: memory, permits and time.
+//! Limits the memory, permits and time that clients can use on this node.
 //!
 //! [`memory_budget`] limits all clients together, [`user_share`] each user, and [`flow_control`]
 //! each connection. [`fair_scheduler`] decides whose request is next.

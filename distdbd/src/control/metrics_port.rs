@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::control::ClientInput;
 
-/// Opens the port of `--metrics`, if there is one.
+/// Binds the address of `--metrics`; `None` without that flag.
 pub(crate) async fn listen(address: Option<SocketAddr>) -> anyhow::Result<Option<TcpListener>> {
     let Some(address) = address else { return Ok(None) };
     let listener = TcpListener::bind(address).await;

@@ -1,4 +1,4 @@
-//! Estimates the length of answers before they are written.
+//! Estimates the size of answers before they are encoded.
 
 use common::ops::bytes::{Base64Bytes, TextBytes};
 use common::ops::failure::Failure;
@@ -7,16 +7,17 @@ use common::ops::scan::Page;
 use common::ops::transaction::StepDone;
 use common::ops::watching::{WatchEvent, WatchLine};
 
-/// Answers shorter than this do not have to wait for others.
+/// A connection with at most this many bytes of answers is served before those with more.
 pub(super) const SHORT_BYTES_MAX: usize = 4 * 1024;
 
-/// The bytes of a line beyond keys and values.
+/// The estimated size of a line or an item, without its keys and values.
 const LINE_BYTES: usize = 64;
 
-/// The approximate size of a row about a member or a prefix.
+/// The estimated size of one peer's or one prefix's row in the answer to `status`.
 const ROW_BYTES: usize = 256;
 
-/// The approximate size of values and rows in an answer. Answers with many keys count as long.
+/// Estimates the size of the values and rows in a reply. Kinds of replies that are not measured
+/// count as just above [`SHORT_BYTES_MAX`].
 pub(super) fn bytes_of_reply(outcome: &Result<Reply, Failure>) -> usize {
     let Ok(reply) = outcome else { return 0 };
     if let Reply::Status(status) = reply {
@@ -56,7 +57,7 @@ fn bytes_of_item(item: &Item) -> usize {
     item.key.as_bytes().len() + text + item.value_b64.as_ref().map_or(0, Base64Bytes::byte_count)
 }
 
-/// The approximate size of keys and values in a line.
+/// Estimates the size of the keys and values in a line of a watch.
 pub(super) fn bytes_of_line(line: &WatchLine) -> usize {
     let WatchLine::Events { events, .. } = line else { return 0 };
     let of_event = |event: &WatchEvent| {

@@ -1,5 +1,5 @@
-//! Lines on their way to a client. The driver itself writes what fits into the socket, once for
-//! each commit. The rest waits in a queue, whose writer waits for the client.
+//! Writes replies and watch lines to a client. Once for each commit, the driver itself writes as
+//! much as the socket accepts. The rest goes into a queue, which a task writes as the client reads.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,18 +15,19 @@ use tokio::sync::mpsc;
 use crate::control::limits::flow_control::ClientFlowControl;
 use crate::control::transport::ClientWriteHalf;
 
-/// Lines are written in blocks of this size, even if there are more.
+/// Lines are collected up to about this size for one write to the socket.
 const WRITE_BYTES: usize = 64 * 1024;
 
-/// The approximate size of the queue for a client that reads slowly.
+/// About how many bytes one flush may add to the queues of clients that read slowly.
 pub(super) const QUEUE_BYTES: usize = 1024 * 1024;
 
-/// A line on its way to a client. It is small, because a commit may have tens of thousands.
+/// A line for a client that is not encoded yet. The type is kept small, because one commit may
+/// produce tens of thousands.
 #[derive(Debug)]
 pub(crate) enum OutgoingReplyLine {
-    /// A reply.
     Reply(Box<(Option<Id>, Header, Result<Reply, Failure>)>),
-    /// The fields of [`WatchLine::Events`], with its share of [`ClientFlowControl::watch_bytes`].
+    /// The fields of a [`WatchLine::Events`]. `bytes` is what the line counts in
+    /// [`ClientFlowControl::watch_bytes`].
     Events {
         id: Option<Id>,
         events: Events,
@@ -35,7 +36,7 @@ pub(crate) enum OutgoingReplyLine {
         mode: Option<Mode>,
         bytes: usize,
     },
-    /// Another line of a watch, with its share.
+    /// A watch's progress or end line, with what it counts in [`ClientFlowControl::watch_bytes`].
     Watch(Box<WatchLine>, usize),
 }
 
@@ -68,24 +69,25 @@ impl OutgoingReplyLine {
 #[derive(Debug)]
 enum QueuedReplyLines {
     Lines(EncodedReplyLines),
-    /// Lines of watches, with their size. They are not encoded yet, because other watches may share
-    /// their events.
+    /// Watch lines, with their estimated size. They are encoded only when written, because until
+    /// then they can share their events with other watches.
     Watch(VecDeque<OutgoingReplyLine>, usize),
 }
 
-/// Encoded lines, with the requests that they answer and their share of the watches' counters.
+/// Encoded lines, with the amounts to subtract from the connection's counters once they are
+/// written.
 #[derive(Debug, Default)]
 pub(crate) struct EncodedReplyLines {
     pub(super) bytes: Vec<u8>,
     pub(super) requests: usize,
-    pub(super) nameless: usize,
+    pub(super) requests_without_id: usize,
     pub(super) watch_lines: usize,
     pub(super) watch_bytes: usize,
-    /// The lines' share of [`ClientFlowControl::unread`].
+    /// What these lines count in [`ClientFlowControl::unread`].
     unread: usize,
-    /// How many of the bytes the socket has taken.
+    /// How much of `bytes` was written to the socket.
     sent: usize,
-    /// Whether lines with long values become frames.
+    /// Whether lines with large values are encoded as binary frames.
     has_frames: bool,
 }
 
@@ -98,7 +100,8 @@ impl EncodedReplyLines {
         &self.bytes[self.sent..]
     }
 
-    /// Takes the lines for the queue. They are copied only if they would waste much of the buffer.
+    /// Takes the unsent bytes, to be queued. If much of the buffer is unused, they are copied, so
+    /// that the queue does not hold the unused memory.
     fn take_unsent(&mut self) -> Self {
         if self.bytes.len() < self.bytes.capacity() / 8 * 7 {
             return Self { bytes: self.unsent().to_vec(), sent: 0, ..*self };
@@ -121,7 +124,7 @@ impl EncodedReplyLines {
                 let (id, header, outcome) = *reply;
                 if !matches!(outcome, Ok(Reply::Watch(_))) {
                     self.requests += 1;
-                    self.nameless += usize::from(id.is_none());
+                    self.requests_without_id += usize::from(id.is_none());
                 }
                 self.encode(|bytes| ReplyLine::new(id, header, outcome).append_to(bytes));
             }
@@ -136,15 +139,15 @@ impl EncodedReplyLines {
     fn append_watch(&mut self, line: &WatchLine, bytes: usize) {
         if let WatchLine::End { id, .. } = line {
             self.requests += 1;
-            self.nameless += usize::from(id.is_none());
+            self.requests_without_id += usize::from(id.is_none());
         }
         self.watch_lines += 1;
         self.watch_bytes += bytes;
         self.encode(|bytes| line.append_to(bytes));
     }
 
-    /// Returns the lines of watches that do not fit: with ids and escapes, they may be many times
-    /// as long as they count.
+    /// Appends queued lines, and returns the watch lines that don't fit into this block. With ids
+    /// and escapes, encoded watch lines can be many times their estimated size.
     fn append_queued(&mut self, queued: QueuedReplyLines) -> Option<QueuedReplyLines> {
         let unread = self.unread + queued.bytes();
         let mut rest = None;
@@ -153,7 +156,7 @@ impl EncodedReplyLines {
             QueuedReplyLines::Lines(lines) => {
                 self.bytes.extend(lines.unsent());
                 self.requests += lines.requests;
-                self.nameless += lines.nameless;
+                self.requests_without_id += lines.requests_without_id;
                 self.watch_lines += lines.watch_lines;
                 self.watch_bytes += lines.watch_bytes;
             }
@@ -171,7 +174,7 @@ impl EncodedReplyLines {
         rest
     }
 
-    /// Removes all lines, and keeps the memory unless they were long.
+    /// Removes all lines, and keeps up to [`QUEUE_BYTES`] of the buffer for reuse.
     fn clear(&mut self, flow: &ClientFlowControl) {
         let mut bytes = std::mem::take(&mut self.bytes);
         bytes.clear();
@@ -181,7 +184,7 @@ impl EncodedReplyLines {
 }
 
 impl QueuedReplyLines {
-    /// The approximate memory that it takes; never 0.
+    /// The approximate memory that these lines take; never 0.
     fn bytes(&self) -> usize {
         match self {
             Self::Lines(lines) => lines.bytes.capacity(),
@@ -199,7 +202,7 @@ pub(crate) struct ReplySender {
 }
 
 impl ReplySender {
-    /// Also returns the writer of its queue, which the caller must run.
+    /// Creates the sender, and the writer that empties its queue. The caller must run the writer.
     pub(super) fn new(
         stream: ClientWriteHalf,
         flow: Arc<ClientFlowControl>,
@@ -217,14 +220,16 @@ impl ReplySender {
         self.queue(QueuedReplyLines::Lines(lines));
     }
 
-    /// Queues a failure for something that was not counted as a request.
+    /// Queues a failure that answers no accepted request. It counts as an outstanding request until
+    /// it is written.
     pub(super) fn refuse(&self, id: Option<Id>, header: Header, failure: Failure) {
         self.flow.outstanding.fetch_add(1, Ordering::Relaxed);
-        self.flow.nameless.fetch_add(usize::from(id.is_none()), Ordering::Relaxed);
+        self.flow.requests_without_id.fetch_add(usize::from(id.is_none()), Ordering::Relaxed);
         self.push(OutgoingReplyLine::reply(id, header, Err(failure)));
     }
 
-    /// Queues the first line, and if it is of a watch, as many further ones as fill a block.
+    /// Moves the first of `lines` to the queue. If that is a watch line, the following watch lines
+    /// move with it, up to [`WRITE_BYTES`].
     fn push_first(&self, lines: &mut VecDeque<OutgoingReplyLine>) {
         let mut count = 0;
         let mut bytes = 0;
@@ -246,12 +251,12 @@ impl ReplySender {
             self.flow.note_read();
         }
         self.flow.unread.add(queued.bytes());
-        // If the writer has ended, the reader knows, and notifies the driver.
+        // Sending fails only if the writer has ended. The reader then reports that to the driver.
         let _ = self.queue.send(queued);
     }
 
-    /// Writes as many lines as the socket accepts, and queues more. The rest stays with the caller:
-    /// it may have any length, and takes little memory before it is encoded.
+    /// Writes as many of `lines` as the socket accepts, and queues about [`QUEUE_BYTES`] more. The
+    /// rest stays in `lines`, where it takes little memory because it is not encoded yet.
     pub(super) fn send(
         &self,
         lines: &mut VecDeque<OutgoingReplyLine>,
@@ -278,20 +283,21 @@ impl ReplySender {
         }
     }
 
-    /// Makes the client's further writes fail. What it has sent can still be read.
+    /// Makes the client's further writes fail. The requests that it has already sent can still be
+    /// read.
     pub(super) fn close_input(&self) {
         self.flow.is_input_closed.store(true, Ordering::Relaxed);
         // If this fails, the client is gone.
         let _ = self.stream.close_input();
     }
 
-    /// Closes the connection, whatever was not sent yet.
+    /// Closes the connection at once, and discards the lines that were not written.
     pub(super) fn end(&self) -> std::io::Result<()> {
         self.stream.close()
     }
 }
 
-/// Writes what is queued.
+/// The task that writes a connection's queued lines as the client reads.
 pub(super) struct ReplyWriter {
     stream: Arc<ClientWriteHalf>,
     flow: Arc<ClientFlowControl>,
@@ -299,7 +305,7 @@ pub(super) struct ReplyWriter {
 }
 
 impl ReplyWriter {
-    /// Writes until the driver and the reader have dropped their ends, or the client disconnects.
+    /// Writes until all [`ReplySender`]s of the connection are dropped, or the client disconnects.
     pub(super) async fn run(mut self) {
         let mut rest = None;
         while let Some(first) = if rest.is_some() { rest } else { self.lines.recv().await } {
@@ -395,15 +401,15 @@ mod tests {
         flow.outstanding.store(REPLIES, Ordering::Relaxed);
         flow.watch_lines.store(LINES - REPLIES, Ordering::Relaxed);
         flow.watch_bytes.store((LINES - REPLIES) * LINE_BYTES, Ordering::Relaxed);
-        let (outlet, writer) = ReplySender::new(write_half, Arc::clone(&flow));
+        let (reply_sender, writer) = ReplySender::new(write_half, Arc::clone(&flow));
         let writing = tokio::spawn(writer.run());
         let mut buffer = EncodedReplyLines::default();
         for first in (0..LINES as u64).step_by(400) {
-            outlet.send(&mut (first..first + 400).map(line).collect(), &mut buffer);
+            reply_sender.send(&mut (first..first + 400).map(line).collect(), &mut buffer);
             tokio::task::yield_now().await;
         }
         assert!(flow.outstanding.load(Ordering::Relaxed) > REPLIES / 2, "nobody reads");
-        drop(outlet);
+        drop(reply_sender);
         let mut lines = BufReader::new(theirs).lines();
         for expected in 0..LINES {
             let line = lines.next_line().await.expect("sound").expect("not the end yet");
@@ -412,7 +418,7 @@ mod tests {
         assert_eq!(lines.next_line().await.expect("sound"), None);
         writing.await.expect("no panic");
         let counters = [&flow.outstanding, &flow.watch_lines, &flow.watch_bytes];
-        assert_eq!(counters.map(|it| it.load(Ordering::Relaxed)), [0; 3]);
+        assert_eq!(counters.map(|counter| counter.load(Ordering::Relaxed)), [0; 3]);
         assert_eq!(flow.unread.bytes(), 0);
     }
 }

@@ -6,33 +6,34 @@ use common::sizes::LINE_BYTES_MAX;
 use crate::control::limits::memory_budget::LargeRequestPermit;
 use crate::control::limits::user_share::PerUserLimits;
 
-/// The size of the first read. Each connection has such a buffer, idle or not.
+/// The initial size of the buffer, which every connection has, even an idle one.
 const FIRST_BYTES: usize = 1024;
 
-/// A longer line needs one of the permits for long lines.
+/// A line above this size needs a [`LargeRequestPermit`] while it arrives.
 const SHORT_LINE_BYTES: usize = 4 * 1024;
 
 /// Bytes that were received but not handled yet.
 #[derive(Default)]
 pub(super) struct RequestBuffer {
     pub(super) bytes: Vec<u8>,
-    /// No line or frame ends before this position.
+    /// How much of `bytes` was already searched for the end of a line or frame.
     pub(super) searched: usize,
     pub(super) permit: Option<LargeRequestPermit>,
-    /// Whether the permit and the buffer are for the frame at its start.
+    /// Whether the permit was taken, and `bytes` was sized, for the large frame at the start of
+    /// `bytes`.
     is_sized: bool,
 }
 
 impl RequestBuffer {
-    /// Removes the bytes that were handled. The rest is no complete line or frame.
+    /// Removes the first `handled` bytes. The remaining bytes must hold no complete line or frame.
     pub(super) fn consume(&mut self, handled: usize) {
         self.bytes.drain(..handled);
         self.searched = self.bytes.len();
         self.is_sized &= handled == 0;
     }
 
-    /// Makes space for the next read. Waits for a permit if the line is long, and frees it after
-    /// the line.
+    /// Grows the buffer for the next read. A long line first waits for a [`LargeRequestPermit`],
+    /// which a later call frees once the line was handled.
     pub(super) async fn make_space(&mut self, share: &PerUserLimits, is_relayed: bool) {
         let Self { bytes, permit, is_sized, .. } = self;
         let frame = frame::length(bytes).filter(|length| *length >= SHORT_LINE_BYTES);
@@ -45,7 +46,8 @@ impl RequestBuffer {
             if permit.is_none() {
                 *permit = Some(LargeRequestPermit::take(share, is_relayed).await);
             }
-            // One read gets the rest, and so little of what follows that the permit is freed.
+            // Leave space for the rest of the frame, but for so little of the next request that the
+            // permit can be freed afterwards.
             *is_sized = true;
             return bytes.reserve_exact(length + FIRST_BYTES - bytes.len());
         }
@@ -60,8 +62,8 @@ impl RequestBuffer {
     }
 }
 
-/// The line or frame at the start of `bytes`, if it is complete. None ends before `searched`. The
-/// error says why the connection can't go on.
+/// Returns the line or frame at the start of `bytes`; `None` if it is incomplete. The first
+/// `searched` bytes are known to hold no newline. After an error, the connection must be closed.
 pub(crate) fn first_message(bytes: &[u8], searched: usize) -> Result<Option<&[u8]>, &'static str> {
     if !frame::is_frame(bytes) {
         let end = memchr::memchr(b'\n', &bytes[searched..]).map(|at| searched + at);

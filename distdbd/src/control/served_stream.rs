@@ -1,5 +1,5 @@
-//! A member's end of a stream. The client's connection reads and writes it like a socket, but
-//! without system calls.
+//! The member's end of a client connection that an agent relays. It is read and written like a
+//! socket, but without system calls.
 
 use std::io;
 use std::pin::pin;
@@ -16,23 +16,25 @@ use crate::control::tunnel_stream::{
 pub(crate) struct ServedStream {
     pub(crate) stream: Arc<TunnelStream>,
     outbox: Mutex<StreamOutbox>,
-    is_due: Notify,
+    has_work: Notify,
 }
 
-/// What waits for the link. The window limits its size.
+/// The data that waits to be sent to the agent. The stream's window limits its size.
 #[derive(Debug, Default)]
 struct StreamOutbox {
     bytes: BytesMut,
-    /// The bytes that were read since the last credit.
-    owed: usize,
+    /// The bytes that were read from the stream, but not yet returned to the agent's window by a
+    /// `Credit` message.
+    unsent_credit: usize,
 }
 
 impl ServedStream {
     pub(crate) fn new(stream: TunnelStream) -> Self {
-        Self { stream: Arc::new(stream), outbox: Mutex::default(), is_due: Notify::new() }
+        Self { stream: Arc::new(stream), outbox: Mutex::default(), has_work: Notify::new() }
     }
 
-    /// Fills the spare capacity of `buffer`. Returns 0 at the end. Nothing is lost if it is cancelled.
+    /// Reads into the spare capacity of `buffer`. Returns the number of bytes, or 0 at the end of
+    /// the stream. Cancelling the call loses no data.
     pub(crate) async fn read(&self, buffer: &mut Vec<u8>) -> usize {
         loop {
             if let Some(count) = self.try_read(buffer) {
@@ -55,20 +57,20 @@ impl ServedStream {
             *bytes = BytesMut::new(); // An idle stream keeps no buffer.
         }
         if !*is_finished {
-            self.owe(count);
+            self.add_credit(count);
         }
         Some(count)
     }
 
-    fn owe(&self, count: usize) {
+    fn add_credit(&self, count: usize) {
         let mut outbox = self.outbox();
-        outbox.owed += count;
-        if outbox.owed >= CREDIT_BYTES_MIN {
-            self.is_due.notify_one();
+        outbox.unsent_credit += count;
+        if outbox.unsent_credit >= CREDIT_BYTES_MIN {
+            self.has_work.notify_one();
         }
     }
 
-    /// Takes as many bytes as the window allows.
+    /// Queues as much of `bytes` as the stream's window allows, and returns how much that was.
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         if self.stream.closed.is_cancelled() {
             return Err(io::ErrorKind::BrokenPipe.into());
@@ -78,34 +80,34 @@ impl ServedStream {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         self.outbox().bytes.extend_from_slice(&bytes[..count]);
-        self.is_due.notify_one();
+        self.has_work.notify_one();
         Ok(count)
     }
 
-    /// Returns when a write would not block.
+    /// Waits until a write would not block.
     pub(crate) async fn writable(&self) {
         self.stream.closed.run_until_cancelled(self.stream.window.acquire()).await;
     }
 
-    /// Returns when either side has closed the stream.
+    /// Waits until either side has closed the stream.
     pub(crate) async fn closed(&self) {
         self.stream.closed.cancelled().await;
     }
 
-    /// Ignores the client's further bytes. What has arrived can still be read.
+    /// Discards whatever the client sends from now on. Bytes that have arrived can still be read.
     pub(crate) fn close_input(&self) {
         if let (unread, false) = &*self.stream.inbox() {
-            self.owe(unread.len());
+            self.add_credit(unread.len());
         }
         self.stream.finish();
     }
 
-    /// Closes both directions. What was written is still sent.
+    /// Closes both directions of the stream. Bytes that were already written are still sent.
     pub(crate) fn close(&self) {
         self.stream.close();
     }
 
-    /// Sends what is written, until the stream is closed.
+    /// Forwards the written bytes to the agent, until the stream is closed.
     pub(crate) async fn pump(&self) {
         let mut closed = pin!(self.closed());
         let mut is_closed = false;
@@ -113,7 +115,7 @@ impl ServedStream {
             tokio::select! {
                 biased;
                 () = &mut closed => is_closed = true,
-                () = self.is_due.notified() => {}
+                () = self.has_work.notified() => {}
             }
             self.flush().await;
         }
@@ -126,9 +128,9 @@ impl ServedStream {
             let chunk = bytes.split_to(bytes.len().min(CHUNK_BYTES));
             self.stream.send(TunnelStreamMessage::Data(chunk.freeze())).await;
         }
-        if self.outbox().owed >= CREDIT_BYTES_MIN {
-            let owed = std::mem::take(&mut self.outbox().owed);
-            self.stream.send(TunnelStreamMessage::Credit(owed)).await;
+        if self.outbox().unsent_credit >= CREDIT_BYTES_MIN {
+            let unsent_credit = std::mem::take(&mut self.outbox().unsent_credit);
+            self.stream.send(TunnelStreamMessage::Credit(unsent_credit)).await;
         }
     }
 

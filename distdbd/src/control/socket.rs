@@ -1,5 +1,5 @@
-//! The file of the control socket. It is never more accessible than configured, and never taken
-//! from a running daemon.
+//! Creates, restores and removes the file of the control socket. The file never has wider
+//! permissions than configured, and the socket of a running daemon is never replaced.
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
@@ -18,10 +18,11 @@ use tokio::sync::mpsc;
 
 use crate::directories::{SocketDir, file_id};
 
-/// The longest path in the address of a Unix socket.
+/// The longest path that fits into the address of a Unix socket.
 const PATH_BYTES_MAX: usize = 107;
 
-/// How often to check that the file exists. An idle loop asks about once a second.
+/// The least time between two checks that the socket file exists. It is just under a second,
+/// because an idle event loop calls about once a second.
 const CHECK_INTERVAL: Duration = Duration::from_millis(900);
 
 pub(crate) const NAME: &str = "control.sock";
@@ -30,15 +31,16 @@ pub(crate) const NAME: &str = "control.sock";
 pub(crate) struct ControlSocket {
     directory: SocketDir,
     access: SocketPermissions,
-    /// The device and inode of the file; `None` once the daemon has removed it.
+    /// The device and inode of the socket file; `None` once the daemon has removed the file.
     file: Option<(u64, u64)>,
     checked: Instant,
-    /// Whether the last attempt to restore it has failed.
+    /// Whether the last attempt to recreate the socket file failed. Repeated failures are not
+    /// logged.
     has_failed: bool,
     successors: mpsc::Sender<UnixListener>,
 }
 
-/// Accepts the clients of a [`ControlSocket`], also after that was created again.
+/// Accepts the clients of a [`ControlSocket`], and switches to the new socket if it is recreated.
 pub(crate) struct ControlListener {
     current: UnixListener,
     successors: mpsc::Receiver<UnixListener>,
@@ -59,7 +61,7 @@ impl ControlListener {
 /// How often to check whether a client that has finished sending still reads.
 pub(super) const HANGUP_POLL: Duration = Duration::from_secs(1);
 
-/// Returns when the other end has closed both directions.
+/// Waits until the other end has closed both directions of `stream`.
 pub(crate) async fn hangup(stream: &tokio::net::UnixStream) {
     // Unlike `READABLE`, this waits for the end of the input even if lines are still unread.
     let _ = stream.ready(Interest::PRIORITY).await;
@@ -68,7 +70,7 @@ pub(crate) async fn hangup(stream: &tokio::net::UnixStream) {
     }
 }
 
-/// Who may connect.
+/// The mode and group of the socket file, which decide who may connect.
 pub(crate) struct SocketPermissions {
     pub(crate) mode: u32,
     pub(crate) group: Option<Gid>,
@@ -88,7 +90,7 @@ impl SocketPermissions {
         Ok(Self { mode, group: Some(found.gid) })
     }
 
-    /// Checks that this process may give a file to the group.
+    /// Checks that this process may assign a file to the configured group.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
         let Some(group) = self.group else { return Ok(()) };
         ensure!(
@@ -111,13 +113,13 @@ pub(crate) fn check_path(path: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Checks that nothing but a socket is in the way. Connecting to a normal file fails like
-/// connecting to a stale socket, and it must not be replaced.
+/// Checks that `path` and its temporary name are free, or are sockets. Connecting to a regular file
+/// fails just as for a stale socket, so without this check the file would be replaced.
 pub(crate) fn check_vacant(path: &Path) -> anyhow::Result<()> {
-    for permit in [path, &path.with_extension("new")] {
-        let found = fs::symlink_metadata(permit);
+    for candidate in [path, &path.with_extension("new")] {
+        let found = fs::symlink_metadata(candidate);
         let is_strange = found.is_ok_and(|found| !found.file_type().is_socket());
-        ensure!(!is_strange, "{} exists and is not a socket; move it away", permit.display());
+        ensure!(!is_strange, "{} exists and is not a socket; move it away", candidate.display());
     }
     Ok(())
 }
@@ -138,12 +140,14 @@ impl ControlSocket {
         Ok((socket, ControlListener { current, successors }))
     }
 
-    /// Runs `replay`, during which no request is read, and tells clients to hold their writes back.
-    /// The mark is a hard link, so one that a crash has left says nothing about a later socket.
+    /// Runs `replay`, during which no request is read. Meanwhile a `.starting` file signals clients
+    /// to hold back their writes. That file is a hard link to the socket, so one that a crash has
+    /// left does not match a later socket.
     pub(crate) fn marked_as_starting<T>(&self, replay: impl FnOnce() -> T) -> T {
         let path = self.directory.path.join(NAME);
         let mark = path.with_extension("starting");
-        // Without a mark, a write waits in the socket, and may end with an unknown outcome.
+        // Errors are ignored: without the mark, a write only waits in the socket, and may end with
+        // an unknown outcome.
         let _ = fs::remove_file(&mark);
         let _ = fs::hard_link(&path, &mark);
         let replayed = replay();
@@ -151,7 +155,8 @@ impl ControlSocket {
         replayed
     }
 
-    /// Creates the file and its directory again, if they are gone. It checks only now and then.
+    /// Recreates the socket file and its directory if they were deleted. Checks at most once per
+    /// [`CHECK_INTERVAL`].
     pub(crate) fn restore_if_deleted(&mut self) {
         if self.file.is_none() || self.checked.elapsed() < CHECK_INTERVAL {
             return;
@@ -181,7 +186,8 @@ impl ControlSocket {
         Ok(())
     }
 
-    /// Removes the file for good, unless it is that of another daemon by now.
+    /// Removes the socket file and stops restoring it. A file that another daemon has created
+    /// meanwhile is left alone.
     pub(crate) fn remove(&mut self) {
         let path = self.directory.path.join(NAME);
         if self.file.take().is_some_and(|ours| file_id(&path).ok() == Some(ours)) {
@@ -190,7 +196,8 @@ impl ControlSocket {
     }
 }
 
-/// Listens at `path`. A socket left behind by a dead daemon is replaced, one in use is not.
+/// Listens at `path`. Replaces the stale socket of a dead daemon, and fails if a daemon still
+/// listens.
 fn listen(path: &Path, access: &SocketPermissions) -> anyhow::Result<UnixListener> {
     let shown = path.display().to_string();
     let temporary = path.with_extension("new");
@@ -206,7 +213,7 @@ fn listen(path: &Path, access: &SocketPermissions) -> anyhow::Result<UnixListene
     let _ = fs::remove_file(&temporary);
     let listener = bind_privately(&temporary);
     let listener = listener.with_context(|| format!("can't listen on {shown}"))?;
-    let finished = finish(&temporary, path, access);
+    let finished = set_access_and_rename(&temporary, path, access);
     if finished.is_err() {
         let _ = fs::remove_file(&temporary);
     }
@@ -214,18 +221,23 @@ fn listen(path: &Path, access: &SocketPermissions) -> anyhow::Result<UnixListene
     Ok(listener)
 }
 
-/// The file gets the mode that the socket has when it is bound. A umask would affect all threads.
+/// Binds a socket that only its owner can use. The mode is set on the socket before binding,
+/// because changing the umask would affect all threads.
 fn bind_privately(path: &Path) -> io::Result<UnixListener> {
     let socket = socket2::Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
     fchmod(&socket, Mode::S_IRUSR | Mode::S_IWUSR)?;
     socket.bind(&SockAddr::unix(path)?)?;
-    // The kernel lowers it to `net.core.somaxconn`.
+    // The kernel lowers this backlog to `net.core.somaxconn`.
     socket.listen(i32::MAX)?;
     UnixListener::from_std(socket.into())
 }
 
-/// Sets the socket's group and mode before it gets its name.
-fn finish(temporary: &Path, path: &Path, access: &SocketPermissions) -> anyhow::Result<()> {
+/// Sets the group and mode of the socket file at `temporary`, and then renames it to `path`.
+fn set_access_and_rename(
+    temporary: &Path,
+    path: &Path,
+    access: &SocketPermissions,
+) -> anyhow::Result<()> {
     if let Some(group) = access.group {
         std::os::unix::fs::chown(temporary, None, Some(group.as_raw()))
             .with_context(|| format!("can't change its group to {group}"))?;

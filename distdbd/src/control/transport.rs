@@ -1,4 +1,5 @@
-//! What carries a client's connection: the control socket, or a stream of an agent's link.
+//! The two transports of a client's connection: the control socket, or a stream that an agent
+//! relays.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -18,7 +19,8 @@ pub(super) enum ClientReadHalf {
     Stream(Arc<ServedStream>),
 }
 
-/// Dropping it ends the client's input.
+/// The half of a connection that writes to the client. When it is dropped, the client reads the end
+/// of the stream.
 #[derive(Debug)]
 pub(super) enum ClientWriteHalf {
     Socket(OwnedWriteHalf),
@@ -35,7 +37,7 @@ pub(super) fn split_stream(stream: &Arc<ServedStream>) -> (ClientReadHalf, Clien
 }
 
 impl ClientReadHalf {
-    /// Fills the spare capacity of `buffer`. Returns 0 at the end.
+    /// Reads into the spare capacity of `buffer`. Returns 0 at the end of the client's input.
     pub(super) async fn read(&mut self, buffer: &mut Vec<u8>) -> io::Result<usize> {
         match self {
             Self::Socket(socket) => socket.read_buf(buffer).await,
@@ -43,7 +45,8 @@ impl ClientReadHalf {
         }
     }
 
-    /// Returns when the client has closed both directions, and its last requests have had some time.
+    /// Waits until the client has closed both directions. It returns no sooner than [`HANGUP_POLL`]
+    /// after the end of the input, so that the client's last requests are still handled.
     pub(super) async fn hangup(&self) {
         match self {
             Self::Socket(socket) => {
@@ -75,7 +78,7 @@ impl ClientWriteHalf {
         Ok(())
     }
 
-    /// Accepts no further bytes of the client. What it has sent can still be read.
+    /// Accepts no further bytes from the client. The bytes that it has sent can still be read.
     pub(super) fn close_input(&self) -> io::Result<()> {
         match self {
             Self::Socket(socket) => shutdown(socket.as_ref().as_raw_fd(), Shutdown::Read)?,

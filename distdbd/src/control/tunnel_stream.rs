@@ -1,5 +1,6 @@
-//! One client's connection within a tunnel. As with the channels of SSH (RFC 4254 §5.2), each
-//! direction has a window, so a client that does not read holds up no other.
+//! One client's connection within the tunnel between an agent and a member. As with the channels of
+//! SSH (RFC 4254 §5.2), each direction has a flow control window, so a client that does not read
+//! blocks no other client.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -17,30 +18,30 @@ use tokio_util::sync::CancellationToken;
 
 use crate::control::socket::hangup;
 
-/// The most bytes under way in each direction: about what a Unix socket buffers.
+/// The most bytes in flight in each direction of a stream: about what a Unix socket buffers.
 const WINDOW_BYTES: usize = 128 * 1024;
 
-/// A receiver returns so much of the window at a time.
+/// A receiver sends a `Credit` message once it has consumed this many bytes.
 pub(crate) const CREDIT_BYTES_MIN: usize = WINDOW_BYTES / 4;
 
-/// The longest piece: a record of TLS.
+/// The most bytes in one `Data` message: the size of a TLS record.
 pub(crate) const CHUNK_BYTES: usize = 16 * 1024;
 
-/// The buffer of an idle stream.
+/// The size of the read buffer while the client sends little.
 const IDLE_BYTES: usize = 1024;
 
-/// How long the last requests of a client are still passed on after it has gone.
+/// After a client has disconnected, how long its last requests may wait for space in the window.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// A message about a stream.
+/// A message for one stream of a tunnel.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum TunnelStreamMessage {
     Data(Bytes),
-    /// So many bytes have left the window.
+    /// The receiver has consumed this many bytes, so the other side may send that many more.
     Credit(usize),
-    /// No more data follows.
+    /// The sender will send no more data, but still reads.
     Finish,
-    /// No more data follows, and none is read.
+    /// The sender will neither send nor read any more data.
     Close,
 }
 
@@ -48,7 +49,7 @@ pub(crate) enum TunnelStreamMessage {
 pub(crate) struct TunnelStream {
     pub(crate) id: u64,
     link: mpsc::Sender<(u64, TunnelStreamMessage)>,
-    /// What has arrived, and whether that is all.
+    /// The received bytes that were not read yet, and whether the input has ended.
     inbox: Mutex<(BytesMut, bool)>,
     pub(super) arrived: Notify,
     pub(super) window: Semaphore,
@@ -67,8 +68,8 @@ impl TunnelStream {
         }
     }
 
-    /// Takes a piece from the other side, and returns the answer to it, if any. Fails if that side
-    /// ignores the window.
+    /// Handles a message from the other end of the stream, and returns the message to send back, if
+    /// any. Fails if the other end exceeds the flow control window.
     pub(crate) fn receive(
         &self,
         piece: TunnelStreamMessage,
@@ -77,7 +78,8 @@ impl TunnelStream {
         let space = WINDOW_BYTES - self.inbox().0.len();
         let is_finished = self.inbox().1;
         match piece {
-            // A client must be able to end its write, or it may never read its last answers.
+            // Discard the data, but return its credit: a client that is blocked in a write may
+            // never read its last answers.
             TunnelStreamMessage::Data(data) if is_finished => {
                 return Ok(Some(TunnelStreamMessage::Credit(data.len())));
             }
@@ -95,7 +97,7 @@ impl TunnelStream {
         Ok(None)
     }
 
-    /// Takes no more data.
+    /// Ends the stream's input. Data that arrives later is discarded.
     pub(super) fn finish(&self) {
         self.inbox().1 = true;
         self.arrived.notify_one();
@@ -106,12 +108,14 @@ impl TunnelStream {
         self.closed.cancel();
     }
 
-    /// At the agent: copies in both directions until either side has closed the connection. A client
-    /// may read its last answers as slowly as it likes.
+    /// Runs on the agent: copies between the client's `socket` and this stream until either side
+    /// closes. `first` holds bytes that were already read from the socket. The client may read its
+    /// last answers as slowly as it likes.
     pub(crate) async fn pump(&self, mut socket: UnixStream, first: BytesMut) {
         let descriptor = socket.as_raw_fd();
         let (reader, writer) = socket.split();
-        // Without this, a client that writes before it reads would wait for ever.
+        // Once the stream is closed, make the client's writes fail. A client that writes before it
+        // reads would otherwise block forever.
         let refuse_writes = async {
             self.closed.cancelled().await;
             let _ = shutdown(descriptor, Shutdown::Read);
@@ -155,7 +159,8 @@ impl TunnelStream {
         let mut owed = 0;
         loop {
             let (bytes, is_finished) = std::mem::take(&mut *self.inbox());
-            // A socket that takes nothing may still have last words, which the reader finds.
+            // Ignore write errors: the client may have left last requests, which `send_all` still
+            // reads.
             let _ = writer.write_all(&bytes).await;
             if is_finished {
                 break;
@@ -172,7 +177,7 @@ impl TunnelStream {
     }
 
     pub(super) async fn send(&self, piece: TunnelStreamMessage) {
-        // A tunnel that ends ends its pumps, too.
+        // Sending fails only if the tunnel has ended, which also ends this stream's task.
         let _ = self.link.send((self.id, piece)).await;
     }
 

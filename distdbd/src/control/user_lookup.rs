@@ -17,10 +17,10 @@ use tokio::task::spawn_blocking;
 
 use crate::directories::is_privileged;
 
-/// How long names are used before they are looked up again.
-const KEPT: Duration = Duration::from_secs(10);
+/// How long the names of a user and its groups are cached.
+const CACHE_TIME: Duration = Duration::from_secs(10);
 
-/// The ids of a client at the time of connecting: `SO_PEERCRED` and `SO_PEERGROUPS`.
+/// A client's user and group ids at the time of connecting, from `SO_PEERCRED` and `SO_PEERGROUPS`.
 #[derive(Debug)]
 pub(super) struct UnixPeerCredentials {
     pub(super) credentials: PeerCredentials,
@@ -28,7 +28,7 @@ pub(super) struct UnixPeerCredentials {
 }
 
 impl UnixPeerCredentials {
-    /// A client on another machine, with the uid that its agent reports.
+    /// The credentials of a client on another machine, with the uid that its agent reports.
     pub(super) fn claimed(uid: u32) -> Self {
         Self { credentials: PeerCredentials { uid, gid: u32::MAX, pid: 0 }, groups: Vec::new() }
     }
@@ -47,7 +47,7 @@ impl UnixPeerCredentials {
     }
 }
 
-/// The look-ups for the clients of one uid, one at a time, and the last result.
+/// Caches the last name look-up for one uid. Its lock allows that uid one look-up at a time.
 #[derive(Debug, Default)]
 pub(crate) struct UserNameCache(Mutex<Option<CachedUnixUser>>);
 
@@ -59,13 +59,13 @@ struct CachedUnixUser {
 }
 
 impl UserNameCache {
-    /// The user of a connection.
+    /// Returns the user and group names of a client, from the cache if that is still valid.
     pub(super) async fn of_client(&self, peer: UnixPeerCredentials, node: NodeName) -> Arc<User> {
         let uid = peer.credentials.uid;
         let groups = peer.groups;
         let mut known = self.0.lock().await;
-        let is_valid = |it: &&CachedUnixUser| {
-            it.user.is_privileged || it.groups == groups && it.at.elapsed() < KEPT
+        let is_valid = |cached: &&CachedUnixUser| {
+            cached.user.is_privileged || cached.groups == groups && cached.at.elapsed() < CACHE_TIME
         };
         if let Some(known) = known.as_ref().filter(is_valid) {
             return Arc::clone(&known.user);
@@ -78,19 +78,20 @@ impl UserNameCache {
         Arc::clone(&known.insert(spawn_blocking(find).await.expect("a look-up ends")).user)
     }
 
-    /// The user or `@group` that a client asks about, with the groups that a login would get.
-    pub(super) async fn called(&self, who: String, node: NodeName) -> Option<Arc<User>> {
-        let _time_slice = self.0.lock().await;
-        spawn_blocking(move || called(&who, &node)).await.ok()?.ok().map(Arc::new)
+    /// Looks up the user or `@group` that an access check asks about, with the groups that a login
+    /// would get. `None` if the look-up fails.
+    pub(super) async fn look_up_subject(&self, who: String, node: NodeName) -> Option<Arc<User>> {
+        let _one_at_a_time = self.0.lock().await;
+        spawn_blocking(move || look_up_subject(&who, &node)).await.ok()?.ok().map(Arc::new)
     }
 }
 
 fn user(uid: u32, groups: &[u32], node: &NodeName) -> User {
-    let name = unistd::User::from_uid(Uid::from_raw(uid)).ok().flatten().map(|it| it.name);
+    let name = unistd::User::from_uid(Uid::from_raw(uid)).ok().flatten().map(|entry| entry.name);
     if name.is_none() && !is_privileged(uid) {
         warn_if_static("uid", uid);
     }
-    let name = name.filter(|it| is_name(it)).unwrap_or_else(|| uid.to_string());
+    let name = name.filter(|name| is_name(name)).unwrap_or_else(|| uid.to_string());
     let actor = Actor::new(uid, &name, node);
     let groups = groups.iter().flat_map(|gid| group_names(*gid));
     let names = [name, uid.to_string()].into_iter().chain(groups).collect();
@@ -98,15 +99,18 @@ fn user(uid: u32, groups: &[u32], node: &NodeName) -> User {
 }
 
 fn group_names(gid: u32) -> impl Iterator<Item = String> {
-    let name = Group::from_gid(Gid::from_raw(gid)).ok().flatten().map(|it| it.name);
+    let name = Group::from_gid(Gid::from_raw(gid)).ok().flatten().map(|group| group.name);
     if name.is_none() {
         warn_if_static("gid", gid);
     }
-    name.filter(|it| is_name(it)).into_iter().chain([gid.to_string()]).map(|it| format!("@{it}"))
+    name.filter(|name| is_name(name))
+        .into_iter()
+        .chain([gid.to_string()])
+        .map(|name| format!("@{name}"))
 }
 
-/// Says once why an id has no name, if the machine has a directory service that a static program
-/// can't query (see `static_nss.c`).
+/// Warns once that an id has no name, if this is a static build and the machine uses a directory
+/// service that it can't query (see `static_nss.c`).
 fn warn_if_static(kind: &str, id: u32) {
     static CHECKED: Once = Once::new();
     if !cfg!(target_feature = "crt-static") {
@@ -116,7 +120,9 @@ fn warn_if_static(kind: &str, id: u32) {
         let settings = std::fs::read_to_string("/etc/nsswitch.conf").unwrap_or_default();
         let is_of_names = |line: &&str| line.starts_with("passwd:") || line.starts_with("group:");
         let mut sources = settings.lines().filter(is_of_names).flat_map(str::split_whitespace);
-        if let Some(source) = sources.find(|it| ["ldap", "nis", "sss", "winbind"].contains(it)) {
+        if let Some(source) =
+            sources.find(|source| ["ldap", "nis", "sss", "winbind"].contains(source))
+        {
             tracing::warn!(
                 "{kind} {id} has no name, because a static distdbd can't query {source}; use \
                  numeric ids in access rules, or the Debian package or make install"
@@ -125,7 +131,8 @@ fn warn_if_static(kind: &str, id: u32) {
     });
 }
 
-/// A name that looks like a number, a group or a role would get the rights of another.
+/// Whether a user or group name is safe to match against access rules. A name that looks like a
+/// number, a group or a role would get the permissions of that other identity.
 fn is_name(name: &str) -> bool {
     is_who(name)
         && !name.starts_with('@')
@@ -133,12 +140,15 @@ fn is_name(name: &str) -> bool {
         && name.parse::<u32>().is_err()
 }
 
-/// A name that this machine does not know still has the rules that name it.
-fn called(who: &str, node: &NodeName) -> anyhow::Result<User> {
+/// Looks up a user or `@group` by name or number. A name that this machine does not know is kept,
+/// so that it still matches the access rules that name it.
+fn look_up_subject(who: &str, node: &NodeName) -> anyhow::Result<User> {
     let mut names = vec![who.to_owned()];
     if let Some(group) = who.strip_prefix('@') {
-        let gid =
-            group.parse().ok().or(or_none(Group::from_name(group))?.map(|it| it.gid.as_raw()));
+        let gid = group
+            .parse()
+            .ok()
+            .or(or_none(Group::from_name(group))?.map(|entry| entry.gid.as_raw()));
         names.extend(gid.into_iter().flat_map(group_names));
     } else if let Some(found) = match who.parse() {
         Ok(uid) => or_none(unistd::User::from_uid(Uid::from_raw(uid)))?,
@@ -152,7 +162,8 @@ fn called(who: &str, node: &NodeName) -> anyhow::Result<User> {
     Ok(User { actor: Actor::new(u32::MAX, who, node), names, is_privileged })
 }
 
-/// A machine without `/etc/passwd` or `/etc/group` knows no names, but numbers work there, too.
+/// Turns `ENOENT` into `None`, so that numeric ids work on a machine without `/etc/passwd` or
+/// `/etc/group`.
 fn or_none<T>(found: nix::Result<Option<T>>) -> nix::Result<Option<T>> {
     found.or_else(|errno| if errno == nix::Error::ENOENT { Ok(None) } else { Err(errno) })
 }

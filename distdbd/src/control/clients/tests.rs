@@ -19,9 +19,9 @@ fn connect(
     let (ours, theirs) = UnixStream::pair().expect("sockets");
     let (_, write_half) = crate::control::transport::split_socket(ours);
     let flow = ClientFlowControl::new(&clients.budget, 0).expect("a permit");
-    let (outlet, writer) = ReplySender::new(write_half, Arc::clone(&flow));
+    let (reply_sender, writer) = ReplySender::new(write_half, Arc::clone(&flow));
     tokio::spawn(writer.run());
-    clients.open(connection, ClientConnection::new(outlet, Arc::clone(&flow), None));
+    clients.open(connection, ClientConnection::new(reply_sender, Arc::clone(&flow), None));
     (theirs, flow)
 }
 
@@ -45,7 +45,8 @@ fn key() -> Key {
     Key::try_from("key").expect("a key")
 }
 
-/// Otherwise each sync would have only the writes of one time slice.
+/// If a request held its time slice until its answer, each sync would cover the writes of only one
+/// time slice.
 #[tokio::test]
 async fn a_request_frees_its_time_slice_after_its_round_without_an_answer() {
     let mut clients =
@@ -66,7 +67,7 @@ async fn a_request_frees_its_time_slice_after_its_round_without_an_answer() {
     }
 }
 
-/// Even after many answers of 1 MB.
+/// The short answer is sent at once, although twenty answers of 1 MB are ahead of it.
 #[tokio::test]
 async fn a_short_answer_does_not_wait_for_long_ones() {
     let mut clients =
@@ -122,11 +123,11 @@ async fn who_reads_nothing_goes_before_others_suffer() {
     clients.flush();
     assert_eq!(slow.read(&mut [0]).await.expect("it is closed"), 0);
     assert_eq!(other.read(&mut [0]).await.expect("it is served"), 1);
-    assert!(!clients.clients.contains_key(&1) && !clients.budget.is_clogged());
+    assert!(!clients.clients.contains_key(&1) && !clients.budget.is_over_unread_limit());
 }
 
-/// A list that waits for a majority does not block others, and is answered when there is space for
-/// it.
+/// A list that waits for a majority loses its permit. It then succeeds only if a permit is free
+/// when its answer is ready.
 #[tokio::test]
 async fn a_list_that_waits_for_long_gives_its_permit_to_others() {
     let budget = Arc::new(ClientMemoryBudget::new(16));
@@ -147,7 +148,8 @@ async fn a_list_that_waits_for_long_gives_its_permit_to_others() {
         let any = Reply::Cancel(Cancelled { cancelled: true });
         assert!(clients.answer(id, Answer::Reply(header, Ok(any))).is_none());
         others.pop();
-        matches!(clients.clients[&1].lines.back(), Some(OutgoingReplyLine::Reply(it)) if it.2.is_ok())
+        let last = clients.clients[&1].lines.back();
+        matches!(last, Some(OutgoingReplyLine::Reply(reply)) if reply.2.is_ok())
     });
     assert_eq!(made, [false, true]);
 }

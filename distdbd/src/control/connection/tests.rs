@@ -8,7 +8,7 @@ use crate::control::transport::split_socket;
 /// Long enough to see that nothing more arrives.
 const QUIET: Duration = Duration::from_millis(50);
 
-/// A client's end, the driver's inputs from it, and the budget that it takes.
+/// Returns the client's end of a new connection, the driver's receiver, and the memory budget.
 fn connect() -> (UnixStream, mpsc::Receiver<ClientInput>, Arc<ClientMemoryBudget>) {
     let (ours, theirs) = UnixStream::pair().expect("sockets");
     let (inputs, driver) = mpsc::channel(1_000);
@@ -20,8 +20,7 @@ fn connect() -> (UnixStream, mpsc::Receiver<ClientInput>, Arc<ClientMemoryBudget
     (theirs, driver, budget)
 }
 
-/// If answers may be long, a client that may not read them gets only as many requests accepted
-/// as it has space for.
+/// A client that reads nothing gets only a few requests with large answers accepted.
 #[tokio::test]
 async fn requests_with_long_replies_are_read_a_few_at_a_time() {
     for op in [
@@ -47,8 +46,8 @@ async fn requests_with_long_replies_are_read_a_few_at_a_time() {
     }
 }
 
-/// A client whose requests are no longer read, and that does not read its answers, is soon
-/// disconnected: it must not take up space, or the permit of another.
+/// After an invalid line, a client that does not read its answers is soon disconnected, which frees
+/// its memory and its connection permit.
 #[tokio::test]
 async fn who_is_closed_holds_nothing() {
     let (mut theirs, mut driver, budget) = connect();
@@ -75,7 +74,7 @@ async fn frames_and_lines_may_be_mixed_and_arrive_in_any_pieces() {
     let calls = [0, 600, 4_040, 4_041, 4_042, 9_000, 1].map(put);
     let framed = |call: &Call| frame::of_line(|| call.to_line());
     let input: Vec<_> =
-        calls.iter().flat_map(|it| [framed(it), framed(it), it.to_line()]).collect();
+        calls.iter().flat_map(|call| [framed(call), framed(call), call.to_line()]).collect();
     for piece in [3, 1_000, usize::MAX] {
         let (mut theirs, mut driver, budget) = connect();
         let _opened = driver.recv().await;

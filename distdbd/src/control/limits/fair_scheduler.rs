@@ -1,15 +1,15 @@
 //! Shares the event loop, the disk and the links among users.
 //!
-//! **Time slices.** One round of the loop takes only a few requests of each uid, however many
-//! connections it has. A request stops counting at the end of its round, so the writes of many
-//! rounds share one sync.
+//! **Time slices.** One round of the event loop handles only a few requests of each uid, however
+//! many connections the uid has. A request stops counting at the end of its round, so the writes of
+//! many rounds can share one sync.
 //!
-//! **Windows.** Requests that wait for a commit or for the leader are ahead of everybody's later
-//! ones. So each uid has a window for its writes, and one for its reads. Even the smallest holds
-//! enough for a group commit.
+//! **Windows.** A request that waits for a commit or for the leader delays the later requests of
+//! all users. So each uid has two windows, which limit its writes and its reads in flight. Even the
+//! smallest window holds enough writes for a group commit.
 //!
-//! Both shrink only while another user waits for an answer. Until then, root and the daemon's user
-//! have no window, and a longer time slice.
+//! Time slices and windows shrink only while another user waits for an answer. While no other user
+//! waits, root and the daemon's user have no window, and a longer time slice.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -18,40 +18,45 @@ use common::ops::frame;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
-/// The short requests of a user in one round.
+/// How many short requests of one user a round of the event loop handles.
 const TIME_SLICE: u32 = 128;
 
-/// The short requests in a window.
+/// How many short reads, and how many short writes, one user may have in flight.
 const WINDOW: u32 = 2_048;
 
-/// So many bytes are about as much work as a short request: to parse, and to copy or store.
+/// Parsing this many bytes of JSON is about as much work as one short request.
 const JSON_BYTES: usize = 1024;
+/// Copying or storing this many bytes is about as much work as one short request.
 const RAW_BYTES: usize = 4 * 1024;
 
-/// While others wait, a request counts so many times; less so for root.
+/// The factor on a request's cost while other users wait. Privileged users pay a quarter of it.
 const CONTENDED_COST: u32 = 8;
 
-/// While root is alone, its time slice is so many times as long, and short requests are free. Long
-/// ones would fill the loop's queue with seconds of work, ahead of every probe.
+/// While no other user waits, a privileged user's time slice is this many times as long, and short
+/// requests cost nothing. Large requests still count, or they would queue seconds of work ahead of
+/// every health probe.
 const ROOT_TIME_SLICES: usize = 4;
 
-/// A request leaves its window after this time. It may wait for a majority that others don't need.
+/// A request stops counting towards its window after this time, because it may be waiting for a
+/// majority that other requests don't need.
 pub(crate) const WINDOW_TIME_MAX: Duration = Duration::from_millis(50);
 
-/// A request goes on without its window after this time, since its own timeout is running.
+/// The longest wait for space in a window. The request then proceeds anyway, since its own timeout
+/// is running.
 const WINDOW_WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// While others wait, parsing a longer line is followed by a pause of so many times its duration.
+/// While other users wait, parsing a line above this size is followed by a pause.
 const PACED_BYTES: usize = 32 * 1024;
+/// The pause after parsing a large line, as a multiple of the time that the parsing took.
 const PAUSE_FACTOR: u32 = 3;
 
-/// Timers are not more exact than this, so shorter pauses are added up.
+/// The resolution of timers. Shorter pauses are added up until they reach it.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// A user counts as waiting for this long after any request: it may send one after another.
+/// How long a user still counts as waiting after a request, since its next one may follow at once.
 const LINGER: Duration = Duration::from_millis(10);
 
-/// The work for a request, in short requests.
+/// The estimated work for a request, as a multiple of the work for a short request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RequestCost {
     time_slice: usize,
@@ -59,23 +64,23 @@ pub(crate) struct RequestCost {
 }
 
 impl RequestCost {
-    /// For a request whose length says nothing about its work, such as a list.
+    /// The cost of a request whose size says nothing about its work, such as a list.
     pub(crate) const HIGH: Self =
         Self { time_slice: TIME_SLICE as usize, window: (WINDOW / CONTENDED_COST) as usize };
 
-    /// For a line or a frame.
+    /// Estimates the cost of a request from the size of its line or frame.
     pub(crate) fn of(message: &[u8]) -> Self {
         let window = 1 + message.len() / RAW_BYTES;
         Self { time_slice: window + frame::json_of(message).len() / JSON_BYTES, window }
     }
 }
 
-/// Knows which users are waiting.
+/// Tracks whether several users are waiting for answers at the same time.
 #[derive(Debug, Default)]
 pub(super) struct FairScheduler {
-    /// Each [`InFlightPermit`] has a clone.
+    /// Each [`InFlightPermit`] holds a clone, so the reference count tracks the requests in flight.
     in_flight: Arc<()>,
-    /// The last user that has sent a request, and when that last changed.
+    /// The uid that sent the latest request, and when the sending uid last changed.
     latest: Mutex<(Option<u64>, Option<Instant>)>,
 }
 
@@ -85,16 +90,18 @@ pub(crate) struct UserThrottle {
     scheduler: Arc<FairScheduler>,
     uid: u64,
     is_privileged: bool,
-    /// Each [`InFlightPermit`] of this user has a clone.
+    /// Each [`InFlightPermit`] of this user holds a clone, so the reference count tracks the user's
+    /// requests in flight.
     in_flight: Arc<()>,
     time_slice: Arc<Semaphore>,
-    /// For reads and for writes, so that no read waits for a disk.
+    /// The window for reads and the one for writes. They are separate so that no read waits for the
+    /// disk.
     windows: [Arc<Semaphore>; 2],
-    /// The pause that is due before the next long line.
+    /// How long the user must pause before its next large line is parsed.
     pause: tokio::sync::Mutex<Duration>,
 }
 
-/// A request in its window. Its user counts as waiting until this is dropped.
+/// A request's share of its user's window. The user counts as waiting until this is dropped.
 #[derive(Debug)]
 pub(crate) struct InFlightPermit {
     _counted: [Arc<()>; 2],
@@ -115,15 +122,17 @@ impl UserThrottle {
         }
     }
 
-    /// Waits until the time slice has space for a request.
+    /// Waits until the user's time slice has space for a request; `None` if the request costs
+    /// nothing.
     pub(crate) async fn time_slice(&self, cost: RequestCost) -> Option<OwnedSemaphorePermit> {
-        let of_root =
-            || u32::try_from(cost.time_slice / ROOT_TIME_SLICES).ok().filter(|it| *it > 0);
+        let of_root = || {
+            u32::try_from(cost.time_slice / ROOT_TIME_SLICES).ok().filter(|permits| *permits > 0)
+        };
         let permits = self.permits(cost.time_slice).or_else(of_root)?.min(TIME_SLICE);
         Arc::clone(&self.time_slice).acquire_many_owned(permits).await.ok()
     }
 
-    /// Waits until the window has space for a request.
+    /// Waits until the user's window has space for a request, but at most [`WINDOW_WAIT_MAX`].
     pub(crate) async fn window(&self, cost: RequestCost, is_write: bool) -> InFlightPermit {
         let window = async {
             let permits = self.permits(cost.window)?.min(WINDOW);
@@ -134,8 +143,8 @@ impl UserThrottle {
         InFlightPermit { _counted: counted, _window: window.await }
     }
 
-    /// Parses a line of so many bytes. That work can't be divided, so long lines are made rare
-    /// while others wait.
+    /// Runs `parse` on a line with `bytes` bytes. Parsing can't be interrupted, so while other
+    /// users wait, an unprivileged user must pause between large lines.
     pub(crate) async fn paced<T>(&self, bytes: usize, parse: impl FnOnce() -> T) -> T {
         if bytes <= PACED_BYTES || self.is_privileged || !self.do_others_wait() {
             return parse();
@@ -151,7 +160,8 @@ impl UserThrottle {
         parsed
     }
 
-    /// What the work of so many short requests counts at the moment; `None` if it is free.
+    /// The number of permits that `cost` takes at the moment; `None` for a privileged user while no
+    /// other user waits.
     fn permits(&self, cost: usize) -> Option<u32> {
         let factor = match (self.do_others_wait(), self.is_privileged) {
             (true, true) => CONTENDED_COST / 4,
@@ -219,7 +229,7 @@ mod tests {
         *user.scheduler.latest.lock().expect("no panic") = (None, None);
     }
 
-    /// As many writes of this length as need not wait.
+    /// Fills the user's write window with writes of `bytes` bytes each.
     fn fill(user: &UserThrottle, bytes: usize) -> Vec<InFlightPermit> {
         let cost = RequestCost::of(&vec![b' '; bytes]);
         std::iter::from_fn(|| at_once(user.window(cost, true))).collect()

@@ -14,54 +14,57 @@ use crate::control::limits::memory_budget::{
 use crate::control::limits::user_share::PerUserLimits;
 use crate::control::reply_writer::EncodedReplyLines;
 
-/// If a client has this much to read, now or soon, no more long answers are made for it.
+/// While a client's unread and expected answers exceed this size, its requests with large answers
+/// must wait.
 const LONG_REPLIES_BYTES_MAX: usize = ANSWER_BYTES_MAX;
 
-/// The assumed length of a long answer before any is known.
+/// The initial estimate for the size of a large answer.
 const ANSWER_BYTES: usize = LONG_REPLIES_BYTES_MAX / 4;
 
-/// The assumed length of a long answer after only short ones.
+/// The lower bound of the estimate for the size of a large answer.
 const ANSWER_BYTES_MIN: usize = 64 * 1024;
 
-/// The queue of unread lines has no limit of its own: these counters limit it.
+/// The counters that limit one connection's requests and unread answers. The queue of unread lines
+/// has no other bound.
 #[derive(Debug)]
 pub(crate) struct ClientFlowControl {
     pub(crate) share: Arc<PerUserLimits>,
-    /// The agent that relays the connection.
+    /// The agent that relays the connection; `None` for a local client.
     pub(crate) agent: Option<Arc<ConnectedAgent>>,
-    /// The size of unanswered requests.
+    /// The memory that the connection's unanswered requests take.
     pub(crate) request_bytes: ConnectionMemoryShare,
-    /// The size of the queue.
+    /// The memory that the queue of unread lines takes.
     pub(crate) unread: ConnectionMemoryShare,
-    /// When the client last read something, by the count of [`ClientFlowControl::note_read`].
+    /// When the client last read something, as a number from the counter in [`Self::note_read`].
     read_at: AtomicU64,
-    /// Requests whose last line was not written yet. The reader limits their number.
+    /// The number of requests whose last line was not written yet. The reader limits it.
     pub(crate) outstanding: AtomicUsize,
-    /// The outstanding requests without an id: at most one.
-    pub(crate) nameless: AtomicUsize,
-    /// Unanswered requests whose answers may be long: those that may have to wait for other nodes,
-    /// and those that this node answers at once.
+    /// The number of outstanding requests without an id; at most one.
+    pub(crate) requests_without_id: AtomicUsize,
+    /// The numbers of unanswered requests whose answers may be large. Index 0 counts those that may
+    /// wait for other nodes, and index 1 those that this node answers alone.
     long_replies: [AtomicUsize; 2],
-    /// At least the length of the longest recent answers to these.
+    /// The estimated size of the next large answer. It rises to the largest recent answer, and then
+    /// decays.
     answer_bytes: AtomicUsize,
-    /// Lines of watches that were not written yet.
+    /// The number of watch lines that were not written yet.
     pub(crate) watch_lines: AtomicUsize,
-    /// The size of their keys and values.
+    /// The size of the keys and values in the watch lines that were not written yet.
     pub(crate) watch_bytes: AtomicUsize,
-    /// Notified after each write.
+    /// Notified after each write to the client, which wakes a reader that waits for these counters.
     pub(crate) written: Notify,
     /// Cancelled when the client has disconnected, or the process ends.
     pub(crate) broken: CancellationToken,
-    /// Whether the daemon has ended the client's input, maybe within a line.
+    /// Whether the daemon has shut down the client's input, which may have cut off a line.
     pub(crate) is_input_closed: AtomicBool,
-    /// Whether the client has sent a frame, and so accepts them.
+    /// Whether the client has sent a binary frame, which shows that it accepts frames as replies.
     pub(crate) reads_frames: AtomicBool,
-    /// The connection's slot. It is held as long as any end of the socket.
+    /// Counts the connection towards the limits for as long as any part of its socket is in use.
     _slot: ConnectionPermit,
 }
 
 impl ClientFlowControl {
-    /// `None` if the user may not have another connection.
+    /// The counters for a new local client; `None` if its user may not have another connection.
     pub(crate) fn new(budget: &Arc<ClientMemoryBudget>, uid: u32) -> Option<Arc<Self>> {
         Some(Arc::new(Self::of(budget, budget.connection(uid.into())?)))
     }
@@ -87,7 +90,7 @@ impl ClientFlowControl {
             unread,
             read_at: AtomicU64::default(),
             outstanding: AtomicUsize::default(),
-            nameless: AtomicUsize::default(),
+            requests_without_id: AtomicUsize::default(),
             long_replies: Default::default(),
             answer_bytes: AtomicUsize::new(ANSWER_BYTES),
             watch_lines: AtomicUsize::default(),
@@ -105,40 +108,42 @@ impl ClientFlowControl {
         self.long_replies[usize::from(is_local)].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Counts the answer to such a request.
+    /// Records that a request counted by [`Self::expect_long_reply`] was answered.
     pub(crate) fn on_long_reply(&self, is_local: bool) {
         self.long_replies[usize::from(is_local)].fetch_sub(1, Ordering::Relaxed);
         let bytes = self.answer_bytes.load(Ordering::Relaxed);
         self.answer_bytes.store((bytes - bytes / 8).max(ANSWER_BYTES_MIN), Ordering::Relaxed);
     }
 
-    /// Whether the client has little enough to read for another long answer.
+    /// Whether the client has few enough unread and expected bytes for another request with a large
+    /// answer.
     pub(crate) fn allows_long_reply(&self, is_local: bool) -> bool {
         let long_replies = self.long_replies[usize::from(is_local)].load(Ordering::Relaxed);
         let coming = long_replies * self.answer_bytes.load(Ordering::Relaxed);
         self.unread.bytes() + coming < LONG_REPLIES_BYTES_MAX
     }
 
-    /// Whether anything waits for the client to read.
+    /// Whether any lines are queued because the client has not read the earlier ones.
     pub(crate) fn is_behind(&self) -> bool {
         self.unread.bytes() > 0
     }
 
-    /// The client has just read something, or has just got something to read.
+    /// Restarts the time for which the client counts as stalled. Called when the client has read
+    /// something, and when its empty queue gets a line.
     pub(crate) fn note_read(&self) {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         self.read_at.store(COUNT.fetch_add(1, Ordering::Relaxed), Ordering::Relaxed);
     }
 
-    /// Orders connections by the time when they last read something.
+    /// A number that is lowest for the connection whose client has read nothing for longest.
     pub(crate) fn read_at(&self) -> u64 {
         self.read_at.load(Ordering::Relaxed)
     }
 
-    /// Counts lines that were written.
+    /// Subtracts lines that were written to the client from the counters, and wakes the reader.
     pub(crate) fn count(&self, lines: &EncodedReplyLines) {
         self.outstanding.fetch_sub(lines.requests, Ordering::Relaxed);
-        self.nameless.fetch_sub(lines.nameless, Ordering::Relaxed);
+        self.requests_without_id.fetch_sub(lines.requests_without_id, Ordering::Relaxed);
         self.watch_lines.fetch_sub(lines.watch_lines, Ordering::Relaxed);
         self.watch_bytes.fetch_sub(lines.watch_bytes, Ordering::Relaxed);
         if lines.bytes.len() > ANSWER_BYTES_MIN {

@@ -1,20 +1,21 @@
 //! Limits the memory that all clients together take on this node.
 //!
 //! A request counts from the time when its line is read until it is answered. Each connection may
-//! take only a part of what is still free (dynamic thresholds: Choudhury and Hahne 1998). So a
+//! take only a fraction of the free budget (dynamic thresholds: Choudhury and Hahne 1998). So a
 //! greedy client leaves space for others, and a client that needs little always finds space. One
-//! user may take half of it, and all together three quarters; see [`super::user_share`].
+//! unprivileged user may take half of the budget, and all of them together three quarters; see
+//! [`super::user_share`].
 //!
-//! Watches may last forever, so they have a budget of their own, and never keep a request out.
+//! Watches may last forever, so they have a separate budget, and never block other requests.
 //!
 //! An answer counts until its client has read it. If there are too many unread answers, clients are
 //! disconnected, starting with the user that has the most, and with that user's clients that have
 //! read nothing for the longest time.
 //!
-//! A line counts when it is complete. Until then, a short one only takes the buffer that every
-//! connection has. For long ones there are a few permits, which soon become free: a client must
-//! finish its line within [`LONG_LINE_TIME_MAX`] while others wait, or it is disconnected. The
-//! client of an agent must instead keep up [`RELAYED_BYTES_PER_SECOND_MIN`].
+//! A line counts only when it is complete. Until then, a short line uses the buffer that every
+//! connection has, and a long line needs one of a few permits. While others wait for such a permit,
+//! a client must finish its line within [`LONG_LINE_TIME_MAX`], or it is disconnected. The client
+//! of an agent must instead keep up [`RELAYED_BYTES_PER_SECOND_MIN`].
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -36,56 +37,65 @@ use crate::directories::is_privileged;
 /// need milliseconds.
 const LONG_LINE_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// The rate of a long line through an agent while others wait. Many such lines fit into 2 Mbit/s.
+/// The lowest rate at which a long line must arrive through an agent while other clients wait for
+/// its permit. Many lines at this rate fit into 2 Mbit/s.
 const RELAYED_BYTES_PER_SECOND_MIN: u32 = 16 * 1024;
 
-/// How far such a line may fall behind that rate: a lost packet stops a link for a while.
+/// How far a long line through an agent may fall behind its minimum rate. A lost packet stops a
+/// link for a while.
 const RELAYED_PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// A role may hold so many connections for each one that is free, so it always leaves some.
+/// The agents of one role may hold this many connections for each one that is still free, so they
+/// never take all.
 const ROLE_FACTOR: usize = 3;
 
-/// The size of requests that every connection may always have: a short line or two.
-const ALWAYS_BYTES: usize = 8 * 1024;
+/// The bytes that a connection may take even if the budget is exhausted: enough for a short line or
+/// two.
+const GUARANTEED_BYTES: usize = 8 * 1024;
 
-/// A connection may take one part in so many of the free budget.
+/// One connection may take the free budget divided by this number.
 const PARTS: usize = 4;
 
-/// The memory for all watches. A user's quarter holds about 120,000 with keys of usual length.
+/// The memory for all watches. One user may take a quarter, which holds about 120,000 watches with
+/// keys of usual length.
 const WATCHES_BYTES_MAX: usize = 640 * 1024 * 1024;
 
-/// A `--user-limit` below the default lowers that quarter, to this much for each request.
+/// A user's memory for watches, per unit of `--user-limit`. A limit below the default thus also
+/// lowers the number of watches.
 const WATCHES_BYTES_PER_REQUEST: usize = WATCHES_BYTES_MAX / 4 / 4_096;
 
-/// The bytes for each permit of a watch. On 32 bits, a semaphore can't count single ones.
+/// The memory of watches is counted in units of this size, because a semaphore on a 32-bit machine
+/// can't count all of it in bytes.
 const WATCH_PERMIT_BYTES: usize = 16;
 
-/// The memory for a request beyond its line, in all tables.
+/// The estimated memory that a request takes in the node's tables, in addition to its line.
 pub(crate) const REQUEST_BYTES: usize = 1024;
 
-/// With more users than this, those without a connection are forgotten.
+/// When limits are stored for more users than this, those of users without a connection are
+/// dropped.
 const USERS_KEPT: usize = 256;
 
-/// The budget that is taken at the moment.
+/// The memory and the permits that all clients of this node share.
 #[derive(Debug)]
 pub(crate) struct ClientMemoryBudget {
     request_bytes: Arc<AtomicUsize>,
     unread: Arc<AtomicUsize>,
     connections: PermitPool,
     pub(crate) connections_max: usize,
-    /// The connections that found no permit.
+    /// The number of connections that were refused at a connection limit.
     pub(crate) refused: AtomicUsize,
     requests: PermitPool,
     long_lines: PermitPool,
     lists: PermitPool,
     watches: PermitPool,
     shares: Mutex<HashMap<u64, Arc<PerUserLimits>>>,
-    /// Each connection of a role has a clone.
+    /// Counts the connections of each agent role: each connection holds a clone of its role's
+    /// `Arc`.
     roles: Mutex<HashMap<NodeName, Arc<()>>>,
     scheduler: Arc<FairScheduler>,
 }
 
-/// The permit of a connection. It keeps its user's share from being forgotten.
+/// Counts one connection towards the limits. While it exists, its user's limits are kept.
 #[derive(Debug)]
 pub(crate) struct ConnectionPermit {
     _permit: UserQuotaPermit,
@@ -93,34 +103,35 @@ pub(crate) struct ConnectionPermit {
     pub(crate) share: Arc<PerUserLimits>,
 }
 
-/// The budget that a request takes until it is answered.
+/// The memory and the permits that a request holds until it is answered.
 #[derive(Debug, Default)]
 pub(crate) struct RequestPermits {
-    /// The request's share of the connection's bytes.
+    /// The bytes that the request counts in its connection's `request_bytes`.
     pub(crate) bytes: usize,
     /// A permit for an answer with many keys.
     pub(crate) list: Option<UserQuotaPermit>,
-    /// A permit among the open requests, or the memory of a watch.
+    /// The request's permit under the limit of open requests; for a watch, its memory.
     pub(crate) _request: UserQuotaPermit,
     pub(crate) in_flight: Option<InFlightPermit>,
     /// The request's part of the user's time slice.
     pub(crate) time_slice: Option<OwnedSemaphorePermit>,
-    /// When the request began to wait for all this.
+    /// When the request was read, which is before it waited for these permits.
     pub(crate) read_at: Option<std::time::Instant>,
 }
 
 impl RequestPermits {
-    /// Takes the memory for a watch with a line of so many bytes. It doesn't wait: the request that
-    /// cancels another watch may be the next of the connection.
+    /// Takes the memory for a watch whose request has `line_bytes` bytes; `None` if there is too
+    /// little. This does not wait, because the connection's next request may cancel another watch.
     pub(crate) fn for_watch(share: &PerUserLimits, line_bytes: usize) -> Option<Self> {
-        // Its keys are in the watch, and in the index of watches.
+        // The line counts twice: its keys are stored in the watch, and in the index of watches.
         let permits = (REQUEST_BYTES + 2 * line_bytes).div_ceil(WATCH_PERMIT_BYTES);
         Some(Self { _request: share.watches.try_take_many(permits)?, ..Self::default() })
     }
 
-    /// The request has to wait for long: gives back what other requests need to be read at all.
-    /// A write keeps its permit among the lists, since its answer can't be refused afterwards.
-    pub(crate) fn let_others_pass(&mut self, is_write: bool) {
+    /// Frees the permits of a request that must wait for a slow link, so that it does not block
+    /// other requests. A write keeps its list permit, since its answer can't be refused once it is
+    /// applied.
+    pub(crate) fn release_while_held(&mut self, is_write: bool) {
         self.time_slice = None;
         self.in_flight = None;
         self.list.take_if(|_| !is_write);
@@ -134,7 +145,8 @@ impl ClientMemoryBudget {
         Self::with_user_limit(connections, 4_096)
     }
 
-    /// One user may have `user_limit` connections, and as many open requests.
+    /// Creates a budget for `connections` connections. One user may have `user_limit` connections,
+    /// and as many open requests.
     pub(crate) fn with_user_limit(connections: usize, user_limit: usize) -> Self {
         let divided = 4 * user_limit;
         Self {
@@ -156,13 +168,13 @@ impl ClientMemoryBudget {
         }
     }
 
-    /// A permit for one more connection of a user.
+    /// Takes a permit for one more connection of a user; `None` if a limit is reached.
     pub(crate) fn connection(&self, uid: u64) -> Option<ConnectionPermit> {
         let share = self.share(uid);
         Some(ConnectionPermit { _permit: share.connections.try_take()?, _role: None, share })
     }
 
-    /// A permit for one more connection of an agent.
+    /// Takes a permit for one more connection of an agent; `None` if a limit is reached.
     pub(crate) fn agent_connection(
         &self,
         account: u64,
@@ -177,7 +189,7 @@ impl ClientMemoryBudget {
         Some(ConnectionPermit { _role: Some(held), ..permit })
     }
 
-    /// Whether a role may have so many more connections.
+    /// Whether the agents of `role` may have `more` additional connections.
     pub(crate) fn admits(&self, role: &NodeName, more: usize) -> bool {
         let roles = self.roles.lock().expect("no holder panics");
         let held = roles.get(role).map_or(0, |held| Arc::strong_count(held) - 1);
@@ -185,7 +197,8 @@ impl ClientMemoryBudget {
         left.is_some_and(|left| held + more <= ROLE_FACTOR * left)
     }
 
-    /// Numbers beyond those of uids stand for agents.
+    /// Returns the limits of a user, and creates them if necessary. A `uid` above `u32::MAX` stands
+    /// for an agent.
     pub(crate) fn share(&self, uid: u64) -> Arc<PerUserLimits> {
         let mut shares = self.shares.lock().expect("no holder panics");
         if let Some(share) = shares.get(&uid) {
@@ -210,7 +223,8 @@ impl ClientMemoryBudget {
         Arc::clone(shares.entry(uid).or_insert(Arc::new(share)))
     }
 
-    /// The empty counters of a new connection: for its requests, and for its unread answers.
+    /// Creates the two memory counters of a new connection: for its requests, and for its unread
+    /// answers.
     pub(super) fn parts(
         &self,
         share: &PerUserLimits,
@@ -233,18 +247,19 @@ impl ClientMemoryBudget {
         self.unread.load(Ordering::Relaxed)
     }
 
-    /// Whether unread answers exceed their limit.
-    pub(crate) fn is_clogged(&self) -> bool {
+    pub(crate) fn is_over_unread_limit(&self) -> bool {
         self.unread_bytes() > UNREAD_BYTES_MAX
     }
 
-    /// Whether they are so far below the limit that it will not be exceeded again at once.
-    pub(crate) fn is_clear(&self) -> bool {
+    /// Whether unread answers are far enough below their limit that they won't exceed it again at
+    /// once.
+    pub(crate) fn is_well_below_unread_limit(&self) -> bool {
         self.unread_bytes() <= UNREAD_BYTES_MAX / 8 * 7
     }
 }
 
-/// A connection's share of a common counter. It is returned when this is dropped.
+/// Counts a connection's bytes, and adds them to the totals of its user and of all clients.
+/// Dropping it subtracts them again.
 #[derive(Debug)]
 pub(crate) struct ConnectionMemoryShare {
     all: Arc<AtomicUsize>,
@@ -255,27 +270,27 @@ pub(crate) struct ConnectionMemoryShare {
 }
 
 impl ConnectionMemoryShare {
-    /// What all connections of its user have, in bytes.
+    /// The bytes that all connections of this connection's user hold together.
     pub(crate) fn user_bytes(&self) -> usize {
         self.user.load(Ordering::Relaxed)
     }
 
-    /// In bytes.
+    /// The bytes that this connection holds.
     pub(crate) fn bytes(&self) -> usize {
         self.own.load(Ordering::Relaxed)
     }
 
-    /// Whether the connection may have so many bytes at the moment.
+    /// Whether the connection may hold a total of `bytes` at the moment.
     pub(crate) fn allows(&self, bytes: usize) -> bool {
         let mut left = self.all_max.saturating_sub(self.all.load(Ordering::Relaxed));
         if !self.is_privileged {
             let of_user = (self.all_max / 2).saturating_sub(self.user_bytes());
             left = left.saturating_sub(self.all_max / 4).min(of_user);
         }
-        bytes <= ALWAYS_BYTES.max(left / PARTS)
+        bytes <= GUARANTEED_BYTES.max(left / PARTS)
     }
 
-    /// Takes more bytes if the connection may have them. Returns whether it could.
+    /// Adds `bytes` to the connection's count if its limit allows that. Returns whether it did.
     #[must_use]
     pub(crate) fn take(&self, bytes: usize) -> bool {
         let is_writable = self.allows(self.bytes() + bytes);
@@ -292,7 +307,7 @@ impl ConnectionMemoryShare {
         self.all.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Returns bytes, but never more than were taken.
+    /// Subtracts `bytes` from the connection's count, but never more than the connection holds.
     pub(crate) fn give_back(&self, bytes: usize) {
         let bytes = bytes.min(self.bytes());
         self.own.fetch_sub(bytes, Ordering::Relaxed);
@@ -307,13 +322,14 @@ impl Drop for ConnectionMemoryShare {
     }
 }
 
-/// A permit for a long line.
+/// Allows a connection to buffer a long line while it arrives.
 #[derive(Debug)]
 pub(crate) struct LargeRequestPermit {
     permit: UserQuotaPermit,
-    /// From then on, it is given up if others want it.
+    /// After this time, the connection loses the permit if other clients need it.
     deadline: Instant,
-    /// How many more bytes move the deadline. One line after another must not keep it forever.
+    /// How many more received bytes can postpone `deadline`. The limit keeps a client from holding
+    /// the permit forever by sending one line after another.
     credit_bytes: usize,
 }
 
@@ -328,7 +344,7 @@ impl LargeRequestPermit {
         Self { permit, deadline: Instant::now() + time, credit_bytes }
     }
 
-    /// So many bytes of the line have arrived.
+    /// Postpones the deadline of a relayed line, because `bytes` more bytes have arrived.
     pub(crate) fn on_read(&mut self, bytes: usize) {
         let credited = bytes.min(self.credit_bytes);
         self.credit_bytes -= credited;
@@ -337,9 +353,9 @@ impl LargeRequestPermit {
     }
 }
 
-/// Runs `future`. If it holds `permit` for too long while others wait for it, gives up and returns
-/// `None`.
-pub(crate) async fn unless_wanted<T>(
+/// Runs `future`. Gives up and returns `None` if the deadline of `permit` has passed, and other
+/// clients may be waiting for a permit.
+pub(crate) async fn unless_permit_is_needed<T>(
     permit: Option<&LargeRequestPermit>,
     future: impl Future<Output = T>,
 ) -> Option<T> {
@@ -349,7 +365,7 @@ pub(crate) async fn unless_wanted<T>(
     loop {
         match tokio::time::timeout_at(until, &mut future).await {
             Ok(output) => return Some(output),
-            Err(_) if permit.permit.is_wanted() => return None,
+            Err(_) if permit.permit.may_have_waiters() => return None,
             Err(_) => until = Instant::now() + LONG_LINE_TIME_MAX,
         }
     }
@@ -392,7 +408,8 @@ mod tests {
         assert!(greedy[0].bytes() <= ASKED_BYTES_MAX / PARTS);
         assert!(budget.parts(&budget.share(0)).0.take(5_000));
         assert!(
-            budget.request_bytes.load(Ordering::Relaxed) <= ASKED_BYTES_MAX + 1_001 * ALWAYS_BYTES
+            budget.request_bytes.load(Ordering::Relaxed)
+                <= ASKED_BYTES_MAX + 1_001 * GUARANTEED_BYTES
         );
     }
 
@@ -411,14 +428,14 @@ mod tests {
         let budget = ClientMemoryBudget::new(1);
         let (_, unread) = budget.parts(&budget.share(0));
         unread.add(UNREAD_BYTES_MAX + 1);
-        assert!(budget.is_clogged());
+        assert!(budget.is_over_unread_limit());
         unread.give_back(usize::MAX);
         unread.give_back(1_000);
-        assert!(budget.is_clear());
+        assert!(budget.is_well_below_unread_limit());
         unread.add(UNREAD_BYTES_MAX);
-        assert!(!budget.is_clear());
+        assert!(!budget.is_well_below_unread_limit());
         drop(unread);
-        assert!(budget.is_clear());
+        assert!(budget.is_well_below_unread_limit());
     }
 
     /// A line that stalls is given up only if others want its permit.
@@ -426,7 +443,7 @@ mod tests {
     async fn a_stalled_line_goes_when_others_want_its_memory() {
         let budget = ClientMemoryBudget::new(1);
         let stalled = LargeRequestPermit::take(&budget.share(0), false).await;
-        let line = || unless_wanted(Some(&stalled), std::future::pending::<()>());
+        let line = || unless_permit_is_needed(Some(&stalled), std::future::pending::<()>());
         let kept = tokio::time::timeout(LONG_LINE_TIME_MAX * 2, line()).await;
         assert!(kept.is_err(), "nobody wanted it");
         let mut others = Vec::new();

@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::control::limits::fair_scheduler::UserThrottle;
 use crate::control::user_lookup::UserNameCache;
 
-/// A number of permits, for all users.
+/// The permits for one resource, such as connections, from which all users draw.
 #[derive(Debug)]
 pub(super) struct PermitPool {
     all: Option<Arc<Semaphore>>,
@@ -23,7 +23,8 @@ pub(super) struct PermitPool {
 }
 
 impl PermitPool {
-    /// There are `all` permits, if they are limited. Users get their quarters of `divided`.
+    /// Creates a pool of `all` permits; `None` sets no limit for privileged users. An unprivileged
+    /// user gets a quarter of `divided` or of `all`, whichever is less.
     pub(super) fn new(all: Option<usize>, divided: usize) -> Self {
         let quarter = all.unwrap_or(divided).min(divided) / 4;
         let permits = |count| Arc::new(Semaphore::new(count));
@@ -32,7 +33,7 @@ impl PermitPool {
 
     /// The permits that unprivileged users can still take.
     pub(super) fn free(&self) -> usize {
-        let limits = self.all.iter().map(|it| it.available_permits());
+        let limits = self.all.iter().map(|limit| limit.available_permits());
         limits.fold(self.unprivileged.available_permits(), usize::min)
     }
 
@@ -42,11 +43,11 @@ impl PermitPool {
     }
 }
 
-/// The limits that a user has to pass for a permit, the narrowest first.
+/// The semaphores that a user must all acquire to get a permit, with the narrowest limit first.
 #[derive(Debug)]
 pub(crate) struct UserSemaphores(Vec<Arc<Semaphore>>);
 
-/// A permit; it is free again when this is dropped.
+/// A permit from each of a user's semaphores. Dropping it frees them.
 #[derive(Debug, Default)]
 pub(crate) struct UserQuotaPermit(Vec<OwnedSemaphorePermit>);
 
@@ -78,13 +79,13 @@ impl UserSemaphores {
 }
 
 impl UserQuotaPermit {
-    /// Whether somebody else may be waiting for it.
-    pub(super) fn is_wanted(&self) -> bool {
+    /// Whether any semaphore of this permit is exhausted, so that another client may be waiting.
+    pub(super) fn may_have_waiters(&self) -> bool {
         self.0.iter().any(|permit| permit.semaphore().available_permits() == 0)
     }
 }
 
-/// What all connections of one uid share.
+/// The limits and counters that all connections of one uid share.
 #[derive(Debug)]
 pub(crate) struct PerUserLimits {
     pub(crate) is_privileged: bool,
@@ -94,8 +95,9 @@ pub(crate) struct PerUserLimits {
     pub(crate) long_lines: UserSemaphores,
     pub(crate) lists: UserSemaphores,
     pub(crate) watches: UserSemaphores,
-    /// In bytes: its open requests, and its unread answers.
+    /// The memory that the user's open requests take.
     pub(crate) request_bytes: Arc<AtomicUsize>,
+    /// The memory that the user's unread answers take, in bytes.
     pub(crate) unread: Arc<AtomicUsize>,
     pub(crate) throttle: UserThrottle,
 }
