@@ -64,53 +64,55 @@ use crate::peers::twin_detection::DuplicateNodeVerdict;
 use crate::peers::unknown_nodes::RecentUnknownDiallers;
 use crate::tls::NodeTlsIdentity;
 
-/// The serial of inputs that come from another connection of a peer. They count for its current
-/// link.
+/// A link serial that matches whichever link the peer has. It marks inputs from a separate
+/// connection, such as a snapshot transfer.
 const ANY_LINK: u64 = 0;
 
-/// The most batches of messages that wait for the driver. While there are so many, links are not
-/// read.
+/// The capacity of the channel from links to the driver. While it is full, links are not read.
 const INPUTS_MAX: usize = 64;
 
-/// A node that waits for the answer to its request to join. A welcome comes with further members.
+/// Sends the answer to a node that has asked to join. A welcome comes with a list of further
+/// members.
 pub(crate) type JoinReplySender = oneshot::Sender<(Reception, Vec<Member>)>;
 
-/// Inputs from peers.
+/// An input to the driver from the tasks that communicate with other nodes.
 #[derive(Debug)]
 pub(crate) enum PeerInput {
     /// A peer has passed the handshake.
     Up { hello: Box<Hello>, link: Box<PeerLink> },
-    /// A peer has sent messages, with this total size.
+    /// A peer has sent messages, whose frames have `bytes` bytes in total.
     Messages { from: NodeId, serial: u64, messages: LamportStampedMessages, bytes: usize },
-    /// A long message, or a snapshot, is still arriving.
+    /// A large message or a snapshot is still arriving from the peer, which shows that it is alive.
     Receiving { from: NodeId, serial: u64 },
-    /// A peer has dialled this node, so it has no link at its end, or it has a twin.
+    /// A peer has dialled this node although it has a link. Either the peer has lost that link, or
+    /// the caller is its twin: a second process with the same identity.
     Knocked {
         from: NodeId,
         process: Option<DaemonIncarnationId>,
         answer: oneshot::Sender<DuplicateNodeVerdict>,
     },
-    /// A member has proven that this node has a twin.
+    /// A member has proven that this node has a twin: a second process with the same identity.
     Excluded,
     /// A peer's connection has ended.
     Down { from: NodeId, serial: u64 },
     /// A node asks to join the cluster.
     Newcomer { hello: Box<Hello>, ticket: Option<Ticket>, answer: JoinReplySender },
-    /// A member has answered this node's request to join. All are saved together.
+    /// A member's answers to this node's request to join. They are saved in one commit.
     Receptions(Vec<Reception>),
-    /// A step of a node with a cluster secret.
+    /// A step towards creating a cluster among nodes that share a cluster secret.
     Forming(Step),
     /// The member that was dialled at `address` says that this node was removed.
     Removed { address: String, may_be_recovery: bool },
-    /// A member asks for this node's report.
+    /// A member requests this node's data for a bug report or for `top`.
     Inspected(Purpose, oneshot::Sender<Report>),
-    /// A member asks only for this node's knowledge.
+    /// A member's survey asks what this node knows about the cluster.
     Queried(oneshot::Sender<Report>),
-    /// The members were asked for an `explain`.
+    /// The survey of the other members for an `explain` request has ended.
     Surveyed(Box<SurveyedExplainRequest>),
     /// An agent should be enrolled, or its enrolment renewed.
     Enrol(Box<AgentEnrolRequest>),
-    /// A link to the agent that the entry at `index` has enrolled has begun or ended.
+    /// A link to an agent has opened or closed. `index` is that of the log entry that enrolled the
+    /// agent.
     AgentLink { index: u64, is_up: bool },
     /// Nothing listens at the address of this member.
     PortClosed(NodeId),
@@ -118,30 +120,31 @@ pub(crate) enum PeerInput {
     OwnAddress(String),
     /// A new key of this node is on the disk.
     KeyMade(PublicKey),
-    /// Whether a node can be reached at its address; if not, why.
+    /// The result of checking whether a node can be reached at its address.
     Verified { node: NodeId, outcome: Result<(), String> },
-    /// So many bytes of a snapshot were sent to a member.
+    /// A snapshot transfer to this member has sent this many bytes so far.
     SnapshotBytes(NodeId, u64),
-    /// The transfer of a snapshot has ended. It covers the log up to `index`; `None` if it failed.
+    /// Sending a snapshot has ended. `index` is the last log index that it covers; `None` if the
+    /// transfer failed.
     SnapshotSent { to: NodeId, index: Option<u64> },
-    /// A peer's snapshot has arrived, and is on the disk, with the peer's Lamport clock at the time
-    /// of sending.
+    /// A peer's snapshot has arrived, and is on the disk. `clock` is the peer's Lamport clock at
+    /// the start of the transfer.
     SnapshotReceived { snapshot: Box<Snapshot>, clock: u64, length: FileLength },
 }
 
-/// Messages with the sender's Lamport clock.
+/// A batch of messages from one peer, with the sender's Lamport clock.
 #[derive(Debug, Default)]
 pub(crate) struct LamportStampedMessages {
     pub(crate) messages: Vec<Message>,
     pub(crate) clock: u64,
     pub(crate) backup: Option<LastBackup>,
     pub(crate) pulse: Option<Pulse>,
-    /// Only a limited number of long messages may wait for the driver.
+    /// Held by a large batch, to limit how many large batches wait for the driver.
     pub(crate) permit: Option<OwnedSemaphorePermit>,
 }
 
 impl PeerInput {
-    /// The size of its frames.
+    /// The size of the frames of a batch of messages; 0 for other inputs.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Messages { bytes, .. } => *bytes,
@@ -170,33 +173,34 @@ impl PeerInput {
     }
 }
 
-/// The part of the node's state that the tasks of links need. Published again when it changes.
-/// Each attempt to connect takes a copy, so the tables are shared.
+/// The part of the node's state that the tasks of links need. The driver publishes it whenever it
+/// changes. Each attempt to connect clones it, so the maps are behind an `Arc`.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct PeerLinkClusterView {
-    /// How this node introduces itself.
+    /// The hello with which this node introduces itself to peers.
     pub(crate) hello: Hello,
-    /// The members to be connected with.
+    /// The other members, with which this node should have links.
     pub(crate) members: Arc<BTreeMap<NodeId, PeerLinkMemberView>>,
-    /// What other nodes are to this one. Strangers are not in it.
+    /// How each known node relates to this one, for example as a member or a removed member.
     pub(crate) relations: Arc<BTreeMap<NodeId, Relation>>,
     pub(crate) leader: Option<NodeId>,
     pub(crate) generation: Option<Generation>,
     limits: StorageLimits,
     pub(crate) key: NodeTlsIdentity,
     pub(crate) invitations: Invitations,
-    /// Whether it is still joining.
+    /// Whether this node is still joining its cluster.
     pub(crate) is_new: bool,
 }
 
-/// What these tasks need to know of another member.
+/// What the tasks of links need to know about another member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PeerLinkMemberView {
     pub(crate) name: NodeName,
     pub(crate) address: String,
-    /// If it is connected: the address that it advertised when the link began.
+    /// The address that the member advertised when its link began; `None` if it is not connected.
     pub(crate) linked_at: Option<String>,
-    /// The process at the other end of that link, from version 0.4.0 on.
+    /// The id of the process at the other end of the link; `None` without a link, or before version
+    /// 0.4.0.
     process: Option<DaemonIncarnationId>,
     pub(crate) votes: bool,
 }
@@ -218,7 +222,7 @@ impl PeerLinkClusterView {
             name: member.name.clone(),
             address: member.address.clone(),
             linked_at: node.address_of(member.id).map(str::to_owned),
-            process: links.get(&member.id).and_then(|it| it.twin_detector.linked_process()),
+            process: links.get(&member.id).and_then(|link| link.twin_detector.linked_process()),
             votes: node.raft().is_some_and(|raft| raft.configuration().is_voter(member.id)),
         };
         let members = node.other_members().map(|member| (member.id, member_view(member)));
@@ -243,7 +247,7 @@ impl PeerLinkClusterView {
         Self { hello, ..self.clone() }
     }
 
-    /// What this node says first.
+    /// The greeting that this node sends in the handshake with a peer.
     pub(crate) fn greeting(&self) -> Greeting {
         let mut greeting = Greeting::of(self.hello.clone());
         greeting.generation = self.generation;
@@ -253,33 +257,35 @@ impl PeerLinkClusterView {
         greeting
     }
 
-    /// Whether this is the address of a connected member, or of this one.
+    /// Whether `address` belongs to a connected member, or to this node if that is a member.
     pub(crate) fn is_linked_at(&self, address: &str) -> bool {
         self.hello.cluster.is_some() && self.hello.address == address
-            || self.members.values().any(|it| it.is_linked() && it.address == address)
+            || self.members.values().any(|member| member.is_linked() && member.address == address)
     }
 
     pub(crate) fn has_links(&self) -> bool {
         self.members.values().any(PeerLinkMemberView::is_linked)
     }
 
-    /// Whether `node` is a member, and this is its key.
+    /// Whether `node` is a member, and `key` is one of its keys.
     pub(crate) fn knows(&self, node: NodeId, key: PublicKey) -> bool {
         self.relations.get(&node).is_some_and(|relation| relation.has_key(key))
     }
 
-    /// Whether the node with the hello `theirs` would be accepted if only it were known.
+    /// Whether the sender of the hello `theirs` is unknown, but would be accepted if it were a
+    /// member.
     pub(crate) fn is_unheard_of(&self, theirs: &Hello) -> bool {
         !self.relations.contains_key(&theirs.node)
             && self.hello.check(theirs, Relation::Member(theirs.keys)).is_ok()
     }
 
-    /// Whether this node accepts a peer with this greeting.
+    /// Checks that this node accepts a peer with this greeting.
     pub(crate) fn check(&self, greeting: &Greeting) -> Result<(), HelloError> {
         let Greeting { hello: theirs, process, .. } = greeting;
         let relation = self.relations.get(&theirs.node).copied();
         self.hello.check(theirs, relation.unwrap_or(Relation::Stranger))?;
-        // Only the process that has the link may come with another address.
+        // A connected member may greet with a new address only from the process that has the link.
+        // Any other process is a copy.
         let is_other = self.members.get(&theirs.node).is_some_and(|member| {
             member.linked_at.as_ref().is_some_and(|address| *address != theirs.address)
                 && (process.is_none() || member.process != *process)
@@ -294,7 +300,7 @@ pub(crate) fn member_of(hello: &Hello) -> Member {
     Member { id, name, address, epoch, keys }
 }
 
-/// Why members are not connected.
+/// The last connection error of each member that is not connected.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PeerConnectErrors {
     by_member: Arc<Mutex<BTreeMap<NodeId, String>>>,
@@ -335,22 +341,24 @@ pub(crate) struct SharedPeerState {
     pub(crate) addresses: AddressFindings,
     pub(crate) formation: ClusterFormationState,
     pub(crate) strangers: RecentUnknownDiallers,
-    /// The strangers from before a recovery.
+    /// The unknown nodes that dial this one, and were members before a recovery.
     pub(crate) left_behind: RecentUnknownDiallers,
-    /// The processes that stay out because they are twins, and still run.
+    /// The twins of other members (second processes with the same identity) that were refused, and
+    /// still run.
     pub(crate) twins: RecentUnknownDiallers,
     pub(crate) files: SnapshotDir,
-    /// Cancelled if this node has a twin. It then makes no links.
+    /// Cancelled if this node has a twin (a second process with its identity). The node then makes
+    /// no links.
     pub(crate) excluded: CancellationToken,
-    /// Held while a member is asked to let this node join.
+    /// Locked while this node asks a member to let it join.
     pub(crate) joining: Arc<tokio::sync::Mutex<()>>,
-    /// A permit to receive one snapshot at a time.
+    /// Has one permit, so that only one snapshot is received at a time.
     pub(crate) receiving: Arc<Semaphore>,
-    /// Whether the last of these did not fit on the disk.
+    /// Whether the last snapshot received from a peer did not fit on the disk.
     pub(crate) lacks_space: Arc<AtomicBool>,
-    /// Permits for checking the addresses of other nodes.
+    /// Limits how many addresses of other nodes are checked at the same time.
     pub(crate) probes: Arc<Semaphore>,
-    /// Permits for long frames.
+    /// Limits how many large batches of messages wait for the driver.
     pub(crate) long_frames: Arc<Semaphore>,
     /// Notified when the backlog of a link has shrunk.
     pub(crate) drained: Arc<Notify>,
@@ -413,13 +421,14 @@ impl SharedPeerState {
     }
 }
 
-/// The driver's view of the links.
+/// The driver's links to its peers, through which it sends messages.
 #[derive(Debug)]
 pub(crate) struct PeerLinks {
     links: BTreeMap<NodeId, PeerLink>,
     shared: SharedPeerState,
-    /// The buffers for the message that is being sent, and for the clock.
+    /// A reused buffer for the encoded message that is being sent.
     frame: Vec<u8>,
+    /// A reused buffer for the frame with the node's Lamport clock.
     stamp: Vec<u8>,
     /// The peers whose links had a backlog when messages were last sent.
     busy: Vec<NodeId>,
@@ -436,31 +445,30 @@ impl PeerLinks {
         }
     }
 
-    /// What the tasks around the links share.
     pub(crate) fn shared(&self) -> &SharedPeerState {
         &self.shared
     }
 
-    /// The current view of `node`.
+    /// Builds the view of `node` and its links that the driver publishes to the tasks of links.
     pub(crate) fn view_of(&self, node: &Node, key: &NodeTlsIdentity) -> PeerLinkClusterView {
         PeerLinkClusterView::with_links(node, key, &self.links)
     }
 
-    /// Whether a link uses another address of this machine than `own`.
-    pub(crate) fn use_other_than(&self, own: IpAddr) -> bool {
-        self.links.values().any(|link| link.local_ip.is_some_and(|it| it != own))
+    /// Whether any link uses a local IP address other than `own`.
+    pub(crate) fn any_link_uses_other_ip(&self, own: IpAddr) -> bool {
+        self.links.values().any(|link| link.local_ip.is_some_and(|ip| ip != own))
     }
 
     /// Adds a link to a peer that has none.
     pub(crate) fn connect(&mut self, hello: &Hello, link: PeerLink) {
-        self.dialler(DialEvent::Linked(hello.node, hello.incarnation));
+        self.notify_dialler(DialEvent::Linked(hello.node, hello.incarnation));
         self.links.insert(hello.node, link);
     }
 
-    /// Closes a link, if there is one.
+    /// Closes the link to `peer`, if there is one.
     pub(crate) fn disconnect(&mut self, peer: NodeId) {
         if self.links.remove(&peer).is_some() {
-            self.dialler(DialEvent::Unlinked(peer));
+            self.notify_dialler(DialEvent::Unlinked(peer));
         }
     }
 
@@ -469,13 +477,13 @@ impl PeerLinks {
         self.links.get(&peer).is_some_and(|link| [link.serial, ANY_LINK].contains(&serial))
     }
 
-    fn dialler(&self, event: DialEvent) {
-        // The receiver ends only when the process does.
+    fn notify_dialler(&self, event: DialEvent) {
+        // Sending fails only while the process is exiting.
         let _ = self.shared.dial.send(event);
     }
 
-    /// Sends `messages` with the node's Lamport clock. Each is encoded only once, and each peer
-    /// gets all of its own in one piece, unless they are long.
+    /// Sends `messages` with the node's Lamport clock. Each message is encoded only once. The short
+    /// messages for one peer are combined into one write.
     pub(crate) fn send(&mut self, node: &Node, now: Time, messages: Vec<Envelope<Message>>) {
         let clock = node.clock();
         let backup = node.last_backup(now);
@@ -494,17 +502,18 @@ impl PeerLinks {
                 if raft.is_streaming_to(*peer));
             let mut encoded =
                 EncodedPeerMessage { message, frame, stamp, is_streamed, parcel: None };
-            let is_beat = message.is_heartbeat();
+            let is_heartbeat = message.is_heartbeat();
             for peer in to.as_slice() {
                 match links.get_mut(peer) {
-                    Some(link) if is_beat => link.send_beat(&mut encoded, sync, faults),
+                    Some(link) if is_heartbeat => link.send_heartbeat(&mut encoded, sync, faults),
                     Some(link) => link.send(&mut encoded, faults),
                     None => {}
                 }
             }
             frame.clear();
         }
-        // Only the links that are used cost time, however many there are.
+        // Flush only the links that have got messages or had a backlog, so that idle links cost no
+        // time.
         busy.extend(messages.iter().flat_map(|envelope| envelope.to.as_slice()));
         busy.sort_unstable();
         busy.dedup();
@@ -517,7 +526,7 @@ impl PeerLinks {
         frame.shrink_to(FRAME_KEPT_BYTES);
     }
 
-    /// A pulse has arrived on the current link of `peer`.
+    /// Records a pulse (a timestamp for measuring round trips) that has arrived from `peer`.
     pub(crate) fn hear_pulse(&mut self, peer: NodeId, pulse: Pulse) {
         self.links.entry(peer).and_modify(|link| link.pulses.hear(Instant::now(), pulse));
     }
@@ -528,7 +537,7 @@ impl PeerLinks {
         peer: NodeId,
         caller: Option<DaemonIncarnationId>,
     ) -> DuplicateNodeVerdict {
-        // A caller without an id would not understand the proof.
+        // A caller without a process id is older than 0.4.0, and would not understand the refusal.
         self.links
             .get_mut(&peer)
             .zip(caller)
@@ -542,28 +551,28 @@ impl PeerLinks {
         self.links.get(&peer)?.limits
     }
 
-    /// What was measured of a peer; nothing if it is not connected.
+    /// The timings of the link to `peer`; all empty if it is not connected.
     pub(crate) fn timing(&self, peer: NodeId) -> PeerLinkTimings {
         self.links.get(&peer).map(PeerLink::timing).unwrap_or_default()
     }
 
-    /// Whether anything waited for any link when messages were last sent. Only sending adds to
-    /// that.
+    /// Whether any link had a backlog when messages were last sent. A backlog can't arise between
+    /// two sends.
     pub(crate) fn have_backlog(&self) -> bool {
         !self.busy.is_empty()
     }
 
-    /// The size of the messages that wait in a lane of the link to `peer`.
+    /// The size of the messages that wait in `lane` of the link to `peer`.
     pub(crate) fn bytes_for(&self, peer: NodeId, lane: MessageLane) -> usize {
         self.links.get(&peer).map_or(0, |link| link.bytes_in(lane))
     }
 
-    /// The size of the messages that wait in a lane, on the link that has most.
+    /// The largest backlog that any link has in `lane`, in bytes.
     pub(crate) fn most_bytes_in(&self, lane: MessageLane) -> usize {
         self.links.values().map(|link| link.bytes_in(lane)).max().unwrap_or(0)
     }
 
-    /// Waits until everything is sent.
+    /// Closes all links, and waits until their queued messages are sent.
     pub(crate) async fn finish(mut self) {
         for link in self.links.values_mut() {
             link.finish();
@@ -574,5 +583,5 @@ impl PeerLinks {
     }
 }
 
-/// The memory that the buffer for messages keeps after a long one.
+/// The capacity to which the buffer for encoding shrinks after a large message.
 const FRAME_KEPT_BYTES: usize = 256 * 1024;

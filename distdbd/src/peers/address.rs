@@ -9,13 +9,15 @@ use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// The resolver waits 5 s for each silent name server, of up to three, and tries twice.
+/// The time limit of a DNS look-up. The resolver waits 5 s for each of up to three silent name
+/// servers, and tries twice.
 const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(35);
 
-/// How long one address may take: enough for a lost packet. A member is dialled again and again.
+/// The time limit for connecting to one address: enough to resend a lost packet. It can be short,
+/// because members are dialled repeatedly.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The head start of each address over the next (RFC 8305 §5).
+/// The delay before the next address of a host is tried in parallel (RFC 8305 §5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// The most addresses of a name that are tried.
@@ -38,23 +40,26 @@ pub(crate) async fn connect(address: &str) -> io::Result<TcpStream> {
     race(look_up(address).await?).await
 }
 
-/// Listens on the first address of a host that this machine has.
+/// Listens on the first address of `HOST:PORT` that can be bound.
 pub(crate) async fn bind(address: &str) -> io::Result<TcpListener> {
     TcpListener::bind(&*look_up_own(address).await?).await
 }
 
-/// Checks that an address can be bound. A socket that does not listen keeps no starting node from
-/// its port.
+/// Checks that `address` can be bound. The socket does not listen, so it can't keep a starting node
+/// from using the port.
 pub(crate) fn check_bind(address: &SocketAddr) -> io::Result<()> {
     let socket = Socket::new(Domain::for_address(*address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
     socket.bind(&(*address).into())
 }
 
-/// Resolves an address to listen on.
+/// Resolves an address to listen on. Refuses a link-local address without an interface.
 pub(crate) async fn look_up_own(address: &str) -> io::Result<Vec<SocketAddr>> {
     let addresses = look_up(address).await?;
-    let lacks_interface = |it: &SocketAddr| matches!(it, SocketAddr::V6(it) if it.ip().is_unicast_link_local() && it.scope_id() == 0);
+    let lacks_interface = |address: &SocketAddr| match address {
+        SocketAddr::V6(v6) => v6.ip().is_unicast_link_local() && v6.scope_id() == 0,
+        SocketAddr::V4(_) => false,
+    };
     if !addresses.is_empty() && addresses.iter().all(lacks_interface) {
         let why = "a link-local address needs its interface, as in [fe80::1%eth0]:7101";
         return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
@@ -62,8 +67,9 @@ pub(crate) async fn look_up_own(address: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(addresses)
 }
 
-/// The address to give to peers. A name stays one, so that its addresses may change; so does the
-/// name of a link-local address's interface.
+/// The address to advertise for `listen`, with the port that was bound. A host name is not
+/// resolved, so that its addresses may change. Neither is the interface name in a link-local
+/// address.
 pub(crate) fn advertised(listen: &str, bound: SocketAddr) -> String {
     match listen.rsplit_once(':').filter(|_| listen.parse::<SocketAddr>().is_err()) {
         Some((host, _)) => format!("{host}:{}", bound.port()),
@@ -71,14 +77,14 @@ pub(crate) fn advertised(listen: &str, bound: SocketAddr) -> String {
     }
 }
 
-/// Why other machines can't reach a node, if its flags suggest that they should. `bound` is the
-/// address that `listen` means here, if that is known.
+/// A warning if other machines can't reach this node, although `--listen` or `--advertise` suggest
+/// that they should. `bound` is what `listen` resolves to on this machine, if that is known.
 pub(crate) fn warning(
     listen: &str,
     advertise: Option<&str>,
     bound: Option<SocketAddr>,
 ) -> Option<String> {
-    let Some(bound) = bound.filter(|it| it.ip().to_canonical().is_loopback()) else {
+    let Some(bound) = bound.filter(|bound| bound.ip().to_canonical().is_loopback()) else {
         let Some(advertise) = advertise else {
             let kind = unusable_kind(bound?.ip())?;
             return Some(format!(
@@ -88,14 +94,15 @@ pub(crate) fn warning(
         };
         return advertise_warning(advertise);
     };
-    // Debian gives a machine's own name the address 127.0.1.1, and Red Hat has this default name.
+    // A host name may resolve to loopback by accident: Debian gives a machine's own name the
+    // address 127.0.1.1, and Red Hat's default host name is `localhost.localdomain`.
     if !is_loopback(listen) || listen.starts_with("localhost.localdomain:") {
         return Some(format!(
             "--listen {listen} means {bound} here, which other machines can't reach; check \
              /etc/hosts, or use --listen 0.0.0.0:PORT --advertise HOST:PORT"
         ));
     }
-    let advertise = advertise.filter(|it| !is_loopback(it))?;
+    let advertise = advertise.filter(|address| !is_loopback(address))?;
     Some(advertise_warning(advertise).unwrap_or_else(|| {
         format!(
             "--listen {listen} is a loopback address, so other machines can't reach this node at \
@@ -104,7 +111,7 @@ pub(crate) fn warning(
     }))
 }
 
-/// Why other machines can't dial this address.
+/// A warning if other machines can't dial the address of `--advertise`.
 fn advertise_warning(advertise: &str) -> Option<String> {
     let ip = literal(advertise);
     if matches!(ip, Some(IpAddr::V6(ip)) if ip.is_unicast_link_local()) && !advertise.contains('%')
@@ -121,7 +128,7 @@ fn advertise_warning(advertise: &str) -> Option<String> {
     ))
 }
 
-/// What kind of address this is, if it can be bound, but is not that of one machine.
+/// Returns "wildcard", "multicast" or "broadcast" if `ip` does not name a single machine.
 pub(crate) fn unusable_kind(ip: IpAddr) -> Option<&'static str> {
     match ip.to_canonical() {
         ip if ip.is_unspecified() => Some("wildcard"),
@@ -130,7 +137,8 @@ pub(crate) fn unusable_kind(ip: IpAddr) -> Option<&'static str> {
     }
 }
 
-/// Whether `HOST:PORT` is a loopback address on any machine. A look-up here would not show that.
+/// Whether `HOST:PORT` means loopback on every machine. The name is not resolved, because that
+/// would show only what it means on this machine.
 pub(crate) fn is_loopback(address: &str) -> bool {
     let host = split(address).0.trim_matches('.').to_ascii_lowercase();
     literal(address).is_some_and(|ip| ip.to_canonical().is_loopback())
@@ -138,12 +146,12 @@ pub(crate) fn is_loopback(address: &str) -> bool {
         || LOOPBACK_NAMES.contains(&host.as_str())
 }
 
-/// The IP address in `HOST:PORT`, unless the host is a name.
+/// The IP address in `HOST:PORT`; `None` if the host is a name.
 fn literal(address: &str) -> Option<IpAddr> {
     let host = split(address).0.trim_matches('.');
     host.parse().ok().or_else(|| {
         // The resolver also reads short forms such as 127.1, whose last number fills the address.
-        let numbers: Option<Vec<u32>> = host.split('.').map(|it| it.parse().ok()).collect();
+        let numbers: Option<Vec<u32>> = host.split('.').map(|part| part.parse().ok()).collect();
         let (last, first) = numbers.as_deref()?.split_last()?;
         let mut bytes = last.to_be_bytes();
         for (byte, number) in bytes.iter_mut().zip(first) {
@@ -153,15 +161,16 @@ fn literal(address: &str) -> Option<IpAddr> {
     })
 }
 
-/// The host, interface and port of `HOST:PORT`. An IPv6 address may lack its brackets.
+/// Splits `HOST:PORT` into host, interface and port. An IPv6 address may lack its brackets.
 fn split(address: &str) -> (&str, Option<&str>, &str) {
     let (host, port) = address.rsplit_once(':').unwrap_or_default();
     let host = host.trim_matches(['[', ']']);
     host.split_once('%').map_or((host, None, port), |(ip, zone)| (ip, Some(zone), port))
 }
 
-/// A peer's address, for a node whose own is `own`. The interface in a link-local address is the
-/// peer's, and may have another name here. A node that is itself on a link uses its own interface.
+/// Adapts a peer's `address` for dialling from a node whose address is `own`. If both name an
+/// interface, as link-local addresses do, that of `own` is used. The peer's interface may have
+/// another name on this machine.
 pub(crate) fn seen_from(own: &str, address: &str) -> String {
     match (split(own), split(address)) {
         ((_, Some(zone), _), (ip, Some(_), port)) => format!("[{ip}%{zone}]:{port}"),
@@ -169,20 +178,21 @@ pub(crate) fn seen_from(own: &str, address: &str) -> String {
     }
 }
 
-/// The first addresses of `HOST:PORT`, which is one machine.
+/// Resolves the `HOST:PORT` of one machine to at most [`ADDRESSES_MAX`] addresses.
 pub(crate) async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
     Ok(look_up_all(address).await?.into_iter().take(ADDRESSES_MAX).collect())
 }
 
-/// All addresses of a seed, which may be many machines, for a node whose address is `own`.
+/// Resolves a seed, which may name many machines, to all its addresses. `own` is this node's
+/// address.
 pub(crate) async fn each_of(own: &str, seed: &str) -> io::Result<Vec<String>> {
     Ok(look_up_all(&seen_from(own, seed)).await?.iter().map(ToString::to_string).collect())
 }
 
-/// The size of a DNS answer limits their number.
+/// Resolves `HOST:PORT` to all its addresses. Only the size of a DNS answer limits their number.
 pub(crate) async fn look_up_all(address: &str) -> io::Result<Vec<SocketAddr>> {
-    // The standard library reads only numbers after the `%` of a link-local address. The system's
-    // resolver also reads the name of an interface, but no brackets.
+    // Pass host and port separately. The standard library reads only numbers after the `%` of a
+    // link-local address. The system's resolver also reads an interface name, but no brackets.
     let zoned = address.strip_prefix('[').and_then(|rest| rest.split_once("]:"));
     let looking = async {
         Ok(match zoned.and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?))) {
@@ -194,7 +204,7 @@ pub(crate) async fn look_up_all(address: &str) -> io::Result<Vec<SocketAddr>> {
     timeout(LOOK_UP_TIME_MAX, looking).await.map_err(silent)?
 }
 
-/// Connects to the first of these addresses that answers.
+/// Connects to the first of `addresses` that answers. The attempts start [`ATTEMPT_DELAY`] apart.
 pub(crate) async fn race(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
     let mut waiting = addresses.into_iter();
@@ -238,7 +248,7 @@ mod tests {
         let refusing = bound()?;
         let silent = bound()?.listen(0)?;
         let open = bound()?.listen(8)?;
-        // With its queue full, it drops further requests.
+        // Fill the accept queue of `silent`, so that the kernel drops further connection attempts.
         let _queued = TcpStream::connect(silent.local_addr()?).await?;
         let addresses = vec![silent.local_addr()?, refusing.local_addr()?, open.local_addr()?];
         assert_eq!(race(addresses).await?.peer_addr()?, open.local_addr()?);
@@ -270,7 +280,7 @@ mod tests {
         let names = ["LocalHost.:1", "ip6-localhost:1", "db.localhost:1"];
         for own in ips.into_iter().chain(names) {
             let warned = warning("0.0.0.0:1", Some(own), any);
-            assert!(warned.is_some_and(|it| it.starts_with(&format!("--advertise {own} is"))));
+            assert!(warned.is_some_and(|text| text.starts_with(&format!("--advertise {own} is"))));
             assert_eq!(warning(own, None, local), None);
             assert_eq!(warning("127.0.1.1:1", Some(own), local), None);
         }
@@ -278,7 +288,7 @@ mod tests {
             assert_eq!(warning("0.0.0.0:1", Some(shared), any), None);
         }
         for name in ["web1:1", "localhost.localdomain:1"] {
-            assert!(warning(name, None, local).is_some_and(|it| it.contains("/etc/hosts")));
+            assert!(warning(name, None, local).is_some_and(|text| text.contains("/etc/hosts")));
         }
     }
 
@@ -299,14 +309,15 @@ mod tests {
             ("224.0.0.1:1", None, "multicast"),
         ] {
             let warned = warning(listen, advertise, listen.parse().ok());
-            assert!(warned.is_some_and(|it| it.contains(part)), "{listen} {advertise:?}");
+            assert!(warned.is_some_and(|text| text.contains(part)), "{listen} {advertise:?}");
         }
     }
 
     #[test]
     fn names_are_advertised_as_they_were_given() {
         let bound = SocketAddr::from(([10, 0, 0, 1], 4711));
-        let given = ["web1:0", "10.0.0.1:0", "[fe80::1%eth0]:0"].map(|it| advertised(it, bound));
+        let given =
+            ["web1:0", "10.0.0.1:0", "[fe80::1%eth0]:0"].map(|listen| advertised(listen, bound));
         assert_eq!(given, ["web1:4711", "10.0.0.1:4711", "[fe80::1%eth0]:4711"]);
     }
 }

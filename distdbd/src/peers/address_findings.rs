@@ -10,10 +10,12 @@ use common::cluster::members::Member;
 use common::identity::NodeId;
 use tokio::time::Instant;
 
-/// A single failure may be due to lost packets.
+/// An address is reported as unreachable after this many failures. A single one may be due to lost
+/// packets.
 const REPORTED_FAILURES: u32 = 2;
 
-/// A failure that is not repeated within this time is dropped: its member has stopped.
+/// A failure to reach a member is forgotten unless it recurs within this time, since the member has
+/// then stopped.
 const KEPT_FOR: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Default)]
@@ -30,36 +32,38 @@ struct Findings {
 /// An address that this node would advertise if all members reached it.
 #[derive(Debug, Clone)]
 pub(crate) struct BetterAddress {
-    /// That address, and then the seeds, which are probably in its network.
+    /// The better address, followed by the seeds, which are probably in the same network.
     pub(crate) addresses: Vec<String>,
-    /// Why it does not, as a sentence.
+    /// A sentence that says why the node does not advertise the better address.
     pub(crate) obstacle: String,
 }
 
-/// An address at which this node has failed to reach a member that runs.
+/// An address at which this node has failed to reach a running member.
 #[derive(Debug)]
 struct FailedAddress {
     address: String,
-    /// The epoch of the hello that had the address. It may be later than the member's record.
+    /// The epoch of the hello that announced the address. It may be later than the epoch in this
+    /// node's record of the member.
     epoch: u64,
     failures: u32,
     failed_at: Instant,
 }
 
 impl AddressFindings {
-    /// What is wrong with this node's address, as a sentence.
+    /// A sentence that says what is wrong with this node's advertised address, if anything.
     pub(crate) fn own(&self) -> Option<String> {
         self.lock().own.clone()
     }
 
     pub(crate) fn set_own(&self, finding: Option<String>) {
         let before = std::mem::replace(&mut self.lock().own, finding.clone());
-        if let Some(finding) = finding.filter(|it| Some(it) != before.as_ref()) {
+        if let Some(finding) = finding.filter(|text| Some(text) != before.as_ref()) {
             tracing::warn!("{finding}");
         }
     }
 
-    /// This node's address, if it was detected and no peer has confirmed it.
+    /// This node's automatically detected address, as long as no peer has confirmed that it can
+    /// reach it.
     pub(crate) fn unchecked(&self) -> Option<IpAddr> {
         self.lock().unchecked
     }
@@ -77,13 +81,13 @@ impl AddressFindings {
     }
 
     pub(crate) fn on_reached(&self, node: NodeId, address: &str) {
-        self.lock().members.retain(|id, it| *id != node || it.address != address);
+        self.lock().members.retain(|id, failed| *id != node || failed.address != address);
     }
 
     pub(crate) fn on_failed(&self, node: NodeId, address: &str, epoch: u64) {
         let members = &mut self.lock().members;
-        let earlier = members.get(&node).filter(|it| it.address == address);
-        let failures = earlier.map_or(1, |it| it.failures.saturating_add(1));
+        let earlier = members.get(&node).filter(|failed| failed.address == address);
+        let failures = earlier.map_or(1, |failed| failed.failures.saturating_add(1));
         let address = address.to_owned();
         let failed_at = Instant::now();
         members.insert(node, FailedAddress { address, epoch, failures, failed_at });
@@ -91,10 +95,10 @@ impl AddressFindings {
 
     /// Whether the last attempt to reach a member at this address has failed.
     pub(crate) fn has_failed(&self, node: NodeId, address: &str) -> bool {
-        self.lock().members.get(&node).is_some_and(|it| it.address == address)
+        self.lock().members.get(&node).is_some_and(|failed| failed.address == address)
     }
 
-    /// The address that a member advertises, if this node can't reach it there.
+    /// The address that `member` advertises, if this node has repeatedly failed to reach it there.
     pub(crate) fn unreachable(&self, member: &Member) -> Option<String> {
         let findings = self.lock();
         let failed = findings.members.get(&member.id)?;
@@ -104,7 +108,7 @@ impl AddressFindings {
 
     fn lock(&self) -> MutexGuard<'_, Findings> {
         let mut findings = self.0.lock().expect("no holder panics");
-        findings.members.retain(|_, it| it.failed_at.elapsed() < KEPT_FOR);
+        findings.members.retain(|_, failed| failed.failed_at.elapsed() < KEPT_FOR);
         findings
     }
 }

@@ -4,24 +4,25 @@ use common::identity::{Incarnation, NodeId};
 
 use crate::peers::handshake::HandshakeError;
 
-/// Events for the dialler.
+/// An input to the dialler, the task that connects to members and seeds.
 #[derive(Debug)]
 pub(crate) enum DialEvent {
     /// A peer is connected, with this incarnation.
     Linked(NodeId, Incarnation),
     /// A peer is no longer connected.
     Unlinked(NodeId),
-    /// A peer with a larger id wants to be dialled back.
+    /// A peer with a larger id asks this node to dial it, since the node with the smaller id opens
+    /// the link.
     Knocked { node: NodeId, incarnation: Incarnation, address: String },
-    /// An attempt has ended. If it led to a link, the driver reports that.
+    /// An attempt to dial has ended. If it led to a link, the driver also sends `Linked`.
     Tried(DialTarget, Result<(), HandshakeError>),
 }
 
-/// Whom to dial.
+/// A seed or a member that the dialler connects to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DialTarget {
     /// Any node at this address.
     Seed(String),
-    /// This member.
+    /// The member with this id.
     Member(NodeId),
 }

@@ -1,9 +1,9 @@
-//! Notices a second cluster: at the address of a member, or at a seed. The same question shows
-//! if this node's own cluster continues at a seed without it.
+//! Detects a second cluster at the address of a member, or at a seed. The same query shows whether
+//! a seed belongs to this node's own cluster, although this node does not know it.
 //!
-//! The two sides share no key, so they compare hashes that are valid on one connection. Anybody can
-//! claim to have another cluster, so a finding is only reported. It fails `health` only if the other
-//! side also proves the cluster's secret.
+//! The two sides know no key of each other, so they compare hashes of their cluster ids that are
+//! valid only on one connection. Anybody can claim to have another cluster, so a finding is only
+//! reported. It fails `health` only if the other side also proves that it has the cluster secret.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -20,16 +20,17 @@ use tokio::time::Instant;
 use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::{PeerLinkClusterView, SharedPeerState};
 
-/// One finding is enough to alert the operator; a few show the extent.
+/// The most warnings that are kept. One is enough to alert the operator; a few show the extent.
 const FINDINGS_MAX: usize = 4;
 
-/// A finding that is not repeated within this time is dropped. Members dial more often.
+/// A warning expires unless it recurs within this time. Members dial more often than that.
 const KEPT_FOR: Duration = Duration::from_secs(60);
 
-/// Enough for a caller with five seeds.
+/// How long the warning about a caller from a second cluster is kept: enough for a caller with five
+/// seeds to dial again.
 const CALLER_KEPT_FOR: Duration = Duration::from_secs(30);
 
-/// The sentences for `explain`, each with the time at which it lapses.
+/// The warnings about second clusters for `explain`, each with the time at which it expires.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ForeignClusterWarnings(Arc<Mutex<BTreeMap<String, Instant>>>);
 
@@ -56,13 +57,15 @@ impl ForeignClusterWarnings {
     }
 }
 
-/// A seed in this cluster whose key is unknown here. All members that this node knows may have been
-/// replaced while it was off, and a recovery would then create a second cluster.
+/// The address and key of a seed that belongs to this cluster, but is unknown to this node. All
+/// members that this node knows may have been replaced while it was off. A recovery would then
+/// create a second cluster.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct UnrecognizedSeedMember(Arc<Mutex<Option<(String, PublicKey)>>>);
 
 impl UnrecognizedSeedMember {
-    /// `None` if there is none, or if this node has learned of it since.
+    /// The address of the unknown member; `None` if there is none, or this node has learned its key
+    /// since.
     pub(crate) fn address(&self, ours: &PeerLinkClusterView) -> Option<String> {
         self.lock().clone().filter(|(_, key)| !is_known(*key, ours)).map(|(address, _)| address)
     }
@@ -80,11 +83,12 @@ pub(crate) fn is_known(key: PublicKey, ours: &PeerLinkClusterView) -> bool {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SameClusterQuery {
     cluster_hash: Vec<u8>,
-    /// Of the member that the sender expects there. A node of another name answers "no".
+    /// The hash of the member name that the sender expects at this address. A node with another
+    /// name answers false.
     name_hash: Option<Vec<u8>>,
 }
 
-/// Whether the other end says that it is in another cluster, and has this name if one is given.
+/// Asks whether the other end of `channel` is in another cluster, and has `name` if that is given.
 /// `None` if it has no cluster, or does not answer.
 pub(crate) async fn is_foreign(
     mut channel: TlsChannel,
@@ -105,8 +109,8 @@ pub(crate) async fn answer(
 ) -> Result<(), HandshakeError> {
     let own = shared.view.borrow().hello.clone();
     let binding = channel.tls.binding(channel.peer)?;
-    let is_foreign = own.cluster.is_some_and(|it| hash(&it, &binding) != cluster_hash)
-        && name_hash.as_ref().is_none_or(|it| *it == hash(&own.name, &binding));
+    let is_foreign = own.cluster.is_some_and(|cluster| hash(&cluster, &binding) != cluster_hash)
+        && name_hash.as_ref().is_none_or(|expected| *expected == hash(&own.name, &binding));
     if is_foreign && name_hash.is_some() {
         let name = own.name;
         let from = channel.stream.peer_addr()?.ip();
@@ -119,7 +123,8 @@ pub(crate) async fn answer(
     channel.say(Kind::Decision, &own.cluster.map(|_| is_foreign)).await
 }
 
-/// A member of another cluster has proved the secret. It repeats that while this node is its seed.
+/// Records that a member of another cluster has dialled this node, and has proved that it has the
+/// cluster secret. That member keeps dialling while this node is one of its seeds.
 pub(crate) fn note_caller(from: IpAddr, shared: &SharedPeerState) {
     shared.formation.proven_foreign.note(proven_finding(from), CALLER_KEPT_FOR);
 }

@@ -11,19 +11,21 @@ use crate::args::DaemonArgs;
 use crate::disk::other_data;
 use crate::peers::foreign_cluster::{ForeignClusterWarnings, UnrecognizedSeedMember};
 
-/// What the peer port, the discovery task and the driver share.
+/// The state of cluster formation that the peer port, the discovery task and the driver share.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClusterFormationState {
-    /// The verifier of `--secret-file`.
+    /// The verifier for the cluster secret in `--secret-file`.
     pub(crate) secret: Option<Verifier>,
     /// `--bootstrap` or `--restore`, if the node runs with one.
     pub(crate) creating_flag: Option<&'static str>,
-    /// Whether `--data-dir` is omitted. Then other data keeps the node from creating a cluster.
+    /// Whether `--data-dir` is omitted. If so, another node's data beside the default directory
+    /// keeps this node from creating a cluster.
     pub(crate) has_default_directory: bool,
-    /// Otherwise it is only a warning: what this node found beside its empty directory at its start.
+    /// A warning about another node's data, found at startup beside an empty, explicit
+    /// `--data-dir`.
     pub(crate) other_data: Option<String>,
     pub(crate) foreign: ForeignClusterWarnings,
-    /// Those that have proved the secret.
+    /// The warnings about second clusters that have proved that they have this cluster's secret.
     pub(crate) proven_foreign: ForeignClusterWarnings,
     pub(crate) unknown: UnrecognizedSeedMember,
     forming: Arc<Mutex<ClusterFormation>>,
@@ -34,7 +36,7 @@ impl ClusterFormationState {
         let mut forming = ClusterFormation::new(args.initial_members.clone().unwrap_or_default());
         forming.is_observer = args.observer;
         let restore = args.restore.as_ref().map(|_| "--restore");
-        let empty = args.data_dir.as_ref().filter(|it| !it.join(RECORD).exists());
+        let empty = args.data_dir.as_ref().filter(|directory| !directory.join(RECORD).exists());
         Self {
             secret,
             has_default_directory: args.data_dir.is_none(),

@@ -1,5 +1,5 @@
-//! The handshake: TLS, then the first frame of each side. A node that is not a member gets a single
-//! frame, which contains nothing that it has not said itself.
+//! The handshake between peers: TLS, and then one hello frame from each side. A node that is not a
+//! member gets a single frame, which reveals nothing that it has not sent itself.
 
 use std::io;
 use std::time::Duration;
@@ -20,15 +20,16 @@ use crate::tls::{self, TlsSession};
 /// How long each step of a handshake may take.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// How long a long frame may stall once it has begun: a lossy link needs seconds to recover.
+/// How long a large frame may stall once it has begun to arrive. A lossy link needs seconds to
+/// recover.
 const STALL_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The most that the kernel keeps without having sent it: an eighth of a second at 2 Mbit/s. By
-/// default it keeps megabytes, which nothing can overtake, and whose progress can't be seen. What is
-/// under way does not count, so a fast link stays full.
+/// The most unsent bytes that the kernel buffers for a connection: an eighth of a second at 2
+/// Mbit/s. By default it buffers megabytes, which urgent messages can't overtake, and whose
+/// progress can't be seen. Bytes in flight don't count, so a fast link stays full.
 const UNSENT_BYTES_MAX: u32 = 32 * 1024;
 
-/// Why there is no link.
+/// Why a connection to another node failed, or was refused.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HandshakeError {
     #[error("{}", in_words(.0))]
@@ -82,7 +83,7 @@ pub(crate) enum HandshakeError {
     TooManyAgents,
 }
 
-/// A refusal as it is sent. Versions before 0.4.0 ignore the twin.
+/// The payload of a `Refused` frame. Versions before 0.4.0 ignore the field `twin`.
 #[derive(Serialize, Deserialize)]
 struct HandshakeRefusal {
     #[serde(flatten)]
@@ -90,8 +91,8 @@ struct HandshakeRefusal {
     /// The address of a process that is proven to run as the same member as the dialler.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     twin: Option<String>,
-    /// For a removed dialler: whether no recovery lies between its log and the sender's. Versions
-    /// before 0.7.0 never say so.
+    /// Whether a removed dialler was certainly removed in the ordinary way, and not by a recovery.
+    /// Versions before 0.7.0 never set this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     rules_out_recovery: bool,
 }
@@ -106,12 +107,13 @@ impl From<HandshakeRefusal> for HandshakeError {
     }
 }
 
-/// Describes an error without its number if the system's text is clear.
+/// Describes an I/O error. An error of the operating system is shown without its number.
 fn in_words(error: &io::Error) -> String {
     if error.raw_os_error().is_some() { error.kind().to_string() } else { error.to_string() }
 }
 
-/// Dials the member `node`. Hellos are exchanged only if it has its key.
+/// Dials the member `node`. Hellos are exchanged only if the other end proves that it has that
+/// member's key.
 pub(crate) async fn dial(
     node: NodeId,
     address: &str,
@@ -130,7 +132,9 @@ pub(crate) async fn dial(
     }
     channel.say(Kind::Hello, &ours.greeting()).await?;
     let theirs: Greeting = match channel.hear(|frame| frame.json_of(Kind::Hello)).await {
-        Err(HandshakeError::RefusedBy(it)) if it.is_removed => return Err(HandshakeError::Removed),
+        Err(HandshakeError::RefusedBy(refusal)) if refusal.is_removed => {
+            return Err(HandshakeError::Removed);
+        }
         heard => heard?,
     };
     if (theirs.hello.node, theirs.hello.keys.current) != (node, channel.peer) {
@@ -140,20 +144,20 @@ pub(crate) async fn dial(
     Ok((channel, theirs))
 }
 
-/// Waits for a dialler's first bytes, and leaves them unread.
+/// Whether the dialler is an agent, according to its first bytes. The bytes stay unread.
 pub(crate) async fn announces_agent(stream: &TcpStream) -> Result<bool, HandshakeError> {
     let mut first = [0; 512];
     let length = in_time(async { Ok(stream.peek(&mut first).await?) }).await?;
     Ok(tls::is_hello_of_agent(&first[..length]))
 }
 
-/// An encrypted connection.
+/// A TLS connection to another node or an agent, for exchanging single frames.
 pub(crate) struct TlsChannel {
     pub(crate) stream: TcpStream,
     pub(crate) tls: TlsSession,
-    /// The key that the other side has proven.
+    /// The public key whose private key the other side has proven to hold.
     pub(crate) peer: PublicKey,
-    /// What was decrypted, but not taken yet.
+    /// Bytes that were decrypted, but not consumed yet.
     pub(crate) rest: BytesMut,
 }
 
@@ -166,13 +170,13 @@ impl TlsChannel {
         Self::open(address::connect(&address).await?, ours.key.dial()?).await
     }
 
-    /// Does the TLS handshake.
+    /// Performs the TLS handshake on `stream`.
     pub(crate) async fn open(
         mut stream: TcpStream,
         tls: TlsSession,
     ) -> Result<Self, HandshakeError> {
         stream.set_nodelay(true)?;
-        // A kernel without this option only queues more.
+        // Ignore an error: a kernel without this option only buffers more.
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
         let mut rest = BytesMut::new();
         let mut budget = HANDSHAKE_BYTES_MAX;
@@ -196,7 +200,8 @@ impl TlsChannel {
         let mut bytes = Vec::new();
         frame::encode_json(kind, what, &mut bytes);
         let sealed = self.tls.seal(&bytes);
-        // Only members are sent more than one piece. Their time limit is for lack of progress.
+        // Only members are sent more than one piece. The time limit applies to each piece, so a
+        // slow link fails only if it stalls.
         let time_max =
             if sealed.len() > HANDSHAKE_BYTES_MAX { STALL_TIME_MAX } else { HANDSHAKE_TIME_MAX };
         for piece in sealed.chunks(HANDSHAKE_BYTES_MAX) {
@@ -205,14 +210,15 @@ impl TlsChannel {
         Ok(())
     }
 
-    /// Sends the other side the reason for its refusal, and fails with that.
+    /// Sends `error` to the other side as the reason for its refusal, and returns it as the error.
     pub(crate) async fn refuse(mut self, error: HelloError) -> Result<(), HandshakeError> {
         let is_removed = error == HelloError::Removed;
         self.say(Kind::Refused, &Refused { reason: error.to_string(), is_removed }).await?;
         Err(error.into())
     }
 
-    /// Refuses the other side, because its twin runs at this address.
+    /// Refuses the other side, because another process with its identity runs at the address
+    /// `twin`.
     pub(crate) async fn refuse_twin(mut self, twin: String) -> Result<(), HandshakeError> {
         let refused = Refused { reason: HelloError::Copy.to_string(), is_removed: false };
         self.say(
@@ -230,7 +236,7 @@ impl TlsChannel {
         Err(HelloError::Removed.into())
     }
 
-    /// Waits for one frame.
+    /// Receives and decodes one frame, within [`HANDSHAKE_TIME_MAX`].
     pub(crate) async fn hear<T>(
         &mut self,
         decode: impl Fn(&Frame<'_>) -> Result<T, FrameError>,
@@ -238,8 +244,8 @@ impl TlsChannel {
         self.hear_within(HANDSHAKE_TIME_MAX, decode).await
     }
 
-    /// Waits for one frame from a member, which may say more, and may take as long as bytes keep
-    /// arriving.
+    /// Receives and decodes one frame of up to `bytes_max` from a member. The frame may take any
+    /// time, as long as bytes keep arriving.
     pub(crate) async fn hear_up_to<T>(
         &mut self,
         bytes_max: usize,
@@ -248,7 +254,7 @@ impl TlsChannel {
         self.hear_frame(HANDSHAKE_TIME_MAX, bytes_max, decode).await
     }
 
-    /// Waits for one frame that may take up to `time_limit`.
+    /// Receives and decodes one frame, within `time_limit`.
     pub(crate) async fn hear_within<T>(
         &mut self,
         time_limit: Duration,
@@ -257,7 +263,8 @@ impl TlsChannel {
         within(time_limit, self.hear_frame(time_limit, HELLO_BYTES_MAX, decode)).await
     }
 
-    /// A peer that does not begin the frame within `time_limit` is silent.
+    /// Receives and decodes one frame, which must begin within `time_limit`. A `Refused` frame is
+    /// returned as an error.
     async fn hear_frame<T>(
         &mut self,
         time_limit: Duration,
@@ -282,7 +289,8 @@ impl TlsChannel {
     }
 }
 
-/// The most that is read for each step of the handshake: a stranger may send without end.
+/// The most bytes that are read in each step of the handshake, since an unknown node may send
+/// without end.
 const HANDSHAKE_BYTES_MAX: usize = 2 * HELLO_BYTES_MAX;
 
 async fn read(stream: &mut TcpStream, budget: &mut usize) -> Result<Vec<u8>, HandshakeError> {

@@ -37,33 +37,37 @@ use crate::peers::twin_detection::DuplicateNodeDetector;
 use crate::peers::{PeerInput, SharedPeerState};
 use crate::tls::TlsSession;
 
-/// Frames are written together up to this size. If the socket fills up, nothing can overtake them.
+/// Frames are combined into one write up to this size. It is limited because urgent messages can't
+/// overtake a write that has filled the socket.
 const PIECE_BYTES_MAX: usize = 64 * 1024;
 
-/// Messages that arrive together are long if they have more bytes than this.
+/// A batch of received messages above this size counts as large: it needs a permit, and the reader
+/// yields after it.
 const LONG_BYTES: usize = 256 * 1024;
 
-/// The size of the longest read.
+/// The most bytes that one read takes from the socket.
 const READ_BYTES: usize = 64 * 1024;
 
-/// Earlier versions refuse a connected member's hello with another address than its link began
-/// with, even for a snapshot. So a link to one of them ends when this node's address changes.
+/// The first protocol version that lets a connected member change its address. Earlier versions
+/// refuse its hello, even for a snapshot, so a link to one of them is closed when this node's
+/// address changes.
 const ADDRESS_CHANGE_VERSION: u32 = 4;
 
-/// The driver's end of a connection. If it is dropped, the connection ends.
+/// The driver's end of a connection to a peer. Dropping it closes the connection.
 #[derive(Debug)]
 pub(crate) struct PeerLink {
     pub(crate) name: NodeName,
-    /// Unique among all links of the process.
+    /// Identifies this link among all links that the process has had.
     pub(crate) serial: u64,
-    /// This node's end of the connection.
+    /// The IP address of this node's end of the connection.
     pub(super) local_ip: Option<IpAddr>,
     /// The limits that the peer has announced in its greeting.
     pub(super) limits: Option<StorageLimits>,
-    /// Whether the peer's greeting has announced the messages of an incremental repair.
+    /// Whether the peer has announced in its greeting that it supports incremental repair.
     pub(crate) repairs_incrementally: bool,
-    /// Frames that are written together; only while the link is idle.
-    piece: Vec<u8>,
+    /// Frames that the next flush writes together. They are collected only while the link has no
+    /// backlog.
+    unflushed: Vec<u8>,
     outgoing: Arc<LinkSender>,
     pub(super) pulses: RoundTripMeter,
     pub(super) twin_detector: DuplicateNodeDetector,
@@ -71,53 +75,56 @@ pub(crate) struct PeerLink {
     guard: Option<DropGuard>,
 }
 
-/// A message for one or more links.
+/// An encoded message that is being sent to one or more links.
 pub(super) struct EncodedPeerMessage<'a> {
     pub(super) message: &'a Message,
     pub(super) frame: &'a [u8],
-    /// The frame with the sender's clock.
+    /// The frame with this node's Lamport clock, which is sent before the message.
     pub(super) stamp: &'a [u8],
-    /// See [`QueuedFrame::new`].
+    /// Whether a leader sends the message to a member whose log it is not probing.
     pub(super) is_streamed: bool,
-    /// Made for the first link at which it has to wait.
-    pub(super) parcel: Option<QueuedFrame>,
+    /// The message's copy for backlogs. It is made when the first link has to queue the message.
+    pub(super) queued_frame: Option<QueuedFrame>,
 }
 
 impl PeerLink {
-    /// Sends a message, at the next `flush` at the latest. `faults` is set if any is active.
+    /// Sends a message, at the next `flush` at the latest. `faults` is `Some` if any link fault is
+    /// active.
     pub(super) fn send(
         &mut self,
         encoded: &mut EncodedPeerMessage<'_>,
         faults: Option<&FaultInjector>,
     ) {
-        let EncodedPeerMessage { message, frame, stamp, is_streamed, parcel } = encoded;
-        // Only the backlog sends fragments.
+        let EncodedPeerMessage { message, frame, stamp, is_streamed, queued_frame } = encoded;
+        // A large frame goes through the backlog, because only the backlog splits frames into
+        // fragments.
         let is_long = frame.len() > SHORT_FRAME_BYTES_MAX;
         if is_long {
             self.flush();
         }
-        if self.piece.is_empty() {
+        if self.unflushed.is_empty() {
             if is_long || faults.is_some() || !self.outgoing.is_idle() {
-                let delivery = faults.map_or(FrameFaultOutcome::NORMAL, |it| {
-                    it.delivery(&self.name, FrameDirection::Out)
+                let delivery = faults.map_or(FrameFaultOutcome::NORMAL, |faults| {
+                    faults.delivery(&self.name, FrameDirection::Out)
                 });
-                let parcel =
-                    parcel.get_or_insert_with(|| QueuedFrame::new(message, frame, *is_streamed));
+                let queued_frame = queued_frame
+                    .get_or_insert_with(|| QueuedFrame::new(message, frame, *is_streamed));
                 for _ in 0..delivery.copies {
-                    self.outgoing.queue(parcel.clone(), stamp, delivery.delay);
+                    self.outgoing.queue(queued_frame.clone(), stamp, delivery.delay);
                 }
                 return;
             }
-            self.piece.extend_from_slice(stamp);
+            self.unflushed.extend_from_slice(stamp);
         }
-        self.piece.extend_from_slice(frame);
-        if self.piece.len() > PIECE_BYTES_MAX {
+        self.unflushed.extend_from_slice(frame);
+        if self.unflushed.len() > PIECE_BYTES_MAX {
             self.flush();
         }
     }
 
-    /// Sends a heartbeat, with a pulse if one is due. `sync` is the time of this node's syncs.
-    pub(super) fn send_beat(
+    /// Sends a heartbeat, and adds a pulse (a timestamp for measuring round trips) if it is time
+    /// for one. `sync` is the duration of this node's disk syncs, which the pulse reports.
+    pub(super) fn send_heartbeat(
         &mut self,
         beat: &mut EncodedPeerMessage<'_>,
         sync: Duration,
@@ -129,18 +136,18 @@ impl PeerLink {
         let mut frames = Vec::new();
         frame::encode_pulse(&pulse, &mut frames);
         frames.extend_from_slice(beat.frame);
-        self.send(&mut EncodedPeerMessage { frame: &frames, parcel: None, ..*beat }, faults);
+        self.send(&mut EncodedPeerMessage { frame: &frames, queued_frame: None, ..*beat }, faults);
     }
 
     pub(super) fn flush(&mut self) {
-        if !self.piece.is_empty() {
-            self.outgoing.send(&self.piece);
-            self.piece.clear();
-            self.piece.shrink_to(LONG_BYTES);
+        if !self.unflushed.is_empty() {
+            self.outgoing.send(&self.unflushed);
+            self.unflushed.clear();
+            self.unflushed.shrink_to(LONG_BYTES);
         }
     }
 
-    /// The size of the messages that wait in a lane.
+    /// The size of the messages that wait in `lane` of this link's backlog.
     pub(super) fn bytes_in(&self, lane: MessageLane) -> usize {
         self.outgoing.bytes_in(lane)
     }
@@ -155,7 +162,7 @@ impl PeerLink {
         PeerLinkTimings { sending, receiving, ..self.pulses.timing() }
     }
 
-    /// Lets the writer end the connection after it has sent everything, instead of when this is
+    /// Makes the connection stay open until all queued messages are sent, even if this link is
     /// dropped.
     pub(crate) fn finish(&mut self) {
         self.outgoing.finish();
@@ -165,7 +172,7 @@ impl PeerLink {
     }
 }
 
-/// Starts the two tasks of a connection, and reports it to the driver.
+/// Reports a new link to the driver, and starts the tasks that read and write its connection.
 pub(crate) async fn start(
     TlsChannel { stream, tls, rest, .. }: TlsChannel,
     Greeting { hello, process, limits, repairs_incrementally, .. }: Greeting,
@@ -177,7 +184,7 @@ pub(crate) async fn start(
     let from = hello.node;
     let name = hello.name.clone();
     let cancelled = CancellationToken::new();
-    let local_ip = stream.local_addr().ok().map(|it| it.ip().to_canonical());
+    let local_ip = stream.local_addr().ok().map(|local| local.ip().to_canonical());
     let mut views = shared.views();
     let address = ours.address.clone();
     let is_tied_to_address = hello.protocol_max < ADDRESS_CHANGE_VERSION;
@@ -191,7 +198,7 @@ pub(crate) async fn start(
         local_ip,
         limits,
         repairs_incrementally,
-        piece: Vec::new(),
+        unflushed: Vec::new(),
         outgoing: Arc::clone(&outgoing),
         pulses: RoundTripMeter::new(Instant::now()),
         twin_detector: DuplicateNodeDetector::new(process, hello.address.clone()),
@@ -215,7 +222,7 @@ pub(crate) async fn start(
         LinkReader { stream: read_half, tls, from, serial, name, faults, long_frames, busy };
     let inputs = shared.inputs.clone();
     tokio::spawn(async move {
-        let moved = async { views.wait_for(|it| it.hello.address != address).await.is_ok() };
+        let moved = async { views.wait_for(|view| view.hello.address != address).await.is_ok() };
         tokio::select! {
             () = cancelled.cancelled() => {}
             true = moved, if is_tied_to_address => cancelled.cancel(),
@@ -233,18 +240,18 @@ struct LinkReader {
     name: NodeName,
     faults: FaultInjector,
     long_frames: Arc<Semaphore>,
-    /// Whether the last read has ended within a message.
+    /// Tracks for how long every read has ended in the middle of a message.
     busy: Arc<LinkBusyTime>,
 }
 
 impl LinkReader {
-    /// Runs until the connection or the driver ends.
+    /// Passes the peer's messages to the driver, until the connection or the driver ends.
     async fn run(mut self, mut buffer: BytesMut, inputs: &mpsc::Sender<PeerInput>) {
         let mut sealed = Vec::with_capacity(READ_BYTES);
         let mut incoming = PeerFrameDecoder::default();
         let mut arrival = FrameReceiveProgress::default();
         let mut is_within_record = false;
-        let mut turn = 0;
+        let mut bytes_since_yield = 0;
         loop {
             let taken = match incoming.take(&mut buffer) {
                 Ok(taken) => taken,
@@ -253,10 +260,11 @@ impl LinkReader {
                     return;
                 }
             };
-            // Short messages between fragments say nothing about the progress of the long one.
+            // Short messages that arrive between fragments don't count: the large message is still
+            // incomplete.
             let has_delivered = taken.is_some() && !incoming.is_reassembling();
             if let Some((mut stamped, bytes)) = taken {
-                stamped.messages = self.suffer(stamped.messages).await;
+                stamped.messages = self.apply_faults(stamped.messages).await;
                 let from = self.from;
                 let serial = self.serial;
                 if bytes > LONG_BYTES {
@@ -267,11 +275,11 @@ impl LinkReader {
                 if inputs.send(input).await.is_err() {
                     return;
                 }
-                turn += bytes;
-                if turn > LONG_BYTES {
-                    // A member that catches up gets megabytes at once. Its clients must not wait
-                    // until all are decoded and applied.
-                    turn = 0;
+                bytes_since_yield += bytes;
+                if bytes_since_yield > LONG_BYTES {
+                    // A member that catches up gets megabytes at once. Yield, so that its clients
+                    // need not wait until all of that is decoded and applied.
+                    bytes_since_yield = 0;
                     tokio::task::yield_now().await;
                 }
             }
@@ -292,7 +300,8 @@ impl LinkReader {
         }
     }
 
-    /// Reads once, and meanwhile notifies the driver whenever that is due.
+    /// Reads once from the socket. While a frame is incomplete, periodically notifies the driver
+    /// that the peer is still sending.
     async fn read(
         &mut self,
         sealed: &mut Vec<u8>,
@@ -308,7 +317,7 @@ impl LinkReader {
             }
             arrival.on_notified(Instant::now());
             if !self.faults.is_cut_off(&self.name) {
-                // If the driver is that busy, the next report will do.
+                // If the driver's channel is full, skip this notification: another follows soon.
                 let _ =
                     inputs.try_send(PeerInput::Receiving { from: self.from, serial: self.serial });
             }
@@ -317,8 +326,8 @@ impl LinkReader {
         Ok(())
     }
 
-    /// Applies the faults for messages from this peer.
-    async fn suffer(&self, messages: Vec<Message>) -> Vec<Message> {
+    /// Drops, duplicates or delays received messages, as the injected faults demand.
+    async fn apply_faults(&self, messages: Vec<Message>) -> Vec<Message> {
         if !self.faults.are_active() {
             return messages;
         }

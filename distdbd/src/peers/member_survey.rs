@@ -1,5 +1,5 @@
-//! The connections of a [`Survey`]: it dials the members, and for `recover` it also listens for
-//! members that dial the stopped node.
+//! The connections for a [`Survey`], which asks the members what they know about the cluster. It
+//! dials the members. For `recover`, it also listens for members that dial the stopped node.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use crate::peers::{PeerLinkClusterView, address, member_of};
 /// The most connections that are accepted while listening: each member dials once or twice.
 const ACCEPTED_MAX: usize = 4 * MEMBERS_MAX;
 
-/// An `explain` that has waited for the survey, until that was complete or the time was up.
+/// An `explain` request whose survey of the other members has completed or timed out.
 #[derive(Debug)]
 pub(crate) struct SurveyedExplainRequest {
     pub(crate) id: RequestId,
@@ -33,7 +33,7 @@ pub(crate) struct SurveyedExplainRequest {
     pub(crate) is_cut_short: bool,
 }
 
-/// A node that queries its members.
+/// Queries the other members on behalf of this node.
 #[derive(Debug, Clone)]
 pub(crate) struct MemberSurveyor {
     pub(crate) ours: PeerLinkClusterView,
@@ -42,25 +42,27 @@ pub(crate) struct MemberSurveyor {
     pub(crate) step_timeout: Duration,
 }
 
-/// A node that has dialled this one as a member.
+/// A node that has dialled this one and claims to be a member, by how well this node knows it.
 #[derive(Debug)]
 pub(crate) enum InboundPeerTrust {
     /// A node whose key is known.
     Trusted(Member),
     Stranger(Member),
-    /// A stranger from before a recovery.
+    /// An unknown node that was a member before a recovery.
     LeftBehind(Member),
 }
 
 impl MemberSurveyor {
-    /// Queries all members at the same time, and those that they name as soon as they do.
+    /// Queries all members in parallel, including those that their answers name, and returns the
+    /// result.
     pub(crate) async fn complete(&self, survey: Survey) -> Survey {
         let progress = watch::Sender::new(survey);
         self.fill(&progress).await;
         progress.borrow().clone()
     }
 
-    /// Completes a survey that others read meanwhile.
+    /// Queries the members, and adds each answer to `survey` as it arrives, so that others can read
+    /// partial results.
     pub(crate) async fn fill(&self, survey: &watch::Sender<Survey>) {
         let mut queries = JoinSet::new();
         let mut unasked = Vec::new();
@@ -81,13 +83,14 @@ impl MemberSurveyor {
         }
     }
 
-    /// `None` if nothing listens at the member's address, or another program or node does, or a
-    /// twin that stays out.
+    /// Asks one member what it knows. `None` if the member does not run at its address: nothing
+    /// listens there, another program or node does, or the process was excluded as a twin.
     async fn query(&self, member: &Member) -> Option<Response> {
         if self.faults.is_cut_off(&member.name) {
             return None;
         }
-        // A slow name server must not make a running member look stopped.
+        // Resolve outside `step_timeout`, so that a slow name server can't make a running member
+        // look stopped.
         let address = address::seen_from(&self.ours.hello.address, &member.address);
         let addresses = address::look_up(&address).await.ok()?;
         let stream = timeout(self.step_timeout, address::race(addresses)).await.ok()?.ok()?;
@@ -104,8 +107,8 @@ impl MemberSurveyor {
             Ok(Ok(Some(knowledge))) if knowledge.node == member.id => {
                 Response::Knows(Box::new(knowledge))
             }
-            Ok(Err(HandshakeError::RefusedBy(it)))
-                if it.reason == HelloError::Excluded.to_string() =>
+            Ok(Err(HandshakeError::RefusedBy(refusal)))
+                if refusal.reason == HelloError::Excluded.to_string() =>
             {
                 return None;
             }
@@ -114,7 +117,8 @@ impl MemberSurveyor {
         })
     }
 
-    /// Reads the greetings of those that dial within `step_timeout`, and answers none.
+    /// Returns the nodes that dial this one within `step_timeout`. Their greetings are not
+    /// answered.
     pub(crate) async fn listen(&self, listener: TcpListener) -> Vec<InboundPeerTrust> {
         let until = Instant::now() + self.step_timeout;
         let mut greetings = JoinSet::new();
@@ -147,8 +151,8 @@ impl MemberSurveyor {
     }
 }
 
-/// Whether the process at an address reacts at all within a time. The kernel accepts connections for
-/// a process that is frozen, but only one that runs closes them, however slow it is.
+/// Whether the process at `address` closes an empty connection in time. The kernel accepts
+/// connections even for a frozen process, but only a running process closes them.
 pub(crate) async fn reacts(address: &str, within: Duration) -> bool {
     let closed = async {
         let mut stream = address::connect(address).await.ok()?;
@@ -158,7 +162,7 @@ pub(crate) async fn reacts(address: &str, within: Duration) -> bool {
     matches!(timeout(within, closed).await, Ok(Some(_)))
 }
 
-/// Requests a member's knowledge. `None` if its report has none.
+/// Requests what a member knows about the cluster. `None` if its report does not contain that.
 pub(crate) async fn fetch(
     mut channel: TlsChannel,
     ours: &PeerLinkClusterView,

@@ -37,14 +37,15 @@ use crate::tls::TlsSession;
 /// A transfer without progress for this long has failed; the core then begins another one.
 const PROGRESS_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The size of a read or write.
+/// The size of one read or write during a snapshot transfer.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// The receiver takes as long as it needs to check and read a complete snapshot. This is how often
-/// the sender checks meanwhile whether it is still connected.
+/// How often the sender checks that the receiver is still connected, while it waits for the
+/// acknowledgement. That wait has no time limit, because the receiver first reads the whole
+/// snapshot.
 const ANSWER_POLL: Duration = Duration::from_secs(1);
 
-/// How often the sender reports its progress to the node.
+/// How often the sender of a snapshot reports its progress to the driver.
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Why a snapshot did not arrive.
@@ -95,12 +96,13 @@ async fn dial_and_send(
     let owner =
         Owner { cluster: cluster.ok_or(SnapshotTransferError::None)?, node: ours.hello.node };
     let view = shared.views();
-    let is_there = move || view.borrow().members.get(&to).is_some_and(|it| it.linked_at.is_some());
+    let is_connected =
+        move || view.borrow().members.get(&to).is_some_and(|member| member.linked_at.is_some());
     let inputs = shared.inputs.clone();
     let report = move |bytes| drop(inputs.try_send(PeerInput::SnapshotBytes(to, bytes)));
     let sending = tokio::task::spawn_blocking(move || {
         let index = files.newest_snapshot()?.ok_or(SnapshotTransferError::None)?;
-        link.send(index, snapshot_file::frames(&files.path, owner, index)?, is_there, report)?;
+        link.send(index, snapshot_file::frames(&files.path, owner, index)?, is_connected, report)?;
         Ok(index)
     });
     sending.await.unwrap_or(Err(SnapshotTransferError::Ended))
@@ -120,16 +122,17 @@ pub(crate) fn receive(
     let permit = permit.map_err(|_| HandshakeError::Busy)?;
     let owner = Owner { cluster, node: ours.hello.node };
     let link = SnapshotConnection::new(channel, theirs, shared)?;
-    tokio::spawn(take(link, theirs.clone(), owner, permit, shared.clone()));
+    tokio::spawn(receive_and_acknowledge(link, theirs.clone(), owner, permit, shared.clone()));
     Ok(())
 }
 
-/// A permit for one snapshot at a time: each takes disk space and memory.
+/// Creates the semaphore that admits one incoming snapshot at a time, since each takes disk space
+/// and memory.
 pub(super) fn receiving() -> Arc<Semaphore> {
     Arc::new(Semaphore::new(1))
 }
 
-async fn take(
+async fn receive_and_acknowledge(
     mut link: SnapshotConnection,
     Hello { node: from, name, clock, .. }: Hello,
     owner: Owner,
@@ -140,7 +143,8 @@ async fn take(
     let inputs = shared.inputs.clone();
     let receiving = tokio::task::spawn_blocking(move || {
         let mut incoming = IncomingSnapshot::begin(&files.path, owner, files.sync)?;
-        // On a thin link, the snapshot may crowd out the leader's heartbeats.
+        // Report progress as contact: on a slow link, the snapshot may crowd out the leader's
+        // heartbeats.
         let notify = || drop(inputs.try_send(PeerInput::Receiving { from, serial: ANY_LINK }));
         link.receive(&mut incoming, notify)?;
         Ok::<_, SnapshotTransferError>((incoming.length()?, incoming.finish()?, link))
@@ -156,8 +160,9 @@ async fn take(
     };
     let lacks_space = matches!(
         &outcome,
-        Err(SnapshotTransferError::Io(it) | SnapshotTransferError::Snapshot(SnapshotError::Io(it)))
-            if is_full(it)
+        Err(SnapshotTransferError::Io(error)
+            | SnapshotTransferError::Snapshot(SnapshotError::Io(error)))
+            if is_full(error)
     );
     shared.lacks_space.store(lacks_space, Ordering::Relaxed);
     if let Err(error) = outcome {
@@ -166,14 +171,14 @@ async fn take(
     drop(permit);
 }
 
-/// The connection of a transfer. Its operations block, so it needs its own thread.
+/// The connection of a snapshot transfer. Its operations block, so it needs its own thread.
 struct SnapshotConnection {
     stream: TcpStream,
     tls: TlsSession,
-    /// What was decrypted, but not taken yet.
+    /// Bytes that were decrypted, but not consumed yet.
     rest: BytesMut,
     is_cut_off: Box<dyn Fn() -> bool + Send>,
-    /// The limit that a fault sets.
+    /// Returns the bandwidth limit that an injected fault currently sets, if any.
     rate: Box<dyn Fn() -> Option<BandwidthLimit> + Send>,
 }
 
@@ -187,7 +192,8 @@ impl SnapshotConnection {
         stream.set_nonblocking(false)?;
         stream.set_read_timeout(Some(PROGRESS_TIME_MAX))?;
         stream.set_write_timeout(Some(PROGRESS_TIME_MAX))?;
-        // This ends the wait for the answer if only this connection is dead.
+        // Keepalives end the wait for the acknowledgement if this connection dies while the peer's
+        // link survives.
         let probes =
             TcpKeepalive::new().with_time(PROGRESS_TIME_MAX).with_interval(ANSWER_POLL * 5);
         SockRef::from(&stream).set_tcp_keepalive(&probes)?;
@@ -208,13 +214,13 @@ impl SnapshotConnection {
         if (self.is_cut_off)() { Err(SnapshotTransferError::CutOff) } else { Ok(()) }
     }
 
-    /// Sends the frames of `file`, which may be removed meanwhile. Then waits for the answer as
-    /// long as the receiver `is_there`. Calls `report` now and then with the bytes sent so far.
+    /// Sends the rest of `file`, which may be removed meanwhile, and periodically calls `report`
+    /// with the bytes sent. Then waits for the acknowledgement for as long as `is_connected` holds.
     fn send(
         mut self,
         index: u64,
         mut file: File,
-        is_there: impl Fn() -> bool,
+        is_connected: impl Fn() -> bool,
         report: impl Fn(u64),
     ) -> Result<(), SnapshotTransferError> {
         let mut piece = vec![0; PIECE_BYTES];
@@ -239,23 +245,23 @@ impl SnapshotConnection {
             }
         }
         self.stream.shutdown(Shutdown::Write)?;
-        self.hear(index, is_there)
+        self.await_acknowledgement(index, is_connected)
     }
 
-    fn hear(
+    fn await_acknowledgement(
         mut self,
         index: u64,
-        is_there: impl Fn() -> bool,
+        is_connected: impl Fn() -> bool,
     ) -> Result<(), SnapshotTransferError> {
         self.stream.set_read_timeout(Some(ANSWER_POLL))?;
         let mut piece = [0; ANSWER_BYTES_MAX];
-        while is_there() {
+        while is_connected() {
             self.check_peer()?;
             let frame = frame::decode(&self.rest, ANSWER_BYTES_MAX);
             if let Some(frame) = frame.map_err(|_| SnapshotTransferError::Answer)? {
-                let is_it = frame.kind == Kind::Received
+                let is_acknowledged = frame.kind == Kind::Received
                     && frame.json::<Received>() == Ok(Received { index });
-                return if is_it { Ok(()) } else { Err(SnapshotTransferError::Answer) };
+                return if is_acknowledged { Ok(()) } else { Err(SnapshotTransferError::Answer) };
             }
             match self.stream.read(&mut piece) {
                 Ok(0) => return Err(SnapshotTransferError::Answer),
@@ -267,8 +273,8 @@ impl SnapshotConnection {
         Err(SnapshotTransferError::Gone)
     }
 
-    /// Writes received bytes to `incoming`, beginning with those that came after the hello. Calls
-    /// `notify` now and then while they arrive.
+    /// Writes the received snapshot to `incoming`, beginning with the bytes that came with the
+    /// hello. Calls `notify` periodically while bytes arrive.
     fn receive(
         &mut self,
         incoming: &mut IncomingSnapshot,
@@ -295,12 +301,12 @@ impl SnapshotConnection {
     fn acknowledge(mut self, index: u64) -> Result<(), SnapshotTransferError> {
         let mut bytes = Vec::new();
         frame::encode_json(Kind::Received, &Received { index }, &mut bytes);
-        // This is short enough for the socket's buffer.
+        // This write does not block: the frame fits into the socket's buffer.
         Ok(self.stream.write_all(&self.tls.seal(&bytes))?)
     }
 }
 
-/// The longest frame that confirms a snapshot.
+/// The size limit of the frame that acknowledges a snapshot.
 const ANSWER_BYTES_MAX: usize = 256;
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
 //! Detects twins: two processes that run as the same member, as after a disk image was started.
 //!
 //! A member keeps one link to each peer. If another process dials as that peer, the peer has either
-//! restarted, or it has a twin. Data on the link proves nothing, since it may have been sent before
-//! a power cut. The echo of a [pulse](crate::peers::link::round_trip) that was sent after the call
-//! does.
+//! restarted, or it has a twin. Data on the old link proves nothing, since it may have been sent
+//! before a power cut. The proof is the echo of a [pulse](crate::peers::link::round_trip) that was
+//! sent after the other process dialled.
 //!
 //! ```text
 //!  caller                    member                linked process
@@ -14,7 +14,8 @@
 //!  marks its data directory, and stays out
 //! ```
 //!
-//! Nobody may be monitoring a clone, so it keeps notifying the members, whose `health` reports it.
+//! A refused clone may be unmonitored, so it keeps notifying the members, whose `health` reports
+//! it.
 //!
 //! A process that only restarts while its old connection lingers is never marked, because nothing
 //! echoes. The unmarked twin does not report that it has one. A clone is marked only if it and one
@@ -47,30 +48,35 @@ use crate::peers::handshake::{HandshakeError, TlsChannel};
 use crate::peers::link::round_trip::RoundTripMeter;
 use crate::peers::{PeerInput, SharedPeerState, member_of};
 
-/// Twins may have the same advertised address, and the same number of starts.
+/// The random id of this process. It distinguishes twins, which may have the same advertised
+/// address and the same number of starts.
 pub(crate) static PROCESS: LazyLock<DaemonIncarnationId> =
     LazyLock::new(|| DaemonIncarnationId(rand::random()));
 
-/// What a link shows about a process that dials as its peer.
+/// Whether a process that dials as a member is a twin: a second process with that member's
+/// identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum DuplicateNodeVerdict {
-    /// No other process has a link.
+    /// No other process has a link as that member.
     Alone,
-    /// Another one has, but may be dead.
+    /// Another process has a link as that member, but may be dead.
     Open,
-    /// The process with this address has answered since the first call.
+    /// The linked process, at this address, has answered since the caller first dialled, so both
+    /// run.
     Twin(String),
 }
 
-/// The most callers that a link remembers. One that is forgotten needs a new echo.
+/// The most calling processes that a link remembers. For a forgotten one, the proof starts over.
 const CALLERS_MAX: usize = 16;
 
-/// The process at the other end of a link, and the others that have dialled as the same member.
+/// Detects twins of one peer. It knows the process at the other end of the link, and the other
+/// processes that have dialled as the same member.
 #[derive(Debug)]
 pub(super) struct DuplicateNodeDetector {
     linked: Option<DaemonIncarnationId>,
     address: String,
-    /// Each with the time of its first call: on a slow link, the proof takes several calls.
+    /// Each calling process, with the time of its first call. On a slow link, the proof that it is
+    /// a twin takes several calls.
     callers: VecDeque<(DaemonIncarnationId, Instant)>,
 }
 
@@ -100,20 +106,23 @@ impl DuplicateNodeDetector {
             None => {
                 self.callers.push_front((caller, now));
                 self.callers.truncate(CALLERS_MAX);
-                pulses.hurry();
+                pulses.request_pulse();
                 DuplicateNodeVerdict::Open
             }
         }
     }
 }
 
-/// How long a caller waits for its verdict: two pulses, and well within its own timeout.
+/// How long a caller waits for the decision whether it is a twin. That is enough for two pulses,
+/// and well within the caller's own timeout.
 const VERDICT_TIME_MAX: Duration = Duration::from_millis(1_200);
 
-/// Meanwhile the driver is asked this often. Each time it probes the link, which may be idle.
+/// How often the driver is asked whether a waiting caller is a twin. Each query makes it probe the
+/// existing link, which may be idle.
 const VERDICT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A member that has a link has dialled. Returns the address of its twin, if one is proven.
+/// Checks a caller that claims to be a member which already has a link. Returns the address of the
+/// linked process, if that is proven to run too.
 pub(crate) async fn find(caller: &Greeting, shared: &SharedPeerState) -> Option<String> {
     let from = caller.hello.node;
     let process = caller.process;
@@ -131,13 +140,15 @@ pub(crate) async fn find(caller: &Greeting, shared: &SharedPeerState) -> Option<
     timeout(VERDICT_TIME_MAX, polling).await.ok()?
 }
 
-/// How long the node waits for its mark before it reports that it is out. Its disk may hang.
+/// How long the node waits for its twin mark to be written before it fences itself. The disk may
+/// hang.
 const MARK_TIME_MAX: Duration = Duration::from_millis(500);
 
-/// The pause before a disk that has refused the mark is tried again.
+/// The pause before a failed write of the twin mark is retried.
 const MARK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The member at `by` has refused this process, whose twin runs at `twin`.
+/// Excludes this process from the cluster, because the member at `by` has proven that its twin runs
+/// at `twin`. Marks the data directory, and notifies the driver.
 pub(crate) async fn stay_out(by: &str, twin: &str, reason: &str, shared: &SharedPeerState) {
     if shared.excluded.is_cancelled() {
         return;
@@ -148,7 +159,8 @@ pub(crate) async fn stay_out(by: &str, twin: &str, reason: &str, shared: &Shared
     let _ = shared.inputs.send(PeerInput::Excluded).await;
 }
 
-/// Tries for as long as the process runs: without the mark, a restart would let it in again.
+/// Writes the twin mark, and retries until that succeeds or the directory is gone. Without the
+/// mark, a restart would let this node into the cluster again.
 async fn mark(directory: Arc<Path>) {
     let mut has_failed = false;
     loop {
@@ -169,10 +181,10 @@ async fn mark(directory: Arc<Path>) {
     }
 }
 
-/// As often as a missing member is dialled.
+/// How often an excluded twin announces itself: as often as a missing member is dialled.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Notifies the members, until the process ends, that it stays out.
+/// Keeps notifying the members and seeds that this process is an excluded twin, until it exits.
 pub(crate) fn announce(seeds: &[String], shared: &SharedPeerState) {
     let members = shared.view().members;
     let members = members.values().map(|member| member.address.clone());
@@ -188,7 +200,7 @@ pub(crate) fn announce(seeds: &[String], shared: &SharedPeerState) {
 }
 
 async fn announce_to(address: &str, shared: &SharedPeerState) -> Result<(), HandshakeError> {
-    // Earlier versions take it for a request for a report, which changes nothing.
+    // Earlier versions read this as a request for a report, which is harmless.
     let ours = shared.view().with_purpose(Purpose::Report);
     let mut channel = TlsChannel::connect(address, &ours).await?;
     if !ours.relations.values().any(|relation| relation.has_key(channel.peer)) {
@@ -201,7 +213,8 @@ async fn announce_to(address: &str, shared: &SharedPeerState) -> Result<(), Hand
     channel.hear(|_| Ok(())).await
 }
 
-/// Lists a twin that has proven its key, unless its member has been replaced.
+/// Records a twin of another member for `health` and `explain`, unless that member has been
+/// replaced. The caller must have verified the twin's key.
 pub(crate) fn note(twin: &Hello, shared: &SharedPeerState) {
     let ours = shared.view.borrow();
     let member = member_of(twin);

@@ -1,6 +1,6 @@
-//! Nodes that dial this one as members of its cluster, although it does not know them. They may
-//! have been removed since, so they are never dialled or trusted; `explain` and `recover` only name
-//! them. Rejected twins are listed in the same way.
+//! Lists the nodes that dial this one as members of its cluster, although it does not know them.
+//! They may have been removed, so they are never dialled or trusted; `explain` and `recover` only
+//! name them. Refused twins are listed in the same way.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -9,13 +9,14 @@ use std::time::Duration;
 use common::cluster::members::Member;
 use tokio::time::Instant;
 
-/// An operator introduces only one of them; more are kept to name them all.
+/// The most unknown nodes that are remembered. An operator has to introduce only one of them to
+/// this node; the others are kept so that `explain` can name them.
 const STRANGERS_MAX: usize = 16;
 
-/// A member dials each second, so one that was not heard for this long has stopped.
+/// A member dials every second, so one that has not dialled for this long has stopped.
 const KEPT_FOR: Duration = Duration::from_secs(3);
 
-/// The latest strangers, each with the time of its last call.
+/// The unknown nodes that have dialled this one most recently, each with the time of its last call.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RecentUnknownDiallers(Arc<Mutex<VecDeque<(Member, Instant)>>>);
 

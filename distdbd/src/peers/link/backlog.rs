@@ -1,15 +1,16 @@
-//! The messages that wait for a link that is slower than its sender.
+//! The queue of messages for a link that can't send as fast as the node produces them.
 //!
-//! They wait in lanes, which are served round-robin. So a message waits for those in its own lane,
-//! and for one time slice of each other lane. A long frame takes several time slices, one for each
-//! [`fragment`]. A peer of version 0.2.0 can't read fragments, and gets each frame in one piece.
+//! Messages wait in lanes, which are served round-robin. So a message waits for those in its own
+//! lane, and for one time slice of each other lane. A large frame takes several time slices, one
+//! for each [`fragment`]. A peer of version 0.2.0 can't read fragments, and gets each frame in one
+//! piece.
 //!
-//! The kernel buffers at most 32 KiB of unsent data, so the rest waits here. The senders limit it:
-//! a member may have 8 MiB of Raft entries unacknowledged, and 1 MiB from each causal writer.
-//! `driver/backpressure.rs` delays broadcast and forwarded writes. A forwarded request has one
-//! answer.
+//! The kernel buffers at most 32 KiB of unsent data, so the rest waits here. The senders limit this
+//! backlog: a member may have 8 MiB of Raft entries unacknowledged, and 1 MiB from each causal
+//! writer. `driver/backpressure.rs` delays broadcast and forwarded writes. Each forwarded request
+//! has only one answer.
 //!
-//! No protocol relies on the order of messages in different lanes. Within a lane, it does:
+//! No protocol relies on the order of messages in different lanes. Within a lane, order matters:
 //!
 //! | lane | what would go wrong if one overtook another |
 //! |---|---|
@@ -19,7 +20,8 @@
 //! | `Causal`, `Broadcast` | a heartbeat declares the writes lost that it has overtaken |
 //! | `Broadcast` | the status of a repair declares the chunk lost that it has overtaken |
 //!
-//! A leader's heartbeat can't overtake its entries, but a [`LinkBacklog::beat`] stands in for it.
+//! A leader's heartbeat can't overtake its entries, so a substitute is sent ahead of them; see
+//! [`LinkBacklog::early_heartbeat`].
 
 #[cfg(test)]
 mod tests;
@@ -37,21 +39,24 @@ use common::raft_mode::message::Message as RaftMode;
 use common::term::{EntryId, Term};
 use tokio::time::Instant;
 
-/// What a lane sends in its turn; the frame that exceeds it is the last. It fills a TLS record.
-const TURN_BYTES: usize = 16 * 1024;
+/// How many bytes a lane sends in one time slice: enough to fill a TLS record. The frame that
+/// exceeds it is the last of the slice.
+const TIME_SLICE_BYTES: usize = 16 * 1024;
 
-/// Longer frames are sent in fragments of one turn each. This many bytes take a quarter of a second
-/// at 2 Mbit/s.
+/// Frames above this size are sent in fragments, one per time slice. This many bytes take a quarter
+/// of a second at 2 Mbit/s.
 pub(super) const SHORT_FRAME_BYTES_MAX: usize = 64 * 1024;
 
-/// The memory that a waiting frame takes beyond its bytes.
-const PARCEL_BYTES: usize = 96;
+/// The memory that a queued frame takes in addition to its encoded bytes.
+const FRAME_OVERHEAD_BYTES: usize = 96;
 
-/// A kind of messages that stay in order.
+/// A class of messages that keep their order on a link. Messages in different lanes may overtake
+/// each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MessageLane {
-    /// Short messages of consensus, probes, causal acknowledgements, and requests for broadcast
-    /// chunks, which would be repeated if they waited behind chunks. They begin every turn.
+    /// The lane that is served at the start of every time slice. It has short Raft messages, probes
+    /// and causal acknowledgements. It also has requests for broadcast chunks, which would be
+    /// repeated if they waited behind chunks.
     Urgent,
     Log,
     Requests,
@@ -117,42 +122,43 @@ impl MessageLane {
     }
 }
 
-/// An encoded message.
+/// An encoded message in a link's backlog.
 #[derive(Debug, Clone)]
 pub(crate) struct QueuedFrame {
     frame: Bytes,
     lane: MessageLane,
-    /// If it is an `Append`: the same without entries, and whether it has any.
+    /// For a Raft `Append`: a copy without its entries, and whether it had any.
     append: Option<Box<(Append, bool)>>,
     is_streamed: bool,
-    /// The indexes of the entries that it feeds to an observer.
+    /// The log indexes of the entries, if the message is a `Fed` for an observer; otherwise empty.
     fed: Range<u64>,
 }
 
 impl QueuedFrame {
-    /// `is_streamed` says that a leader sends it to a member whose log it is not probing.
+    /// Copies the encoded `frame` of `message`. `is_streamed` says that a leader sends the message
+    /// to a member whose log it is not probing.
     pub(super) fn new(message: &Message, frame: &[u8], is_streamed: bool) -> Self {
         let mut append = None;
-        if let Message::Raft(RaftMode::Raft(Raft::Append(it))) = message {
-            let head = Append { entries: Vec::new(), ..*it };
-            append = Some(Box::new((head, !it.entries.is_empty())));
+        if let Message::Raft(RaftMode::Raft(Raft::Append(sent))) = message {
+            let head = Append { entries: Vec::new(), ..*sent };
+            append = Some(Box::new((head, !sent.entries.is_empty())));
         }
         let mut fed = 0..0;
-        if let Message::Raft(RaftMode::Raft(Raft::Fed(it))) = message {
-            let first = it.prev.index.next().0;
-            fed = first..first + it.entries.len() as u64;
+        if let Message::Raft(RaftMode::Raft(Raft::Fed(sent))) = message {
+            let first = sent.prev.index.next().0;
+            fed = first..first + sent.entries.len() as u64;
         }
         let frame = Bytes::copy_from_slice(frame);
         Self { frame, lane: MessageLane::of(message), append, is_streamed, fed }
     }
 
-    /// The length of its frame.
+    /// The length of the encoded frame, or of its unsent rest.
     pub(super) fn length(&self) -> usize {
         self.frame.len()
     }
 
     fn bytes(&self) -> usize {
-        self.frame.len() + PARCEL_BYTES
+        self.frame.len() + FRAME_OVERHEAD_BYTES
     }
 
     /// The term and the previous entry of an `Append` that has entries.
@@ -162,26 +168,27 @@ impl QueuedFrame {
     }
 }
 
-/// The waiting messages of a link.
+/// The messages that wait to be sent on one link.
 #[derive(Debug, Default)]
 pub(super) struct LinkBacklog {
     lanes: [VecDeque<QueuedFrame>; LANES],
-    /// The messages that a fault holds back until a time, and all later ones.
+    /// The messages that an injected fault delays, each with its release time. Later messages queue
+    /// behind them.
     delayed: VecDeque<(Instant, QueuedFrame)>,
-    /// For each lane, including its delayed messages.
+    /// The memory that each lane takes, including its delayed messages.
     bytes: [usize; LANES],
-    /// The lane that had the last turn.
-    turn: usize,
-    /// The starts of the waiting messages that have entries.
+    /// The lane that had the last time slice.
+    last_lane: usize,
+    /// The term and the previous entry of each queued `Append` that has entries.
     starts: VecDeque<(Term, EntryId)>,
-    /// A heartbeat with the leader's latest round and commit index, which goes before the waiting
-    /// entries. It names the entry before them, so the follower finds no gap. Its answer confirms
-    /// reads (thesis §6.4) without waiting for these entries.
-    beat: Option<Append>,
+    /// A heartbeat with the leader's latest round and commit index, to be sent ahead of the queued
+    /// entries. Its `prev` is the entry before those, so the follower finds no gap. The follower's
+    /// answer confirms reads (Raft thesis §6.4) without waiting for the entries.
+    early_heartbeat: Option<Append>,
     /// Whether the peer can read fragments.
     can_fragment: bool,
-    /// The lane whose first frame is partly sent. Long frames of other lanes wait for its end, so
-    /// that the peer needs only one buffer.
+    /// The lane whose first frame is partly sent. Large frames of other lanes wait until it is
+    /// complete, so that the peer needs only one reassembly buffer.
     fragmenting: Option<usize>,
 }
 
@@ -190,102 +197,111 @@ impl LinkBacklog {
         Self { can_fragment, ..Self::default() }
     }
 
-    /// How many turns a frame of this length takes.
-    pub(super) fn turns_of(&self, bytes: usize) -> usize {
+    /// How many time slices it takes to send a frame of `bytes` bytes.
+    pub(super) fn time_slices_of(&self, bytes: usize) -> usize {
         let is_long = self.can_fragment && bytes > SHORT_FRAME_BYTES_MAX;
-        if is_long { bytes.div_ceil(TURN_BYTES) } else { 1 }
+        if is_long { bytes.div_ceil(TIME_SLICE_BYTES) } else { 1 }
     }
 
-    pub(super) fn push(&mut self, parcel: QueuedFrame) {
-        // At cluster version 1, a feeder answers each repetition of an observer's question. The first
-        // answer will do: it prompts the next question.
-        let mut waiting = self.lanes[parcel.lane as usize].iter();
-        if !parcel.fed.is_empty() && waiting.any(|it| it.fed.contains(&parcel.fed.start)) {
+    pub(super) fn push(&mut self, queued_frame: QueuedFrame) {
+        // Drop entries for an observer that are already queued. At cluster version 1, each
+        // repetition of an observer's request is answered, but the first answer is enough to prompt
+        // its next request.
+        let mut waiting = self.lanes[queued_frame.lane as usize].iter();
+        if !queued_frame.fed.is_empty()
+            && waiting.any(|queued| queued.fed.contains(&queued_frame.fed.start))
+        {
             return;
         }
-        // Entries that wait alone may be a probe, which the answer to a beat would end too early.
-        if let Some((head, _)) = parcel.append.as_deref()
+        // Send no early heartbeat past a single `Append` that may be probing the follower's log:
+        // the answer would end the probe too early.
+        if let Some((head, _)) = queued_frame.append.as_deref()
             && let Some((term, prev)) = self.starts.front().copied()
             && term == head.term
-            && (parcel.is_streamed || self.starts.len() > 1)
+            && (queued_frame.is_streamed || self.starts.len() > 1)
         {
-            self.beat = Some(Append { prev, ..head.clone() });
+            self.early_heartbeat = Some(Append { prev, ..head.clone() });
         }
-        self.starts.extend(parcel.start());
-        self.bytes[parcel.lane as usize] += parcel.bytes();
-        self.lanes[parcel.lane as usize].push_back(parcel);
+        self.starts.extend(queued_frame.start());
+        self.bytes[queued_frame.lane as usize] += queued_frame.bytes();
+        self.lanes[queued_frame.lane as usize].push_back(queued_frame);
     }
 
-    pub(super) fn delay(&mut self, until: Instant, parcel: QueuedFrame) {
-        self.bytes[parcel.lane as usize] += parcel.bytes();
-        self.delayed.push_back((until, parcel));
+    pub(super) fn delay(&mut self, until: Instant, queued_frame: QueuedFrame) {
+        self.bytes[queued_frame.lane as usize] += queued_frame.bytes();
+        self.delayed.push_back((until, queued_frame));
     }
 
-    /// When the first delayed message is due.
+    /// When the first message that an injected fault delays may be sent.
     pub(super) fn due(&self) -> Option<Instant> {
         self.delayed.front().map(|(due, _)| *due)
     }
 
-    /// Takes the first delayed message, if it is due.
+    /// Takes the first message that an injected fault delays, if its delay is over.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<QueuedFrame> {
         self.due().filter(|due| *due <= now)?;
-        let (_, parcel) = self.delayed.pop_front()?;
-        self.bytes[parcel.lane as usize] -= parcel.bytes();
-        Some(parcel)
+        let (_, queued_frame) = self.delayed.pop_front()?;
+        self.bytes[queued_frame.lane as usize] -= queued_frame.bytes();
+        Some(queued_frame)
     }
 
-    /// Whether a lane has a message.
-    pub(super) fn has_turn(&self) -> bool {
+    /// Whether any message is ready to be sent, not counting those that a fault delays.
+    pub(super) fn has_ready_frames(&self) -> bool {
         self.lanes.iter().any(|lane| !lane.is_empty())
     }
 
-    /// Appends the frames of the next turn to `out`.
-    pub(super) fn take_turn(&mut self, out: &mut Vec<u8>) {
-        if let Some(beat) = self.beat.take() {
-            frame::encode(&Message::Raft(RaftMode::Raft(Raft::Append(beat))), out);
+    /// Appends the frames of the next time slice to `out`: the urgent ones, and those of the next
+    /// lane.
+    pub(super) fn take_time_slice(&mut self, out: &mut Vec<u8>) {
+        if let Some(early_heartbeat) = self.early_heartbeat.take() {
+            frame::encode(&Message::Raft(RaftMode::Raft(Raft::Append(early_heartbeat))), out);
         }
         self.take_from(MessageLane::Urgent as usize, out);
-        let mut in_turn = (1..=LANES).map(|step| (self.turn + step) % LANES);
+        let mut round_robin = (1..=LANES).map(|step| (self.last_lane + step) % LANES);
         let is_next = |at: &usize| *at != MessageLane::Urgent as usize && self.can_send(*at);
-        if let Some(lane) = in_turn.find(is_next) {
-            self.turn = lane;
+        if let Some(lane) = round_robin.find(is_next) {
+            self.last_lane = lane;
             self.take_from(lane, out);
         }
     }
 
     fn can_send(&self, lane: usize) -> bool {
         let is_free = self.fragmenting.is_none_or(|other| other == lane);
-        self.lanes[lane].front().is_some_and(|it| is_free || self.turns_of(it.frame.len()) == 1)
+        self.lanes[lane]
+            .front()
+            .is_some_and(|first| is_free || self.time_slices_of(first.frame.len()) == 1)
     }
 
     fn take_from(&mut self, lane: usize, out: &mut Vec<u8>) {
-        let end = out.len() + TURN_BYTES;
+        let end = out.len() + TIME_SLICE_BYTES;
         while out.len() < end
             && self.can_send(lane)
-            && let Some(mut parcel) = self.lanes[lane].pop_front()
+            && let Some(mut queued_frame) = self.lanes[lane].pop_front()
         {
-            let is_long = self.fragmenting == Some(lane) || self.turns_of(parcel.length()) > 1;
-            if is_long && parcel.length() > TURN_BYTES {
-                fragment::encode(&parcel.frame.split_to(TURN_BYTES), false, out);
-                self.bytes[lane] -= TURN_BYTES;
+            let is_long =
+                self.fragmenting == Some(lane) || self.time_slices_of(queued_frame.length()) > 1;
+            if is_long && queued_frame.length() > TIME_SLICE_BYTES {
+                fragment::encode(&queued_frame.frame.split_to(TIME_SLICE_BYTES), false, out);
+                self.bytes[lane] -= TIME_SLICE_BYTES;
                 self.fragmenting = Some(lane);
-                self.lanes[lane].push_front(parcel);
+                self.lanes[lane].push_front(queued_frame);
                 return;
             }
-            self.bytes[lane] -= parcel.bytes();
-            if parcel.start().is_some() {
+            self.bytes[lane] -= queued_frame.bytes();
+            if queued_frame.start().is_some() {
                 self.starts.pop_front();
             }
             if is_long {
-                fragment::encode(&parcel.frame, true, out);
+                fragment::encode(&queued_frame.frame, true, out);
                 self.fragmenting = None;
-                // The long frames of other lanes come before this lane's next one.
+                // End the slice, so that large frames of other lanes go before this lane's next
+                // one.
                 break;
             }
-            out.extend_from_slice(&parcel.frame);
+            out.extend_from_slice(&queued_frame.frame);
         }
         if self.lanes[lane].is_empty() {
-            self.lanes[lane].shrink_to(TURN_BYTES / PARCEL_BYTES);
+            self.lanes[lane].shrink_to(TIME_SLICE_BYTES / FRAME_OVERHEAD_BYTES);
         }
     }
 
@@ -294,7 +310,7 @@ impl LinkBacklog {
         self.bytes[lane as usize]
     }
 
-    /// The size of the waiting messages of all lanes.
+    /// The memory that the messages of all lanes take.
     pub(super) fn bytes(&self) -> usize {
         self.bytes.iter().sum()
     }

@@ -1,11 +1,12 @@
-//! For how long one direction of a link has been busy without a break.
+//! Measures how long one direction of a link has been busy without a break.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Set by whoever uses the socket, and read by the driver.
+/// The time since which one direction of a link is busy. The link's tasks set it, and the driver
+/// reads it.
 #[derive(Debug, Default)]
 pub(super) struct LinkBusyTime {
     since: Mutex<Option<Instant>>,

@@ -7,19 +7,20 @@ use common::sizes::FRAME_BYTES_MAX;
 
 use crate::peers::LamportStampedMessages;
 
-/// What has arrived since the driver was last given messages.
+/// Collects the messages that have arrived since the last batch went to the driver.
 #[derive(Default)]
 pub(super) struct PeerFrameDecoder {
-    /// A clock may arrive long before the end of its message.
+    /// The batch so far. It is kept between reads, because a clock frame may arrive long before the
+    /// end of its message.
     stamped: LamportStampedMessages,
-    /// The size of these messages' frames.
+    /// The size of the frames of the messages in `stamped`.
     bytes: usize,
     reassembly: Reassembly,
 }
 
 impl PeerFrameDecoder {
-    /// Takes all complete frames out of the buffer. Returns their messages with their size, if there
-    /// are any.
+    /// Decodes and removes all complete frames in `buffer`. Returns their messages and their size
+    /// in bytes; `None` if no message is complete.
     pub(super) fn take(
         &mut self,
         buffer: &mut BytesMut,
@@ -44,7 +45,8 @@ impl PeerFrameDecoder {
         self.reassembly.is_begun()
     }
 
-    /// A heartbeat is sent together with its pulse, so there may be two frames.
+    /// Decodes the reassembled fragments. They may hold two frames, because a heartbeat is queued
+    /// together with its pulse.
     fn add_reassembled(&mut self, mut frames: &[u8]) -> Result<(), FrameError> {
         while !frames.is_empty() {
             let frame = frame::decode(frames, FRAME_BYTES_MAX)?.ok_or(FrameError::Payload)?;
@@ -102,7 +104,8 @@ mod tests {
             buffer.extend_from_slice(&[*byte]);
             incoming.take(&mut buffer).expect("valid")
         });
-        let taken: Vec<_> = taken.map(|(it, bytes)| (it.clock, it.messages.len(), bytes)).collect();
+        let taken: Vec<_> =
+            taken.map(|(batch, bytes)| (batch.clock, batch.messages.len(), bytes)).collect();
         assert_eq!(taken, [(7, 1, message.len())]);
     }
 

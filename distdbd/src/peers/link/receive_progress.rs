@@ -1,32 +1,35 @@
 //! Decides when the driver is notified that a peer is still sending.
 //!
-//! A thin link that is full loses packets, and TCP needs a trip through the link's queues to resend
-//! one. That can take longer than an election timeout. So a pause in the middle of a frame counts as
-//! contact for a while. That time follows the speed at which frames have arrived, so it hardly delays a
-//! failover on a fast link.
+//! A slow link that is saturated loses packets, and TCP needs a trip through the link's queues to
+//! resend one. That can take longer than an election timeout. So for a while, a pause in the middle
+//! of a frame still counts as contact with the peer. The allowed pause is shorter the faster frames
+//! have arrived, so it hardly delays a failover on a fast link.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// While a frame arrives, the driver is notified this often: well within any useful election
-/// timeout.
+/// While a frame is arriving, the driver is notified this often that the peer is alive. That is
+/// well within any useful election timeout.
 pub(crate) const RECEIVING_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A pause may last about as long as so many bytes take: 2 s at 2 Mbit/s, 40 ms at 100 Mbit/s.
+/// A pause within a frame counts as contact for as long as the link needs for this many bytes: 2 s
+/// at 2 Mbit/s, 40 ms at 100 Mbit/s.
 const QUEUE_BYTES: u32 = 512 * 1024;
 
-/// Fewer bytes than this say little about the speed, and count as this many.
+/// The smallest sample for estimating a link's speed. Fewer bytes say little, and count as this
+/// many.
 const SAMPLE_BYTES_MIN: u32 = 64 * 1024;
 
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
-/// The progress of a link's incoming frames.
+/// Tracks an incomplete incoming frame, and estimates the link's speed.
 #[derive(Debug, Default)]
 pub(super) struct FrameReceiveProgress {
-    /// Set while a frame is incomplete.
+    /// `Some` while a frame is incomplete.
     awaited: Option<IncompleteFrame>,
-    /// The bytes that were awaited, and the time that they took. Both are halved at [`QUEUE_BYTES`].
+    /// The bytes that arrived while a frame was incomplete. With `waited`, they give the link's
+    /// speed. Both are halved when this exceeds [`QUEUE_BYTES`], so that old samples fade.
     bytes: u32,
     waited: Duration,
 }
@@ -35,15 +38,16 @@ pub(super) struct FrameReceiveProgress {
 struct IncompleteFrame {
     /// When the wait for the next bytes began.
     since: Instant,
-    /// When the driver last heard of this link.
+    /// When the driver last got a message or a notification from this link.
     notified_at: Instant,
 }
 
 impl FrameReceiveProgress {
-    /// The next read begins. `has_delivered` says that the driver was just given all messages that
-    /// were begun before the last read.
+    /// Records that the next read begins. `has_delivered` says that the driver has just got all
+    /// messages that had begun to arrive before the last read.
     pub(super) fn on_wait(&mut self, now: Instant, is_incomplete: bool, has_delivered: bool) {
-        let notified_at = self.awaited.filter(|_| !has_delivered).map_or(now, |it| it.notified_at);
+        let notified_at =
+            self.awaited.filter(|_| !has_delivered).map_or(now, |frame| frame.notified_at);
         self.awaited = is_incomplete.then_some(IncompleteFrame { since: now, notified_at });
     }
 
@@ -58,7 +62,8 @@ impl FrameReceiveProgress {
         }
     }
 
-    /// When the driver is notified next, if no bytes arrive until then.
+    /// When to notify the driver next that the peer is alive. `None` if no frame is incomplete, or
+    /// its pause has lasted too long.
     pub(super) fn due(&self) -> Option<Instant> {
         let IncompleteFrame { since, notified_at } = self.awaited?;
         let pause = self.waited * QUEUE_BYTES / self.bytes.max(SAMPLE_BYTES_MIN);
@@ -66,7 +71,7 @@ impl FrameReceiveProgress {
     }
 
     pub(super) fn on_notified(&mut self, now: Instant) {
-        self.awaited = self.awaited.map(|it| IncompleteFrame { notified_at: now, ..it });
+        self.awaited = self.awaited.map(|frame| IncompleteFrame { notified_at: now, ..frame });
     }
 }
 
@@ -74,8 +79,8 @@ impl FrameReceiveProgress {
 mod tests {
     use super::*;
 
-    /// Kilobytes arrive at these rates in bytes a second, and then nothing. Returns for how many
-    /// milliseconds that counts as contact.
+    /// Receives each part, a number of kilobytes at a rate in bytes per second, and then nothing.
+    /// Returns for how many milliseconds the pause counts as contact.
     fn pause_after(parts: &[(usize, u32)], is_incomplete: bool) -> u128 {
         let mut arrival = FrameReceiveProgress::default();
         let mut now = Instant::now();

@@ -1,8 +1,8 @@
 //! Measures the round trip of a link, and learns how slow the peer's disk is.
 //!
-//! At most twice a second, a pulse is added to a heartbeat. It has the sender's time, and
-//! echoes the receiver's last one, with the time that the sender has held it. No clocks are
-//! compared.
+//! At most twice a second, a pulse is added to a heartbeat. A pulse has the sender's timestamp. It
+//! also echoes the receiver's last timestamp, and says how long ago that arrived. So the clocks of
+//! the two nodes are never compared.
 
 use std::time::Duration;
 
@@ -12,33 +12,37 @@ use tokio::time::Instant;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// What is known of a peer. Versions without pulses report nothing.
+/// The measurements of a link and of the peer's disk. A peer whose version sends no pulses has no
+/// round trip or sync time.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct PeerLinkTimings {
-    /// The round trip includes the time that messages wait for a thin link.
+    /// The round-trip time, including the time that messages are queued on a slow link.
     pub(crate) round_trip: Option<Duration>,
-    /// See [`common::node::Node::sync_time`].
+    /// The duration of the peer's disk syncs; see [`common::node::Node::sync_time`].
     pub(crate) sync: Option<Duration>,
-    /// The sync time if it has grown since the pulse before, so that this sync may not have ended.
+    /// The peer's sync time if it has grown since the previous pulse, which suggests that the sync
+    /// is still running.
     pub(crate) running_sync: Option<Duration>,
     /// For how long the queue of messages to the peer has not drained.
     pub(crate) sending: Duration,
-    /// For how long every read has ended within a message, as it does if the peer has such a queue.
+    /// For how long every read has ended in the middle of a message, which suggests that the peer
+    /// has a backlog for this node.
     pub(crate) receiving: Duration,
 }
 
-/// One end of a link.
+/// Measures a link's round-trip time by exchanging pulses: timestamps that the peer echoes.
 #[derive(Debug)]
 pub(crate) struct RoundTripMeter {
     origin: Instant,
     sent: Option<Instant>,
-    /// The time of a pulse that the peer has not echoed yet.
+    /// The timestamp of the oldest pulse that the peer has not echoed yet.
     unanswered: Option<u64>,
-    /// The time of the latest one that it has echoed.
+    /// The timestamp of the latest pulse that the peer has echoed.
     echoed: Option<u64>,
-    /// The peer's last time, and when it arrived.
+    /// The timestamp in the peer's last pulse, and when that pulse arrived.
     heard: Option<(u64, Instant)>,
-    /// The last two: a single late one is more likely a busy machine than a slow link.
+    /// The last two round trips. The shorter one is reported, because a single slow one is more
+    /// likely due to a busy machine than to a slow link.
     round_trips: [Option<Duration>; 2],
     sync: Option<Duration>,
     has_sync_grown: bool,
@@ -58,7 +62,7 @@ impl RoundTripMeter {
         }
     }
 
-    /// The next pulse, if it is due.
+    /// Returns a pulse to send, unless the last one was sent less than [`INTERVAL`] ago.
     pub(crate) fn next(&mut self, now: Instant, sync: Duration) -> Option<Pulse> {
         if self.sent.is_some_and(|sent| now < sent + INTERVAL) {
             return None;
@@ -77,18 +81,19 @@ impl RoundTripMeter {
         let Some((echoed, held)) = pulse.echo_us else { return };
         self.echoed = self.echoed.max(Some(echoed));
         self.unanswered.take_if(|sent| *sent <= echoed);
-        // A pulse that still waits behind other messages takes at least this long.
+        // If a pulse is still unanswered, the round trip takes at least as long as that pulse has
+        // waited.
         let since = echoed.saturating_add(held).min(self.unanswered.unwrap_or(u64::MAX));
         let took = (now - self.origin).saturating_sub(Duration::from_micros(since));
         self.round_trips = [self.round_trips[1], Some(took)];
     }
 
-    /// Makes the next pulse due.
-    pub(crate) fn hurry(&mut self) {
+    /// Makes the next heartbeat carry a pulse, regardless of [`INTERVAL`].
+    pub(crate) fn request_pulse(&mut self) {
         self.sent = None;
     }
 
-    /// Whether the peer has echoed a pulse that was sent after this time.
+    /// Whether the peer has echoed a pulse that was sent after `time`.
     pub(crate) fn has_echo_after(&self, time: Instant) -> bool {
         self.echoed > Some(micros(time - self.origin))
     }

@@ -1,9 +1,9 @@
 //! The sending half of a link.
 //!
-//! The driver itself writes what the socket accepts: a separate task would wake up later. The rest
-//! waits in a [`LinkBacklog`], for a task that waits for the socket. TLS records must leave in the
-//! order in which they were encrypted, so frames are encrypted only when the socket has taken all
-//! before them. The socket itself holds little that is unsent: see `TlsChannel::open`.
+//! The driver itself writes as much as the socket accepts, because waking a task would add latency.
+//! The rest waits in a [`LinkBacklog`], which a writer task sends as the socket becomes writable.
+//! TLS records must leave in the order of their encryption, so frames are encrypted only when the
+//! socket has taken all earlier ones. The socket itself buffers little: see `TlsChannel::open`.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -22,14 +22,15 @@ use crate::peers::link::backlog::{LinkBacklog, MessageLane, QueuedFrame};
 use crate::peers::link::busy_time::LinkBusyTime;
 use crate::tls::TlsSession;
 
-/// A link with more waiting bytes is given up. Each lane has a much lower limit of its own, except
-/// for the deletion of a prefix in broadcast mode.
+/// A link whose backlog exceeds this size is closed. The senders keep each lane far below it,
+/// except when a prefix is deleted in broadcast mode.
 const BACKLOG_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// If the rate is limited, the next slice makes up for a timer that was up to this late.
+/// Under an injected bandwidth limit, the next write makes up for a timer that was up to this late.
 const TIMER_LATENESS_MAX: Duration = Duration::from_millis(20);
 
-/// Shared by the driver and the link's writer. The socket is shut down when both have dropped it.
+/// The sending half of a link, which the driver and the link's writer task share. The socket is
+/// shut down when both have dropped it.
 #[derive(Debug)]
 pub(super) struct LinkSender {
     stream: OwnedWriteHalf,
@@ -37,29 +38,30 @@ pub(super) struct LinkSender {
     peer: NodeName,
     faults: FaultInjector,
     state: Mutex<LinkSenderState>,
-    /// Wakes the writer.
+    /// Wakes the writer task when there is something to send.
     work: Notify,
-    /// Whether messages wait for the socket.
+    /// Tracks for how long messages have been waiting for the socket.
     pub(super) busy: LinkBusyTime,
 }
 
 #[derive(Debug, Default)]
 struct LinkSenderState {
-    /// What the socket has not taken yet of the last frames that were sealed.
+    /// Encrypted bytes that the socket has not accepted yet.
     sealed: Bytes,
     backlog: LinkBacklog,
-    /// The frame with the latest clock, which precedes each turn of the backlog.
+    /// The frame with this node's latest Lamport clock. It is sent before each time slice of the
+    /// backlog.
     stamp: Vec<u8>,
-    /// Set while a fault limits the rate.
+    /// The earliest time of the next write, while an injected fault limits the bandwidth.
     not_before: Option<Instant>,
-    /// Whether the writer ends when everything is sent.
+    /// Whether the writer task exits once everything is sent.
     is_finished: bool,
 }
 
-/// What the writer waits for.
+/// What the link's writer task waits for next.
 enum LinkWriterWaitReason {
     Socket,
-    /// New work, or this time.
+    /// New messages, or the given time if there is one.
     Work(Option<Instant>),
     End,
 }
@@ -88,7 +90,7 @@ impl LinkSender {
         self.state.lock().expect("no holder panics")
     }
 
-    /// Whether nothing waits.
+    /// Whether the link has nothing left to send.
     pub(super) fn is_idle(&self) -> bool {
         let state = self.lock();
         state.sealed.is_empty() && state.backlog.bytes() == 0
@@ -98,48 +100,50 @@ impl LinkSender {
         self.lock().backlog.bytes_in(lane)
     }
 
-    /// Sends frames on a link that is idle.
+    /// Encrypts and sends `frames`, bypassing the backlog. The link must be idle.
     pub(super) fn send(&self, frames: &[u8]) {
         let mut state = self.lock();
         assert!(state.sealed.is_empty(), "only the driver makes a link busy");
         state.sealed = self.tls.seal(frames).into();
-        // If the socket is broken, the writer will notice.
+        // Ignore an error: if the socket is broken, the writer task will notice.
         let _ = self.write(&mut state);
         if !state.sealed.is_empty() {
             self.work.notify_one();
         }
     }
 
-    /// Sends a message when it is its turn, and the delay of a fault is over.
-    pub(super) fn queue(&self, parcel: QueuedFrame, stamp: &[u8], delay: Duration) {
+    /// Adds a message to the backlog. `delay` is that of an injected fault.
+    pub(super) fn queue(&self, queued_frame: QueuedFrame, stamp: &[u8], delay: Duration) {
         let mut state = self.lock();
         stamp.clone_into(&mut state.stamp);
         if delay.is_zero() && state.backlog.due().is_none() {
-            self.push(&mut state, parcel);
+            self.push(&mut state, queued_frame);
         } else {
-            state.backlog.delay(Instant::now() + delay, parcel);
+            state.backlog.delay(Instant::now() + delay, queued_frame);
         }
         self.work.notify_one();
     }
 
-    /// Messages change their order only while the socket is full.
-    fn push(&self, state: &mut LinkSenderState, parcel: QueuedFrame) {
-        let turns = state.backlog.turns_of(parcel.length());
-        state.backlog.push(parcel);
-        for _ in 0..turns {
+    /// Adds a message to the backlog, and at once writes what the socket accepts. So messages
+    /// overtake each other only while the socket is full.
+    fn push(&self, state: &mut LinkSenderState, queued_frame: QueuedFrame) {
+        let time_slices = state.backlog.time_slices_of(queued_frame.length());
+        state.backlog.push(queued_frame);
+        for _ in 0..time_slices {
             if state.sealed.is_empty() {
                 let _ = self.write(state);
             }
         }
     }
 
-    /// Lets the writer end when everything is sent.
+    /// Makes the writer task exit once everything is sent.
     pub(super) fn finish(&self) {
         self.lock().is_finished = true;
         self.work.notify_one();
     }
 
-    /// The writer. It notifies `drained` whenever the backlog has shrunk.
+    /// Runs the writer task, which sends the backlog, and notifies `drained` whenever that has
+    /// shrunk.
     pub(super) async fn run(self: Arc<Self>, drained: Arc<Notify>) -> io::Result<()> {
         loop {
             match self.advance(&drained)? {
@@ -162,14 +166,14 @@ impl LinkSender {
             tracing::warn!(peer = %self.peer, "the link is too slow for its messages; disconnecting");
             return Err(io::ErrorKind::OutOfMemory.into());
         }
-        while let Some(parcel) = state.backlog.take_due(now) {
-            self.push(&mut state, parcel);
+        while let Some(queued_frame) = state.backlog.take_due(now) {
+            self.push(&mut state, queued_frame);
         }
         self.write(&mut state)?;
         if state.backlog.bytes() < before {
             drained.notify_one();
         }
-        let is_busy = !state.sealed.is_empty() || state.backlog.has_turn();
+        let is_busy = !state.sealed.is_empty() || state.backlog.has_ready_frames();
         self.busy.set(is_busy);
         Ok(if is_busy {
             state
@@ -182,11 +186,12 @@ impl LinkSender {
         })
     }
 
-    /// Writes once: the rest of what was sealed, or else the next turn.
+    /// Makes one write to the socket: the remaining encrypted bytes, or else the backlog's next
+    /// time slice.
     fn write(&self, state: &mut LinkSenderState) -> io::Result<()> {
-        if state.sealed.is_empty() && state.backlog.has_turn() {
+        if state.sealed.is_empty() && state.backlog.has_ready_frames() {
             let mut frames = state.stamp.clone();
-            state.backlog.take_turn(&mut frames);
+            state.backlog.take_time_slice(&mut frames);
             state.sealed = self.tls.seal(&frames).into();
         }
         let was_due = state.not_before.take_if(|time| *time <= Instant::now());

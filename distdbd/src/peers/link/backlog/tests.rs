@@ -13,7 +13,8 @@ fn a_vote_and_a_forwarded_read_overtake_entries() {
     assert_eq!(sent, [vote, append(1, 0, 1, 1), read, append(1, 1, 1, 1)]);
 }
 
-/// Otherwise, two members that merge each other's keys repeat their requests without end.
+/// If the request waited, two members that merge each other's keys would repeat their requests
+/// without end.
 #[test]
 fn a_request_for_a_chunk_overtakes_other_broadcast_messages() {
     let refusal = Message::Broadcast(Broadcast::SyncRefused { session: 1 });
@@ -23,7 +24,7 @@ fn a_request_for_a_chunk_overtakes_other_broadcast_messages() {
 
 #[test]
 fn forwarded_requests_stay_in_order() {
-    let write = |number| ask(number, Ask::Propose(vec![0; TURN_BYTES].into()));
+    let write = |number| ask(number, Ask::Propose(vec![0; TIME_SLICE_BYTES].into()));
     let requests = [write(1), write(2), ask(3, Ask::Read)];
     assert_eq!(sent(&requests), requests);
 }
@@ -45,10 +46,10 @@ fn no_round_overtakes_a_probe_or_the_entries_of_another_term() {
 #[test]
 fn an_observer_does_not_get_the_entries_again_that_are_still_waiting() {
     let fed = |prev, entries| {
-        let Message::Raft(RaftMode::Raft(Raft::Append(it))) = append(1, prev, entries, 0) else {
+        let Message::Raft(RaftMode::Raft(Raft::Append(sent))) = append(1, prev, entries, 0) else {
             panic!("it is an append")
         };
-        raft(Raft::Fed(it))
+        raft(Raft::Fed(sent))
     };
     assert_eq!(sent(&[fed(5, 2), fed(5, 1), fed(6, 2), fed(7, 1)]), [fed(5, 2), fed(7, 1)]);
 }
@@ -60,11 +61,11 @@ fn a_vote_and_a_round_pass_a_long_entry_that_is_partly_sent() {
     let vote = raft(Raft::Vote { term: Term(2), ballot: Ballot::Transfer, granted: true });
     let mut backlog = LinkBacklog::new(true);
     let mut out = Vec::new();
-    backlog.push(parcel(&long, true));
-    backlog.take_turn(&mut out);
-    assert!(out.len() < 2 * TURN_BYTES);
-    backlog.push(parcel(&round, true));
-    backlog.push(parcel(&vote, false));
+    backlog.push(queued_frame(&long, true));
+    backlog.take_time_slice(&mut out);
+    assert!(out.len() < 2 * TIME_SLICE_BYTES);
+    backlog.push(queued_frame(&round, true));
+    backlog.push(queued_frame(&vote, false));
     assert_eq!(arrived(backlog, out), [append(1, 5, 0, 2), vote, long, round]);
 }
 
@@ -75,23 +76,26 @@ fn long_frames_of_several_lanes_arrive_intact_and_in_the_order_of_their_lanes() 
         let requests = [ask(1, Ask::Propose(vec![7; bytes].into())), ask(2, Ask::Read)];
         let long = long_append(4 * SHORT_FRAME_BYTES_MAX);
         let mut backlog = LinkBacklog::new(true);
-        for it in requests.iter().chain([&long]) {
-            backlog.push(parcel(it, false));
+        for message in requests.iter().chain([&long]) {
+            backlog.push(queued_frame(message, false));
         }
         let (log, others): (Vec<_>, Vec<_>) = arrived(backlog, Vec::new())
             .into_iter()
-            .partition(|it| MessageLane::of(it) == MessageLane::Log);
+            .partition(|message| MessageLane::of(message) == MessageLane::Log);
         assert!(log == [long] && others == requests, "{bytes}");
     }
 }
 
-/// The last fragment of each frame is short, and leaves most of its turn unused.
+/// The last fragment of each frame is short, and leaves most of its time slice unused.
 #[test]
 fn lanes_take_turns_with_their_long_frames() {
-    let write = |number| ask(number, Ask::Propose(vec![0; 8 * TURN_BYTES].into()));
-    let long = long_append(8 * TURN_BYTES);
+    let write = |number| ask(number, Ask::Propose(vec![0; 8 * TIME_SLICE_BYTES].into()));
+    let long = long_append(8 * TIME_SLICE_BYTES);
     let sent = sent(&[write(1), write(2), write(3), long.clone(), long]);
-    let lanes: Vec<_> = sent.iter().filter(|it| parcel(it, false).length() > TURN_BYTES).collect();
+    let lanes: Vec<_> = sent
+        .iter()
+        .filter(|message| queued_frame(message, false).length() > TIME_SLICE_BYTES)
+        .collect();
     let lanes: Vec<_> = lanes.into_iter().map(MessageLane::of).collect();
     assert_eq!(
         lanes,
@@ -107,47 +111,47 @@ fn lanes_take_turns_with_their_long_frames() {
 
 #[test]
 fn a_peer_without_fragments_gets_a_long_frame_in_one_piece() {
-    let long = parcel(&long_append(1_000_000), true);
+    let long = queued_frame(&long_append(1_000_000), true);
     let mut out = Vec::new();
     let mut backlog = LinkBacklog::new(false);
     backlog.push(long.clone());
-    backlog.take_turn(&mut out);
+    backlog.take_time_slice(&mut out);
     assert!(out == long.frame);
 }
 
-/// The order in which these leave, if they all wait.
+/// The order in which `messages` are sent if they are all queued at once.
 fn sent(messages: &[Message]) -> Vec<Message> {
     let mut backlog = LinkBacklog::new(true);
     for message in messages {
-        backlog.push(parcel(message, false));
+        backlog.push(queued_frame(message, false));
     }
     arrived(backlog, Vec::new())
 }
 
 /// What the peer reads from `out` and the rest of the backlog.
 fn arrived(mut backlog: LinkBacklog, mut out: Vec<u8>) -> Vec<Message> {
-    while backlog.has_turn() {
-        backlog.take_turn(&mut out);
+    while backlog.has_ready_frames() {
+        backlog.take_time_slice(&mut out);
     }
     assert_eq!((backlog.bytes(), backlog.starts.len(), backlog.fragmenting), (0, 0, None));
     let taken = PeerFrameDecoder::default().take(&mut out[..].into()).expect("valid");
     taken.expect("there are messages").0.messages
 }
 
-fn parcel(message: &Message, is_streamed: bool) -> QueuedFrame {
+fn queued_frame(message: &Message, is_streamed: bool) -> QueuedFrame {
     let mut out = Vec::new();
     frame::encode(message, &mut out);
     QueuedFrame::new(message, &out, is_streamed)
 }
 
-/// Entry 6, in the first round.
+/// An `Append` of round 1 with entry 6, whose command has `bytes` bytes.
 fn long_append(bytes: usize) -> Message {
     append_of(bytes, 1, 5, 1, 1)
 }
 
-/// Each entry fills a turn.
+/// An `Append` in which each entry fills one time slice.
 fn append(term: u64, prev: u64, entries: usize, round: u64) -> Message {
-    append_of(TURN_BYTES, term, prev, entries, round)
+    append_of(TIME_SLICE_BYTES, term, prev, entries, round)
 }
 
 fn append_of(bytes: usize, term: u64, prev: u64, entries: usize, round: u64) -> Message {
