@@ -1,7 +1,9 @@
-//! The event loop around the core, in a single task. It collects all waiting inputs, and lets the
-//! core process them. Then it sends what does not wait for the disk, and gives the records to the
-//! log writer. The end of their sync is an input, and the records of all inputs until then share
-//! the next one.
+//! The event loop that drives the core, in a single task.
+//!
+//! Each round collects the waiting inputs, and lets the core process them. Then it commits: it
+//! sends the messages and answers that need not wait for the disk, and passes the new records to
+//! the log writer. The end of their sync is another input. All records that arise during one sync
+//! share the next one.
 
 mod backpressure;
 mod diagnostics;
@@ -56,72 +58,77 @@ use crate::peers::{
 };
 use crate::process::{SystemdNotifier, watchdog};
 
-/// The most inputs of one commit: enough to share its costs, but not so many that clients wait
-/// long.
+/// The most inputs in one round of the event loop: enough to share the cost of a commit, but not so
+/// many that clients wait long.
 const BATCH_INPUTS_MAX: usize = 1_024;
 
-/// The most bytes of requests and messages in one commit; the one that exceeds it is the last.
-/// Including that one, they fit into a record of the log.
+/// A round of the event loop takes no more inputs once they exceed this size. Even with the input
+/// that exceeds it, they fit into one record of the log.
 const BATCH_BYTES_MAX: usize = ENTRY_BYTES_MAX;
 
 const _: () = assert!(BATCH_BYTES_MAX + ENTRY_BYTES_MAX <= RAFT_RECORD_BYTES_MAX);
 
-/// The longest time for the inputs of one commit: some inputs, such as lists or a thousand entries,
-/// take milliseconds.
+/// How long one round of the event loop may take inputs. A single input, such as a list or a
+/// thousand entries, can take milliseconds.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(10);
 
-/// While inputs keep coming, the sockets are read again so often before a commit.
-const LOOKS_MAX: u32 = 3;
+/// How often a round yields to the tasks that read sockets, to collect more inputs for its commit.
+const YIELDS_MAX: u32 = 3;
 
-/// The most clients whose watches are sent missing changes before other work continues: each may
-/// get a line of the maximum length.
-const FED_MAX: usize = 4;
+/// The most connections whose watches are sent missed changes in one round. It is low, because each
+/// may get a line of the maximum length.
+const CATCH_UP_CONNECTIONS_MAX: usize = 4;
 
-/// Everything that the loop owns.
+/// The state of the event loop: the core, and its connections to the disk, clients and peers.
 pub(crate) struct Driver {
     pub(crate) node: Node,
     pub(crate) storage: Storage<BackgroundWriteDisk>,
     pub(crate) synced: mpsc::Receiver<DiskSyncOutcome>,
     pub(crate) keyring: Keyring,
-    /// When a full disk was last checked; `None` if it was not full.
+    /// When the disk was last checked and found full; `None` if it was not full.
     pub(crate) full_since: Option<Instant>,
     pub(crate) housekeeping: housekeeping::HousekeepingSchedule,
-    /// Whether the notice that this node was removed may have come from the survivor of a recovery.
+    /// Whether this node's removal may be due to `distdbd recover` on another node.
     pub(crate) may_be_left_behind: bool,
     pub(crate) fencing: self_fencing::SelfFencing,
     pub(crate) snapshot_writer: SnapshotWriter,
     pub(crate) written: mpsc::Receiver<SnapshotWriteResult>,
-    /// The core's long work, each part on a thread.
+    /// The core's long-running jobs, each on a blocking thread.
     pub(crate) jobs: JoinSet<()>,
-    /// The origin of the core's time.
+    /// The instant that is time zero for the core.
     pub(crate) origin: Instant,
     pub(crate) clients: ConnectedClients,
-    /// The empty list of the last commit's answers. Growing a new one for thousands of watch lines
-    /// takes a tenth of their time.
+    /// The emptied vector of the last commit's answers, kept for reuse. Growing a new one for
+    /// thousands of watch lines would take a tenth of their time.
     pub(crate) spare_answers: Vec<(RequestId, Answer)>,
     pub(crate) backups: BackupStreams,
     pub(crate) pending_explains: PendingExplainRequests,
     pub(crate) audit_log: audit_log::AuditLog,
     pub(crate) login_throttle: login_throttle::LoginThrottle,
-    /// The last connection whose watches were sent missing changes.
+    /// The last connection whose watches were sent missed changes. The round-robin continues after
+    /// it.
     pub(crate) fed: u64,
-    /// A user or a full batch has had a turn, so the sockets are read before the next round.
+    /// Whether the loop yields before its next round, so that other tasks can read their sockets.
+    /// Set when a batch was full, or a request took a share of a time slice.
     pub(crate) must_yield: bool,
     pub(crate) client_inputs: mpsc::Receiver<ClientInput>,
     pub(crate) held: backpressure::HeldClientInputs,
-    /// The sender of `client_inputs`, for answers that are made beside the loop.
+    /// A sender for `client_inputs`, through which background tasks return their answers.
     pub(crate) answers: mpsc::Sender<ClientInput>,
     pub(crate) peers: PeerLinks,
     pub(crate) peer_inputs: mpsc::Receiver<PeerInput>,
-    /// Nodes that have asked to join, and wait for the answer.
+    /// The nodes that have asked to join and await the core's answer, oldest first.
     pub(crate) newcomers: VecDeque<JoinReplySender>,
-    /// The secrets of the invitations that are being made.
+    /// The secrets of the invitations whose requests are not answered yet.
     pub(crate) secrets: BTreeMap<RequestId, [u8; 32]>,
-    /// Where `init` goes, if an empty node would join with a cluster secret.
+    /// Passes `init` requests to the discovery task, which runs if an empty node would join with a
+    /// cluster secret.
     pub(crate) discovery: Option<mpsc::Sender<PendingClusterInit>>,
+    /// Notified when the backlog of a link has shrunk, so that held writes may proceed.
     pub(crate) drained: Arc<Notify>,
     pub(crate) view: watch::Sender<PeerLinkClusterView>,
-    /// Whether the view has an older hello than the node, whose own is not durable yet.
+    /// Whether `view` still has an older hello, because the node's current identity is not durable
+    /// yet.
     pub(crate) is_view_behind: bool,
     pub(crate) registry: watch::Sender<AgentRegistry>,
     pub(crate) faults: FaultInjector,
@@ -129,18 +136,18 @@ pub(crate) struct Driver {
     pub(crate) client_writers: TaskTracker,
     pub(crate) supervisor: SystemdNotifier,
     pub(crate) event_sink: DiagnosticEventSink,
-    /// The flags, for bug reports.
+    /// The daemon's command-line settings, for bug reports.
     pub(crate) settings: Vec<String>,
     /// `None` until the shutdown begins.
     pub(crate) shutdown: Option<shutdown::GracefulShutdown>,
 }
 
 impl Driver {
-    /// Runs the node until a signal or its removal stops it.
+    /// Runs the node until it gets a signal, or is removed from its cluster.
     ///
     /// # Errors
     ///
-    /// The disk or the trace file has failed: the node must not go on.
+    /// Fails if the disk or the trace file has failed. The node must then exit.
     pub(crate) async fn run(mut self, mut signals: ShutdownSignals) -> io::Result<()> {
         let mut effects = Effects::default();
         self.send_wall_clock(&mut effects);
@@ -148,7 +155,7 @@ impl Driver {
         if self.peers.shared().excluded.is_cancelled() {
             self.on_twin(&mut effects);
         }
-        // No peer may hear of this process before it is on the disk.
+        // The record of this start must be durable before any peer hears of the process.
         self.commit_and_wait(effects)?;
         self.report();
         self.storage.disk_mut().wait();
@@ -157,13 +164,13 @@ impl Driver {
         loop {
             watchdog::round();
             if std::mem::take(&mut self.must_yield) || self.clients.has_more() {
-                // The tasks of connections come first.
+                // Let the tasks of connections run first.
                 tokio::task::yield_now().await;
             }
             let wake = self.wait(&mut signals, &mut waiting).await;
             let bytes = wake.bytes();
             let mut effects = Effects::reusing(std::mem::take(&mut self.spare_answers));
-            self.look_for_files(&mut effects);
+            self.check_for_lost_files(&mut effects);
             self.check_free_space(bytes, &mut effects)?;
             match wake {
                 EventLoopWakeReason::Signal(name) if self.shutdown.is_some() => {
@@ -174,17 +181,17 @@ impl Driver {
                 EventLoopWakeReason::Peer(input) => self.on_peer(input, &mut effects)?,
                 EventLoopWakeReason::Synced(synced) => self.on_synced(synced, &mut effects)?,
                 EventLoopWakeReason::Client(input) => {
-                    if let Some(it) = self.admit(input) {
-                        self.on_client(it, &mut effects);
+                    if let Some(input) = self.admit(input) {
+                        self.on_client(input, &mut effects);
                     }
                 }
                 EventLoopWakeReason::Written(outcome) => {
                     self.on_snapshot_written(outcome, &mut effects)?;
                 }
-                EventLoopWakeReason::Worked(Err(error)) => {
+                EventLoopWakeReason::JobEnded(Err(error)) => {
                     std::panic::resume_unwind(error.into_panic())
                 }
-                EventLoopWakeReason::Worked(Ok(()))
+                EventLoopWakeReason::JobEnded(Ok(()))
                 | EventLoopWakeReason::Deadline
                 | EventLoopWakeReason::Drained
                 | EventLoopWakeReason::Writable => {}
@@ -194,9 +201,9 @@ impl Driver {
                 self.on_synced(synced, &mut effects)?;
             }
             self.await_drain(&mut effects);
-            self.refuse_late(&mut effects);
-            self.feed(&mut effects);
-            // Under load the loop never waits for its timer, but heartbeats are still due.
+            self.refuse_timed_out(&mut effects);
+            self.catch_up_watches(&mut effects);
+            // Under load the timer never gets to fire, so check the core's deadline in each round.
             let is_due = self.node.deadline().is_some_and(|deadline| deadline <= self.now());
             if is_due {
                 self.send_wall_clock(&mut effects);
@@ -228,24 +235,25 @@ impl Driver {
         self.node.step(self.now(), Input::Wall(unix_ms), effects);
     }
 
-    /// Sends missing changes to watches whose clients read, in turns.
-    fn feed(&mut self, effects: &mut Effects<Node>) {
+    /// Sends missed changes to the watches that are catching up. Their connections are served
+    /// round-robin, and those with too much unread are skipped.
+    fn catch_up_watches(&mut self, effects: &mut Effects<Node>) {
         let (before, behind): (Vec<u64>, Vec<u64>) =
             self.node.catching_up().partition(|connection| *connection <= self.fed);
         let in_turn = behind.into_iter().chain(before);
         let writable = in_turn.filter(|connection| self.clients.is_writable(*connection));
-        for connection in writable.take(FED_MAX).collect::<Vec<_>>() {
+        for connection in writable.take(CATCH_UP_CONNECTIONS_MAX).collect::<Vec<_>>() {
             self.node.step(self.now(), Input::Room { connection }, effects);
             self.fed = connection;
         }
     }
 
-    /// Takes the other waiting inputs, up to the limits, so that they share one commit. `bytes` is
-    /// the size of those already taken.
+    /// Handles further waiting inputs, up to the limits of a batch, so that they share one commit.
+    /// `bytes` is the size of the input that this round has already handled.
     async fn drain(&mut self, mut bytes: usize, effects: &mut Effects<Node>) -> io::Result<()> {
         let begun = Instant::now();
-        let mut looks = 0;
-        let mut has_company = false;
+        let mut yields = 0;
+        let mut has_new_inputs = false;
         for _ in 0..BATCH_INPUTS_MAX {
             let mut is_idle = true;
             if let Ok(input) = self.peer_inputs.try_recv() {
@@ -262,12 +270,12 @@ impl Driver {
             }
             let is_full = begun.elapsed() > BATCH_TIME_MAX || bytes > BATCH_BYTES_MAX;
             self.must_yield |= is_full;
-            if is_full || is_idle && (!has_company || looks == LOOKS_MAX) {
+            if is_full || is_idle && (!has_new_inputs || yields == YIELDS_MAX) {
                 break;
             }
-            has_company = !is_idle;
+            has_new_inputs = !is_idle;
             if is_idle {
-                looks += 1;
+                yields += 1;
                 tokio::task::yield_now().await;
             }
         }
@@ -309,14 +317,14 @@ impl Driver {
                 self.peers.disconnect(from);
                 self.node.step(now, Input::PeerDown(from), effects);
             }
-            PeerInput::Receiving { .. } | PeerInput::Down { .. } => {} // Of an earlier link.
+            PeerInput::Receiving { .. } | PeerInput::Down { .. } => {} // From a closed link.
             PeerInput::Newcomer { hello, ticket, answer } => {
                 self.newcomers.push_back(answer);
                 self.node.step(now, Input::Newcomer(hello, ticket), effects);
             }
             PeerInput::Receptions(all) => {
-                for it in all {
-                    self.node.step(now, Input::Reception(it), effects);
+                for reception in all {
+                    self.node.step(now, Input::Reception(reception), effects);
                 }
             }
             PeerInput::Inspected(purpose, answer) => drop(answer.send(self.own_report(purpose))),
@@ -324,7 +332,7 @@ impl Driver {
             PeerInput::Surveyed(surveyed) => self.on_surveyed(*surveyed, effects),
             PeerInput::Forming(step) => self.node.step(now, Input::Forming(step), effects),
             PeerInput::Removed { address, may_be_recovery } => {
-                self.on_shut_out(&address, may_be_recovery, effects);
+                self.on_refused_as_removed(&address, may_be_recovery, effects);
             }
             PeerInput::Enrol(request) => self.node.step(now, Input::Enrol(request), effects),
             PeerInput::AgentLink { index, is_up } => {
@@ -362,13 +370,14 @@ impl Driver {
         link: PeerLink,
         effects: &mut Effects<Node>,
     ) -> io::Result<()> {
-        // Keys can be copied, so a link that is still heard is kept. If it has ended, that is
-        // noticed within an election timeout, and its node tries again until then.
+        // Keep an existing link, because the new one may come from a copy of the peer's key. If the
+        // old link is dead, that is noticed within an election timeout, and the peer keeps
+        // dialling.
         if self.node.is_connected(hello.node) || self.fencing.is_fenced() {
             self.node.step(now, Input::Knocked(hello.node), effects);
             return Ok(());
         }
-        // Messages for the previous link must not be sent on this one.
+        // Commit first, so that messages for the previous link are not sent on the new one.
         self.commit(std::mem::take(effects))?;
         let peer = hello.node;
         let repairs_incrementally = link.repairs_incrementally;
@@ -409,7 +418,7 @@ impl Driver {
                     self.send_wall_clock(effects);
                 }
                 self.must_yield |= taken.time_slice.is_some();
-                let secret = invite::draw_secret(&mut call);
+                let secret = invite::generate_secret(&mut call);
                 if self.clients.expect(id, &call, taken) {
                     self.secrets.extend(secret.map(|secret| (id, secret)));
                     self.on_request(id, *call, effects);
@@ -433,10 +442,11 @@ impl Driver {
 
     fn notify_agents(&self) {
         let is_leaving = self.shutdown.is_some() || self.fencing.is_fenced();
-        self.registry.send_if_modified(|it| it.update(&self.node, self.now(), is_leaving));
+        self.registry
+            .send_if_modified(|registry| registry.update(&self.node, self.now(), is_leaving));
     }
 
-    /// Publishes the new state of the node to the tasks of links, and to systemd.
+    /// Publishes the node's current state to the tasks of peer links, to agents, and to systemd.
     fn report(&mut self) {
         self.housekeeping.on_reported(Instant::now());
         self.notify_agents();

@@ -1,9 +1,9 @@
-//! Writes that wait for a slow link, before the core sees them.
+//! Holds back writes while a link to a peer is slow, before the core sees them.
 //!
-//! Entries and causal writes are sent only as fast as a member acknowledges them. Writes in
-//! broadcast mode and forwarded writes have no such limit, so they wait here while too many of
-//! their kind wait for a link. So do the later requests of their connections. Other clients are
-//! served.
+//! Raft entries and causal writes are sent only as fast as a member acknowledges them. Broadcast
+//! writes and writes forwarded to the leader have no such limit, so they are held here while a link
+//! has too many of their kind queued. Later requests of the same connection are held too, to keep
+//! their order. Other clients are still served.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -19,38 +19,41 @@ use crate::control::ClientInput;
 use crate::driver::{Driver, shutdown};
 use crate::peers::link::backlog::MessageLane;
 
-/// If more bytes than this wait for one peer, it is better that writers wait than that the peer
-/// loses writes. A peer that accepts nothing is disconnected after an election timeout.
+/// Writes are held while a link has more bytes of their kind queued, since delaying writers is
+/// better than making the peer lose writes. A peer that accepts nothing is disconnected after an
+/// election timeout.
 const QUEUED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The limit for long forwarded writes. It is lower, since reads and lease renewals can't overtake
-/// them on the link.
+/// Large forwarded writes are held while more bytes than this are queued for the leader. The limit
+/// is low, because reads and lease renewals can't overtake these writes on the link.
 const QUEUED_LONG_BYTES_MAX: usize = 128 * 1024;
 
-/// A request that takes more memory than this is long.
+/// A forwarded write that takes more memory than this counts as large.
 const SHORT_BYTES_MAX: usize = 4 * 1024;
 
-/// How long a request without a timeout waits here, as it would in the core.
+/// How long a request without a timeout is held: as long as it would wait in the core.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What an input waits for.
+/// The link queue that must shrink before a held input can proceed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum BackpressureGate {
-    /// Only for earlier inputs of its connection.
+    /// None: the input waits only for earlier inputs of its connection.
     Open,
     Broadcast,
     Forward,
     ForwardLong,
 }
 
-/// The inputs that wait. Admission limits the number and size of the requests.
+/// The client inputs that are held back, by connection. The memory budget limits their number and
+/// size.
 ///
-/// Invariant: each connection in `inputs` is once in `turns`, at the gate of its first input.
+/// Invariant: each connection in `inputs` is in `connections_by_gate` exactly once, under the gate
+/// of its first input.
 #[derive(Default)]
 pub(crate) struct HeldClientInputs {
     inputs: BTreeMap<u64, VecDeque<(BackpressureGate, ClientInput)>>,
-    turns: BTreeMap<BackpressureGate, VecDeque<u64>>,
-    /// When each request is refused, unless it waits for a condition.
+    connections_by_gate: BTreeMap<BackpressureGate, VecDeque<u64>>,
+    /// When each held request times out. Waits without a timeout are not listed.
     deadlines: BTreeSet<(Instant, RequestId)>,
 }
 
@@ -61,22 +64,24 @@ impl HeldClientInputs {
 
     fn hold(&mut self, connection: u64, gate: BackpressureGate, mut input: ClientInput) {
         if let ClientInput::Request { call, taken, .. } = &mut input {
-            taken.let_others_pass(call.request.is_write());
+            taken.release_while_held(call.request.is_write());
         }
         self.deadlines.extend(deadline_of(&input));
         let inputs = self.inputs.entry(connection).or_default();
         if inputs.is_empty() {
-            self.turns.entry(gate).or_default().push_back(connection);
+            self.connections_by_gate.entry(gate).or_default().push_back(connection);
         }
         inputs.push_back((gate, input));
     }
 
     fn release(&mut self, gate: BackpressureGate) -> Option<ClientInput> {
-        let connection = self.turns.get_mut(&gate)?.pop_front()?;
+        let connection = self.connections_by_gate.get_mut(&gate)?.pop_front()?;
         let inputs = self.inputs.get_mut(&connection).expect("it has a turn");
         let (_, mut input) = inputs.pop_front().expect("it has a turn");
         match inputs.front() {
-            Some((next, _)) => self.turns.entry(*next).or_default().push_back(connection),
+            Some((next, _)) => {
+                self.connections_by_gate.entry(*next).or_default().push_back(connection)
+            }
             None => drop(self.inputs.remove(&connection)),
         }
         if let Some(due) = deadline_of(&input) {
@@ -88,23 +93,28 @@ impl HeldClientInputs {
         Some(input)
     }
 
-    /// When the next request has to be refused.
+    /// When the next held request times out.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    /// Removes a request whose time is over.
-    fn take_late(&mut self, now: Instant) -> Option<ClientInput> {
+    /// Removes and returns a held request that has timed out, if there is one.
+    fn take_timed_out(&mut self, now: Instant) -> Option<ClientInput> {
         self.deadline().filter(|deadline| *deadline <= now)?;
         let (_, late) = self.deadlines.pop_first()?;
         let connection = late.connection;
         let mut inputs = self.inputs.remove(&connection).expect("it has a deadline");
-        self.turns.entry(inputs[0].0).or_default().retain(|other| *other != connection);
-        let is_it = |input: &_| matches!(input, ClientInput::Request { id, .. } if *id == late);
-        let at = inputs.iter().position(|(_, input)| is_it(input)).expect("it has a deadline");
+        self.connections_by_gate
+            .entry(inputs[0].0)
+            .or_default()
+            .retain(|other| *other != connection);
+        let is_timed_out =
+            |input: &_| matches!(input, ClientInput::Request { id, .. } if *id == late);
+        let at =
+            inputs.iter().position(|(_, input)| is_timed_out(input)).expect("it has a deadline");
         let (_, input) = inputs.remove(at)?;
         if let Some((gate, _)) = inputs.front() {
-            self.turns.entry(*gate).or_default().push_front(connection);
+            self.connections_by_gate.entry(*gate).or_default().push_front(connection);
             self.inputs.insert(connection, inputs);
         }
         Some(input)
@@ -118,10 +128,10 @@ fn deadline_of(input: &ClientInput) -> Option<(Instant, RequestId)> {
 }
 
 impl Driver {
-    /// Refuses the requests that have waited for their whole timeout.
-    pub(super) fn refuse_late(&mut self, effects: &mut Effects<Node>) {
+    /// Refuses the held requests that have timed out.
+    pub(super) fn refuse_timed_out(&mut self, effects: &mut Effects<Node>) {
         while !self.held.is_empty()
-            && let Some(input) = self.held.take_late(Instant::now())
+            && let Some(input) = self.held.take_timed_out(Instant::now())
         {
             let failure = Failure::new(ErrorCode::Timeout, "timed out waiting for a slow link");
             self.refuse(
@@ -132,7 +142,7 @@ impl Driver {
         }
     }
 
-    /// The node stops: refuses all requests that still wait.
+    /// Refuses all held requests, because the node is stopping.
     pub(super) fn refuse_held(&mut self, effects: &mut Effects<Node>) {
         for (_, input) in std::mem::take(&mut self.held).inputs.into_values().flatten() {
             self.refuse(input, shutdown::refusal(), effects);
@@ -148,7 +158,7 @@ impl Driver {
         }
     }
 
-    /// The next input of a client that need not wait.
+    /// Returns the next client input that may proceed, taking held ones first.
     pub(super) fn next_client_input(&mut self) -> Option<ClientInput> {
         if let Some(gate) = self.opened_gate() {
             return self.held.release(gate);
@@ -157,7 +167,7 @@ impl Driver {
         self.admit(input)
     }
 
-    /// Returns the input, unless it has to wait.
+    /// Returns `input` if it may proceed. Otherwise holds it back, and returns `None`.
     pub(super) fn admit(&mut self, input: ClientInput) -> Option<ClientInput> {
         if self.held.is_empty() && !self.peers.have_backlog() {
             return Some(input);
@@ -180,13 +190,14 @@ impl Driver {
         None
     }
 
-    /// Whether an input that has waited may go on.
+    /// Whether any held input may proceed.
     pub(super) fn can_release(&self) -> bool {
         self.opened_gate().is_some()
     }
 
     fn opened_gate(&self) -> Option<BackpressureGate> {
-        let awaited = self.held.turns.iter().filter(|(_, turns)| !turns.is_empty());
+        let awaited =
+            self.held.connections_by_gate.iter().filter(|(_, connections)| !connections.is_empty());
         awaited.map(|(gate, _)| *gate).find(|gate| self.is_open(*gate))
     }
 
@@ -194,14 +205,18 @@ impl Driver {
         let leader = self.node.raft().and_then(Raft::leader);
         let forwarded =
             || leader.map_or(0, |leader| self.peers.bytes_for(leader, MessageLane::Requests));
-        let is_long_waiting =
-            self.held.turns.get(&BackpressureGate::ForwardLong).is_some_and(|it| !it.is_empty());
+        let is_long_waiting = self
+            .held
+            .connections_by_gate
+            .get(&BackpressureGate::ForwardLong)
+            .is_some_and(|connections| !connections.is_empty());
         match gate {
             BackpressureGate::Open => true,
             BackpressureGate::Broadcast => {
                 self.peers.most_bytes_in(MessageLane::Broadcast) <= QUEUED_BYTES_MAX
             }
-            // Steady short writes must not keep a long one out.
+            // While a large write is held, short ones get its lower limit, so that they can't
+            // starve it.
             BackpressureGate::Forward if !is_long_waiting => forwarded() <= QUEUED_BYTES_MAX,
             BackpressureGate::Forward | BackpressureGate::ForwardLong => {
                 forwarded() <= QUEUED_LONG_BYTES_MAX

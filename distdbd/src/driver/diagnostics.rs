@@ -1,5 +1,5 @@
-//! What the daemon knows for `status` and `explain`: low memory, slow disks and links, members
-//! whose disks have lost entries, and why links are down.
+//! Collects the daemon's findings for `status` and `explain`: low memory, slow disks and links,
+//! members whose disks have lost entries, and why links are down.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,17 +13,17 @@ use crate::driver::{Driver, shutdown};
 use crate::peers::link::round_trip::PeerLinkTimings;
 use crate::process::memory::MemoryShortage;
 
-/// A sync that takes this long is reported, as by the alert `DistdbDiskSlow`.
+/// `explain` reports a disk whose sync takes this long, as does the alert `DistdbDiskSlow`.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
 
-/// A round trip that takes this long is reported. Links between continents take less.
+/// `explain` reports a link whose round trip takes this long. Links between continents take less.
 const SLOW_ROUND_TRIP: Duration = Duration::from_millis(250);
 
-/// A link that is busy for this long without a break is reported. Behind a router with a short
-/// queue, its round trips stay short. One value of 1 MB takes less at 5 Mbit/s.
+/// `explain` reports a link that is busy for this long without a break. Round trips don't show that
+/// if a router on the path has a short queue. One value of 1 MB takes less at 5 Mbit/s.
 const SATURATED: Duration = Duration::from_secs(3);
 
-/// What this node has measured of a member.
+/// This node's measurements of another member's disk and link.
 pub(super) struct MemberTimingMeasurements {
     pub(super) name: NodeName,
     pub(super) timing: PeerLinkTimings,
@@ -34,8 +34,8 @@ impl Driver {
     pub(super) fn host_facts(&self) -> HostFacts {
         let shared = self.peers.shared();
         let members = self.node.other_members();
-        let errors =
-            members.filter_map(|it| Some((it.name.clone(), shared.link_errors.of(it.id)?)));
+        let errors = members
+            .filter_map(|member| Some((member.name.clone(), shared.link_errors.of(member.id)?)));
         let mut host = HostFacts::default();
         host.wal_bytes = self.storage.wal_bytes();
         host.lacks_space_for_snapshot = shared.lacks_space.load(Ordering::Relaxed);
@@ -43,13 +43,15 @@ impl Driver {
         host.warnings = self.findings();
         host.warnings.extend(self.forgotten_flag());
         let better = shared.addresses.better();
-        host.warnings.extend(better.map(|it| Fact { ok: true, ..fact("address", it.obstacle) }));
+        host.warnings
+            .extend(better.map(|better| Fact { ok: true, ..fact("address", better.obstacle) }));
         let is_stopping = self.shutdown.is_some();
         host.out_of_service =
             is_stopping.then(|| shutdown::refusal().message).or_else(|| self.fencing.reason());
         host.unknown_member = shared.formation.unknown.address(&self.view.borrow());
         host.link_errors = errors.collect();
-        let running = |it: MemberTimingMeasurements| Some((it.name, it.timing.running_sync?));
+        let running =
+            |member: MemberTimingMeasurements| Some((member.name, member.timing.running_sync?));
         host.running_syncs = self.measured().into_iter().filter_map(running).collect();
         host
     }
@@ -65,12 +67,13 @@ impl Driver {
         }
     }
 
-    /// The answer to `ready`, which `/readyz` and the metric repeat.
+    /// The answer to a `ready` request. `/readyz` and the metric `distdb_ready` report the same.
     pub(super) fn ready(&self) -> Check {
         self.node.ready(self.now(), &self.host_facts())
     }
 
-    /// The core's answer, unless a twin or a second cluster runs, or an address can't be reached.
+    /// The core's health check, which additionally fails if a member has a twin, a second cluster
+    /// runs, or an advertised address can't be reached.
     pub(super) fn health(&self) -> Health {
         let health = self.node.health_with(self.now(), &self.host_facts());
         let second_clusters = self.peers.shared().formation.proven_foreign.current();
@@ -84,11 +87,11 @@ impl Driver {
         )
     }
 
-    /// A sentence for each advertised address that can't be reached, or is in doubt.
+    /// A message for each advertised address that can't be reached, or is still being checked.
     fn address_faults(&self) -> impl Iterator<Item = String> {
         let findings = &self.peers.shared().addresses;
         let own = self.node.header().node;
-        let in_doubt = findings.unchecked().filter(|ip| self.peers.use_other_than(*ip));
+        let in_doubt = findings.unchecked().filter(|ip| self.peers.any_link_uses_other_ip(*ip));
         let in_doubt =
             in_doubt.map(|ip| format!("{own} is checking whether peers reach it at {ip}"));
         let others = self.node.other_members().filter_map(move |member| {
@@ -99,7 +102,7 @@ impl Driver {
         findings.own().or(in_doubt).into_iter().chain(others)
     }
 
-    /// A sentence for each twin of another member that runs.
+    /// A message for each running twin (a second process with the same identity) of another member.
     pub(super) fn twins(&self) -> impl Iterator<Item = String> {
         self.peers.shared().twins.current().into_iter().map(|twin| {
             format!(
@@ -110,7 +113,7 @@ impl Driver {
         })
     }
 
-    /// The other members.
+    /// Returns this node's measurements of each other member.
     pub(super) fn measured(&self) -> Vec<MemberTimingMeasurements> {
         let now = self.now();
         let raft = self.node.raft();
@@ -122,7 +125,7 @@ impl Driver {
         self.node.other_members().map(|member| of(member.id, &member.name)).collect()
     }
 
-    /// The facts for `explain`; none if all is well.
+    /// The problems that the daemon has found, as facts for `explain`; empty if all is well.
     pub(super) fn findings(&self) -> Vec<Fact> {
         let own = self.node.header().node;
         let mut facts = Vec::from_iter(self.fencing.finding(&own));
@@ -130,7 +133,7 @@ impl Driver {
         facts.extend(self.address_faults().map(|is| fact("address", is)));
         facts.extend(self.forming_facts());
         facts.extend(self.registry.borrow().turned_away());
-        facts.extend(MemoryShortage::current().map(|it| low_memory(&own, it)));
+        facts.extend(MemoryShortage::current().map(|shortage| low_memory(&own, shortage)));
         facts.extend(self.history_warning().map(|is| fact("history", is)));
         facts.extend(slow_disk(&own, self.node.sync_time(self.now())));
         for MemberTimingMeasurements { name, timing, has_fallen_back } in self.measured() {

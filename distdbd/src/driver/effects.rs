@@ -26,19 +26,21 @@ use crate::{directories, disk};
 /// How often to check whether a full disk has space again.
 pub(super) const SPACE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// If so many answers begin with a watch line, the replies before them are sent first. Writers then
-/// go on while the node serves its watchers.
+/// If at least this many answers follow a commit's first replies, those replies are flushed first.
+/// Writers can then continue while the node sends the watch lines.
 const FANOUT_LINES_MIN: usize = 128;
 
-/// The most memory that is kept for the answers of the next commit.
+/// The largest vector of answers, in bytes, that is kept for reuse by the next commit.
 const SPARE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The most work of one step of the core, in looks at keys: about 5 ms.
+/// The most work that the core does in one step, counted in visited keys: about 5 ms. Longer work
+/// runs as a job on another thread.
 const STEP_COST_MAX: u64 = 100_000;
 
 impl Driver {
-    /// Sends what does not wait for the disk, and gives the records to the log writer, unless it is
-    /// busy. Returns whether the node's state has to be reported.
+    /// Ends a round: sends the messages and answers that need not wait for the disk, and passes the
+    /// new records to the log writer unless a sync is running. Returns whether the caller must
+    /// publish the node's state with [`Self::report`].
     pub(super) fn commit(&mut self, mut effects: Effects<Node>) -> io::Result<bool> {
         self.check_free_space(0, &mut effects)?;
         let now = self.now();
@@ -52,16 +54,17 @@ impl Driver {
             self.jobs.spawn_blocking(|| job.run());
         }
         let has_changed = self.send_to_peers(&mut outbox)?;
-        // A full disk is watched closely, so that writes resume as soon as it has space.
+        // A full disk also counts as work, so that it is checked often and writes resume promptly.
         if group.is_some() || was_syncing || self.full_since.is_some() {
             self.housekeeping.on_work(Instant::now());
         }
-        // The disk works while the clients are answered. Tasks may add changes to its job.
+        // Start the write now, so that the disk works while clients are answered. With tasks, start
+        // it later, because they may queue further changes for the same job.
         let begins_early = group.is_some() && outbox.tasks.is_empty();
         if begins_early {
             self.begin_writing(group);
         }
-        outbox.answers.extend(delegated.into_iter().filter_map(|it| self.reply(it)));
+        outbox.answers.extend(delegated.into_iter().filter_map(|pending| self.reply(pending)));
         self.answer_all(outbox.answers);
         for task in outbox.tasks {
             self.begin(task)?;
@@ -99,17 +102,18 @@ impl Driver {
     ) -> io::Result<()> {
         match synced {
             DiskSyncOutcome::Group(group, took) => {
-                self.look_for_files(effects);
+                self.check_for_lost_files(effects);
                 self.clients.meter.on_synced(took);
                 self.node.step(self.now(), Input::Durable(group), effects);
             }
-            DiskSyncOutcome::Lost(file) => self.on_loss(file, effects),
+            DiskSyncOutcome::Lost(file) => self.on_file_lost(file, effects),
             DiskSyncOutcome::Failed(error) => return Err(error),
         }
         Ok(())
     }
 
-    /// See [`Node::check_free_space`]. A full disk is not checked again for a while.
+    /// Checks that the disk has space for `bytes` more; see [`Node::check_free_space`]. A full disk
+    /// is checked only once per [`SPACE_INTERVAL`].
     pub(super) fn check_free_space(
         &mut self,
         bytes: usize,
@@ -125,21 +129,23 @@ impl Driver {
         }) {
             Ok(free_space) => self.full_since = free_space.is_full().then(Instant::now),
             Err(error) if disk::is_missing(&error) => {
-                self.on_loss(directories::LOCK, effects);
+                self.on_file_lost(directories::LOCK, effects);
             }
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
-    /// Takes the events, messages and disconnects. Returns whether the node's state has changed.
+    /// Records the events in `outbox`, sends its messages, and closes the links that it names.
+    /// Returns whether the node's state must be published.
     fn send_to_peers(&mut self, outbox: &mut Outbox<Node>) -> io::Result<bool> {
         let events = take(&mut outbox.events);
         let messages = take(&mut outbox.messages);
         // The trace must have the events before their effects can be seen elsewhere.
         let has_changed =
             watchdog::at_disk(|| self.event_sink.observe(self.origin.elapsed(), events))?;
-        // A token may be used at once, so the peer port must know its invitation.
+        // Publish while an invitation is pending: its token may be used at once, so the peer port
+        // must know of it.
         let has_changed = has_changed || !self.secrets.is_empty();
         self.peers.send(&self.node, self.now(), messages);
         for peer in outbox.disconnects.drain(..) {
@@ -149,7 +155,8 @@ impl Driver {
     }
 
     fn answer_all(&mut self, mut answers: Vec<(RequestId, Answer)>) {
-        let replies = answers.iter().take_while(|(_, it)| matches!(it, Answer::Reply(..))).count();
+        let replies =
+            answers.iter().take_while(|(_, answer)| matches!(answer, Answer::Reply(..))).count();
         let is_fanout = replies > 0 && answers.len() - replies >= FANOUT_LINES_MIN;
         for (at, (request, answer)) in answers.drain(..).enumerate() {
             if is_fanout && at == replies {
@@ -185,14 +192,14 @@ impl Driver {
         }
     }
 
-    /// Builds a reply from the core's facts and those that only the daemon has. `None` if the reply
+    /// Completes a reply that needs data or threads which only the daemon has. `None` if the reply
     /// comes later, or its client has left.
     fn reply(&mut self, delegated: Delegated) -> Option<(RequestId, Answer)> {
         let Delegated { request, header, facts, .. } = delegated;
         let outcome = match facts {
             ReplyFacts::Invited { invitation, index } => {
                 let secret = *self.secrets.get(&request)?;
-                let better = self.peers.shared().addresses.better().map(|it| it.addresses);
+                let better = self.peers.shared().addresses.better().map(|better| better.addresses);
                 Ok(invite::reply(invitation, index, secret, &self.node, better.unwrap_or_default()))
             }
             ReplyFacts::BackupAllowed(params) => Err(self.begin_backup(request, params).err()?),
@@ -203,12 +210,13 @@ impl Driver {
     fn begin_backup(&mut self, request: RequestId, params: Backup) -> Result<(), Failure> {
         let source = self.node.backup_source(self.now())?;
         self.backups.begin(request, params, source)?;
-        // As an input, this would come a round later, and history could be compacted meanwhile.
+        // Call the core directly. An input would arrive a round later, when the history that the
+        // backup needs may be compacted.
         self.node.keep_changes_after(self.backups.oldest_revision());
         Ok(())
     }
 
-    /// Begins a task in the background, or does it at once if that takes no time.
+    /// Starts a task of the core in the background, or does it at once if it is quick.
     fn begin(&mut self, task: Task) -> io::Result<()> {
         match task {
             Task::WriteSnapshot(_) | Task::Release(..) | Task::MakeKey
@@ -233,7 +241,8 @@ impl Driver {
             }
             Task::Release(kind, mark) => {
                 self.storage.release(kind, mark)?;
-                // The disk may have space again, so it is checked at once.
+                // The removed files may have freed enough space, so check a full disk again at
+                // once.
                 let before = |_| Instant::now().checked_sub(SPACE_INTERVAL);
                 self.full_since = self.full_since.and_then(before);
             }
@@ -242,7 +251,8 @@ impl Driver {
         Ok(())
     }
 
-    /// The log writer stores the key, after the rename of the previous one.
+    /// Generates the node's next key. The log writer stores it, so that this happens after the
+    /// queued rename of the previous key.
     fn make_key(&mut self) {
         let store = self.keyring.make_next();
         let (sender, stored) = oneshot::channel();

@@ -9,18 +9,20 @@ use common::raft::Raft;
 use crate::driver::Driver;
 
 impl Driver {
-    /// The limits in the leader's greeting; `None` if this node leads, has no leader, or has a
-    /// leader before version 0.7.0.
+    /// The storage limits that the leader has announced. `None` if this node leads or has no
+    /// leader, or if the leader is older than 0.7.0.
     pub(super) fn leader_limits(&self) -> Option<StorageLimits> {
         self.peers.limits_of(self.node.raft().and_then(Raft::leader)?)
     }
 
-    /// The warning for the log and for `explain`, if the leader's history is too large.
+    /// The warning for the log and for `explain`, if the leader's history may grow too large for
+    /// this node.
     pub(super) fn history_warning(&self) -> Option<String> {
         warning(self.node.storage_limits().history_bytes, history_bytes_max(self.leader_limits()?))
     }
 
-    /// Logs the warning once, and again only after a leader with another size.
+    /// Logs the history warning, if any, whenever the leader's history size differs from the last
+    /// one seen.
     pub(super) fn log_history_warning(&mut self) {
         let Some(limits) = self.leader_limits() else { return };
         let leader_bytes = history_bytes_max(limits);
@@ -33,12 +35,14 @@ impl Driver {
     }
 }
 
-/// The size that the history of a leader with these limits can reach. Its quota caps that, too.
+/// The largest history that a leader with these limits keeps: its history size, or its quota if
+/// lower.
 fn history_bytes_max(limits: StorageLimits) -> u64 {
     limits.history_bytes.min(limits.quota_bytes.unwrap_or(u64::MAX))
 }
 
-/// Similar machines have slightly different default sizes, so only half of the size is reported.
+/// The warning if this node's history size is under half of the leader's. Smaller differences are
+/// normal, because similar machines have slightly different defaults.
 fn warning(own_bytes: u64, leader_bytes: u64) -> Option<String> {
     if own_bytes.saturating_mul(2) >= leader_bytes {
         return None;

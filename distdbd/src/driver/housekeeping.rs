@@ -8,22 +8,23 @@ use tokio::time::Instant;
 /// How old the listing of the data directory may get while the node is busy.
 const LISTING_AGE: Duration = Duration::from_millis(50);
 
-/// How old the view of the links' tasks, and the reading of the wall clock, may get then.
+/// How old the node's published state, and its reading of the wall clock, may get while it is busy.
 const BUSY_AGE: Duration = Duration::from_millis(100);
 
-/// How old the listing and the view may get while it is idle.
+/// How old the directory listing and the published state may get while the node is idle.
 const IDLE_AGE: Duration = Duration::from_secs(1);
 
-/// The longest sleep, whatever the heartbeat interval: deleted files and a full disk must be noticed.
+/// The longest sleep of the event loop. Deleted files and a full disk must be noticed even with a
+/// long heartbeat interval.
 pub(super) const SLEEP_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(crate) struct HousekeepingSchedule {
-    /// When the node last saved anything, or had a request.
+    /// When the node last wrote to its disk, or received a request.
     busy: Instant,
     reported: Instant,
     wall_read: Instant,
-    /// Whether the log says that the node is stalled.
+    /// Whether a stall was logged, and the node has not caught up since.
     pub(super) is_stall_logged: bool,
     /// The leader's history size that was last compared with this node's, for a warning in the log.
     pub(super) compared_history_bytes: Option<u64>,

@@ -1,5 +1,5 @@
-//! The node's metrics, in Prometheus' text format. They are read at the time of a scrape, so there
-//! is no registry. No label holds a key (O7). `alerts.yml` has the rules that go with them.
+//! The node's metrics, in Prometheus' text format. They are computed at the time of a scrape, so
+//! there is no registry. No label holds a key (O7). `alerts.yml` has the alerting rules for them.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,8 @@ use crate::driver::Driver;
 use crate::driver::diagnostics::MemberTimingMeasurements;
 use crate::process::memory::{self, MemoryShortage};
 
-/// The failures that are the node's or the cluster's fault, not the client's.
+/// The error codes that the metrics count: those that are the fault of the node or the cluster, not
+/// of the client.
 const FAILURES: [ErrorCode; 10] = [
     ErrorCode::NoLeader,
     ErrorCode::NoQuorum,
@@ -30,8 +31,9 @@ const FAILURES: [ErrorCode; 10] = [
     ErrorCode::Internal,
 ];
 
-/// The most prefixes, and locks, in a report; and the most bytes of a holder's value.
+/// The most prefixes, and the most locks, that `distdbctl top` gets.
 const ROWS_MAX: usize = 32;
+/// `distdbctl top` gets at most this many bytes of a lock holder's value.
 const HOLDER_BYTES_MAX: usize = 64;
 
 impl Driver {
@@ -41,17 +43,17 @@ impl Driver {
         let help = "The version. If it differs between nodes, finish the upgrade.";
         page.family("distdb_build_info", "gauge", help);
         page.sample(format_args!("{{version=\"{}\"}}", env!("CARGO_PKG_VERSION")), 1);
-        self.of_cluster(&status, &mut page);
-        of_progress(&status, &mut page);
-        of_agents(&status, &mut page);
-        self.of_delays(&mut page);
-        self.of_data(&status, &mut page);
-        self.of_requests(&mut page);
-        self.of_machine(&status, &mut page);
+        self.add_cluster_metrics(&status, &mut page);
+        add_progress_metrics(&status, &mut page);
+        add_agent_metrics(&status, &mut page);
+        self.add_delay_metrics(&mut page);
+        self.add_data_metrics(&status, &mut page);
+        self.add_request_metrics(&mut page);
+        self.add_machine_metrics(&status, &mut page);
         page.into_text()
     }
 
-    fn of_cluster(&self, status: &Status, page: &mut MetricsPage) {
+    fn add_cluster_metrics(&self, status: &Status, page: &mut MetricsPage) {
         let help = "Whether this node serves clients. If 0, run distdbctl explain.";
         page.gauge("distdb_ready", help, u8::from(self.ready().ok));
         if let Some(raft_mode) = self.node.raft_mode() {
@@ -67,7 +69,8 @@ impl Driver {
             if raft_mode.raft().pending_vote(self.now()).is_some() {
                 page.gauge("distdb_vote_pending", help, 1);
             }
-            let differs = self.node.causal().is_some_and(|it| it.differing_peer().is_some());
+            let differs =
+                self.node.causal().is_some_and(|causal| causal.differing_peer().is_some());
             let help = "Whether its data differs from its peers'. If 1, run distdbctl explain.";
             page.gauge(
                 "distdb_diverged",
@@ -76,25 +79,31 @@ impl Driver {
             );
         }
         let formation = &self.peers.shared().formation;
-        if [&formation.foreign, &formation.proven_foreign].iter().any(|it| !it.current().is_empty())
+        if [&formation.foreign, &formation.proven_foreign]
+            .iter()
+            .any(|found| !found.current().is_empty())
         {
             let help = "1 if a second cluster was detected. If present, run distdbctl explain.";
             page.gauge("distdb_second_cluster", help, 1);
         }
-        let mut of_peers = |name, help, value: fn(&PeerStatus) -> Option<u64>| {
+        let mut add_peer_gauge = |name, help, value: fn(&PeerStatus) -> Option<u64>| {
             page.family(name, "gauge", help);
-            for (peer, value) in status.peers.iter().filter_map(|it| Some((&it.name, value(it)?))) {
+            for (peer, value) in
+                status.peers.iter().filter_map(|peer| Some((&peer.name, value(peer)?)))
+            {
                 page.sample(format_args!("{{peer=\"{peer}\"}}"), value);
             }
         };
         let help = "Whether a peer is connected. If 0, start it, or check the network.";
-        of_peers("distdb_peer_up", help, |it| Some(u64::from(it.state != PeerState::Down)));
+        add_peer_gauge("distdb_peer_up", help, |peer| {
+            Some(u64::from(peer.state != PeerState::Down))
+        });
         let help =
             "Writes that a connected peer lacks. If it stays high, check its disk and network.";
-        of_peers("distdb_peer_lag_writes", help, PeerStatus::behind);
+        add_peer_gauge("distdb_peer_lag_writes", help, PeerStatus::behind);
     }
 
-    fn of_delays(&self, page: &mut MetricsPage) {
+    fn add_delay_metrics(&self, page: &mut MetricsPage) {
         let help = "This node's running sync, and each peer's disk and round trip. If high, run \
                     distdbctl explain.";
         page.family("distdb_delay_seconds", "gauge", help);
@@ -102,24 +111,24 @@ impl Driver {
         let mut measured = self.measured();
         for MemberTimingMeasurements { name, timing, .. } in &measured {
             let parts = [("disk", timing.sync), ("link", timing.round_trip)];
-            for (part, took) in parts.into_iter().filter_map(|(part, it)| Some((part, it?))) {
+            for (part, took) in parts.into_iter().filter_map(|(part, took)| Some((part, took?))) {
                 page.sample(
                     format_args!("{{part=\"{part}\",peer=\"{name}\"}}"),
                     took.as_secs_f64(),
                 );
             }
         }
-        measured.retain(|it| it.has_fallen_back);
+        measured.retain(|member| member.has_fallen_back);
         if !measured.is_empty() {
             let help = "Peers that have lost acknowledged entries. If any, run distdbctl explain.";
             page.family("distdb_peer_lost_entries", "gauge", help);
-            for it in &measured {
-                page.sample(format_args!("{{peer=\"{}\"}}", it.name), 1);
+            for member in &measured {
+                page.sample(format_args!("{{peer=\"{}\"}}", member.name), 1);
             }
         }
     }
 
-    fn of_data(&self, status: &Status, page: &mut MetricsPage) {
+    fn add_data_metrics(&self, status: &Status, page: &mut MetricsPage) {
         let help = "Keys in all modes. If it only grows, find the writer with distdbctl top.";
         page.gauge("distdb_keys", help, status.keys);
         if let Some(raft) = &status.raft {
@@ -148,7 +157,7 @@ impl Driver {
         }
     }
 
-    fn of_requests(&self, page: &mut MetricsPage) {
+    fn add_request_metrics(&self, page: &mut MetricsPage) {
         let meter = &self.clients.meter;
         let help = "Time to answer a read. If high, look for \"slow request\" in the log.";
         page.family("distdb_read_duration_seconds", "histogram", help).histogram("", &meter.reads);
@@ -172,7 +181,7 @@ impl Driver {
         page.counter("distdb_connections_refused_total", help, refused);
     }
 
-    fn of_machine(&self, status: &Status, page: &mut MetricsPage) {
+    fn add_machine_metrics(&self, status: &Status, page: &mut MetricsPage) {
         let help = "Time to write and sync the log. If high, give the node a faster disk.";
         page.family("distdb_disk_sync_duration_seconds", "histogram", help)
             .histogram("", &self.clients.meter.syncs);
@@ -207,7 +216,7 @@ impl Driver {
         }
     }
 
-    /// What `distdbctl top` shows.
+    /// Collects the request rates, busiest prefixes and held locks that `distdbctl top` shows.
     pub(super) fn activity(&self) -> Activity {
         let meter = &self.clients.meter;
         let mut locks = Vec::new();
@@ -225,7 +234,7 @@ impl Driver {
             now_us: micros(self.origin.elapsed()),
             reads: meter.reads,
             writes: meter.writes,
-            // The field can't be omitted, and an unknown size counts as unlimited.
+            // This field is required, so a disk of unknown size is reported as empty.
             disk_free: disk::free_ratio(self.storage.disk().path()).unwrap_or(1.0),
             prefixes: meter.busiest(Instant::now(), ROWS_MAX),
             locks,
@@ -234,8 +243,8 @@ impl Driver {
     }
 }
 
-/// The connected members that have not caught up, including this node.
-fn of_progress(status: &Status, page: &mut MetricsPage) {
+/// Adds the metrics for this node and the connected members that have not caught up.
+fn add_progress_metrics(status: &Status, page: &mut MetricsPage) {
     if status.progress == Some(MemberProgress::Stalled) {
         page.gauge(
             "distdb_stalled",
@@ -246,7 +255,8 @@ fn of_progress(status: &Status, page: &mut MetricsPage) {
     let peers = status.peers.iter().map(|peer| (&peer.name, status.progress_of(peer)));
     let own = status.progress.map(|progress| (&status.node, progress));
     let mut behind: Vec<_> = own.into_iter().chain(peers).collect();
-    behind.retain(|(_, it)| matches!(it, MemberProgress::CatchingUp | MemberProgress::Stalled));
+    behind
+        .retain(|(_, state)| matches!(state, MemberProgress::CatchingUp | MemberProgress::Stalled));
     if !behind.is_empty() {
         let help = "Members that are catching up or stalled. If any, run distdbctl explain there.";
         page.family("distdb_member_behind", "gauge", help);
@@ -257,7 +267,7 @@ fn of_progress(status: &Status, page: &mut MetricsPage) {
     }
 }
 
-fn of_agents(status: &Status, page: &mut MetricsPage) {
+fn add_agent_metrics(status: &Status, page: &mut MetricsPage) {
     let Some(agents) = status.agents else { return };
     let help = "The cluster's agents. If any are away, run distdbctl member agents.";
     page.family("distdb_agents", "gauge", help);

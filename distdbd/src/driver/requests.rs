@@ -46,7 +46,8 @@ impl Driver {
         }
     }
 
-    /// `/readyz` is `ready`. `/livez` needs only the loop: a restart does not help a hung disk.
+    /// Answers a request on the metrics port. `/livez` succeeds whenever the event loop runs, even
+    /// with a hung disk, because a restart would not help.
     pub(super) fn answer_probe(&self, probe: Probe) -> Result<String, String> {
         match probe {
             Probe::Metrics => Ok(self.metrics()),
@@ -58,7 +59,7 @@ impl Driver {
         }
     }
 
-    /// `None` if the answer comes later.
+    /// Handles a request that the daemon answers itself. Returns `None` if the answer comes later.
     fn serve(&mut self, id: RequestId, call: &Call) -> Result<Option<Reply>, Failure> {
         let now = self.now();
         Ok(Some(match DaemonOp::of(&call.request).expect("the others went to the core") {
@@ -77,7 +78,7 @@ impl Driver {
             DaemonOp::Health => Reply::Health(self.health()),
             DaemonOp::Explain(params) => {
                 let denial = self.node.explain_denial(now, call, self.host_facts());
-                if denial.is_none() && self.explains_later() {
+                if denial.is_none() && self.explain_needs_survey() {
                     self.explain_later(id, params.clone(), call.timeout);
                     return Ok(None);
                 }
@@ -87,8 +88,9 @@ impl Driver {
             DaemonOp::Init(params) => return self.init(id, params, call.timeout),
             DaemonOp::Metrics => Reply::Metrics(Metrics { text: self.metrics() }),
             DaemonOp::Fault(fault) => {
-                let is_member =
-                    |name: &str| self.node.other_members().any(|it| it.name.as_str() == name);
+                let is_member = |name: &str| {
+                    self.node.other_members().any(|member| member.name.as_str() == name)
+                };
                 Reply::Fault(self.faults.apply(fault.as_ref(), is_member)?)
             }
             DaemonOp::Trace(recent) => {
@@ -96,7 +98,7 @@ impl Driver {
             }
             DaemonOp::Inspect(inspect) => return self.inspect(id, inspect).transpose(),
             DaemonOp::BackupMore(more) => {
-                return self.backups.go_on(id, more.clone()).map(|()| None);
+                return self.backups.request_next_piece(id, more.clone()).map(|()| None);
             }
         }))
     }

@@ -1,12 +1,13 @@
-//! Fences a node that can no longer act as its member.
+//! Fences a node that can no longer safely act as a member, for one of two reasons:
 //!
 //! - Its files were deleted or replaced while it runs. Writes to an open file still succeed, but a
 //!   restart would not find them.
 //! - It has a twin, which votes and acknowledges under the same identity.
 //!
-//! So the node confirms and stores nothing more: it refuses writes, and leaves its peers, which
-//! would count its votes and acknowledgements. It keeps running, because its memory may be the only
-//! copy of the data. Requests that memory alone can't answer are refused at once.
+//! A fenced node confirms and stores nothing more. It refuses writes, and disconnects from its
+//! peers, which would count its votes and acknowledgements. It keeps running, because its memory
+//! may be the only copy of the data. Requests that can't be answered from memory are refused at
+//! once.
 
 use std::io;
 
@@ -29,7 +30,7 @@ use crate::driver::Driver;
 const ADVICE: &str = "if no other node has the data, run distdbctl backup --read stale FILE before \
                       you stop this one; then restore it, or join again";
 
-/// Whether the node still has its files, and its identity to itself.
+/// Whether the node has fenced itself, and why: it has lost its files, or has a twin.
 #[derive(Debug, Default)]
 pub(crate) struct SelfFencing {
     cause: Option<FencingCause>,
@@ -37,7 +38,7 @@ pub(crate) struct SelfFencing {
 
 #[derive(Debug)]
 enum FencingCause {
-    /// What is missing, as a sentence.
+    /// A file was lost. The text names it for the operator.
     Files(String),
     Twin,
 }
@@ -55,33 +56,35 @@ impl SelfFencing {
         matches!(self.cause, Some(FencingCause::Twin))
     }
 
-    /// Why the node is not ready, with advice.
+    /// Why the node is fenced, with advice for the operator; `None` if it is not fenced.
     pub(super) fn reason(&self) -> Option<String> {
         self.cause.as_ref().map(|cause| format!("{}; {}", cause.what(), cause.advice()))
     }
 
-    /// The status line for systemd.
+    /// The status line for systemd; `None` if the node is not fenced.
     pub(super) fn summary(&self) -> Option<String> {
         self.cause.as_ref().map(|cause| format!("{}; run distdbctl explain", cause.state()))
     }
 
-    /// The warning for `top`. `own` is this node.
+    /// The warning for `distdbctl top` if the node is fenced. `own` is this node's name.
     pub(super) fn finding(&self, own: &NodeName) -> Option<Fact> {
         let is = format!("on {own}, {}", self.cause.as_ref()?.what());
         let what = if self.has_lost_files() { "lost files" } else { "twin" };
         Some(Fact { what: what.to_owned(), is, ok: false })
     }
 
-    /// A write that was under way is not confirmed: its record may never have been written.
+    /// Fails with an unknown outcome if the node is fenced and `outcome` would confirm a write,
+    /// because the write's record may never have reached the disk.
     pub(super) fn check_write(&self, outcome: &Result<Reply, Failure>) -> Result<(), Failure> {
         let Some(cause) = &self.cause else { return Ok(()) };
-        if outcome.as_ref().is_err_and(|it| it.applied != Some(Applied::Yes)) {
+        if outcome.as_ref().is_err_and(|failure| failure.applied != Some(Applied::Yes)) {
             return Ok(());
         }
         Err(Failure { applied: Some(Applied::Unknown), ..cause.refusal() })
     }
 
-    /// Corrects a report of the core, which knows nothing of the fencing. `own` is this node.
+    /// Adds the fencing to a reply that describes this node, since the core does not know of it.
+    /// `own` is this node's name.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others do not describe this node")]
     pub(super) fn amend(&self, own: &NodeName, mut reply: Reply) -> Reply {
         let Some(cause) = &self.cause else { return reply };
@@ -103,8 +106,8 @@ impl SelfFencing {
                 }
             }
             Reply::MemberList(list) => {
-                for it in &mut list.members {
-                    unready(&mut it.member);
+                for listed in &mut list.members {
+                    unready(&mut listed.member);
                 }
             }
             Reply::Explain(explain) => {
@@ -142,14 +145,15 @@ impl FencingCause {
         }
     }
 
-    /// Clients wait for a node that is `not_ready`. After `removed` they try another one, or give
-    /// up.
+    /// The error for requests to a fenced node. Its code is `removed`, after which clients try
+    /// another node or give up. With `not_ready`, they would wait for this one.
     fn refusal(&self) -> Failure {
         Failure::new(ErrorCode::Removed, self.what()).with_hint(self.advice())
     }
 }
 
-/// Nothing that the node does while it is fenced is confirmed to anybody.
+/// Discards the records of a fenced node. That is safe because the node confirms nothing to
+/// anybody.
 impl Save<Record> for SelfFencing {
     fn save(&mut self, _: &[Record]) -> io::Result<()> {
         assert!(self.is_fenced(), "until then, the disk is used");
@@ -158,7 +162,7 @@ impl Save<Record> for SelfFencing {
 }
 
 impl Driver {
-    /// The outcome of a request that the fencing decides.
+    /// Answers or refuses a request on a fenced node. `None` if the request is handled as usual.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others go by their kind")]
     pub(super) fn answer_while_fenced(&self, request: &Request) -> Option<Result<Reply, Failure>> {
         let cause = self.fencing.cause.as_ref()?;
@@ -178,14 +182,15 @@ impl Driver {
         Some(Ok(self.fencing.amend(&node.header().node, reply)))
     }
 
-    /// Takes the log writer's listing of the files, if a new one has come.
-    pub(super) fn look_for_files(&mut self, effects: &mut Effects<Node>) {
+    /// Fences the node if the log writer's latest directory listing shows that a needed file is
+    /// lost.
+    pub(super) fn check_for_lost_files(&mut self, effects: &mut Effects<Node>) {
         if let Some(file) = self.storage.disk_mut().take_listing() {
-            self.on_loss(&file, effects);
+            self.on_file_lost(&file, effects);
         }
     }
 
-    /// Requests the next listing, if that is due. It also has the free space.
+    /// Requests a new listing of the data directory and its free space, if the last one is too old.
     pub(super) fn request_listing(&mut self) {
         let age = self.housekeeping.listing_age(Instant::now());
         if self.storage.disk().is_listing_older(age) && !self.fencing.is_fenced() {
@@ -195,17 +200,17 @@ impl Driver {
         }
     }
 
-    pub(super) fn on_loss(&mut self, file: &str, effects: &mut Effects<Node>) {
+    pub(super) fn on_file_lost(&mut self, file: &str, effects: &mut Effects<Node>) {
         let path = self.storage.disk().path().join(file);
         let what = format!("{} was truncated, deleted or replaced", path.display());
-        self.withdraw(FencingCause::Files(what), effects);
+        self.fence(FencingCause::Files(what), effects);
     }
 
     pub(super) fn on_twin(&mut self, effects: &mut Effects<Node>) {
-        self.withdraw(FencingCause::Twin, effects);
+        self.fence(FencingCause::Twin, effects);
     }
 
-    fn withdraw(&mut self, cause: FencingCause, effects: &mut Effects<Node>) {
+    fn fence(&mut self, cause: FencingCause, effects: &mut Effects<Node>) {
         if self.fencing.is_fenced() {
             return;
         }
@@ -214,8 +219,9 @@ impl Driver {
         tracing::error!(
             "{what}, so this node refuses writes and disconnects from its peers; {advice}"
         );
-        // Nothing will change here any more, so watches and waits would stay silent for ever.
-        for request in self.clients.end_long(&self.node.header(), &cause.refusal()) {
+        // End all watches and waits: a fenced node sees no more changes, so they would hang
+        // forever.
+        for request in self.clients.fail_watches_and_waits(&self.node.header(), &cause.refusal()) {
             self.node.step(self.now(), Input::Abandoned(request), effects);
         }
         self.fencing.cause = Some(cause);
@@ -239,8 +245,9 @@ fn is_served_from_memory(node: &Node, request: &Request, cause: &FencingCause) -
             let is_linearizable = matches!(request.read(), None | Some(Read::Linearizable))
                 && node.mode_of_write(request) == Mode::Raft;
             let is_alone =
-                node.raft().is_none_or(|it| it.configuration().majority() == 1 && it.leads());
-            // The twin of the only voter goes on writing.
+                node.raft().is_none_or(|raft| raft.configuration().majority() == 1 && raft.leads());
+            // Even the only voter may be out of date if it has a twin, because the twin keeps
+            // writing.
             !is_linearizable || is_alone && !matches!(cause, FencingCause::Twin)
         }
     }

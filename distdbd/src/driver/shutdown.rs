@@ -3,8 +3,8 @@
 //! 1. Draining: the clients that wait for `stopping`, such as gateways, are answered. The node
 //!    serves as usual until they have finished their work and disconnected.
 //! 2. Retiring: the socket is removed, and new requests are refused. The node transfers its
-//!    leadership, and answers the open requests of its clients and of other nodes. If its stop would
-//!    end the majority, it waits until an observer has its vote.
+//!    leadership, and answers the open requests of its clients and of other nodes. If its stop
+//!    would end the majority, it waits until an observer has taken over its vote.
 //! 3. The remaining clients are notified that the node is stopping, and everything is sent.
 //!
 //! Each step has a deadline, counted from the signal. The process must have ended after 5 s.
@@ -32,23 +32,25 @@ use crate::driver::Driver;
 const DRAINED_BY: Duration = Duration::from_millis(2_000);
 const RETIRED_BY: Duration = Duration::from_millis(3_600);
 
-/// The deadline of a node that was removed: a client may have requested the removal here.
+/// The shutdown deadline of a removed node. It leaves time to answer a client that has requested
+/// the removal on this node.
 const LEFT_BY: Duration = Duration::from_millis(500);
 
-/// Clients whose answers wait for a later sync get none.
+/// How long after the signal the node waits for its last sync. Answers that need a later one are
+/// not sent.
 const SYNCED_BY: Duration = Duration::from_millis(4_000);
 
-/// Clients that have not read their last lines by then lose them.
+/// Clients that have not read their last lines this long after the signal lose them.
 const ENDED_BY: Duration = Duration::from_millis(4_300);
 
-/// How long a former leader stays to pass back the writes that are on their way to it: longer than
-/// a round trip between continents.
+/// How long a former leader stays to return forwarded writes that are still on their way to it.
+/// This is longer than a round trip between continents.
 const PASS_BACK_TIME: Duration = Duration::from_millis(300);
 
-/// How long to wait for the next of the requests that clients have sent already.
+/// At the end of the shutdown, how long to wait for another request that a client has already sent.
 const LAST_REQUEST_TIME_MAX: Duration = Duration::from_millis(100);
 
-/// A shutdown that has begun.
+/// The state of a shutdown in progress.
 #[derive(Debug)]
 pub(crate) struct GracefulShutdown {
     begun: Instant,
@@ -61,17 +63,17 @@ pub(crate) struct GracefulShutdown {
 
 #[derive(Debug)]
 enum ShutdownPhase {
-    /// With the connections that were notified, and are still open.
+    /// Waiting for these connections to close, after they were notified of the stop.
     Draining(BTreeSet<u64>),
-    /// Retiring as the leader, or before a successor is known.
+    /// This node was the leader, and is transferring its leadership, or knows no successor yet.
     HandingOver,
-    /// Retiring as a former leader, until then.
+    /// This former leader stays until the given time, to return writes that were forwarded to it.
     PassingBack(Instant),
     Retiring,
 }
 
 impl GracefulShutdown {
-    /// When the loop has to look at it again.
+    /// When the event loop must wake up to continue the shutdown.
     pub(super) fn deadline(&self) -> Instant {
         if let ShutdownPhase::PassingBack(until) = self.step {
             until.min(self.until)
@@ -86,7 +88,7 @@ pub(super) fn refusal() -> Failure {
 }
 
 impl Driver {
-    /// Begins to stop.
+    /// Begins the graceful shutdown.
     pub(super) fn on_signal(&mut self, signal: &'static str) {
         tracing::info!(signal, "shutting down");
         self.supervisor.stopping();
@@ -99,13 +101,14 @@ impl Driver {
 
     fn voter_names(&self) -> Vec<NodeName> {
         let members = self.node.raft().into_iter().flat_map(|raft| raft.configuration().members());
-        members.filter(|(_, it)| it.votes).map(|(_, it)| it.name.clone()).collect()
+        members.filter(|(_, member)| member.votes).map(|(_, member)| member.name.clone()).collect()
     }
 
-    /// Someone who shuts everything down must know which machines the next start needs.
+    /// Logs the voters if they have changed during the shutdown. An operator who stops the whole
+    /// cluster must know which machines the next start needs.
     fn warn_of_moved_votes(&self) {
         let mut voters = self.voter_names();
-        if self.shutdown.as_ref().is_some_and(|it| it.voters != voters) {
+        if self.shutdown.as_ref().is_some_and(|shutdown| shutdown.voters != voters) {
             voters.sort();
             let names: Vec<_> = voters.iter().map(NodeName::as_str).collect();
             tracing::warn!(
@@ -115,7 +118,8 @@ impl Driver {
         }
     }
 
-    /// Announces the stop, and retires once the notified clients have left.
+    /// While draining, notifies the clients that wait for the stop. Begins to retire once they have
+    /// disconnected, or the time is up.
     pub(super) fn await_drain(&mut self, effects: &mut Effects<Node>) {
         let now = self.now();
         let Some(GracefulShutdown { begun, until, step, .. }) = &mut self.shutdown else { return };
@@ -133,13 +137,14 @@ impl Driver {
         self.node.step(now, Input::Retire, effects);
     }
 
-    /// The outcome of a request that the shutdown decides.
+    /// Refuses a request because of the shutdown. `None` if the request is handled as usual.
     pub(super) fn answer_during_shutdown(
         &self,
         request: &Request,
     ) -> Option<Result<Reply, Failure>> {
         match (&self.shutdown.as_ref()?.step, request) {
-            // A script that waits for the restarted node must not get this one's answer.
+            // A script that waits for the restarted node must not get its answer from the stopping
+            // one.
             (
                 ShutdownPhase::Draining(_),
                 Request::Explain(_) | Request::Wait(Synced | Members(_) | Leader),
@@ -154,9 +159,10 @@ impl Driver {
         }
     }
 
-    /// The member at `address` refuses this node as removed. That is also how the survivor of a
-    /// recovery answers, and this node's data may be the better copy. So nothing is saved.
-    pub(super) fn on_shut_out(
+    /// Handles the claim of the member at `address` that this node was removed. The claim is not
+    /// saved, because the survivor of a recovery makes it too, and this node may have the better
+    /// data.
+    pub(super) fn on_refused_as_removed(
         &mut self,
         address: &str,
         may_be_recovery: bool,
@@ -178,7 +184,8 @@ impl Driver {
         let path = self.storage.disk().path().display();
         let own = self.node.own_causal_writes_lost_by_removal();
         let of_others = self.node.causal_writes_lost_by_removal().saturating_sub(own);
-        // A recovery reaches this node only as another node's claim, never through its own log.
+        // If this node's own log still lists it as a member, the removal may be due to a recovery,
+        // which never reaches that log.
         let is_unrecorded = self.node.raft().is_some_and(Raft::is_member);
         if own > 0 && is_unrecorded {
             tracing::warn!(
@@ -229,7 +236,8 @@ impl Driver {
         });
     }
 
-    /// Whether the loop can end: there is nothing left to hand over or to answer, or no time.
+    /// Advances the shutdown, and returns whether the event loop can end: nothing is left to hand
+    /// over or to answer, or the deadline has passed.
     pub(super) fn may_end(&mut self) -> bool {
         let is_vote_needed = self.shutdown.is_some() && self.is_vote_needed();
         let Some(GracefulShutdown { until, step, .. }) = &mut self.shutdown else { return false };
@@ -263,13 +271,16 @@ impl Driver {
         self.node.raft().is_some_and(|raft| raft.must_delay_stop(self.now()))
     }
 
-    /// Answers the remaining clients, and sends everything.
+    /// Finishes the shutdown: answers the remaining clients, and sends all queued messages and
+    /// replies.
     pub(super) async fn end(mut self, mut signals: ShutdownSignals) -> io::Result<()> {
         let begun = self.shutdown.as_ref().expect("the loop has ended").begun;
         self.warn_of_moved_votes();
         self.warn_of_unsent_writes();
-        // After a pause of the process, the answers still get their time.
-        let begun = Instant::now().checked_sub(RETIRED_BY).map_or(begun, |it| it.max(begun));
+        // If the process was paused past its deadline, move the start, so that answers still get
+        // their time.
+        let begun =
+            Instant::now().checked_sub(RETIRED_BY).map_or(begun, |earliest| earliest.max(begun));
         let mut effects = Effects::default();
         self.refuse_held(&mut effects);
         self.node.step(self.now(), Input::Stop, &mut effects);
@@ -282,9 +293,9 @@ impl Driver {
         Ok(())
     }
 
-    /// A node that was removed has said so already.
+    /// Warns of causal writes that only this node may have. A removed node has already logged that.
     fn warn_of_unsent_writes(&self) {
-        let is_removed = self.node.raft().is_some_and(|it| it.standing() == Standing::Removed);
+        let is_removed = self.node.raft().is_some_and(|raft| raft.standing() == Standing::Removed);
         let unsent = self.node.unsent_causal_writes();
         if unsent > 0 && !is_removed {
             tracing::warn!(
@@ -305,18 +316,21 @@ impl Driver {
         self.storage.disk_mut().submit(None, Duration::ZERO);
         drop(self.storage);
         let header = self.node.header();
-        tokio::join!(self.peers.finish(), dismiss(self.clients, self.client_inputs, header));
-        drop(self.registry); // The links to agents are among the writers.
+        tokio::join!(
+            self.peers.finish(),
+            refuse_remaining_requests(self.clients, self.client_inputs, header)
+        );
+        drop(self.registry); // Ends the links to agents, which are among the writers.
         self.client_writers.close();
         self.client_writers.wait().await;
-        // The channel ends with the log writer.
+        // Wait for the log writer to exit, which closes this channel.
         let _ = timeout_at(synced_by, self.synced.recv()).await;
         Ok(())
     }
 }
 
-/// Refuses each request that a client has managed to send, and ends the connections.
-async fn dismiss(
+/// Refuses the requests that clients have already sent, and ends the connections.
+async fn refuse_remaining_requests(
     mut clients: ConnectedClients,
     mut inputs: mpsc::Receiver<ClientInput>,
     header: Header,

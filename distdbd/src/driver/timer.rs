@@ -1,4 +1,4 @@
-//! The loop's timer. It may ring too early, and is then set again.
+//! The event loop's timer. It may fire too early, in which case the loop sets it again.
 //!
 //! tokio's timers sit in a wheel with slots of 64 ms. The runtime wakes once at the start of a slot
 //! and again at the deadline, and wakes itself whenever an earlier timer is set. That doubles the
@@ -14,13 +14,14 @@ use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFl
 use tokio::net::unix::pipe::Receiver;
 use tokio::time::{Instant, Sleep};
 
-/// A deadline is distant from here on.
+/// A deadline that is at least this far away uses the kernel's timer instead of tokio's.
 const DISTANT: Duration = Duration::from_millis(30);
 
 pub(super) struct EventLoopTimer {
     near: Pin<Box<Sleep>>,
     is_near_set: bool,
-    /// `None` if the kernel has refused it; then tokio has all deadlines.
+    /// The timer for distant deadlines. `None` if it could not be created; then tokio handles all
+    /// deadlines.
     distant: Option<KernelTimer>,
 }
 
@@ -30,8 +31,9 @@ impl EventLoopTimer {
         Self { near, is_near_set: false, distant: KernelTimer::new().ok() }
     }
 
-    /// Makes it ring at `deadline` or before. That may take a system call, so only a node that
-    /// `is_quiet` postpones it, and saves a wake-up.
+    /// Makes the timer fire at `deadline` or earlier. An earlier setting is normally kept, because
+    /// changing it may take a system call. If the node `is_quiet`, it is postponed to save a
+    /// wake-up.
     pub(super) fn set(&mut self, now: Instant, deadline: Instant, is_quiet: bool) {
         self.is_near_set &= !self.near.is_elapsed();
         let due = self.distant.as_ref().and_then(|timer| timer.due).filter(|due| now < *due);
@@ -47,8 +49,8 @@ impl EventLoopTimer {
         }
     }
 
-    /// Waits until it rings. It can be cancelled.
-    pub(super) async fn rung(&mut self) {
+    /// Waits until the timer fires. The wait can safely be cancelled.
+    pub(super) async fn fired(&mut self) {
         let Some(distant) = &self.distant else { return self.near.as_mut().await };
         tokio::select! {
             biased;
@@ -60,7 +62,8 @@ impl EventLoopTimer {
 
 struct KernelTimer {
     timer: TimerFd,
-    /// The timer's descriptor. This type is tokio's safe way to wait for a descriptor.
+    /// A duplicate of the timer's descriptor. A pipe receiver is tokio's way to wait for a
+    /// descriptor without unsafe code.
     readiness: Receiver,
     due: Option<Instant>,
 }
@@ -73,14 +76,15 @@ impl KernelTimer {
         Ok(Self { timer, readiness, due: None })
     }
 
-    /// `deadline` must be after `now`.
+    /// Sets the timer to `deadline`, which must be after `now`.
     fn set(&mut self, now: Instant, deadline: Instant) -> io::Result<()> {
         self.timer.set(Expiration::OneShot((deadline - now).into()), TimerSetTimeFlags::empty())?;
         self.due = Some(deadline);
         Ok(())
     }
 
-    /// The timer is not read: setting it resets it, and each expiry is a new event.
+    /// Waits until the timer expires. The descriptor need not be read: setting the timer resets it,
+    /// and each expiry is a new readiness event.
     async fn expired(&self) {
         if self.readiness.readable().await.is_ok() {
             let _ = self.readiness.try_io(|| Err::<(), _>(io::ErrorKind::WouldBlock.into()));
@@ -99,8 +103,8 @@ mod tests {
         for wait in [DISTANT, DISTANT, Duration::from_millis(2), DISTANT] {
             let now = Instant::now();
             loop_timer.set(now, now + wait, false);
-            let rung = tokio::time::timeout(Duration::from_secs(30), loop_timer.rung()).await;
-            assert!(rung.is_ok() && now.elapsed() >= wait, "{wait:?}");
+            let fired = tokio::time::timeout(Duration::from_secs(30), loop_timer.fired()).await;
+            assert!(fired.is_ok() && now.elapsed() >= wait, "{wait:?}");
         }
     }
 

@@ -21,42 +21,43 @@ use crate::peers::PeerInput;
 /// How often to check whether a slow client has read the lines of its watches.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(5);
 
-/// How long a busy node polls before it sleeps: being woken takes about as long. Polling for longer
-/// takes most of a core, and does not raise the rate of writes.
+/// How long a busy node polls for input before it sleeps. Being woken takes about as long. Longer
+/// polling takes most of a core, and does not raise the rate of writes.
 const AWAKE_TIME_MAX: Duration = Duration::from_micros(60);
 
-/// A node is busy after so many waits in a row that were shorter than this. A heartbeat causes
-/// fewer, so a quiet node does not poll.
+/// The node counts as busy, and polls, after this many waits in a row below [`SHORT_WAIT`]. A
+/// heartbeat causes fewer, so an idle node does not poll.
 const SHORT_WAITS: u32 = 16;
 const SHORT_WAIT: Duration = Duration::from_millis(1);
 
-/// A node is quiet after a wait this long.
+/// After a wait this long, the node counts as quiet, and postpones its timer to save wake-ups.
 const QUIET_WAIT: Duration = Duration::from_millis(10);
 
-/// What the loop waits for.
+/// Why the event loop woke up.
 pub(super) enum EventLoopWakeReason {
     Peer(PeerInput),
     Client(ClientInput),
     Written(SnapshotWriteResult),
     Synced(DiskSyncOutcome),
-    /// A job of the core has ended. The next commit finds its result.
-    Worked(Result<(), tokio::task::JoinError>),
+    /// A background job of the core has ended. The next commit picks up its result.
+    JobEnded(Result<(), tokio::task::JoinError>),
     Deadline,
+    /// The backlog of a link has shrunk, so held writes may proceed.
     Drained,
-    /// A client's connection may be writable again.
+    /// Work is left from the last round: unsent answers, watches that can catch up, or held inputs.
     Writable,
     Signal(&'static str),
 }
 
 impl EventLoopWakeReason {
-    /// How much it may add to the log, in bytes.
+    /// How many bytes the input may add to the log.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Peer(input) => input.bytes(),
             Self::Client(input) => input.bytes(),
             Self::Written(_)
             | Self::Synced(_)
-            | Self::Worked(_)
+            | Self::JobEnded(_)
             | Self::Deadline
             | Self::Drained
             | Self::Writable
@@ -65,16 +66,17 @@ impl EventLoopWakeReason {
     }
 }
 
-/// What the loop keeps from one wait to the next.
+/// The state that the event loop keeps from one wait to the next.
 pub(super) struct EventLoopWaitState {
     loop_timer: EventLoopTimer,
     /// How long the last wait took.
     waited: Duration,
-    /// The short waits in a row.
-    short: u32,
+    /// The number of consecutive waits below [`SHORT_WAIT`], up to [`SHORT_WAITS`].
+    short_waits: u32,
     /// The longest wait that the watchdog and housekeeping allow.
     wait_max: Duration,
-    /// On a single core, polling only delays the threads that the loop waits for.
+    /// Whether the loop polls before it sleeps. On a single core it does not, because that would
+    /// only delay the threads that it waits for.
     may_poll: bool,
 }
 
@@ -85,7 +87,7 @@ impl EventLoopWaitState {
         Self {
             loop_timer: EventLoopTimer::new(),
             waited: Duration::ZERO,
-            short: 0,
+            short_waits: 0,
             wait_max,
             may_poll,
         }
@@ -100,29 +102,32 @@ impl Driver {
     ) -> EventLoopWakeReason {
         let deadline = self.node.deadline().map(|Time(since)| self.origin + since);
         let space_check = self.full_since.map(|since| since + SPACE_INTERVAL);
-        let turn = self.clients.deadline().into_iter().chain(self.held.deadline()).min();
-        let turn = turn.map(Instant::from_std);
+        let client_deadline = self.clients.deadline().into_iter().chain(self.held.deadline()).min();
+        let client_deadline = client_deadline.map(Instant::from_std);
         let (is_catching_up, is_writable) = self.catch_up_state();
-        let look = (is_catching_up && !is_writable).then(|| Instant::now() + CATCH_UP_INTERVAL);
+        let catch_up_check =
+            (is_catching_up && !is_writable).then(|| Instant::now() + CATCH_UP_INTERVAL);
         let shutdown = self.shutdown.as_ref().map(GracefulShutdown::deadline);
-        let deadlines = [deadline, space_check, look, turn, shutdown].into_iter().flatten();
+        let deadlines = [deadline, space_check, catch_up_check, client_deadline, shutdown]
+            .into_iter()
+            .flatten();
         let deadline = deadlines.fold(Instant::now() + waiting.wait_max, Instant::min);
-        let EventLoopWaitState { loop_timer, short, waited, may_poll, .. } = waiting;
+        let EventLoopWaitState { loop_timer, short_waits, waited, may_poll, .. } = waiting;
         let begun = Instant::now();
         let has_work = is_writable || self.clients.has_more();
         loop_timer.set(begun, deadline, *waited >= QUIET_WAIT);
         let has_work = has_work || self.can_release();
-        if *may_poll && *short == SHORT_WAITS && !has_work {
-            self.stay_awake(begun + AWAKE_TIME_MAX).await;
+        if *may_poll && *short_waits == SHORT_WAITS && !has_work {
+            self.poll_for_input(begun + AWAKE_TIME_MAX).await;
         }
         let wake = self.select(signals, loop_timer, has_work).await;
         *waited = begun.elapsed();
         self.clients.meter.idle += *waited;
-        *short = if *waited < SHORT_WAIT { SHORT_WAITS.min(*short + 1) } else { 0 };
+        *short_waits = if *waited < SHORT_WAIT { SHORT_WAITS.min(*short_waits + 1) } else { 0 };
         wake
     }
 
-    /// Waits for any source, and sleeps if none is ready.
+    /// Waits for the next input, signal or deadline. With `has_work`, it only yields once.
     async fn select(
         &mut self,
         signals: &mut ShutdownSignals,
@@ -132,24 +137,24 @@ impl Driver {
         tokio::select! {
             biased;
             name = signals.next() => EventLoopWakeReason::Signal(name),
-            // Before the inputs: under load, polling always finds one.
+            // Check syncs before inputs, because under load there is always an input.
             synced = self.synced.recv() => {
                 EventLoopWakeReason::Synced(synced.unwrap_or_else(DiskSyncOutcome::ended))
             }
             Some(outcome) = self.written.recv() => EventLoopWakeReason::Written(outcome),
-            Some(ended) = self.jobs.join_next() => EventLoopWakeReason::Worked(ended),
+            Some(ended) = self.jobs.join_next() => EventLoopWakeReason::JobEnded(ended),
             Some(input) = self.peer_inputs.recv() => EventLoopWakeReason::Peer(input),
             Some(input) = self.client_inputs.recv() => EventLoopWakeReason::Client(input),
-            () = loop_timer.rung() => EventLoopWakeReason::Deadline,
+            () = loop_timer.fired() => EventLoopWakeReason::Deadline,
             () = self.drained.notified(), if !self.held.is_empty() => EventLoopWakeReason::Drained,
-            // Let the tasks of all connections run before the next part.
+            // Let the tasks of all connections run before the remaining work continues.
             () = tokio::task::yield_now(), if has_work => EventLoopWakeReason::Writable,
         }
     }
 
-    /// Polls the sockets until there is an input. Other processes come first: the one that is
-    /// waited for may need this processor.
-    async fn stay_awake(&mut self, until: Instant) {
+    /// Polls the sockets until there is an input, or until `until`. It yields the processor each
+    /// time, because the process that sends the input may need it.
+    async fn poll_for_input(&mut self, until: Instant) {
         while self.peer_inputs.is_empty()
             && self.client_inputs.is_empty()
             && self.synced.is_empty()
@@ -160,7 +165,8 @@ impl Driver {
         }
     }
 
-    /// Whether there are watches that lack changes, and whether any of their clients is writable.
+    /// Returns whether any watch is catching up, and whether any such watch's client can take more
+    /// lines.
     fn catch_up_state(&self) -> (bool, bool) {
         let mut lagging = self.node.catching_up().peekable();
         let is_catching_up = lagging.peek().is_some();

@@ -1,7 +1,7 @@
 //! The audit log: it records who requests changes. Permitted administrative requests are always
 //! logged; denied ones and other writes only at debug level. Values are never logged.
 //!
-//! The line is written before the request is judged, so a refusal gets a second one.
+//! A request is logged before it is carried out, so one that is then refused gets a second line.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,20 +16,21 @@ use common::ops::trust::Invite;
 use common::protocol::RequestId;
 use tracing::Level;
 
-/// So that no writer can fill the log with a few requests.
+/// The most characters of keys in one line, so that no client can fill the log with a few requests.
 const KEYS_CHARS_MAX: usize = 256;
 
-/// The most logged requests that wait for an answer. One whose client has left may never get it.
+/// The most logged requests that are remembered until their answer. A request whose client has left
+/// may never get one.
 const OPEN_MAX: usize = 1_024;
 
-/// The most lines about refusals in a period. The next line has the number of those left out.
+/// The most refusals that are logged per [`PERIOD`]. The next line says how many were omitted.
 const REFUSALS_MAX: u64 = 60;
 const PERIOD: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
 pub(crate) struct AuditLog {
     open: BTreeMap<RequestId, LoggedRequest>,
-    /// The start of the period, and its refusals.
+    /// When the current rate-limiting period began, and the number of refusals in it.
     period: Option<(Instant, u64)>,
     omitted: u64,
 }
@@ -43,7 +44,8 @@ struct LoggedRequest {
 }
 
 impl AuditLog {
-    /// Logs a call before it is carried out, so that nothing takes effect without a line.
+    /// Logs a request before it is carried out, so that no change takes effect without being
+    /// logged.
     pub(super) fn on_request(&mut self, node: &Node, id: RequestId, call: &mut Call) {
         let Some(logged) = log(node, call) else { return };
         if self.open.len() >= OPEN_MAX {
@@ -52,11 +54,11 @@ impl AuditLog {
         self.open.insert(id, logged);
     }
 
-    /// Logs it if a request that has a line was refused.
+    /// Logs the refusal of a request that was logged at level `info`. Other replies are not logged.
     pub(in crate::driver) fn on_reply(&mut self, id: RequestId, failure: Option<&Failure>) {
-        let is_refusal = |it: &&Failure| match it.applied {
+        let is_refusal = |failure: &&Failure| match failure.applied {
             Some(applied) => applied == Applied::No,
-            None => it.code == ErrorCode::Denied,
+            None => failure.code == ErrorCode::Denied,
         };
         let Some((logged, failure)) = self.open.remove(&id).zip(failure.filter(is_refusal)) else {
             return;
@@ -69,26 +71,28 @@ impl AuditLog {
             return;
         }
         let LoggedRequest { user, uid, etcd_user, op, what } = logged;
-        let omitted = Some(std::mem::take(&mut self.omitted)).filter(|it| *it > 0);
+        let omitted = Some(std::mem::take(&mut self.omitted)).filter(|count| *count > 0);
         let error = failure.code.as_str();
         tracing::info!(user, uid, etcd_user, op, error, omitted, %what, "change refused");
     }
 }
 
-/// Returns the request if its line has the level `info`.
+/// Logs a request if it asks for a change. Returns its details if it was logged at level `info`.
 fn log(node: &Node, call: &mut Call) -> Option<LoggedRequest> {
     let administers = call.request.administers();
     if !(administers || tracing::enabled!(Level::DEBUG) && call.request.is_write()) {
         return None;
     }
-    // A named user may have got the permission with an entry that this node has yet to apply.
-    let is_named = call.request.etcd_user().is_some_and(|it| !it.name.is_empty());
+    // Count a named etcd user as allowed: the log entry that grants the permission may not be
+    // applied on this node yet.
+    let is_named = call.request.etcd_user().is_some_and(|user| !user.name.is_empty());
     let allowed = node.permit(call).is_ok() && (is_named || node.would_authorize(&call.request));
     let (uid, user, node) = call.user.as_ref()?.actor.parts()?;
     let op = call.request.name();
     let what = || details(call.request.unwrapped());
-    let etcd_user = call.request.etcd_user().map(|it| &*it.name).filter(|it| !it.is_empty());
-    // Anybody can send refused requests without end.
+    let etcd_user =
+        call.request.etcd_user().map(|user| &*user.name).filter(|name| !name.is_empty());
+    // Denied requests are logged only at debug level, because anybody can send them without limit.
     if !(administers && allowed) {
         tracing::debug!(node, user, uid, etcd_user, op, what = %what(), allowed, "change requested");
         return None;
@@ -116,7 +120,7 @@ fn details(request: &Request) -> String {
         }
         return shown;
     }
-    // The whole hash is enough to impersonate the cluster.
+    // Log only the secret's id: its full hash is enough to impersonate the cluster.
     if let Request::Secrets(params) = request
         && let Some(added) = params.added()
     {

@@ -1,5 +1,6 @@
-//! Streams backups to clients. Each connection has a thread that encodes the next piece while the
-//! client handles the last one. So the event loop never waits for it, and two pieces are in memory.
+//! Streams backups to clients in pieces. Each connection has a thread that encodes the next piece
+//! while the client handles the last one. So the event loop never waits for the encoding, and only
+//! two pieces are in memory.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -14,16 +15,17 @@ use common::protocol::RequestId;
 
 use crate::control::ClientInput;
 
-/// The size of a piece: the loop needs less than a millisecond to send it.
+/// The size of one piece of a backup. The event loop needs less than a millisecond to send it.
 const PIECE_BYTES: usize = 192 * 1024;
 
-/// The most connections with backups. Each keeps old values in memory that were replaced since.
+/// The most connections with a backup. Each backup keeps values in memory that were overwritten
+/// since it began.
 const BACKUPS_MAX: usize = 4;
 
-/// How long these values are kept for a client that requests nothing.
+/// How long a backup's state is kept in memory for a client that requests no further piece.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// The backups of all connections.
+/// The backups in progress, by connection.
 #[derive(Debug)]
 pub(crate) struct BackupStreams {
     threads: BTreeMap<u64, Sender<(RequestId, BackupEncoderCommand)>>,
@@ -67,12 +69,17 @@ impl BackupStreams {
         self.forward(request, BackupEncoderCommand::Begin(Box::new(source), params))
     }
 
-    /// The revision after which a connected client may ask for changes.
+    /// The oldest revision that a connected client has backed up. The node must keep the changes
+    /// after it, because the client may request them next.
     pub(crate) fn oldest_revision(&self) -> Option<u64> {
         self.revisions.values().copied().min()
     }
 
-    pub(super) fn go_on(&self, request: RequestId, more: BackupMore) -> Result<(), Failure> {
+    pub(super) fn request_next_piece(
+        &self,
+        request: RequestId,
+        more: BackupMore,
+    ) -> Result<(), Failure> {
         self.forward(request, BackupEncoderCommand::More(more))
     }
 
@@ -92,11 +99,11 @@ fn none_open() -> Failure {
         .with_hint("a backup is cancelled if it is not read for 10 minutes")
 }
 
-/// The thread of a connection.
+/// The state of the thread that encodes one connection's backups.
 struct BackupEncoder {
     requests: Receiver<(RequestId, BackupEncoderCommand)>,
     pieces: tokio::sync::mpsc::Sender<ClientInput>,
-    /// The request that the next piece answers, once it has come.
+    /// The request that the next piece answers; `None` until the client has asked for that piece.
     request: Option<RequestId>,
     bytes: Vec<u8>,
     revision: u64,
@@ -135,7 +142,7 @@ impl BackupEncoder {
         Ok(command)
     }
 
-    /// Waits until the client has asked for the piece.
+    /// Sends the buffered bytes as one piece, after waiting for the client to request it.
     fn send_piece(&mut self, more: bool) -> io::Result<()> {
         while self.request.is_none() {
             let command = self.next_request().map_err(io::Error::other)?;
@@ -153,13 +160,13 @@ impl BackupEncoder {
     fn answer(&mut self, outcome: Result<BackupPiece, Failure>) {
         let id = self.request.take().expect("only a request is answered");
         let outcome = outcome.map(Reply::Backup);
-        // The receiver ends only when the process does.
+        // Sending fails only while the process is exiting.
         let _ = self.pieces.blocking_send(ClientInput::Answered { id, outcome });
     }
 }
 
 impl Write for BackupEncoder {
-    /// Waits for the client whenever a piece is full.
+    /// Buffers `bytes`. If the buffer is full, this first blocks until the client has requested it.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.bytes.len() == PIECE_BYTES {
             self.send_piece(true)?;

@@ -18,31 +18,34 @@ use crate::control::ClientInput;
 use crate::driver::Driver;
 use crate::peers::remote_report;
 
-/// The most events, and lines of the log, in a report.
+/// The most trace events, and the most log lines, in a report.
 const LINES_MAX: usize = 200;
 
 /// The most events about links, roles and members that `top` gets.
 const STATE_CHANGES_MAX: usize = 32;
 
-/// The most connected users in a report, and the most processes of each that are looked at.
+/// The most connected users in a report.
 const USERS_MAX: usize = 50;
+/// The most processes of each connected user whose program names are read.
 const PROCESSES_MAX: usize = 20;
 
-/// A longer line of the log is cut.
+/// Log lines in a report are cut to this length.
 const LINE_BYTES_MAX: usize = 1_024;
 
-/// The members of events whose texts can't be keys or values.
-const HARMLESS: [&str; 10] =
+/// The text fields of trace events that never hold keys or values, and so stay in a report without
+/// keys.
+const FIELDS_WITHOUT_KEYS: [&str; 10] =
     ["ev", "node", "node_id", "peer", "from", "to", "leader", "donor", "ballot", "how"];
 
-static LOG_END: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
+static RECENT_LOG_LINES: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
 
-/// Keeps the last lines of the log. Each write is one line.
+/// A log destination that keeps the last lines in memory for bug reports. Each write must be one
+/// line.
 pub(crate) struct RecentLogLines;
 
 impl io::Write for RecentLogLines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let mut lines = LOG_END.lock().expect("no holder panics");
+        let mut lines = RECENT_LOG_LINES.lock().expect("no holder panics");
         if lines.len() == LINES_MAX {
             lines.pop_front();
         }
@@ -56,17 +59,23 @@ impl io::Write for RecentLogLines {
     }
 }
 
-/// The flags, without the token. A flag for a file may hold a token or the secret by mistake.
+/// The daemon's flags for a bug report, without join tokens. Flags that name a file are omitted
+/// where they may hold a token or the secret by mistake.
 pub(crate) fn settings(args: &DaemonArgs) -> Vec<String> {
     let join = Vec::new();
-    let join_file = args.join_file.clone().filter(|it| it.exists());
+    let join_file = args.join_file.clone().filter(|path| path.exists());
     let shown = format!("{:?}", DaemonArgs { join, join_file, secret_file: None, ..args.clone() });
     let fields = shown.trim_start_matches("DaemonArgs { ").trim_end_matches(" }");
-    fields.split(", ").filter(|it| !it.starts_with("secret_file:")).map(str::to_owned).collect()
+    fields
+        .split(", ")
+        .filter(|field| !field.starts_with("secret_file:"))
+        .map(str::to_owned)
+        .collect()
 }
 
 impl Driver {
-    /// `None` if another member is asked, and the answer comes later.
+    /// Answers a request for a member's report. `None` if the report is fetched from another
+    /// member, in which case the answer comes later.
     pub(super) fn inspect(
         &self,
         id: RequestId,
@@ -80,7 +89,8 @@ impl Driver {
         let Some(name) = params.member.as_deref().filter(|name| *name != own.as_str()) else {
             return Some(Ok(to_reply(self.own_report(purpose))));
         };
-        let Some(member) = self.node.other_members().find(|it| it.name.as_str() == name) else {
+        let Some(member) = self.node.other_members().find(|member| member.name.as_str() == name)
+        else {
             return Some(Err(Failure::new(ErrorCode::NotFound, "no member has that name")));
         };
         let shared = self.peers.shared().clone();
@@ -91,7 +101,7 @@ impl Driver {
             let silent =
                 |error| Failure::new(ErrorCode::Timeout, format!("can't reach {name}: {error}"));
             let outcome = fetched.await.map(to_reply).map_err(silent);
-            // The receiver ends only when the process does.
+            // Sending fails only while the process is exiting.
             let _ = answers.send(ClientInput::Answered { id, outcome }).await;
         });
         None
@@ -108,7 +118,7 @@ impl Driver {
                 "settings": self.settings,
                 "users": self.connected_users(),
                 "trace": self.event_sink.recent(self.origin.elapsed(), recent),
-                "log": *LOG_END.lock().expect("no holder panics"),
+                "log": *RECENT_LOG_LINES.lock().expect("no holder panics"),
             })
         };
         let own = self.node.header().node;
@@ -119,8 +129,8 @@ impl Driver {
         Report { report }
     }
 
-    /// Those whom a first access rule would lock out, with the names of their programs. Under
-    /// systemd, those are hidden from us.
+    /// Lists the connected users whom the first access rule would lock out, with the names of their
+    /// programs. Under systemd, the daemon can't see those names.
     fn connected_users(&self) -> Vec<Value> {
         let mut users = BTreeMap::new();
         for (user, peer) in self.clients.unprivileged_users() {
@@ -130,7 +140,7 @@ impl Driver {
         let describe = |(user, pids): (&User, BTreeSet<_>)| {
             let program = |pid| fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
             let programs = pids.into_iter().take(PROCESSES_MAX).map(program);
-            let programs: BTreeSet<_> = programs.map(|it| it.trim_end().to_owned()).collect();
+            let programs: BTreeSet<_> = programs.map(|name| name.trim_end().to_owned()).collect();
             json!({ "user": user.actor.user(), "names": user.names, "programs": programs })
         };
         users.into_values().take(USERS_MAX).map(describe).collect()
@@ -142,14 +152,17 @@ fn without_keys(Report { mut report }: Report) -> Report {
         mode.remove("prefix");
     }
     for event in list(&mut report, "/trace/events").filter_map(Value::as_object_mut) {
-        event.retain(|name, it| {
-            it.is_number() || it.is_boolean() || it.is_string() && HARMLESS.contains(&&**name)
+        event.retain(|name, value| {
+            value.is_number()
+                || value.is_boolean()
+                || value.is_string() && FIELDS_WITHOUT_KEYS.contains(&&**name)
         });
     }
     for line in list(&mut report, "/log") {
-        // Only the lines of `audit` have keys, in their last field.
+        // Only the lines of the audit log contain keys, in their last field, `what`.
         if let Value::String(line) = line
-            && let Some(at) = [" what=", "\"what\":"].iter().filter_map(|it| line.find(it)).min()
+            && let Some(at) =
+                [" what=", "\"what\":"].iter().filter_map(|field| line.find(field)).min()
         {
             line.truncate(at);
         }

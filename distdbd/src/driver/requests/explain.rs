@@ -1,5 +1,5 @@
-//! `explain` while members are missing: the other members are queried first, outside of the event
-//! loop.
+//! Answers `explain` while members are missing. A background task first queries the other members
+//! for what they know, which is called a survey.
 
 use std::time::Duration;
 
@@ -14,33 +14,35 @@ use crate::driver::Driver;
 use crate::peers::PeerInput;
 use crate::peers::member_survey::{MemberSurveyor, SurveyedExplainRequest};
 
-/// How long a member has for each step of its answer. An operator waits meanwhile.
+/// How long a member has for each step of a survey. It is short, because an operator is waiting.
 const SURVEY_STEP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Within this time after a start, every member that runs has dialled this node.
+/// The node counts as just started for this long. By then, every running member has dialled it.
 const START_TIME: Duration = Duration::from_secs(2);
 
-/// While so many requests wait for a survey, further ones get this node's own knowledge.
+/// The most `explain` requests that wait for a survey. Further ones are answered from this node's
+/// own knowledge.
 const WAITING_MAX: usize = 256;
 
-/// The requests that wait for the survey. They share one, so that clients can't multiply the
-/// connections.
+/// The `explain` requests that wait for a survey of the other members. They share one survey, so
+/// that clients can't multiply the connections to peers.
 #[derive(Debug, Default)]
 pub(crate) struct PendingExplainRequests {
     waiting: usize,
-    /// The answers so far. The channel closes when the survey is complete.
+    /// The members' answers so far. The channel closes when the survey is complete.
     survey: Option<watch::Receiver<Survey>>,
 }
 
 impl Driver {
     /// Whether an `explain` should wait for the other members.
-    pub(super) fn explains_later(&self) -> bool {
+    pub(super) fn explain_needs_survey(&self) -> bool {
         (self.node.wants_survey() || !self.peers.shared().left_behind.current().is_empty())
             && self.shutdown.is_none()
             && self.pending_explains.waiting < WAITING_MAX
     }
 
-    /// Waits for a survey, but for at most half of `timeout`, which leaves time to answer.
+    /// Answers an `explain` after a survey of the other members. It waits for at most half of
+    /// `timeout`, which leaves time to answer.
     pub(super) fn explain_later(
         &mut self,
         id: RequestId,
@@ -56,15 +58,15 @@ impl Driver {
             let is_cut_short = tokio::time::timeout(time_max, complete).await.is_err();
             let survey = progress.borrow().clone();
             let surveyed = Box::new(SurveyedExplainRequest { id, params, survey, is_cut_short });
-            // The receiver ends only when the process does.
+            // Sending fails only while the process is exiting.
             let _ = inputs.send(PeerInput::Surveyed(surveyed)).await;
         });
     }
 
-    /// The survey that is under way, or else a new one.
+    /// Subscribes to the running survey, or starts a new one.
     fn join_survey(&mut self) -> watch::Receiver<Survey> {
         if let Some(open) =
-            self.pending_explains.survey.as_ref().filter(|it| it.has_changed().is_ok())
+            self.pending_explains.survey.as_ref().filter(|survey| survey.has_changed().is_ok())
         {
             return open.clone();
         }
@@ -100,7 +102,8 @@ impl Driver {
     }
 }
 
-/// A command line for a shell, without `--join`, whose token is secret.
+/// Quotes the daemon's arguments for a shell. It omits `--join` and `--join-file`, since join
+/// tokens are secret.
 fn without_join(mut words: impl Iterator<Item = String>) -> String {
     let mut kept = Vec::new();
     while let Some(word) = words.next() {

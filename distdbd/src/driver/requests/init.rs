@@ -1,4 +1,5 @@
-//! `init`, and what `explain` says about secrets, forgotten flags and second clusters.
+//! Handles `init`, and provides the warnings of `explain` about cluster secrets, leftover
+//! `--bootstrap` or `--restore` flags, and second clusters.
 
 use std::time::Duration;
 
@@ -15,11 +16,12 @@ use crate::control::ClientInput;
 use crate::driver::Driver;
 use crate::join::discovery::PendingClusterInit;
 
-/// How long an `init` without a timeout may take. A look-up alone can take 35 s.
+/// How long an `init` without a timeout may take. A DNS look-up alone can take 35 s.
 const INIT_TIME: Duration = Duration::from_secs(120);
 
 impl Driver {
-    /// `None` if the answer comes later.
+    /// Asks the discovery task to create a cluster, and returns `None`, since the answer comes
+    /// later. A node that has a cluster replies at once.
     pub(super) fn init(
         &self,
         id: RequestId,
@@ -56,7 +58,7 @@ impl Driver {
                     Err(Failure { applied: Some(Applied::Unknown), ..failure })
                 }
             };
-            // The receiver ends only when the process does.
+            // Sending fails only while the process is exiting.
             let _ = answers.send(ClientInput::Answered { id, outcome }).await;
         });
         Ok(None)
@@ -67,14 +69,15 @@ impl Driver {
         let formation = &self.peers.shared().formation;
         let foreign =
             formation.proven_foreign.current().into_iter().chain(formation.foreign.current());
-        let secret = self.secret_trouble().map(|is| fact("secret", is));
+        let secret = self.secret_warning().map(|is| fact("secret", is));
         let other = self.peers.shared().formation.other_data.clone();
         let other =
             other.filter(|_| self.node.cluster().is_none()).map(|is| fact("other data", is));
         foreign.map(move |is| fact("second cluster", is)).chain(secret).chain(other)
     }
 
-    /// A warning if this member would create another cluster after losing its disk.
+    /// A warning if this member still runs with `--bootstrap` or `--restore`, and so would create a
+    /// second cluster after losing its disk.
     pub(crate) fn forgotten_flag(&self) -> Option<Fact> {
         let flag = self.peers.shared().formation.creating_flag?;
         self.node.other_members().next()?;
@@ -85,8 +88,9 @@ impl Driver {
         Some(Fact { what: "flags".to_owned(), is, ok: false })
     }
 
-    /// Why this member could not join again with its settings.
-    fn secret_trouble(&self) -> Option<String> {
+    /// A warning if the cluster does not accept this member's `--secret-file`, so that it could not
+    /// join again.
+    fn secret_warning(&self) -> Option<String> {
         let id = self.peers.shared().formation.secret.filter(|_| self.node.is_ready())?.id();
         let next = match self.node.invitations().get(id) {
             Some(known) if known.is_withdrawn => "restart this node with the current one",

@@ -1,4 +1,5 @@
-//! The secret of an invitation. It is sent only to the client that requested it.
+//! Generates the secret of an invitation, and the token that carries it. The secret is sent only to
+//! the client that requested the invitation.
 
 use common::identity::InvitationId;
 use common::invitation::token::Token;
@@ -10,12 +11,14 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::join::proof;
 
-/// The most addresses of one kind in a token. One that answers is enough.
+/// The most member addresses in a token, and the most alternative addresses. One that answers is
+/// enough to join.
 const ADDRESSES_MAX: usize = 5;
 
-/// If the call is for an invitation: draws its secret, and gives the call the hash.
+/// If `call` asks for an invitation, generates its secret, and puts the secret's hash into the
+/// call.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are no invitations")]
-pub(crate) fn draw_secret(call: &mut Call) -> Option<[u8; 32]> {
+pub(crate) fn generate_secret(call: &mut Call) -> Option<[u8; 32]> {
     let verifier = match &mut call.request {
         Request::MemberInvite(invite) => &mut invite.verifier,
         Request::AgentInvite(invite) => &mut invite.verifier,
@@ -24,14 +27,14 @@ pub(crate) fn draw_secret(call: &mut Call) -> Option<[u8; 32]> {
     let mut secret = [0; 32];
     SystemRandom::new().fill(&mut secret).expect("the system has random numbers");
     *verifier = proof::verifier(&secret);
-    // A repetition can't get the first answer: that secret is gone.
+    // Don't deduplicate retries: the secret is not stored, so the first answer can't be repeated.
     call.tag = None;
     call.once = None;
     Some(secret)
 }
 
-/// The reply for an invitation that the core has stored at the log index `index`. Some
-/// machines may reach the members only at `better_addresses`.
+/// Builds the reply, with the token, for an invitation that the core has stored at log index
+/// `index`. `better_addresses` are added for machines that can't reach the advertised ones.
 pub(crate) fn reply(
     invitation: InvitationId,
     index: u64,

@@ -10,25 +10,26 @@ use common::ops::request::{Call, Request};
 use common::ops::urls::MemberUrls;
 use common::time::{Time, millis};
 
-/// After so many failures, one attempt is checked in each [`INTERVAL`]. That is twice what a gateway
-/// allows an address, so one of its clients can't lock out the others.
+/// After this many failed logins, only one attempt per [`INTERVAL`] is checked. That is twice what
+/// a gateway allows one address, so one of its clients can't lock out the others.
 const BURST: u32 = 20;
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// By Unix user or role, and by etcd user: when all failures will be forgotten. Only etcd users who
-/// exist are counted, which bounds its size.
+/// For each pair of a caller (a Unix user or a role) and an etcd user, the time at which its failed
+/// logins will all have expired. Only existing etcd users are counted, which bounds the map's size.
 #[derive(Default)]
 pub(crate) struct LoginThrottle(BTreeMap<(String, String), Time>);
 
 impl LoginThrottle {
-    /// Counts a wrong login. Above the limit, it refuses right and wrong ones alike.
+    /// Counts a login with a wrong password. Above the limit, refuses right and wrong passwords
+    /// alike.
     pub(crate) fn check(&mut self, node: &Node, now: Time, call: &Call) -> Result<(), Failure> {
         let Request::EtcdAuth(AuthQuery { ask: AuthQuestion::Login { user, hash }, .. }) =
             call.request.unwrapped()
         else {
             return Ok(());
         };
-        // The limit would show a caller who is denied anyway which users exist.
+        // Don't throttle a caller who is denied anyway: the limit would reveal which users exist.
         let is_limited = node.permit(&mut call.clone()).is_ok() && !is_gateway(node, call);
         let Some(caller) = call.user.as_ref().filter(|_| is_limited) else {
             return Ok(());
@@ -46,7 +47,8 @@ impl LoginThrottle {
     }
 }
 
-/// The member's own gateway limits each client address. A limit on their sum would lock users out.
+/// Whether the caller is the member's own gateway. That limits each client address itself, and a
+/// limit on all its clients together would lock users out.
 fn is_gateway(node: &Node, call: &Call) -> bool {
     let announcement = Call::new(Request::MemberUrls(MemberUrls::new(Vec::new())));
     node.permit(&mut Call { user: call.user.clone(), ..announcement }).is_ok()
