@@ -1,4 +1,4 @@
-//! The node's data directory. Files are replaced atomically, and the log is synced in place.
+//! The node's data directory. A new file is either complete or missing, and the log is synced.
 //!
 //! A failed sync is never retried: the kernel may have dropped the data, and would report success
 //! the next time. The process exits, and its next start reads what is really there.
@@ -112,7 +112,8 @@ impl DataDir {
             .then_some(keyring::CURRENT)
     }
 
-    /// The total size of the directory's file system; `u64::MAX` if that is unknown or unlimited.
+    /// The total size of the directory's file system, which others may use too; `u64::MAX` if that
+    /// is unknown or unlimited.
     pub(crate) fn total_bytes(&self) -> u64 {
         known_space(&self.path).map_or(u64::MAX, |(_, total)| total)
     }

@@ -72,7 +72,8 @@ const _: () = assert!(BATCH_BYTES_MAX + ENTRY_BYTES_MAX <= RAFT_RECORD_BYTES_MAX
 /// thousand entries, can take milliseconds.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(10);
 
-/// How often a round yields to the tasks that read sockets, to collect more inputs for its commit.
+/// The most times that one round of the event loop yields to the tasks that read sockets, to
+/// collect more inputs for its commit.
 const YIELDS_MAX: u32 = 3;
 
 /// The most connections whose watches are sent missed changes in one round. It is low, because each
@@ -127,8 +128,8 @@ pub(crate) struct Driver {
     /// Notified when the backlog of a link has shrunk, so that held writes may proceed.
     pub(crate) drained: Arc<Notify>,
     pub(crate) view: watch::Sender<PeerLinkClusterView>,
-    /// Whether `view` still has an older hello, because the node's current identity is not durable
-    /// yet.
+    /// Whether `view` still shows peers the node's previous identity, because the current one is
+    /// not durable yet.
     pub(crate) is_view_behind: bool,
     pub(crate) registry: watch::Sender<AgentRegistry>,
     pub(crate) faults: FaultInjector,

@@ -64,7 +64,7 @@ use crate::peers::twin_detection::DuplicateNodeVerdict;
 use crate::peers::unknown_nodes::RecentUnknownDiallers;
 use crate::tls::NodeTlsIdentity;
 
-/// A link serial that matches whichever link the peer has. It marks inputs from a separate
+/// Stands in for the serial number of a peer's current link. It marks inputs from a separate
 /// connection, such as a snapshot transfer.
 const ANY_LINK: u64 = 0;
 
@@ -99,7 +99,8 @@ pub(crate) enum PeerInput {
     Newcomer { hello: Box<Hello>, ticket: Option<Ticket>, answer: JoinReplySender },
     /// A member's answers to this node's request to join. They are saved in one commit.
     Receptions(Vec<Reception>),
-    /// A step towards creating a cluster among nodes that share a cluster secret.
+    /// A step of a node with a cluster secret, such as creating a cluster, or offering the secret
+    /// to its cluster.
     Forming(Step),
     /// The member that was dialled at `address` says that this node was removed.
     Removed { address: String, may_be_recovery: bool },
@@ -181,7 +182,8 @@ pub(crate) struct PeerLinkClusterView {
     pub(crate) hello: Hello,
     /// The other members, with which this node should have links.
     pub(crate) members: Arc<BTreeMap<NodeId, PeerLinkMemberView>>,
-    /// How each known node relates to this one, for example as a member or a removed member.
+    /// For each current or former member, its keys or that it was removed. Unknown nodes are not
+    /// listed.
     pub(crate) relations: Arc<BTreeMap<NodeId, Relation>>,
     pub(crate) leader: Option<NodeId>,
     pub(crate) generation: Option<Generation>,
@@ -482,8 +484,8 @@ impl PeerLinks {
         let _ = self.shared.dial.send(event);
     }
 
-    /// Sends `messages` with the node's Lamport clock. Each message is encoded only once. The short
-    /// messages for one peer are combined into one write.
+    /// Sends `messages` with the node's Lamport clock. Each message is encoded only once. On an
+    /// idle link, short messages are combined into few writes.
     pub(crate) fn send(&mut self, node: &Node, now: Time, messages: Vec<Envelope<Message>>) {
         let clock = node.clock();
         let backup = node.last_backup(now);
@@ -501,7 +503,7 @@ impl PeerLinks {
             let is_streamed = matches!((to.as_slice(), node.raft()), ([peer], Some(raft))
                 if raft.is_streaming_to(*peer));
             let mut encoded =
-                EncodedPeerMessage { message, frame, stamp, is_streamed, parcel: None };
+                EncodedPeerMessage { message, frame, stamp, is_streamed, queued_frame: None };
             let is_heartbeat = message.is_heartbeat();
             for peer in to.as_slice() {
                 match links.get_mut(peer) {

@@ -68,7 +68,8 @@ impl ConnectedAgent {
                 let is = format!("{}, which reports the rest", self.link_to(&header.node));
                 explain.facts.insert(0, Fact { what: AGENT.to_owned(), is, ok: true });
             }
-            // Clients give up at a removed node, but the agent will find another member.
+            // Hide that this node was removed: the client would give up, although its agent will
+            // find another member.
             Answer::Reply(_, Err(Failure { code: code @ ErrorCode::Removed, .. }))
             | Answer::Watch(WatchLine::End {
                 error: Some(Failure { code: code @ ErrorCode::Removed, .. }),

@@ -49,8 +49,8 @@ const CATCH_UP_LINES: usize = 1_000;
 // reading would lose its watch.
 const _: () = assert!(CATCH_UP_LINES + UNREAD_LINES_MAX < WATCH_LINES_MAX);
 
-/// How long a read request keeps its list permit. A list that waits for a majority must not block
-/// lists that need none.
+/// How long a read with a list as its answer may hold one of the few permits for lists. A list that
+/// waits for a majority must not block lists that need none.
 const LIST_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The driver's end of a client's connection. When it is dropped, the connection ends after the
@@ -67,8 +67,8 @@ pub(crate) struct ClientConnection {
     bytes: usize,
     /// The unanswered requests, by sequence number.
     waiting: BTreeMap<u64, UnansweredRequest>,
-    /// The requests whose last lines are still in `lines`. They hold their permits until these are
-    /// sent.
+    /// The answered requests whose last lines are still in `lines`. They keep their permits until
+    /// those lines are sent.
     answered: Vec<UnansweredRequest>,
     /// The number of watches among the waiting requests.
     watches: usize,
@@ -210,7 +210,8 @@ impl ConnectedClients {
         true
     }
 
-    /// The uid, gid and pid of a connection's client.
+    /// The uid, gid and pid that the kernel reports for a connection's client. The client of an
+    /// agent has only the uid that the agent claims.
     pub(crate) fn credentials(&self, connection: u64) -> Option<PeerCredentials> {
         self.clients.get(&connection)?.credentials
     }
@@ -351,8 +352,8 @@ impl ConnectedClients {
         }
     }
 
-    /// When [`Self::flush`] must run next, to free a window permit for which other requests may
-    /// wait.
+    /// When [`Self::flush`] must run next, so that a slow request stops counting towards its user's
+    /// limit of requests in flight.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         self.in_flight.front().map(|(until, _)| *until)
     }
@@ -406,8 +407,9 @@ impl ConnectedClients {
         !self.deferred.is_empty()
     }
 
-    /// Disconnects clients until the unread answers are well below their limit. The user with the
-    /// most unread bytes goes first, starting with its client that has read nothing for longest.
+    /// Disconnects slow clients, whose unread answers take memory from others, until those are well
+    /// below their limit. The user with the most unread bytes goes first, starting with its client
+    /// that has read nothing for longest.
     fn disconnect_slowest(&mut self) {
         let behind = self.clients.iter().filter(|(_, client)| client.flow.is_behind());
         let rank = |flow: &ClientFlowControl| (Reverse(flow.unread.user_bytes()), flow.read_at());
@@ -447,8 +449,8 @@ impl ConnectedClients {
         }
     }
 
-    /// Sends the remaining answers, and ends all connections. A client without unanswered requests
-    /// gets a last line with `failure`, which means that its later requests were not carried out.
+    /// Sends the remaining answers, and ends all connections. If all of a client's accepted
+    /// requests are answered, it gets a last line with `failure`: any others were not carried out.
     /// That line is omitted if the client's latest request was a watch or a wait.
     pub(crate) fn finish(mut self, header: &Header, failure: &Failure) {
         while self.has_more() {

@@ -193,9 +193,9 @@ impl RequestReader {
         ReadLoopAction::Read
     }
 
-    /// Refuses a slow, large request whose permit other clients need, and closes the connection.
-    /// The refusal has no id, so it first waits for the answer to any earlier request without an
-    /// id. The client would confuse the two.
+    /// Refuses a large request that arrives too slowly while other clients wait, and closes the
+    /// connection. An earlier request without an id is answered first, or the client would take the
+    /// refusal for its answer.
     async fn refuse_slow_request(&self) {
         let answered = self.until(|flow| flow.requests_without_id.load(Ordering::Relaxed) == 0);
         if tokio::time::timeout(ADMISSION_TIME_MAX, answered).await.is_ok() {
@@ -273,8 +273,8 @@ impl RequestReader {
         Some(RequestPermits { time_slice: share.throttle.time_slice(cost).await, read_at, ..taken })
     }
 
-    /// Takes the memory and the request and list permits for a request, and waits if there are
-    /// none. `None` if the wait times out or can't succeed.
+    /// Takes a request's memory, its permit as an open request, and for a list, a list permit.
+    /// Waits for each if necessary. `None` if a wait times out or can't succeed.
     async fn await_space(&self, line: &[u8], call: &Call) -> Option<RequestPermits> {
         if call.request.tells() {
             let is_local = call.request.is_local();

@@ -56,7 +56,7 @@ impl OutgoingReplyLine {
         }
     }
 
-    /// The approximate memory of a watch's line; never 0. `None` for a reply.
+    /// The approximate memory that a watch line takes, which is never 0; `None` for a reply.
     fn watch_bytes(&self) -> Option<usize> {
         match self {
             Self::Reply(_) => None,

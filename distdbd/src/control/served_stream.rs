@@ -23,8 +23,8 @@ pub(crate) struct ServedStream {
 #[derive(Debug, Default)]
 struct StreamOutbox {
     bytes: BytesMut,
-    /// The bytes that were read from the stream, but not yet returned to the agent's window by a
-    /// `Credit` message.
+    /// How many bytes were read since the last `Credit` message, which allows the agent to send
+    /// that many more.
     unsent_credit: usize,
 }
 

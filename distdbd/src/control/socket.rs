@@ -22,7 +22,7 @@ use crate::directories::{SocketDir, file_id};
 const PATH_BYTES_MAX: usize = 107;
 
 /// The least time between two checks that the socket file exists. It is just under a second,
-/// because an idle event loop calls about once a second.
+/// because an idle event loop wakes about once a second.
 const CHECK_INTERVAL: Duration = Duration::from_millis(900);
 
 pub(crate) const NAME: &str = "control.sock";
@@ -141,8 +141,8 @@ impl ControlSocket {
     }
 
     /// Runs `replay`, during which no request is read. Meanwhile a `.starting` file signals clients
-    /// to hold back their writes. That file is a hard link to the socket, so one that a crash has
-    /// left does not match a later socket.
+    /// to hold back their writes. It is a hard link to the socket, so clients can recognise a stale
+    /// one after a crash.
     pub(crate) fn marked_as_starting<T>(&self, replay: impl FnOnce() -> T) -> T {
         let path = self.directory.path.join(NAME);
         let mark = path.with_extension("starting");
@@ -261,7 +261,7 @@ mod tests {
         SocketPermissions { mode: 0o600, group: None }
     }
 
-    /// P9: a path that is too long is an error, not another path.
+    /// P9: a path that is too long is an error, and is not silently truncated.
     #[test]
     fn a_long_path_is_refused() {
         assert!(check_path(Path::new(&"x".repeat(107))).is_ok());

@@ -78,8 +78,8 @@ impl TunnelStream {
         let space = WINDOW_BYTES - self.inbox().0.len();
         let is_finished = self.inbox().1;
         match piece {
-            // Discard the data, but return its credit: a client that is blocked in a write may
-            // never read its last answers.
+            // Discard the data, but let the other end send more: a client that is blocked in a
+            // write may never read its last answers.
             TunnelStreamMessage::Data(data) if is_finished => {
                 return Ok(Some(TunnelStreamMessage::Credit(data.len())));
             }

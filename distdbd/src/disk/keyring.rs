@@ -60,8 +60,8 @@ impl Keyring {
         NodeId(u64::from_be_bytes(*self.used.public.0.first_chunk().expect("it has more")))
     }
 
-    /// Generates the next key, unless there is one, which the members may already know. Returns a
-    /// closure that stores the key, and blocks on the disk.
+    /// Generates the next key. An existing one is kept, because the members may already know it.
+    /// Returns a closure that stores the key, and blocks on the disk.
     pub(crate) fn make_next(
         &mut self,
     ) -> io::Result<impl FnOnce() -> io::Result<PublicKey> + Send + use<>> {
@@ -78,9 +78,9 @@ impl Keyring {
         })
     }
 
-    /// Switches to `key` once the node has durably recorded it as its member key. Returns a closure
-    /// that renames `key.next` to `key`, and blocks on the disk. `None` if `key` is not the next
-    /// key.
+    /// Switches to the next key if it is `key`, and otherwise returns `None`. The node must have
+    /// durably recorded `key` as its member key. The returned closure replaces the previous key's
+    /// file with `key.next`, and blocks on the disk.
     pub(crate) fn settle(
         &mut self,
         key: PublicKey,

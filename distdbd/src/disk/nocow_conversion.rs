@@ -16,8 +16,8 @@ const OPEN_SEGMENTS: usize = 2;
 
 const READ_BYTES: usize = 256 * 1024;
 
-/// Rewrites the `node` file and the last log segments if they lack NOCOW. With `is_moved`, they are
-/// always rewritten, since they may share blocks with the original directory.
+/// Rewrites the `node` file and the last log segments if they are on btrfs and lack NOCOW. With
+/// `is_moved`, they are always rewritten, since they may share blocks with the original directory.
 ///
 /// The directory must be locked, and none of its files open. A lack of space is only logged.
 pub(crate) fn convert(directory: &Path, sync: bool, is_moved: bool) -> io::Result<()> {

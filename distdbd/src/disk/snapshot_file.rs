@@ -14,8 +14,8 @@ use crate::disk::temp_file::TempFile;
 
 const READ_BYTES: usize = 256 * 1024;
 
-/// Writes a snapshot file, and returns its length. An error leaves no partial file behind, so after
-/// a full disk the write can be tried again.
+/// Writes a snapshot file, and returns its length. An error leaves no partial file behind and
+/// changes no other file, so after a full disk the write can be tried again.
 pub(crate) fn write<C: Content>(
     directory: &Path,
     owner: Owner,
@@ -37,8 +37,8 @@ pub(crate) fn write<C: Content>(
 /// be read to the end even if it is removed meanwhile.
 pub(crate) fn frames(directory: &Path, owner: Owner, index: u64) -> Result<File, SnapshotError> {
     let mut file = File::open(directory.join(Kind::Raft.name(index)))?;
-    // The shared lock keeps `FileReleaser` from truncating the file. Where locks are unsupported,
-    // it truncates no file.
+    // The shared lock keeps `FileReleaser` from truncating the file. A file system without locks is
+    // safe too: nothing is truncated there.
     if let Err(TryLockError::WouldBlock) = file.try_lock_shared() {
         return Err(io::Error::from(io::ErrorKind::NotFound).into());
     }

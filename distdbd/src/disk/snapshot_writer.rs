@@ -15,8 +15,8 @@ use tokio::sync::mpsc;
 use crate::disk;
 use crate::disk::integrity::truncation::FileLength;
 
-/// The first and the longest delay before the node learns that a snapshot did not fit on the disk,
-/// and tries again. The delay doubles with each failure.
+/// The delay before the node learns that a snapshot did not fit on the disk, and tries again. It
+/// doubles with each failure between these bounds, but see [`SPACE_PAUSE_FACTOR`].
 const SPACE_PAUSE_MIN: Duration = Duration::from_millis(100);
 const SPACE_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The delay after a failed snapshot is at least this multiple of the time that the attempt took,
@@ -27,8 +27,8 @@ const SPACE_PAUSE_FACTOR: u32 = 64;
 /// is written at a time.
 const OUTCOMES_MAX: usize = 4;
 
-/// The kind of a snapshot, with the log position that it covers and its file's length. The latter
-/// two are `None` if the disk was full, or the unfinished file was lost.
+/// The kind of a snapshot and, if it was written, the log position that it covers and its file's
+/// length. `None` means that the disk was full, or the unfinished file was lost.
 pub(crate) type SnapshotWriteResult = io::Result<(Kind, Option<(u64, FileLength)>)>;
 
 /// The data directory, for tasks that read and write snapshots in the background.

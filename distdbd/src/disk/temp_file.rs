@@ -13,8 +13,8 @@ use crate::disk::integrity::truncation::FileLength;
 use crate::disk::nocow;
 use crate::disk::segments::rename_reserve::RenameSpaceReserve;
 
-/// A large file is synced after each of this many bytes, because a single sync at its end would
-/// delay the syncs of the log.
+/// A large file is synced whenever it has grown by this many bytes, because a single sync at its
+/// end would delay the syncs of the log.
 const SYNC_BYTES: usize = 4 * 1024 * 1024;
 
 /// A file that is being written under a temporary name. Dropping it before [`Self::rename`] removes

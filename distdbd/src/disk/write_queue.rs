@@ -332,8 +332,9 @@ impl Disk for BackgroundWriteDisk {
         Ok(())
     }
 
-    /// Removes the old snapshots on the log writer, because the last listing may lack one that was
-    /// just written. If the new snapshot was lost, the old ones are kept, and the loss is reported.
+    /// Leaves it to the log writer to find and remove old snapshots, because the last directory
+    /// listing may lack a new one. If the new snapshot was lost, the old ones are kept, and the
+    /// loss is reported.
     fn remove_snapshots(&mut self, kind: Kind, before: u64) -> io::Result<()> {
         self.queue(move |disk| {
             let mut new =

@@ -53,7 +53,7 @@ enum BackpressureGate {
 pub(crate) struct HeldClientInputs {
     inputs: BTreeMap<u64, VecDeque<(BackpressureGate, ClientInput)>>,
     connections_by_gate: BTreeMap<BackpressureGate, VecDeque<u64>>,
-    /// When each held request times out. Waits without a timeout are not listed.
+    /// When each held request times out. Watches and waits are listed only if they have a timeout.
     deadlines: BTreeSet<(Instant, RequestId)>,
 }
 
@@ -80,7 +80,7 @@ impl HeldClientInputs {
         let (_, mut input) = inputs.pop_front().expect("it has a turn");
         match inputs.front() {
             Some((next, _)) => {
-                self.connections_by_gate.entry(*next).or_default().push_back(connection)
+                self.connections_by_gate.entry(*next).or_default().push_back(connection);
             }
             None => drop(self.inputs.remove(&connection)),
         }

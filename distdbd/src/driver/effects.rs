@@ -26,8 +26,8 @@ use crate::{directories, disk};
 /// How often to check whether a full disk has space again.
 pub(super) const SPACE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// If at least this many answers follow a commit's first replies, those replies are flushed first.
-/// Writers can then continue while the node sends the watch lines.
+/// If a commit's replies are followed by at least this many answers that begin with a watch line,
+/// the replies are sent first. Writers can then continue while the node serves its watchers.
 const FANOUT_LINES_MIN: usize = 128;
 
 /// The largest vector of answers, in bytes, that is kept for reuse by the next commit.
@@ -58,8 +58,8 @@ impl Driver {
         if group.is_some() || was_syncing || self.full_since.is_some() {
             self.housekeeping.on_work(Instant::now());
         }
-        // Start the write now, so that the disk works while clients are answered. With tasks, start
-        // it later, because they may queue further changes for the same job.
+        // Start the write now, so that the disk works while clients are answered. If the core has
+        // tasks, the write waits for them, because they may add changes to it.
         let begins_early = group.is_some() && outbox.tasks.is_empty();
         if begins_early {
             self.begin_writing(group);

@@ -1,5 +1,6 @@
 //! The node's metrics, in Prometheus' text format. They are computed at the time of a scrape, so
-//! there is no registry. No label holds a key (O7). `alerts.yml` has the alerting rules for them.
+//! there is no registry. No label holds a key, which would flood the collector (O7). `alerts.yml`
+//! has the alerting rules.
 
 use std::time::{Duration, Instant};
 
@@ -234,7 +235,7 @@ impl Driver {
             now_us: micros(self.origin.elapsed()),
             reads: meter.reads,
             writes: meter.writes,
-            // This field is required, so a disk of unknown size is reported as empty.
+            // This field is required, so a disk of unknown size is reported as entirely free.
             disk_free: disk::free_ratio(self.storage.disk().path()).unwrap_or(1.0),
             prefixes: meter.busiest(Instant::now(), ROWS_MAX),
             locks,

@@ -160,8 +160,8 @@ impl Driver {
     }
 
     /// Handles the claim of the member at `address` that this node was removed. The claim is not
-    /// saved, because the survivor of a recovery makes it too, and this node may have the better
-    /// data.
+    /// saved: a member on which `distdbd recover` has run claims the same, and this node may have
+    /// the better data.
     pub(super) fn on_refused_as_removed(
         &mut self,
         address: &str,
@@ -277,8 +277,8 @@ impl Driver {
         let begun = self.shutdown.as_ref().expect("the loop has ended").begun;
         self.warn_of_moved_votes();
         self.warn_of_unsent_writes();
-        // If the process was paused past its deadline, move the start, so that answers still get
-        // their time.
+        // If the process was paused past its deadline, postpone the remaining deadlines, so that
+        // there is still time to answer clients.
         let begun =
             Instant::now().checked_sub(RETIRED_BY).map_or(begun, |earliest| earliest.max(begun));
         let mut effects = Effects::default();

@@ -31,9 +31,9 @@ impl EventLoopTimer {
         Self { near, is_near_set: false, distant: KernelTimer::new().ok() }
     }
 
-    /// Makes the timer fire at `deadline` or earlier. An earlier setting is normally kept, because
-    /// changing it may take a system call. If the node `is_quiet`, it is postponed to save a
-    /// wake-up.
+    /// Makes the timer fire at `deadline` or earlier. A timer that is set to an earlier time is
+    /// left alone, to save a system call. Only if the node `is_quiet` is the timer postponed, to
+    /// save a wake-up.
     pub(super) fn set(&mut self, now: Instant, deadline: Instant, is_quiet: bool) {
         self.is_near_set &= !self.near.is_elapsed();
         let due = self.distant.as_ref().and_then(|timer| timer.due).filter(|due| now < *due);

@@ -71,8 +71,8 @@ impl DiagnosticEventSink {
         self.trace.as_ref().map_or(0, |trace| trace.clock)
     }
 
-    /// Records the events of one commit. Returns whether a member, a link, a role or the node's
-    /// readiness has changed.
+    /// Records the events of one commit. Returns whether any is a change of state that the driver
+    /// may have to publish, such as a new link, role or member.
     ///
     /// # Errors
     ///

@@ -1,5 +1,5 @@
-//! Detects a second cluster at the address of a member, or at a seed. The same query shows whether
-//! a seed belongs to this node's own cluster, although this node does not know it.
+//! Detects a second cluster at the address of a member, or at a seed. The same query reveals an
+//! unknown member of this node's own cluster at a seed.
 //!
 //! The two sides know no key of each other, so they compare hashes of their cluster ids that are
 //! valid only on one connection. Anybody can claim to have another cluster, so a finding is only

@@ -200,8 +200,8 @@ impl TlsChannel {
         let mut bytes = Vec::new();
         frame::encode_json(kind, what, &mut bytes);
         let sealed = self.tls.seal(&bytes);
-        // Only members are sent more than one piece. The time limit applies to each piece, so a
-        // slow link fails only if it stalls.
+        // The time limit applies to each piece, so a slow link fails only if it stalls. Only
+        // members are sent frames that need several pieces.
         let time_max =
             if sealed.len() > HANDSHAKE_BYTES_MAX { STALL_TIME_MAX } else { HANDSHAKE_TIME_MAX };
         for piece in sealed.chunks(HANDSHAKE_BYTES_MAX) {

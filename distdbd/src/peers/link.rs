@@ -260,8 +260,7 @@ impl LinkReader {
                     return;
                 }
             };
-            // Short messages that arrive between fragments don't count: the large message is still
-            // incomplete.
+            // Short messages between the fragments of a large one say nothing about its progress.
             let has_delivered = taken.is_some() && !incoming.is_reassembling();
             if let Some((mut stamped, bytes)) = taken {
                 stamped.messages = self.apply_faults(stamped.messages).await;

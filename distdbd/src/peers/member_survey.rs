@@ -42,7 +42,7 @@ pub(crate) struct MemberSurveyor {
     pub(crate) step_timeout: Duration,
 }
 
-/// A node that has dialled this one and claims to be a member, by how well this node knows it.
+/// How far this node trusts a node that has dialled it and claims to be a member.
 #[derive(Debug)]
 pub(crate) enum InboundPeerTrust {
     /// A node whose key is known.
@@ -152,7 +152,7 @@ impl MemberSurveyor {
 }
 
 /// Whether the process at `address` closes an empty connection in time. The kernel accepts
-/// connections even for a frozen process, but only a running process closes them.
+/// connections even for a frozen process, but only a running one closes them, however slow it is.
 pub(crate) async fn reacts(address: &str, within: Duration) -> bool {
     let closed = async {
         let mut stream = address::connect(address).await.ok()?;

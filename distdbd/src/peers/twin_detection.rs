@@ -121,8 +121,8 @@ const VERDICT_TIME_MAX: Duration = Duration::from_millis(1_200);
 /// existing link, which may be idle.
 const VERDICT_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Checks a caller that claims to be a member which already has a link. Returns the address of the
-/// linked process, if that is proven to run too.
+/// Checks whether `caller`, which dials as an already linked member, has a twin. Returns the
+/// address of the linked process, if that is proven to be running too.
 pub(crate) async fn find(caller: &Greeting, shared: &SharedPeerState) -> Option<String> {
     let from = caller.hello.node;
     let process = caller.process;

@@ -29,7 +29,8 @@ const JSON_BYTES: usize = 1024;
 /// Copying or storing this many bytes is about as much work as one short request.
 const RAW_BYTES: usize = 4 * 1024;
 
-/// The factor on a request's cost while other users wait. Privileged users pay a quarter of it.
+/// While other users wait, a request's cost is multiplied by this; for a privileged user, by a
+/// quarter of this.
 const CONTENDED_COST: u32 = 8;
 
 /// While no other user waits, a privileged user's time slice is this many times as long, and short
@@ -41,8 +42,8 @@ const ROOT_TIME_SLICES: usize = 4;
 /// majority that other requests don't need.
 pub(crate) const WINDOW_TIME_MAX: Duration = Duration::from_millis(50);
 
-/// The longest wait for space in a window. The request then proceeds anyway, since its own timeout
-/// is running.
+/// The longest that a request waits because its user has too many in flight. It then proceeds
+/// anyway, since its own timeout is running.
 const WINDOW_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// While other users wait, parsing a line above this size is followed by a pause.

@@ -53,7 +53,7 @@ const ROLE_FACTOR: usize = 3;
 /// two.
 const GUARANTEED_BYTES: usize = 8 * 1024;
 
-/// One connection may take the free budget divided by this number.
+/// One connection may take at most `1 / PARTS` of the free budget.
 const PARTS: usize = 4;
 
 /// The memory for all watches. One user may take a quarter, which holds about 120,000 watches with
@@ -71,8 +71,7 @@ const WATCH_PERMIT_BYTES: usize = 16;
 /// The estimated memory that a request takes in the node's tables, in addition to its line.
 pub(crate) const REQUEST_BYTES: usize = 1024;
 
-/// When limits are stored for more users than this, those of users without a connection are
-/// dropped.
+/// With more users than this in the budget, it forgets those that have no connection.
 const USERS_KEPT: usize = 256;
 
 /// The memory and the permits that all clients of this node share.
@@ -353,8 +352,8 @@ impl LargeRequestPermit {
     }
 }
 
-/// Runs `future`. Gives up and returns `None` if the deadline of `permit` has passed, and other
-/// clients may be waiting for a permit.
+/// Runs `future` while a large request holds `permit`. Returns `None` instead if the permit's
+/// deadline has passed, and other clients may be waiting for one.
 pub(crate) async fn unless_permit_is_needed<T>(
     permit: Option<&LargeRequestPermit>,
     future: impl Future<Output = T>,

@@ -43,7 +43,7 @@ impl PermitPool {
     }
 }
 
-/// The semaphores that a user must all acquire to get a permit, with the narrowest limit first.
+/// A user needs a permit from each of these semaphores. The narrowest limit comes first.
 #[derive(Debug)]
 pub(crate) struct UserSemaphores(Vec<Arc<Semaphore>>);
 

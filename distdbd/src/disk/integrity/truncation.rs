@@ -43,8 +43,8 @@ impl KnownFileLengths {
         self.seen.insert(name, length);
     }
 
-    /// Records a file's current length. If the file was truncated, returns false and keeps the old
-    /// length, so that the loss still shows when the node needs the file later.
+    /// Records a file's current length, or returns false if the file was truncated. The old length
+    /// is then kept, so that the loss still shows when the node needs the file.
     pub(crate) fn record(&mut self, directory: &Path, name: &str) -> bool {
         // A missing file is reported by the next directory listing.
         let Ok(found) = fs::metadata(directory.join(name)) else { return true };

@@ -26,7 +26,7 @@ pub(crate) const BLOCK_BYTES: usize = 4096;
 const WRITE_BYTES_MAX: usize = 1024 * 1024;
 
 /// The length to which a write is padded with zeros if it reaches blocks that were never written.
-/// Writes above half of this length get no padding.
+/// It is padded only if a second write of its size would fit into the zeros.
 ///
 /// A segment that was needed at once, like a node's first, is reserved but not filled with zeros.
 /// The first write to each of its blocks also changes the file's metadata, which slows the sync.

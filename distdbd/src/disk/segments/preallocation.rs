@@ -181,7 +181,7 @@ fn reserve(directory: &Path, name: &str, bytes: u64, sync: bool) -> io::Result<T
     allocate(temporary.file(), 0, bytes).map(|()| temporary)
 }
 
-/// How often an allocation is tried if signals interrupt it. Signals are rare, so more
+/// The most attempts at an allocation that signals interrupt. Signals are rare, so more
 /// interruptions in a row mean that something else is wrong.
 const ATTEMPTS_MAX: usize = 16;
 

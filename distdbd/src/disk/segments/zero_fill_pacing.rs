@@ -10,8 +10,8 @@ pub(super) const PIECE_BYTES: usize = 256 * 1024;
 /// The length of a pause between two pieces of zeros, unless the growth of the log ends it early.
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(8);
 
-/// One pause is skipped for each of this many bytes written to the log. Filling begins when the
-/// current segment is half full, so all pauses are skipped by the time it is three quarters full.
+/// Whenever the log has grown by this many bytes, the thread that writes the zeros skips one pause.
+/// It starts when the current segment is half full, and so has no pause left at three quarters.
 const LOGGED_BYTES: usize = PIECE_BYTES / 4;
 
 /// The most pauses that can be skipped in advance: as many as filling the largest segment has.

@@ -44,8 +44,8 @@ struct LoggedRequest {
 }
 
 impl AuditLog {
-    /// Logs a request before it is carried out, so that no change takes effect without being
-    /// logged.
+    /// Logs a request for a change, if the log level includes it. This must precede the change, so
+    /// that the change can't take effect without its line.
     pub(super) fn on_request(&mut self, node: &Node, id: RequestId, call: &mut Call) {
         let Some(logged) = log(node, call) else { return };
         if self.open.len() >= OPEN_MAX {

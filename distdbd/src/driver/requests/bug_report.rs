@@ -59,8 +59,8 @@ impl io::Write for RecentLogLines {
     }
 }
 
-/// The daemon's flags for a bug report, without join tokens. Flags that name a file are omitted
-/// where they may hold a token or the secret by mistake.
+/// The daemon's flags for a bug report, without `--join`. `--secret-file`, and a `--join-file` that
+/// names no file, are omitted too: their values may be secrets by mistake.
 pub(crate) fn settings(args: &DaemonArgs) -> Vec<String> {
     let join = Vec::new();
     let join_file = args.join_file.clone().filter(|path| path.exists());

@@ -10,8 +10,8 @@ use common::ops::request::{Call, Request};
 use common::ops::urls::MemberUrls;
 use common::time::{Time, millis};
 
-/// After this many failed logins, only one attempt per [`INTERVAL`] is checked. That is twice what
-/// a gateway allows one address, so one of its clients can't lock out the others.
+/// After this many failed logins, only one attempt per [`INTERVAL`] is checked. A gateway allows
+/// each client address half of that, so one address can't lock out the others.
 const BURST: u32 = 20;
 const INTERVAL: Duration = Duration::from_millis(250);
 
@@ -47,7 +47,7 @@ impl LoginThrottle {
     }
 }
 
-/// Whether the caller is the member's own gateway. That limits each client address itself, and a
+/// Whether the caller is the member's own gateway, which throttles each client address itself. A
 /// limit on all its clients together would lock users out.
 fn is_gateway(node: &Node, call: &Call) -> bool {
     let announcement = Call::new(Request::MemberUrls(MemberUrls::new(Vec::new())));

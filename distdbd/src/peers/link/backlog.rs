@@ -204,17 +204,16 @@ impl LinkBacklog {
     }
 
     pub(super) fn push(&mut self, queued_frame: QueuedFrame) {
-        // Drop entries for an observer that are already queued. At cluster version 1, each
-        // repetition of an observer's request is answered, but the first answer is enough to prompt
-        // its next request.
+        // Drop a message for an observer if its first entry is already queued. At cluster version
+        // 1, each repetition of an observer's request is answered, and one answer is enough.
         let mut waiting = self.lanes[queued_frame.lane as usize].iter();
         if !queued_frame.fed.is_empty()
             && waiting.any(|queued| queued.fed.contains(&queued_frame.fed.start))
         {
             return;
         }
-        // Send no early heartbeat past a single `Append` that may be probing the follower's log:
-        // the answer would end the probe too early.
+        // Let a heartbeat overtake the queued entries, unless they are a single `Append` that may
+        // be probing the follower's log. The heartbeat's answer would end that probe too early.
         if let Some((head, _)) = queued_frame.append.as_deref()
             && let Some((term, prev)) = self.starts.front().copied()
             && term == head.term
