@@ -12,16 +12,16 @@
 //!    │◀── ok ────│                              │
 //! ```
 //!
-//! [`RaftMode`] coordinates three parts. Each owns its state, and calls only those below it:
+//! [`RaftMode`] coordinates three parts. Each owns its state, and calls only those listed after it:
 //!
 //! - `leadership` is what a leader does for the clients of all nodes: admission of writes,
 //!   proposals, read rounds, leadership transfer, joining, membership changes, unlogged leases,
 //!   and maintenance.
-//! - `clients` has the requests of this node's clients: their order, their forwarding, and the
-//!   reads and claims that wait for the state.
-//! - `replica` has consensus and the state. Only it applies entries.
+//! - `clients` holds the requests of this node's clients: their order, their forwarding, and the
+//!   reads and lock claims that wait for the state.
+//! - `replica` holds the Raft instance and the key-value state. Only it applies entries.
 //!
-//! Long entries and reads run beside the loop, as `background_jobs`.
+//! Expensive entries and reads run outside the event loop, as `background_jobs`.
 
 mod agent_presence;
 mod background_jobs;
@@ -91,34 +91,34 @@ use crate::time::{Time, Timers};
 
 type Effects = protocol::Effects<RaftMode>;
 
-/// The pause before the next part of old history is removed from memory.
+/// The pause between two steps that each free a part of the compacted history.
 const SWEEP_PAUSE: Duration = Duration::from_millis(2);
 
-/// When a node repeats its report: a lost leader may have lost it, too.
-const REPORT_AGAIN: Duration = Duration::from_millis(300);
+/// How often a node repeats `Command::Holds`, which a failing leader may lose.
+const HOLDS_REPORT_INTERVAL: Duration = Duration::from_millis(300);
 
-/// A node's part in raft mode.
+/// The raft mode of one node: it serves client requests from a state that Raft replicates.
 #[derive(Debug)]
 pub struct RaftMode {
     replica: Replica,
     clients: ClientRequests,
     leadership: Leadership,
     timers: Timers<RaftModeTimer>,
-    /// The term and the leader that the parts were last notified of.
-    led: (u64, Option<NodeId>),
-    /// When this node last reported whether it holds keys that change their mode.
+    /// The term and the leader when `follow_leader` last ran, so that it can detect a change.
+    known_leader: (u64, Option<NodeId>),
+    /// When this node last reported whether it holds keys of a prefix that is changing its mode.
     holds_reported_at: Option<Time>,
-    /// The connection that has last used up the budget for copies. Its turn comes last.
-    copier: u64,
+    /// The last connection to exhaust the budget for `keep_value` copies. It is routed last.
+    last_copier: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum RaftModeTimer {
-    /// The regular work of a leader.
+    /// Fires at each heartbeat, to propose maintenance and retry waiting requests.
     Maintenance,
-    /// Old history can be removed from memory.
+    /// Triggers a flush, which frees more of the compacted history.
     Sweep,
-    /// Work that the last batch had no space for continues.
+    /// Triggers a flush, which continues the work that the last batch left unfinished.
     Continue,
 }
 
@@ -140,10 +140,10 @@ impl Protocol for RaftMode {
             Input::Wall(unix_ms) => self.replica.on_wall(now, unix_ms),
             Input::SnapshotReceived(snapshot) => self.on_snapshot(now, *snapshot, effects),
             Input::Verified { node, outcome } => {
-                self.leading(effects).on_verified(now, node, outcome);
+                self.as_leader(effects).on_verified(now, node, outcome);
             }
             Input::Stop => {
-                self.leading(effects).await_successor();
+                self.as_leader(effects).await_successor();
                 self.clients.on_stop(&mut RaftResponder::early(&self.replica, effects));
             }
             Input::Start => {
@@ -183,18 +183,18 @@ impl Protocol for RaftMode {
 
     fn flush(&mut self, now: Time, effects: &mut Effects) {
         let before = effects.observed();
-        if self.clients.may_go() {
+        if self.clients.needs_routing() {
             self.dispatch(now, effects);
         }
-        self.leading(effects).begin_reads();
+        self.as_leader(effects).begin_reads();
         self.clients.forward_reads(&mut RaftResponder::early(&self.replica, effects));
-        self.leading(effects).maintain_if_urgent();
-        self.leading(effects).maintain_leases();
+        self.as_leader(effects).maintain_if_urgent();
+        self.as_leader(effects).maintain_leases();
         self.replica.release_history(now, |_| true);
         if self.replica.sweep() {
             self.timers.set_first(RaftModeTimer::Sweep, now + SWEEP_PAUSE);
         }
-        self.leading(effects).end_trials(now);
+        self.as_leader(effects).end_trials(now);
         let is_over_quota = self.raft().leads() && self.leadership.is_over_quota(&self.replica);
         self.replica.raft_mut().note_quota(is_over_quota);
         self.replica.with_raft(effects, |raft, inner| raft.flush(now, inner));
@@ -206,7 +206,7 @@ impl Protocol for RaftMode {
         if self.raft().lacking() > 0 && self.raft().may_lag(now) {
             self.clients.on_lag(now, &mut RaftResponder::early(&self.replica, effects));
         }
-        self.clients.reading.go_on(&mut self.replica, effects);
+        self.clients.executor.advance_jobs(&mut self.replica, effects);
         self.replica.take_snapshot(now, effects);
         self.plan_maintenance(now);
         self.report_agents(now, effects);
@@ -220,13 +220,12 @@ impl Protocol for RaftMode {
 }
 
 impl RaftMode {
-    /// Restores a node's part from the newest snapshot and the records of its log. If there are
-    /// none, it is the first member of a new cluster if it `bootstraps` one; if not, it has yet to
-    /// join.
+    /// Restores raft mode from the newest snapshot and the log's records. With neither, the node
+    /// creates a new cluster if `bootstraps` is set, and otherwise has yet to join one.
     ///
     /// # Errors
     ///
-    /// The files do not belong together.
+    /// The snapshot and the log records are inconsistent.
     pub fn recover(
         config: Config,
         bootstraps: bool,
@@ -237,60 +236,60 @@ impl RaftMode {
         let raft = Raft::recover(config.clone(), bootstraps, covered, records)?;
         let mut replica = Replica::new(config, raft, state);
         replica.apply_silently();
-        Ok(Self::over(replica))
+        Ok(Self::from_replica(replica))
     }
 
-    /// An instance without clients.
-    fn over(replica: Replica) -> Self {
-        let draw = ChaCha8Rng::seed_from_u64(replica.config().seed).next_u64();
+    fn from_replica(replica: Replica) -> Self {
+        let random = ChaCha8Rng::seed_from_u64(replica.config().seed).next_u64();
         Self {
             replica,
-            clients: ClientRequests::new(draw),
+            clients: ClientRequests::new(random),
             leadership: Leadership::default(),
             timers: Timers::default(),
-            led: (0, None),
+            known_leader: (0, None),
             holds_reported_at: None,
-            copier: u64::MAX,
+            last_copier: u64::MAX,
         }
     }
 
-    /// Consensus alone.
+    /// Returns the underlying Raft instance.
     pub fn raft(&self) -> &Raft {
         self.replica.raft()
     }
 
-    /// The state after all entries applied here.
+    /// Returns the key-value state after all entries that this node has applied.
     pub fn state(&self) -> &State {
         self.replica.state()
     }
 
-    /// The state for a watch that continues at a revision, which may be compacted by now.
+    /// Returns the state for a watch that resumes at `revision`, which may be compacted by now.
     pub(crate) fn state_with(&self, revision: u64) -> &State {
         self.replica.state_with(revision)
     }
 
-    /// Drops the compacted history at whose revisions no watch and no list continues.
+    /// Frees the compacted history that no open watch and no paginated list still needs.
     pub(crate) fn release_history(&mut self, now: Time, watches: &Watches) {
         if watches.may_pause() {
-            self.replica.retention().on_watched(now, |it| watches.lags_within(it));
+            self.replica.retention().on_watched(now, |revisions| watches.lags_within(revisions));
         }
-        let reading = &self.clients.reading;
-        self.replica
-            .release_history(now, |it| reading.continues_within(it) || watches.lags_within(it));
+        let executor = &self.clients.executor;
+        self.replica.release_history(now, |range| {
+            executor.continues_within(range) || watches.lags_within(range)
+        });
     }
 
-    /// See `Node::take_jobs`.
+    /// Returns the queued background jobs. From now on, work above `cost_max` becomes a job.
     pub(crate) fn take_jobs(&mut self, cost_max: u64) -> Vec<BackgroundJob> {
         self.replica.jobs().take(cost_max)
     }
 
-    /// The state's recent changes, for continuous backups.
+    /// Returns the journal of the state's recent changes, which continuous backups read.
     pub(crate) fn journal(&mut self) -> &mut Journal {
         self.replica.journal()
     }
 
-    /// A step with a list, a backup or an invitation whose reply the caller builds. Its success
-    /// comes from [`Self::take_partial_replies`].
+    /// Handles a list, backup or invitation request whose reply the caller completes. If the
+    /// request succeeds, [`Self::take_partial_replies`] returns its result.
     pub(crate) fn request_partial_reply(
         &mut self,
         now: Time,
@@ -305,7 +304,7 @@ impl RaftMode {
     }
 
     pub(crate) fn take_partial_replies(&mut self) -> Vec<RaftReplyPart> {
-        self.clients.reading.take_partial_replies()
+        self.clients.executor.take_partial_replies()
     }
 
     fn on_request(
@@ -326,11 +325,11 @@ impl RaftMode {
         }
     }
 
-    /// A node asks this member to join the cluster.
+    /// Handles a new node's request to join the cluster. A follower forwards it to the leader.
     ///
     /// # Errors
     ///
-    /// The reason why its last request was refused, or why this one can't be accepted.
+    /// The leader has refused the same request before, or this member knows of no leader.
     pub fn receive(
         &mut self,
         now: Time,
@@ -338,14 +337,14 @@ impl RaftMode {
         effects: &mut Effects,
     ) -> Result<(), Refusal> {
         self.replica.begin_step(now);
-        self.leading(effects).on_newcomer(newcomer)
+        self.as_leader(effects).on_newcomer(newcomer)
     }
 
-    /// The change that this node has not agreed to yet. It is on the disk that the change has
-    /// begun: from then on the node refuses writes to these keys, even after a restart.
+    /// Returns the open mode change, if this node has yet to agree to it and a report is due. The
+    /// change's commit is on disk by then, so writes to its keys are refused even after a restart.
     pub fn change_to_answer(&self) -> Option<&ModeChange> {
         let node = self.replica.config().node;
-        let is_due = |at| self.replica.now().since(at) >= REPORT_AGAIN;
+        let is_due = |at| self.replica.now().since(at) >= HOLDS_REPORT_INTERVAL;
         self.replica.state().modes.open_change().filter(|change| {
             !change.agreed.contains(&node)
                 && self.replica.raft().saved_commit().0 >= change.index
@@ -353,18 +352,18 @@ impl RaftMode {
         })
     }
 
-    /// Reports whether this node holds keys that are to change their mode.
+    /// Reports to the leader whether this node holds keys that the mode change `change` affects.
     pub fn tell_holds(&mut self, change: u64, has_keys: bool, effects: &mut Effects) {
         self.holds_reported_at = Some(self.replica.now());
         let holds = Command::Holds { change, node: self.replica.config().node, has_keys };
         self.submit_own(&holds, effects);
     }
 
-    /// Sends a command of this node to the leader, once. Nobody waits for its outcome.
+    /// Submits this node's own command to the leader, without retrying or awaiting the outcome.
     pub(crate) fn submit_own(&mut self, command: &Command, effects: &mut Effects) {
         let command = command.encode(&Origin::default());
         if self.raft().leads() {
-            self.leading(effects).on_write(command, LeaderRequestOrigin::Itself);
+            self.as_leader(effects).on_write(command, LeaderRequestOrigin::Itself);
         } else if let Some(leader) = self.raft().leader() {
             self.clients.forward_own(
                 leader,
@@ -382,7 +381,8 @@ impl RaftMode {
         self.replica.presence_mut().on_peer_ended(now, peer);
     }
 
-    /// Proposes to enrol an agent, to renew its enrolment, or to let it replace its namesake.
+    /// Proposes to enrol an agent, renew its enrolment, or replace an absent agent of the same
+    /// name.
     pub(crate) fn enrol(
         &mut self,
         request: AgentEnrolRequest,
@@ -410,8 +410,8 @@ impl RaftMode {
     fn report_agents(&mut self, now: Time, effects: &mut Effects) {
         let (peers, agents) = self.replica.presence_mut().take_report(now).unwrap_or_default();
         let out = &mut RaftResponder::early(&self.replica, effects);
-        for it in peers {
-            out.send(it, Message::ConnectedAgents(agents.clone()));
+        for peer in peers {
+            out.send(peer, Message::ConnectedAgents(agents.clone()));
         }
         if let Some(due) = self.replica.presence_mut().deadline() {
             self.timers.set_by(RaftModeTimer::Continue, due);
@@ -428,7 +428,7 @@ impl RaftMode {
         self.clients.awaited_leader()
     }
 
-    /// The former members, if there are new ones since the last call.
+    /// Returns all removed members, if any member was removed since the last call.
     pub fn take_removed(&mut self) -> Option<BTreeSet<NodeId>> {
         self.replica.raft_mut().take_removed()
     }
@@ -445,17 +445,17 @@ impl RaftMode {
         self.replica.with_raft(effects, Raft::announce_stop);
     }
 
-    /// If this node leads: shuts out a node that the log does not have.
+    /// If this node leads, bans a node that others treat as a member although the log lacks it.
     pub(crate) fn expel(&mut self, now: Time, node: NodeId, effects: &mut Effects) {
         self.replica.with_raft(effects, |raft, inner| raft.expel(now, node, inner));
     }
 
-    /// Ends a read or a claim as its deadline would. Returns whether there is one of that name.
+    /// Times out the connection's read or lock claim with the id `name`. Returns false if none.
     pub(crate) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
         self.clients.cancel(now, connection, name)
     }
 
-    /// The state after the whole log, whether that is committed or not.
+    /// Applies the whole log, including uncommitted entries, and returns the resulting state.
     pub(crate) fn into_last_state(self) -> State {
         self.replica.into_last_state()
     }
@@ -465,7 +465,7 @@ impl RaftMode {
             Message::Raft(message) => {
                 self.step_raft(now, Input::Message { from, message }, effects);
             }
-            // The answer may inform a client that this node was removed, as requested.
+            // Accept answers even after this node's removal, which its client may have requested.
             Message::Answer { ask, outcome } => {
                 if let Answered::ReadAt(index) | Answered::LeaseTimes(index, _) = outcome {
                     self.replica.raft_mut().expect_commit(index);
@@ -483,7 +483,7 @@ impl RaftMode {
             }
             Message::LeasePoll(poll) => self.on_lease_poll(from, &poll, effects),
             Message::LeasePolled { term, number, ages_ms } => {
-                self.leading(effects).on_polled(from, term, number, &ages_ms);
+                self.as_leader(effects).on_polled(from, term, number, &ages_ms);
             }
             Message::ConnectedAgents(agents) => {
                 self.replica.presence_mut().on_report(now, from, agents);
@@ -493,22 +493,22 @@ impl RaftMode {
                     self.replace_agent(*request, after_ms, effects);
                 }
             }
-            Message::Join(newcomer) => self.leading(effects).on_join(from, newcomer),
+            Message::Join(newcomer) => self.as_leader(effects).on_join(from, newcomer),
             Message::JoinRefused(newcomer, refusal) => {
                 self.leadership.on_join_refused(*newcomer, refusal);
             }
-            // Consensus notifies the peer that it was removed.
+            // Ignore requests from or to a removed node. The Raft layer reports the removal.
             Message::Ask { .. }
                 if self.replica.raft().standing() == Standing::Removed
                     || self.replica.raft().has_removed(from) => {}
             Message::Ask { ask, term, what } => {
-                self.leading(effects).on_forwarded(now, from, ask, term, what);
+                self.as_leader(effects).on_forwarded(now, from, ask, term, what);
             }
         }
     }
 
-    /// Reports to a node that lags whether a claim was decided. That is committed, whoever leads by
-    /// now.
+    /// Reports to a lagging node that its lock claim was granted or has ended, if so. The state has
+    /// only committed entries, so the answer holds even if this node is no longer the leader.
     fn answer_claim(&self, to: NodeId, name: &Key, token: u64, effects: &mut Effects) {
         if let Some(is_granted) = clients::is_granted(self.state(), name, token)
             && self.is_in_good_standing()
@@ -526,7 +526,7 @@ impl RaftMode {
         let Some(ages_ms) = self.replica.on_lease_poll(poll) else { return };
         let when = match poll.question {
             LeaseQuestion::Remember => SendTiming::Now,
-            // The term must be on the disk, or a former leader could be heard after a restart.
+            // Sync the term first, or after a restart this node could answer a deposed leader.
             LeaseQuestion::Recall { .. } => SendTiming::AfterSync,
         };
         let answer = Message::LeasePolled { term: poll.term, number: poll.number, ages_ms };
@@ -540,8 +540,8 @@ impl RaftMode {
         while let Some(timer) = self.timers.take_due(now) {
             match timer {
                 RaftModeTimer::Maintenance => {
-                    self.leading(effects).repeat_renewals();
-                    self.leading(effects).maintain();
+                    self.as_leader(effects).repeat_renewals();
+                    self.as_leader(effects).maintain();
                     self.dispatch(now, effects);
                 }
                 RaftModeTimer::Sweep | RaftModeTimer::Continue => {} // Each batch ends with this work.
@@ -549,7 +549,7 @@ impl RaftMode {
         }
     }
 
-    /// A node that does not lead sleeps, unless requests or a change of modes wait for another try.
+    /// Sets the maintenance timer. A follower needs it only to retry requests or a mode change.
     fn plan_maintenance(&mut self, now: Time) {
         let is_waiting =
             self.clients.deadline().is_some() || self.state().modes.open_change().is_some();
@@ -559,11 +559,11 @@ impl RaftMode {
         }
     }
 
-    /// A snapshot has arrived, and is on the disk.
+    /// Installs a snapshot that a peer has sent, and that is already on the disk.
     fn on_snapshot(&mut self, now: Time, snapshot: Snapshot, effects: &mut Effects) {
         let last = snapshot.last;
         if self.replica.install(now, snapshot, effects) {
-            self.leading(effects).on_skipped(last);
+            self.as_leader(effects).on_skipped(last);
             self.clients.on_snapshot(&mut RaftResponder::early(&self.replica, effects));
             self.follow_raft(now, SendTiming::Now, effects);
         }
@@ -579,38 +579,37 @@ impl RaftMode {
         self.follow_raft(now, SendTiming::Now, effects);
     }
 
-    /// Acts on what consensus has found: entries are committed, reads are confirmed, or another
-    /// node leads.
+    /// Reacts to Raft's progress: newly committed entries, confirmed reads, or a new leader.
     fn follow_raft(&mut self, now: Time, when: SendTiming, effects: &mut Effects) {
         self.apply(when, effects);
-        self.leading(effects).answer_reads(when);
+        self.as_leader(effects).answer_reads(when);
         self.follow_leader(now, effects);
-        self.leading(effects).answer_leases(when);
-        if self.leading(effects).end_handover() {
+        self.as_leader(effects).answer_leases(when);
+        if self.as_leader(effects).end_handover() {
             self.dispatch(now, effects);
         }
     }
 
-    /// Applies what is committed, and answers those who have waited for it.
+    /// Applies the committed entries, and answers the requests that have waited for them.
     fn apply(&mut self, when: SendTiming, effects: &mut Effects) {
         let before = self.raft().applied_index();
         let now = self.replica.now();
-        let held_writes = self.replica.copies_much();
+        let held_writes = self.replica.has_copy_backlog();
         let mut spent = 0;
         while let Some((id, applied)) = self.replica.apply_next(&mut spent) {
             let result = applied.map(|Applied { outcome, duplicate, turns }| {
                 self.clients.on_decided(turns);
                 for rest in outcome.cut_at() {
-                    self.clients.reading.expect_rest(now, rest);
+                    self.clients.executor.expect_rest(now, rest);
                 }
                 (outcome, duplicate)
             });
-            self.leading(effects).on_applied(id, result, when);
+            self.as_leader(effects).on_applied(id, result, when);
         }
         if self.replica.end_applying() {
             self.timers.set_by(RaftModeTimer::Continue, now);
         }
-        if held_writes && !self.replica.copies_much() {
+        if held_writes && !self.replica.has_copy_backlog() {
             self.clients.wake();
             self.timers.set_by(RaftModeTimer::Continue, now);
         }
@@ -622,16 +621,16 @@ impl RaftMode {
         }
     }
 
-    /// Notifies the parts of a new leader, and of the end of this node's own leadership.
+    /// If the term or the leader has changed, notifies `leadership`, `replica` and `clients`.
     fn follow_leader(&mut self, now: Time, effects: &mut Effects) {
         let own = self.replica.config().node;
         let led = (self.raft().term(), self.raft().leader());
-        let before = std::mem::replace(&mut self.led, led);
+        let before = std::mem::replace(&mut self.known_leader, led);
         if led == before {
             return;
         }
         if before.1 == Some(own) {
-            self.leading(effects).resign();
+            self.as_leader(effects).resign();
         }
         let (term, Some(leader)) = led else { return };
         if leader == own {
@@ -639,20 +638,21 @@ impl RaftMode {
             self.leadership.on_elected(now, &self.replica);
             self.timers.set(RaftModeTimer::Maintenance, now);
         } else {
-            self.leading(effects).on_successor(leader);
+            self.as_leader(effects).on_successor(leader);
         }
         self.replica.presence_mut().on_new_leader(now);
         self.clients.on_new_leader(term);
         self.dispatch(now, effects);
     }
 
-    /// Routes the waiting requests, if there is a leader, and as far as this batch has space.
+    /// Routes the waiting requests, if there is a leader. Writes beyond this batch's log space
+    /// wait.
     fn dispatch(&mut self, now: Time, effects: &mut Effects) {
         if self.raft().leader().is_none() {
             return;
         }
         let mut last = self.clients.take_waiting();
-        let first = last.split_off(&RequestId { connection: self.copier, sequence: u64::MAX });
+        let first = last.split_off(&RequestId { connection: self.last_copier, sequence: u64::MAX });
         for id in first.into_iter().chain(last) {
             let raft = self.raft();
             let bytes = || self.clients.log_bytes(id, holds_all_writes(raft), &self.replica);
@@ -668,19 +668,19 @@ impl RaftMode {
     fn route(&mut self, now: Time, id: RequestId, effects: &mut Effects) {
         let out = &mut RaftResponder::early(&self.replica, effects);
         if let Some(task) = self.clients.route(id, holds_all_writes(self.replica.raft()), out) {
-            let had_budget = !self.replica.copies_much();
-            self.leading(effects).on_task(now, id, task);
-            if had_budget && self.replica.copies_much() {
-                self.copier = id.connection;
+            let had_budget = !self.replica.has_copy_backlog();
+            self.as_leader(effects).on_task(now, id, task);
+            if had_budget && self.replica.has_copy_backlog() {
+                self.last_copier = id.connection;
             }
         }
     }
 
-    fn leading<'a>(&'a mut self, effects: &'a mut Effects) -> LeaderStepContext<'a> {
-        self.leadership.over(&mut self.replica, &mut self.clients, effects)
+    fn as_leader<'a>(&'a mut self, effects: &'a mut Effects) -> LeaderStepContext<'a> {
+        self.leadership.step_context(&mut self.replica, &mut self.clients, effects)
     }
 
-    /// Records the node's state, if there were any events since `before`.
+    /// Adds the Raft state to the trace, if the number of events has grown beyond `before`.
     fn trace_state(&self, before: usize, effects: &mut Effects) {
         if self.replica.config().is_traced && effects.observed() > before {
             effects.observe(self.replica.raft().observed_state());

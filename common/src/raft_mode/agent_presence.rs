@@ -1,13 +1,15 @@
-//! Which agents are connected, and to which members. The log has none of this.
+//! Tracks which agents are connected to which members. This is kept in memory, not in the log.
 //!
-//! 1. A member reports all its agents to each peer: when their link begins, and when the agents
-//!    change. A report replaces the previous one. An agent is named by the entry that enrolled it.
-//! 2. The agents of a member count as away from the moment at which its link ends.
-//! 3. A new agent may replace a namesake that has been away for long enough. The member that it has
-//!    asked checks that, and then the leader. Both count only the time under the current leader:
-//!    before that, the namesake may have had no cluster to reach.
-//! 4. A member that is cut off may still serve its agents. So these are not replaced until it has
-//!    returned, has been removed, or is known not to run.
+//! 1. A member reports all its agents to each peer, when their link comes up and when the agents
+//!    change. A report replaces the previous one. It identifies each agent by the index of the log
+//!    entry that enrolled it.
+//! 2. When the link to a member ends, that member's agents count as away.
+//! 3. A new agent may replace a *namesake* (an agent with the same name) that has been away for
+//!    long enough. The member that the new agent contacts checks that, and then the leader. Both
+//!    count only the time under the current leader: before that, the namesake may have had no
+//!    cluster to reach.
+//! 4. A member that is cut off may still serve its agents. So its agents are not replaced until the
+//!    member has returned, has been removed, or is known to be stopped.
 //!
 //! Members before 0.5.0 send no reports. While one runs, the counts of agents are missing, and an
 //! agent's state may be `unknown`.
@@ -29,30 +31,36 @@ use crate::raft::Raft;
 use crate::term::Stamp;
 use crate::time::{Time, millis};
 
-/// The version that has reports and replacements.
+/// The first version with the `ConnectedAgents` and `ReplaceAgent` messages.
 const SINCE_VERSION: u32 = 4;
 
-/// The changes of this time share a report: a fleet connects all at once.
+/// The minimum time between two reports, so that a fleet that connects at once causes few of them.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
-/// So often, one peer gets the report again, in case a message was lost.
+/// After this long without a report, the next peer in turn gets it again, in case it was lost.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
-/// An agent that has just replaced another needs up to this long to connect.
+/// An agent that has just replaced another needs up to this long to connect. Until then, it can't
+/// be replaced itself.
 const FIRST_LINK_MS_MAX: u64 = 5_000;
 
+/// Which agents are connected to this node and to its peers, and when the others left. An agent is
+/// identified by the index of the log entry that enrolled it.
+///
 /// Invariant: no count in `own` is 0.
 #[derive(Debug, Default)]
 pub(super) struct AgentPresence {
-    /// The number of links of each of this node's agents. An old one may not have ended yet.
+    /// The number of links from each agent to this node. An agent may reconnect before its old link
+    /// has ended.
     own: BTreeMap<u64, usize>,
-    /// The agents of each connected peer; `None` if its version does not report them.
+    /// The agents of each connected peer; `None` if the peer is too old to report its agents.
     of_peers: BTreeMap<NodeId, Option<BTreeSet<u64>>>,
-    /// When each agent last left any member.
+    /// When each agent last disconnected from any member.
     left_at: BTreeMap<u64, Time>,
-    /// The agents that were last seen at a member whose link has ended, and that member.
+    /// Maps each agent whose member has become unreachable to that member, which may still serve
+    /// it.
     cut_off: BTreeMap<u64, NodeId>,
-    /// The peers that lack the current report.
+    /// The peers that have not been sent this node's current list of agents.
     outdated: BTreeSet<NodeId>,
     reported_at: Time,
     repeated_to: Option<NodeId>,
@@ -85,10 +93,11 @@ impl AgentPresence {
         self.outdated.remove(&peer);
     }
 
-    /// The last report of a lost peer is void: it does not run, or is about to send another.
+    /// Marks the agents of a disconnected peer as gone. Call this when the peer can't be serving
+    /// them unnoticed: it has stopped, or it has reconnected and will send a new report.
     pub(super) fn on_peer_ended(&mut self, now: Time, peer: NodeId) {
-        let its = self.cut_off.iter().filter(|(_, member)| **member == peer);
-        for agent in its.map(|(agent, _)| *agent).collect::<Vec<_>>() {
+        let of_peer = self.cut_off.iter().filter(|(_, member)| **member == peer);
+        for agent in of_peer.map(|(agent, _)| *agent).collect::<Vec<_>>() {
             self.on_left(now, agent);
         }
     }
@@ -107,12 +116,12 @@ impl AgentPresence {
         self.leader_since = now;
     }
 
-    /// When the next report is due.
+    /// When the next report is due; `None` if all peers have the current list of agents.
     pub(super) fn deadline(&self) -> Option<Time> {
         (!self.outdated.is_empty()).then(|| self.reported_at + REPORT_PAUSE)
     }
 
-    /// The peers that get a report now, and its content.
+    /// If a report is due, returns the peers to send it to, and the agents connected to this node.
     pub(super) fn take_report(&mut self, now: Time) -> Option<(BTreeSet<NodeId>, BTreeSet<u64>)> {
         if !self.own.is_empty() && now.since(self.reported_at) >= REPEAT_PAUSE {
             let next = self.reporting_peers().find(|peer| Some(*peer) > self.repeated_to);
@@ -124,7 +133,8 @@ impl AgentPresence {
         Some((std::mem::take(&mut self.outdated), self.own.keys().copied().collect()))
     }
 
-    /// Forgets the departures of former agents, once they are many.
+    /// Forgets the departures of agents that are no longer enrolled, once departures outnumber the
+    /// enrolled agents two to one.
     pub(super) fn forget_former(&mut self, agents: &Agents) {
         if self.left_at.len() > 2 * agents.indexes().len() {
             let enrolled: BTreeSet<_> = agents.indexes().collect();
@@ -143,11 +153,12 @@ impl AgentPresence {
     }
 
     fn reporting_peers(&self) -> impl Iterator<Item = NodeId> {
-        self.of_peers.iter().filter(|(_, its)| its.is_some()).map(|(peer, _)| *peer)
+        self.of_peers.iter().filter(|(_, agents)| agents.is_some()).map(|(peer, _)| *peer)
     }
 }
 
-/// The reports together with a node's state, at one moment.
+/// Answers questions about agents by combining their connections with their enrolments in the
+/// replicated state.
 pub(super) struct AgentPresenceView<'a> {
     pub(super) presence: &'a AgentPresence,
     pub(super) agents: &'a Agents,
@@ -158,7 +169,8 @@ pub(super) struct AgentPresenceView<'a> {
 }
 
 impl AgentPresenceView<'_> {
-    /// The agent that a request may replace, if it has been away for `after_ms`.
+    /// Returns the index of the agent that has the requested name and may be replaced, because it
+    /// has been away for at least `after_ms`.
     pub(super) fn absent_namesake(
         &self,
         request: &AgentEnrolRequest,
@@ -168,30 +180,33 @@ impl AgentPresenceView<'_> {
         let left_at = self.presence.left_at.get(&namesake.index).copied().unwrap_or_default();
         let lost_member = self.presence.cut_off.get(&namesake.index);
         let is_absent = self.member_of(namesake.index).is_none()
-            && lost_member.is_none_or(|it| self.raft.configuration().get(*it).is_none())
+            && lost_member.is_none_or(|member| self.raft.configuration().get(*member).is_none())
             && millis(self.now.since(left_at.max(self.presence.leader_since))) >= after_ms
             && namesake.age_ms(self.stamp) >= after_ms.max(FIRST_LINK_MS_MAX);
         (is_absent && self.raft.version() >= SINCE_VERSION).then_some(namesake.index)
     }
 
-    /// `None` if there are no agents, or a member does not report its own.
+    /// Counts the connected and the absent agents. Returns `None` if there are no agents, or if a
+    /// connected peer is too old to report its agents.
     pub(super) fn count(&self) -> Option<AgentCounts> {
         let reported = self.presence.of_peers.values().flatten().flatten();
         let linked: BTreeSet<_> = self.presence.own.keys().chain(reported).collect();
         let (connected, away): (Vec<_>, Vec<_>) =
-            self.agents.unexpired(self.stamp).partition(|it| linked.contains(&it.index));
+            self.agents.unexpired(self.stamp).partition(|agent| linked.contains(&agent.index));
         let away = away.len() + self.agents.awaited(self.stamp).count();
         (self.presence.is_complete() && connected.len() + away > 0)
             .then(|| AgentCounts::from_fields(connected.len() as u64, away as u64))
     }
 
-    /// Adds to a page where its agents are.
+    /// Fills in, for each agent of `page`, which member it is connected to, or since when it is
+    /// away.
     pub(super) fn describe(&self, page: &mut AgentPage) {
         for listed in &mut page.agents {
             let Some(agent) = self.agents.named(&listed.name, self.stamp) else { continue };
             if let Some(member) = self.member_of(agent.index) {
                 listed.connected = Some(true);
-                listed.member = self.raft.configuration().get(member).map(|it| it.name.clone());
+                listed.member =
+                    self.raft.configuration().get(member).map(|known| known.name.clone());
             } else if self.presence.is_complete() {
                 let away = self.presence.left_at.get(&agent.index).map(|at| self.now.since(*at));
                 let left_ms = away.map(|away| self.stamp.unix_ms.saturating_sub(millis(away)));
@@ -203,7 +218,8 @@ impl AgentPresenceView<'_> {
 
     fn member_of(&self, agent: u64) -> Option<NodeId> {
         let mut peers = self.presence.of_peers.iter();
-        let peer = peers.find(|(_, its)| its.as_ref().is_some_and(|it| it.contains(&agent)));
+        let peer =
+            peers.find(|(_, agents)| agents.as_ref().is_some_and(|set| set.contains(&agent)));
         self.presence.own.contains_key(&agent).then_some(self.node).or(peer.map(|(peer, _)| *peer))
     }
 }

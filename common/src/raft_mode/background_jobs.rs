@@ -1,29 +1,30 @@
-//! Work that would hold up the loop: long entries, long reads, and freeing their memory.
+//! Background jobs for work that would block the event loop: applying expensive entries, running
+//! expensive reads, and freeing large amounts of memory.
 //!
-//! A job works on a clone of the state, which takes no time to make, and has no effects. The driver
-//! decides when and where it runs, so the simulator stays deterministic.
+//! A job works on a cheap clone of the state, and has no side effects. The driver (the daemon or
+//! the simulator) decides when and where a job runs, so the simulator stays deterministic.
 
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex};
 
-/// Work for the driver; see `Node::take_jobs`.
+/// Expensive work that the driver gets from `Node::take_jobs`, and runs outside its event loop.
 pub struct BackgroundJob(AssertUnwindSafe<Box<dyn FnOnce() + Send + Sync>>);
 
-/// Where a job leaves its result.
+/// The shared slot in which a background job stores its result for the event loop.
 #[derive(Debug)]
 pub(super) struct BackgroundJobResultSlot<T>(Arc<Mutex<Option<T>>>);
 
-/// The jobs that the driver has yet to take.
+/// The background jobs that the driver has not collected yet.
 #[derive(Debug, Default)]
 pub(super) struct BackgroundJobQueue {
-    /// `None` if the driver takes none.
+    /// The cost above which work becomes a job; `None` if the driver has never asked for jobs.
     cost_max: Option<u64>,
     waiting: Vec<BackgroundJob>,
 }
 
 impl BackgroundJob {
-    /// Does the work, on any thread.
+    /// Runs the job to completion. Any thread may call this.
     pub fn run(self) {
         (self.0.0)();
     }
@@ -36,14 +37,14 @@ impl fmt::Debug for BackgroundJob {
 }
 
 impl<T> BackgroundJobResultSlot<T> {
-    /// The result, once, when the job has ended.
+    /// Takes the job's result; `None` if the job has not finished, or the result was already taken.
     pub(super) fn take(&self) -> Option<T> {
         self.0.lock().expect("no holder panics").take()
     }
 }
 
 impl BackgroundJobQueue {
-    /// The most work that a step should do itself.
+    /// The most work that a step should do inline, measured in keys visited.
     pub(super) fn cost_max(&self) -> u64 {
         self.cost_max.unwrap_or(u64::MAX)
     }
@@ -61,7 +62,7 @@ impl BackgroundJobQueue {
         handle
     }
 
-    /// Drops something that may be the last owner of a million allocations.
+    /// Drops `garbage` in a job, if the driver runs jobs: it may own a million allocations.
     pub(super) fn discard(&mut self, garbage: impl Send + Sync + 'static) {
         if self.cost_max.is_some() {
             self.begin(|| drop(garbage));

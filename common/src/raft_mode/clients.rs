@@ -8,11 +8,10 @@
 //!                                                                └─▶ answered
 //! ```
 //!
-//! `pending` keeps a client's writes in order on that way.
+//! The `pending` module keeps each connection's writes in order along these paths.
 //!
-//! If the leader is lost, a request waits again if it was certainly not carried out, or if it has a
-//! request id. Other requests fail with an unknown outcome. Requests are answered at their deadline
-//! at the latest.
+//! If the leader is lost, a request is retried if it was certainly not executed, or if it has a
+//! request id. Others fail with an unknown outcome. No request is answered later than its deadline.
 
 mod forwarding;
 mod lock_waiters;
@@ -47,7 +46,7 @@ use crate::raft_mode::clients::outdated_rules::{
 };
 use crate::raft_mode::clients::pending::{PendingRequest, PendingRequests};
 use crate::raft_mode::clients::waiting_reads::WaitingReads;
-use crate::raft_mode::failures::{RETRY_AFTER_MS, lost};
+use crate::raft_mode::failures::{RETRY_AFTER_MS, leader_lost};
 use crate::raft_mode::message::{Answered, Ask, Message};
 use crate::raft_mode::partial_reply::{FullOrPartialReply, RaftReplyPart, RaftReplyPartContent};
 use crate::raft_mode::query::{StateQuery, check_reached};
@@ -58,9 +57,9 @@ use crate::raft_mode::request_action::{LeaderRequestWork, ReadFreshness, Request
 use crate::raft_mode::responder::RaftResponder;
 use crate::time::Time;
 
-/// The requests of this node's clients. It reads the replica, and knows nothing of leading.
+/// The unanswered requests of this node's clients. It only reads the replica.
 ///
-/// Invariant: a request is answered once, when it is removed from all four parts.
+/// Invariant: a request is answered exactly once, when it is removed from all four tables.
 #[derive(Debug)]
 pub(super) struct ClientRequests {
     requests: PendingRequests,
@@ -68,22 +67,22 @@ pub(super) struct ClientRequests {
     reads: WaitingReads,
     grants: LockWaiters,
     /// Executes the reads for which the state is fresh enough.
-    pub(super) reading: ReadExecutor,
+    pub(super) executor: ReadExecutor,
 }
 
 impl ClientRequests {
-    /// `draw` is a random number.
-    pub(super) fn new(draw: u64) -> Self {
+    /// `random` selects the range of numbers for forwarded requests.
+    pub(super) fn new(random: u64) -> Self {
         Self {
             requests: PendingRequests::default(),
-            forwarding: ForwardedRequests::new(draw),
+            forwarding: ForwardedRequests::new(random),
             reads: WaitingReads::default(),
             grants: LockWaiters::default(),
-            reading: ReadExecutor::default(),
+            executor: ReadExecutor::default(),
         }
     }
 
-    /// Answers a request at once, or keeps it. Returns whether it needs the leader.
+    /// Answers a new request at once, or stores it. Returns whether it needs the leader.
     pub(super) fn on_request(
         &mut self,
         id: RequestId,
@@ -111,7 +110,7 @@ impl ClientRequests {
         replica.check_version(&call.request)?;
         let timeout = call.timeout.unwrap_or(timeout::default_for(&call.request));
         let lock = lock_waiters::claim_of(&call.request);
-        // Request ids are no longer remembered then, and repeating a claim is harmless.
+        // Cap the timeout, since request ids are forgotten later. Claims are safe to repeat anyway.
         let is_remembered = call.tag.is_some() && lock.is_none();
         let timeout = if is_remembered { timeout.min(session::REMEMBERED) } else { timeout };
         let name = call.id.clone();
@@ -149,8 +148,8 @@ impl ClientRequests {
         Ok(!matches!(freshness, ReadFreshness::Session(_)))
     }
 
-    /// Forwards a request to the leader, or lets it wait. If this node leads, returns its task;
-    /// with `holds_writes`, it takes only renewals at the moment.
+    /// Forwards a request to the leader, or lets it wait. If this node leads, returns the work to
+    /// do instead. With `holds_writes`, this leader lets all writes wait, except renewals.
     pub(super) fn route(
         &mut self,
         id: RequestId,
@@ -162,21 +161,22 @@ impl ClientRequests {
         let term = replica.raft().term();
         let own = replica.config().node;
         let is_write = matches!(pending.action, RequestDispatch::Write { .. });
-        let is_held = || holds_writes || replica.copies_much() && pending.copies();
-        let overtakes = (holds_writes || replica.copies_much()) && pending.may_overtake(replica);
-        let may_go = |leader: &NodeId| {
+        let is_held = || holds_writes || replica.has_copy_backlog() && pending.copies();
+        let overtakes =
+            (holds_writes || replica.has_copy_backlog()) && pending.may_overtake(replica);
+        let may_send = |leader: &NodeId| {
             !is_write
                 || overtakes
                 || self.requests.follows(id, term) && !(*leader == own && is_held())
         };
-        let Some(leader) = replica.raft().leader().filter(may_go) else {
+        let Some(leader) = replica.raft().leader().filter(may_send) else {
             self.requests.wait(id);
             return None;
         };
         let feature = pending.feature.filter(|_| leader != own);
-        let checked = feature.map_or(Ok(()), |it| replica.check_leader(leader, it));
+        let checked = feature.map_or(Ok(()), |needed| replica.check_leader(leader, needed));
         if let Err(failure) = checked.and_then(|()| check_omission(pending, replica, leader)) {
-            self.fail_try(id, failure, out);
+            self.fail_attempt(id, failure, out);
             return None;
         }
         let task = match &pending.action {
@@ -192,11 +192,11 @@ impl ClientRequests {
         if matches!(task, LeaderRequestWork::Lead(_))
             && let Err(failure) = check_rules(pending, replica)
         {
-            self.fail_try(id, failure, out);
+            self.fail_attempt(id, failure, out);
             return None;
         }
         let rules = rules_to_confirm(pending, replica, leader);
-        self.requests.give(id, term);
+        self.requests.assign(id, term);
         match task {
             LeaderRequestWork::Write(command) => {
                 let ask = match rules {
@@ -205,50 +205,51 @@ impl ClientRequests {
                 };
                 self.forwarding.send(leader, vec![id], ask, out);
             }
-            LeaderRequestWork::Lead(it) => {
-                self.forwarding.send(leader, vec![id], Ask::Lead(Box::new(it)), out);
+            LeaderRequestWork::Lead(request) => {
+                self.forwarding.send(leader, vec![id], Ask::Lead(Box::new(request)), out);
             }
-            LeaderRequestWork::Read(Some(it)) => {
-                self.forwarding.send(leader, vec![id], Ask::LeaseTimes(it), out);
+            LeaderRequestWork::Read(Some(leases)) => {
+                self.forwarding.send(leader, vec![id], Ask::LeaseTimes(leases), out);
             }
             LeaderRequestWork::Read(None) => self.forwarding.collect_read(id),
         }
         None
     }
 
-    /// This node has accepted a request as the leader of `term`.
+    /// Records that this node, as the leader of `term`, has accepted the request.
     pub(super) fn on_accepted(&mut self, id: RequestId, term: u64) {
-        self.requests.give(id, term);
+        self.requests.assign(id, term);
     }
 
     /// Whether waiting requests may have become ready to be routed.
-    pub(super) fn may_go(&self) -> bool {
-        self.requests.may_go()
+    pub(super) fn needs_routing(&self) -> bool {
+        self.requests.needs_routing()
     }
 
-    /// Waiting requests are to be routed with the next batch.
+    /// Makes the next flush route the waiting requests again.
     pub(super) fn wake(&mut self) {
         self.requests.wake();
     }
 
-    /// The requests that no leader has. The caller routes or defers each.
+    /// Removes the requests that wait for a leader. The caller must route or defer each one.
     pub(super) fn take_waiting(&mut self) -> BTreeSet<RequestId> {
         self.requests.take_waiting()
     }
 
-    /// Leaves a request for the next batch.
+    /// Puts a request back, to be routed in the next batch.
     pub(super) fn defer(&mut self, id: RequestId) {
         self.requests.wait(id);
         self.requests.wake();
     }
 
-    /// The bytes that routing a request adds to the log of this leader.
+    /// The bytes that routing the request would add to this leader's log; 0 if it is held back.
     pub(super) fn log_bytes(&self, id: RequestId, holds_writes: bool, replica: &Replica) -> usize {
-        let pending = self.requests.get(id).filter(|it| !holds_writes || it.may_overtake(replica));
+        let pending =
+            self.requests.get(id).filter(|write| !holds_writes || write.may_overtake(replica));
         pending.map_or(0, PendingRequest::log_bytes)
     }
 
-    /// Forwards all reads that were collected, in one message.
+    /// Sends the leader one read-index request for all reads collected since the last call.
     pub(super) fn forward_reads(&mut self, out: &mut RaftResponder<'_>) {
         let replica = out.replica();
         let reads = self.forwarding.take_reads();
@@ -265,7 +266,7 @@ impl ClientRequests {
         }
     }
 
-    /// Forwards a command of this node itself. No client waits for the answer.
+    /// Forwards a command that this node has issued itself. No client waits for the answer.
     pub(super) fn forward_own(
         &mut self,
         leader: NodeId,
@@ -279,14 +280,14 @@ impl ClientRequests {
         self.forwarding.awaited()
     }
 
-    /// Another node has answered a forwarded request.
+    /// Passes the answer to the forwarded message number `ask` on to each request in that message.
     pub(super) fn on_answer(&mut self, ask: u64, outcome: &Answered, out: &mut RaftResponder<'_>) {
         for id in self.forwarding.on_answer(ask) {
             self.on_outcome(id, outcome.clone(), out);
         }
     }
 
-    /// The leader, which may be this node, has dealt with a request.
+    /// Acts on the leader's outcome for a request. The leader may be this node.
     pub(super) fn on_outcome(
         &mut self,
         id: RequestId,
@@ -296,7 +297,7 @@ impl ClientRequests {
         match outcome {
             Answered::Applied { outcome: Outcome::ModeSet, duplicate: false, revision } => {
                 self.requests.on_applied(id, revision);
-                self.show(id, StateQuery::ModeSetAt(revision), &mut out.late());
+                self.read_back(id, StateQuery::ModeSetAt(revision), &mut out.late());
             }
             Answered::Applied { outcome, duplicate, revision } => {
                 self.requests.on_applied(id, revision);
@@ -318,22 +319,22 @@ impl ClientRequests {
             Answered::Transferred(leader) => {
                 self.succeed(id, Reply::Transferred(Transferred { leader }), out);
             }
-            Answered::Settings(it) => self.succeed(id, Reply::Settings(it), out),
-            Answered::Pruned(it) => self.succeed(id, Reply::Pruned(it), out),
-            Answered::LeaderZone(it) => self.succeed(id, Reply::PreferredZone(it), out),
+            Answered::Settings(settings) => self.succeed(id, Reply::Settings(settings), out),
+            Answered::Pruned(pruned) => self.succeed(id, Reply::Pruned(pruned), out),
+            Answered::LeaderZone(zone) => self.succeed(id, Reply::PreferredZone(zone), out),
             Answered::NotLeader => self.on_passed_back(id, out.replica()),
             Answered::Refused { code, applied, message, hint, retry_after_ms } => {
                 let applied = Some(applied);
                 let failure =
                     Failure { applied, hint, retry_after_ms, ..Failure::new(code, message) };
-                self.fail_try(id, failure, out);
+                self.fail_attempt(id, failure, out);
             }
         }
     }
 
-    /// A leader has returned a request: it was not carried out.
+    /// Queues a request again that a former leader has returned without executing it.
     fn on_passed_back(&mut self, id: RequestId, replica: &Replica) {
-        // There is no other leader in its term: wait until a later one is known.
+        // A term has only one leader, so retry at once only if this node is in another term by now.
         if self.requests.retry(id) != Some(replica.raft().term()) {
             self.requests.wake();
         }
@@ -345,31 +346,30 @@ impl ClientRequests {
         }
     }
 
-    /// The leader that had a request is gone. It is tried again if a repetition is harmless.
+    /// Handles a request whose leader is gone: retries it if that is harmless, and fails it if not.
     pub(super) fn on_lost(&mut self, id: RequestId, out: &mut RaftResponder<'_>) {
         if self.requests.get(id).is_some_and(|pending| pending.action.is_repeatable()) {
             self.requests.retry_uncertain(id);
         } else {
-            self.fail(id, lost(), out);
+            self.fail(id, leader_lost(), out);
         }
     }
 
-    /// There is a new leader: requests given to earlier ones wait again if a repetition is
-    /// harmless.
+    /// Queues the requests again that went to leaders before `term`, if repeating them is harmless.
     pub(super) fn on_new_leader(&mut self, term: u64) {
         let is_repeatable =
-            |id: &RequestId| self.requests.get(*id).is_none_or(|it| it.action.is_repeatable());
+            |id: &RequestId| self.requests.get(*id).is_none_or(|sent| sent.action.is_repeatable());
         for id in self.forwarding.on_new_term(term, is_repeatable) {
             self.requests.retry_uncertain(id);
         }
     }
 
-    /// An entry has granted or ended these claims. They are answered by [`Self::on_applied`].
+    /// Records the lock claims that an entry has granted or ended, for [`Self::on_applied`].
     pub(super) fn on_decided(&mut self, decisions: Vec<GrantEvent>) {
         self.grants.on_decided(decisions);
     }
 
-    /// Entries were applied: answers the reads and the claims that have waited for them.
+    /// Answers the reads and lock claims that have waited for the entries that were just applied.
     pub(super) fn on_applied(&mut self, out: &mut RaftResponder<'_>) {
         self.serve_reached(out);
         for decision in self.grants.take_decisions() {
@@ -382,11 +382,11 @@ impl ClientRequests {
         }
     }
 
-    /// A snapshot has replaced the state: answers the reads and the claims that have waited.
+    /// Answers the waiting reads and lock claims that a newly installed snapshot decides.
     pub(super) fn on_snapshot(&mut self, out: &mut RaftResponder<'_>) {
         self.serve_reached(out);
         for (token, id) in self.grants.on_snapshot() {
-            if let Some((name, _)) = self.requests.get(id).and_then(|it| it.lock.clone()) {
+            if let Some((name, _)) = self.requests.get(id).and_then(|claim| claim.lock.clone()) {
                 self.check_claim(id, &name, token, out);
             }
         }
@@ -395,19 +395,20 @@ impl ClientRequests {
         }
     }
 
-    /// This node lacks committed entries, which may let a lock change hands.
+    /// While this node lags, polls the leader for waiting lock claims, or fails those that hang.
     pub(super) fn on_lag(&mut self, now: Time, out: &mut RaftResponder<'_>) {
         let raft = out.replica().raft();
         if let Some(leader) = raft.leader().filter(|leader| raft.sends_reports(*leader)) {
             for (token, id) in self.grants.take_due(now) {
-                if let Some((name, _)) = self.requests.get(id).and_then(|it| it.lock.clone()) {
+                if let Some((name, _)) = self.requests.get(id).and_then(|claim| claim.lock.clone())
+                {
                     out.send(leader, Message::AskClaim { name, token });
                 }
             }
         } else if raft.leader().is_some() && raft.applying() == ApplyStatus::Stuck {
-            // An older leader reports the grant when the client repeats its claim.
+            // A leader before version 3 can't be asked. Fail, so that the client repeats its claim.
             for (_, id) in self.grants.take_due(now) {
-                self.fail_try(id, out.replica().cannot_apply(), out);
+                self.fail_attempt(id, out.replica().cannot_apply(), out);
             }
         }
         if raft.applying() == ApplyStatus::Stuck {
@@ -417,7 +418,7 @@ impl ClientRequests {
         }
     }
 
-    /// Another node has seen that a claim was granted, or has ended, by this revision.
+    /// Answers the waiters of a lock claim that the leader reports as granted or ended.
     pub(super) fn on_claim_decided(
         &mut self,
         token: u64,
@@ -435,8 +436,8 @@ impl ClientRequests {
         self.requests.deadline()
     }
 
-    /// Answers the requests that have reached their deadline, until one is a waiting claim. Then it
-    /// returns true: the write that withdraws the claim has to be routed.
+    /// Fails the requests whose deadline has passed. At a waiting lock claim, it stops and returns
+    /// true: the caller must route the write that withdraws the claim, and then call this again.
     pub(super) fn expire(&mut self, now: Time, out: &mut RaftResponder<'_>) -> bool {
         while let Some(id) = self.requests.next_late(now) {
             if let Some(token) = self.requests.withdraw(now, id) {
@@ -445,25 +446,25 @@ impl ClientRequests {
             }
             if let Some(pending) = self.requests.get(id) {
                 let awaits_holder = self.reads.awaits_holder(id, &pending.action);
-                let failure = timeout::late(out.replica(), pending, awaits_holder);
+                let failure = timeout::failure_for(out.replica(), pending, awaits_holder);
                 self.fail(id, failure, out);
             }
         }
         false
     }
 
-    /// Ends a read or a claim as its deadline would. Returns whether there is one of that name.
+    /// Times out the connection's read or lock claim with the id `name`. Returns false if none.
     pub(super) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
         self.requests.cancel(now, connection, name)
     }
 
     pub(super) fn on_abandoned(&mut self, id: RequestId) {
         self.take(id);
-        self.reading.forget(id);
+        self.executor.forget(id);
     }
 
     pub(super) fn on_stop(&mut self, out: &mut RaftResponder<'_>) {
-        self.reading.on_stop(out);
+        self.executor.on_stop(out);
         for (id, pending) in self.requests.take_all() {
             let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
             let applied = if pending.may_be_applied() { Applied::Unknown } else { Applied::No };
@@ -472,7 +473,7 @@ impl ClientRequests {
         }
     }
 
-    /// Answers a write with its outcome.
+    /// Finishes a write that was applied. A claim to a busy lock goes on waiting instead.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others need nothing but a reply")]
     pub(super) fn complete(
         &mut self,
@@ -482,11 +483,11 @@ impl ClientRequests {
         out: &mut RaftResponder<'_>,
     ) {
         match outcome {
-            // The commit index must be on the disk first.
-            Outcome::ModeSet => self.show(id, StateQuery::ModesSet(None), &mut out.late()),
-            Outcome::RulesSet => self.show(id, StateQuery::RulesSet, &mut out.late()),
+            // `late` delays the reply until the commit index is on disk, to survive a restart.
+            Outcome::ModeSet => self.read_back(id, StateQuery::ModesSet(None), &mut out.late()),
+            Outcome::RulesSet => self.read_back(id, StateQuery::RulesSet, &mut out.late()),
             Outcome::ModeAwaited { change } => {
-                self.show(id, StateQuery::ModesSet(Some(change)), &mut out.late());
+                self.read_back(id, StateQuery::ModesSet(Some(change)), &mut out.late());
             }
             Outcome::Refused(why @ Refused::NotANumber) => {
                 let action = self.requests.get(id).map(|pending| &pending.action);
@@ -510,15 +511,15 @@ impl ClientRequests {
             }
             other => match other.into_reply(duplicate) {
                 Some(reply) => self.succeed(id, reply, out),
-                // No correct leader answers a client's write like this.
-                None => self.fail(id, lost(), out),
+                // The outcome has no reply. A correct leader never sends one like that to a client.
+                None => self.fail(id, leader_lost(), out),
             },
         }
     }
 
-    /// Answers once this node has applied a change of modes or rules, so that it holds for the
-    /// client's next request.
-    fn show(&mut self, id: RequestId, query: StateQuery, out: &mut RaftResponder<'_>) {
+    /// Turns an applied change of modes or access rules into a read. So the reply waits until this
+    /// node has applied the change too, and the change holds for the client's next request.
+    fn read_back(&mut self, id: RequestId, query: StateQuery, out: &mut RaftResponder<'_>) {
         if self.requests.get(id).is_none() {
             return;
         }
@@ -539,7 +540,7 @@ impl ClientRequests {
         }
     }
 
-    /// Answers a read for which the state is fresh enough.
+    /// Executes a read for which the state is fresh enough, unless it also waits for an event.
     fn read_now(&mut self, id: RequestId, out: &mut RaftResponder<'_>) {
         let replica = out.replica();
         let Some(PendingRequest { action: RequestDispatch::Read(query), .. }) =
@@ -557,8 +558,8 @@ impl ClientRequests {
         let header = replica.header(Some(served));
         let checked = replica.check_standing().and_then(|()| check_reached(replica, seen));
         match checked.and_then(|()| query.authorize(pending.etcd_user.as_ref(), replica.state())) {
-            Ok(()) => self.reading.read(id, query, pending.form, header, out),
-            // A change of modes or rules ends as a read.
+            Ok(()) => self.executor.read(id, query, pending.form, header, out),
+            // This read completes a change of modes or rules, which may have been applied.
             Err(failure) if pending.may_be_applied() => {
                 out.answer(id, header, Err(Failure { applied: Some(Applied::Unknown), ..failure }));
             }
@@ -566,7 +567,7 @@ impl ClientRequests {
         }
     }
 
-    /// Answers from this node's state. That is committed, so the answer may be sent at once.
+    /// Serves a stale or session read from this node's state, without contacting the leader.
     fn read_local(
         &mut self,
         id: RequestId,
@@ -581,7 +582,7 @@ impl ClientRequests {
         if let Err(failure) = query.authorize(etcd_user.as_ref(), replica.state()) {
             out.answer(id, header, Err(failure));
         } else if replica.knows_modes() {
-            self.reading.read(id, query, form, header, out);
+            self.executor.read(id, query, form, header, out);
         } else {
             out.answer(id, header, Err(replica.no_state()));
         }
@@ -595,7 +596,7 @@ impl ClientRequests {
             FullOrPartialReply::Reply => out.answer(request, header, Ok(facts.into_bare_reply())),
             FullOrPartialReply::Partial => {
                 let content = RaftReplyPartContent::Facts(facts);
-                self.reading.queue_partial_reply(RaftReplyPart { request, header, when, content });
+                self.executor.queue_partial_reply(RaftReplyPart { request, header, when, content });
             }
         }
     }
@@ -621,18 +622,20 @@ impl ClientRequests {
         }
     }
 
-    /// Answers a claim that was granted, or has ended.
+    /// Answers a waiting lock claim: with its token if it was granted, else with `LeaseLost`.
     fn decide(&mut self, id: RequestId, token: u64, is_granted: bool, out: &mut RaftResponder<'_>) {
         if !is_granted {
             let message =
                 "the claim ended while waiting for the lock: its lease ended, or it was released";
             self.fail(id, Failure::new(ErrorCode::LeaseLost, message), out);
-        } else if let Some(&(_, lease)) = self.requests.get(id).and_then(|it| it.lock.as_ref()) {
+        } else if let Some(&(_, lease)) =
+            self.requests.get(id).and_then(|claim| claim.lock.as_ref())
+        {
             self.succeed(id, Reply::Claimed(Claimed { token, lease }), out);
         }
     }
 
-    /// A lock was released, or a claim withdrawn.
+    /// Answers an applied unlock. If it only withdrew a timed-out claim, the client gets `Busy`.
     fn on_unlocked(&mut self, id: RequestId, reply: Reply, out: &mut RaftResponder<'_>) {
         if self.requests.get(id).is_some_and(|pending| pending.is_withdrawn) {
             let message = "gave up waiting for the lock, and left its queue";
@@ -643,14 +646,14 @@ impl ClientRequests {
         }
     }
 
-    /// This attempt had no effect, but an earlier one through another leader may have had one.
-    pub(super) fn fail_try(
+    /// Fails a request, with an unknown outcome if an earlier attempt may have taken effect.
+    pub(super) fn fail_attempt(
         &mut self,
         id: RequestId,
         failure: Failure,
         out: &mut RaftResponder<'_>,
     ) {
-        let is_uncertain = self.requests.get(id).is_some_and(|p| p.is_uncertain);
+        let is_uncertain = self.requests.get(id).is_some_and(|sent| sent.is_uncertain);
         let applied = if is_uncertain { Some(Applied::Unknown) } else { failure.applied };
         self.fail(id, Failure { applied, ..failure }, out);
     }

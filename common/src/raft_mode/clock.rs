@@ -17,31 +17,36 @@ use crate::config::Config;
 use crate::term::Stamp;
 use crate::time::{Time, millis};
 
-/// A shorter wait counts as running time, so that leases end on time even with slow disks.
+/// A node counts as stalled after this long without progress. Shorter waits count as running time,
+/// so that leases end on time even with slow disks.
 const STALL_MIN: Duration = Duration::from_secs(2);
 
-/// An idle leader takes a step only at each heartbeat, so a stall is at least so many long.
+/// A stall lasts at least this many heartbeat intervals, since an idle leader runs only once in
+/// each.
 const STALL_HEARTBEATS_MIN: u32 = 3;
 
-/// The clocks of a node.
+/// Tracks a node's running time (monotonic time without stalls) and its wall clock, and derives the
+/// timestamps of log entries from them.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct LogClock {
     /// The time of the current step.
     pub(super) now: Time,
-    /// The last reading of the wall clock, and when it was taken.
+    /// When the wall clock was last read, and its value in Unix milliseconds.
     wall: Option<(Time, u64)>,
-    /// The sum of all stalls up to `now`.
+    /// The total time that this node has been stalled, up to `now`.
     stalled: Duration,
-    /// Since when this node has waited for progress, if it expects any.
+    /// When this node began to wait for progress; `None` if it neither leads nor has entries to
+    /// apply.
     waiting_since: Option<Time>,
-    /// For a leader: the running time when its leadership began, and the log's clock then.
+    /// For a leader: the running time at its election, and the log's clock at that moment.
     leadership_start: (Time, u64),
-    /// When this node last led or heard from a leader, the running time then, and the term.
+    /// This node's last contact with a leader (which may be itself): the monotonic time, the
+    /// running time, and the term.
     contact: Option<(Time, Time, u64)>,
-    /// The running time when the state last got the time from the log.
-    stamped: Time,
-    /// For how long since then there is known to have been a leader.
-    led: Duration,
+    /// The running time when this node last applied a timestamped entry or installed a snapshot.
+    stamped_at: Time,
+    /// How much of the running time since `stamped_at` the cluster is known to have had a leader.
+    led_duration: Duration,
 }
 
 impl LogClock {
@@ -57,59 +62,65 @@ impl LogClock {
         self.now = now;
     }
 
-    /// Ends a batch, which may have left entries that are not applied.
+    /// Starts timing a possible stall at the end of a batch, if this node leads or has unapplied
+    /// entries.
     pub(super) fn end_batch(&mut self, now: Time, has_unapplied: bool, leads: bool) {
         let since = self.waiting_since.filter(|_| has_unapplied);
         self.waiting_since = (has_unapplied || leads).then(|| since.unwrap_or(now));
     }
 
-    /// An entry was applied, or a snapshot installed.
+    /// Ends the wait for progress, because an entry was applied or a snapshot installed.
     pub(super) fn on_progress(&mut self) {
         self.waiting_since = None;
     }
 
-    /// The running time of the current step.
+    /// The monotonic time of the current step, minus all of this node's stalls.
     pub(super) fn running_time(&self) -> Time {
         self.running_time_at(self.now)
     }
 
-    /// For an earlier moment, this is too low by the stalls since then.
+    /// Converts a monotonic time to running time. For a past moment, the result is too low by the
+    /// stalls since then.
     fn running_time_at(&self, at: Time) -> Time {
         Time(at.0.saturating_sub(self.stalled))
     }
 
     pub(super) fn on_stamped(&mut self) {
-        self.stamped = self.running_time();
-        self.led = Duration::ZERO;
+        self.stamped_at = self.running_time();
+        self.led_duration = Duration::ZERO;
     }
 
-    /// Returns the running time that this node had no leader, if the term is new or it was longer
-    /// than an election timeout: a node that was frozen hears the old heartbeats of a leader that
-    /// is gone. A handover is too short to count.
+    /// Records a contact with the leader of `term`. If the contact ends an outage (a period without
+    /// a leader), returns the outage's length in running time.
+    ///
+    /// A gap is an outage if the term has changed, unless it is as short as a leadership transfer.
+    /// A gap above the election timeout is one even in the same term, because a node that was
+    /// frozen receives the old heartbeats of a leader that is gone.
     pub(super) fn on_contact(&mut self, at: Time, term: u64, config: &Config) -> Option<Duration> {
-        let (before, running_before, its_term) = self.contact.unwrap_or_default();
+        let (before, running_before, term_before) = self.contact.unwrap_or_default();
         let running = self.running_time_at(at).max(running_before);
         self.contact = Some((at.max(before), running, term));
-        if its_term != term || at.since(before) > config.election_timeout {
+        if term_before != term || at.since(before) > config.election_timeout {
             let is_outage = at.since(before) > config.heartbeat_interval * 2;
             return is_outage.then(|| running.since(running_before));
         }
-        self.led += running.since(running_before.max(self.stamped));
+        self.led_duration += running.since(running_before.max(self.stamped_at));
         None
     }
 
     pub(super) fn had_contact_in(&self, term: u64) -> bool {
-        self.contact.is_some_and(|(.., its)| its == term)
+        self.contact.is_some_and(|(.., contact_term)| contact_term == term)
     }
 
-    /// How far the log's clock has run since the last applied entry, unless the leader has stalled
-    /// on entries that this node lacks.
+    /// Estimates how far the log's clock has advanced since the last applied entry. The estimate is
+    /// too high if the leader has stalled on entries that this node lacks.
     pub(super) fn led_ms(&self) -> u64 {
-        millis(self.led)
+        millis(self.led_duration)
     }
 
-    /// Continues the log's clock from its last known value. The time without a leader does not
-    /// count. So an election may prolong a lease, but never ends one too early (T1).
+    /// Makes a new leader continue the log's clock from `log_ms`, its last known value. The time
+    /// without a leader is skipped, so an election may prolong a lease but never ends one early
+    /// (T1).
     pub(super) fn begin_leadership(&mut self, now: Time, log_ms: u64) {
         self.leadership_start = (self.running_time_at(now), log_ms);
     }
@@ -119,7 +130,7 @@ impl LogClock {
         unix_ms.saturating_add(millis(self.now.since(read_at)))
     }
 
-    /// The time to write into a new entry.
+    /// The timestamp for a new log entry: the log's clock and the wall clock.
     pub(super) fn stamp(&self) -> Stamp {
         let (since, log_ms) = self.leadership_start;
         let log_ms = log_ms.saturating_add(millis(self.running_time().since(since)));

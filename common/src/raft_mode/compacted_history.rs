@@ -1,9 +1,11 @@
-//! The history that a compaction has removed, for the readers of this node that are under way.
+//! Keeps compacted history in memory for this node's watches and paginated lists that still read
+//! it.
 //!
-//! It is a clone of the state from before each compaction, so the replicated state, its quota and
-//! its snapshots don't depend on local readers. New reads never see it.
+//! The history is kept as a clone of the state from before each compaction. So the replicated
+//! state, its quota and its snapshots don't depend on local readers. New reads never see the
+//! clones.
 //!
-//! A reader may be behind by half of `--history-size` in later changes, within the limits below.
+//! A reader may fall behind by later changes of half of `--history-size`, within the limits below.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,29 +15,33 @@ use crate::kv::state::State;
 use crate::raft_mode::background_jobs::BackgroundJobQueue;
 use crate::time::Time;
 
-/// A reader that is further behind a compaction does not keep up.
+/// Compacted history is kept at most this long. A reader that needs it for longer can't keep up.
 const AGE_MAX: Duration = Duration::from_mins(5);
 
-/// A reader may pause for this long: between two pages, or before it continues a watch.
+/// How long a reader may pause between two pages, or before it resumes a watch, without losing the
+/// history that it needs.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// The most compactions that a reader may be behind. Each clone keeps some nodes of the trees.
+/// The most compactions whose history is kept. Each needs a clone of the state, which pins memory.
 const COMPACTIONS_MAX: usize = 1_024;
 
+/// The compacted history that is kept for readers, the oldest first.
+///
 /// Invariant: the revisions of `all` ascend, and do not overlap.
 #[derive(Debug, Default)]
 pub(super) struct HistoryRetention {
     all: VecDeque<RetainedHistory>,
-    /// The bytes of history that were ever removed from the replicated state.
-    swept: u64,
-    /// When there last was a watch that may pause, and when one last needed any of `all`.
-    watched: Option<Time>,
-    needed: Time,
+    /// The total bytes of history that have been freed from the replicated state.
+    swept_bytes: u64,
+    /// When a watch that may pause and resume was last open.
+    watched_at: Option<Time>,
+    /// When a watch last needed any of the history in `all`.
+    needed_at: Time,
 }
 
 #[derive(Debug)]
 struct RetainedHistory {
-    /// The revisions that were compacted.
+    /// The revisions that this compaction removed, and that `state` can still serve.
     revisions: Range<u64>,
     state: State,
     since: Time,
@@ -43,7 +49,8 @@ struct RetainedHistory {
 }
 
 impl HistoryRetention {
-    /// An entry was applied, before which history began at `floor`.
+    /// Keeps a clone of `state` if the entry just applied has compacted history. `floor` is the
+    /// oldest revision that was readable before that entry.
     pub(super) fn on_applied(&mut self, now: Time, floor: u64, state: &State) {
         let revisions = floor..state.history.floor();
         if !revisions.is_empty() {
@@ -53,34 +60,36 @@ impl HistoryRetention {
                 revisions,
                 state,
                 since: now,
-                swept_before: self.swept,
+                swept_before: self.swept_bytes,
             });
         }
     }
 
     pub(super) fn on_swept(&mut self, bytes: u64) {
-        self.swept += bytes;
+        self.swept_bytes += bytes;
     }
 
-    /// There are watches whose clients may drop the events that they can't take yet, and continue
-    /// at their revision. So history stays for a while, even if all its events were sent.
+    /// Records that a watch is open whose client may drop events, and later resume at their
+    /// revision. For such a watch, history is kept for a while even after all its events were sent.
     pub(super) fn on_watched(&mut self, now: Time, is_needed: impl Fn(&Range<u64>) -> bool) {
-        self.watched = Some(now);
+        self.watched_at = Some(now);
         let ends = self.all.front().zip(self.all.back());
         if ends.is_some_and(|(first, last)| is_needed(&(first.revisions.start..last.revisions.end)))
         {
-            self.needed = now;
+            self.needed_at = now;
         }
     }
 
-    /// A state whose history has a compacted revision.
+    /// Returns a retained state that can still serve the compacted `revision`, if there is one.
     pub(super) fn with(&self, revision: u64) -> Option<&State> {
-        let found = self.all.get(self.all.partition_point(|it| it.revisions.end <= revision))?;
+        let found =
+            self.all.get(self.all.partition_point(|kept| kept.revisions.end <= revision))?;
         found.revisions.contains(&revision).then_some(&found.state)
     }
 
-    /// Drops what no reader needs, or exceeds a limit. A reader may keep the history that there was
-    /// when a compaction passed it, and `extra_bytes` of later changes.
+    /// Drops the oldest retained history while no reader needs it, or while it exceeds a limit. A
+    /// reader may pin the history that existed at the compaction, plus `extra_bytes` of later
+    /// changes.
     pub(super) fn release(
         &mut self,
         now: Time,
@@ -90,8 +99,9 @@ impl HistoryRetention {
     ) {
         let mut garbage = Vec::new();
         while let Some(first) = self.all.front() {
-            let bytes = self.swept - first.swept_before;
-            let used = self.watched.map(|watched| watched.min(first.since.max(self.needed)));
+            let bytes = self.swept_bytes - first.swept_before;
+            let used =
+                self.watched_at.map(|watched_at| watched_at.min(first.since.max(self.needed_at)));
             let may_be_paused = used.is_some_and(|used| now.since(used) < PAUSE_MAX);
             if self.all.len() <= COMPACTIONS_MAX
                 && now.since(first.since) < AGE_MAX
@@ -100,7 +110,8 @@ impl HistoryRetention {
             {
                 break;
             }
-            // Before any sweep, it shares nearly all its memory.
+            // If nothing was freed since the clone, it shares nearly all its memory and needs no
+            // job.
             garbage.extend(self.all.pop_front().filter(|_| bytes > 0));
         }
         if !garbage.is_empty() {

@@ -2,17 +2,17 @@
 
 use crate::ops::failure::{Applied, ErrorCode, Failure};
 
-/// When to retry after a refusal.
+/// How long a client is advised to wait before it retries a temporarily refused request.
 pub(super) const RETRY_AFTER_MS: u64 = 100;
 
-/// The failure if the leader was lost, and the outcome with it.
-pub(super) fn lost() -> Failure {
+/// The failure for a write whose leader was lost before it answered, so the outcome is unknown.
+pub(super) fn leader_lost() -> Failure {
     let message = "the leader was lost before it confirmed the write";
     let failure = Failure::new(ErrorCode::LeaderLost, message);
     Failure { applied: Some(Applied::Unknown), ..failure }
 }
 
-/// The failure if a prefix can't change its mode because a member holds keys.
+/// Returns the failure for a prefix that can't change its mode, because `holder` has keys with it.
 pub fn has_keys(holder: &str) -> Failure {
     let message =
         format!("{holder} has keys with that prefix, and existing keys can't change mode");
@@ -20,7 +20,8 @@ pub fn has_keys(holder: &str) -> Failure {
         .with_hint("delete them first: distdbctl delete --prefix PREFIX")
 }
 
-/// The failure while members that may hold keys have not reported.
+/// Returns the failure for a mode change that timed out waiting for the members `names`, which may
+/// hold keys with `prefix`.
 pub fn awaits(prefix: &str, names: &[String]) -> Failure {
     if names.is_empty() {
         let message = "timed out waiting for the members to agree; nothing was changed";

@@ -1,7 +1,7 @@
 //! What a node does as the leader, for its own clients and for those of other nodes.
 //!
-//! Each part below has its own state and one rule, and answers nobody. [`LeaderStepContext`] connects
-//! them with consensus, and sends each outcome to its requester.
+//! Each submodule has its own state and one job, and sends no replies. [`LeaderStepContext`]
+//! connects them with Raft, and sends each outcome to its requester.
 
 mod admission;
 mod handover;
@@ -31,7 +31,7 @@ use crate::raft::log::Entry;
 use crate::raft::{Raft, SendTiming};
 use crate::raft_mode::Effects;
 use crate::raft_mode::clients::ClientRequests;
-use crate::raft_mode::failures::lost;
+use crate::raft_mode::failures::leader_lost;
 use crate::raft_mode::leadership::admission::WriteAdmission;
 use crate::raft_mode::leadership::handover::LeaderHandoverQueue;
 use crate::raft_mode::leadership::join_requests::JoinRequests;
@@ -53,8 +53,8 @@ use crate::storage::MAINTENANCE_BYTES;
 use crate::term::{EntryId, Index, Term};
 use crate::time::Time;
 
-/// The state of a leader. Some of it outlasts the term: the next leader may still commit this one's
-/// proposals.
+/// The state that a node needs to serve requests as the leader. Some of it outlasts the term,
+/// because the next leader may still commit this node's proposals.
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
     admission: WriteAdmission,
@@ -66,13 +66,14 @@ pub(super) struct Leadership {
     maintenance: LeaderMaintenanceTimes,
     leases: UnloggedLeaseTracker,
     renewals: UnappliedRenewals,
-    /// Each peer's last request: duplicates are ignored (R26), since connections keep the order.
+    /// The number of the last request that each peer has forwarded. Connections keep their order,
+    /// so a request without a higher number is a duplicate, and is ignored (R26).
     last_forwarded: BTreeMap<NodeId, u64>,
 }
 
 impl Leadership {
-    /// Lends what a leader acts on.
-    pub(super) fn over<'a>(
+    /// Bundles this state with the other parts that a leader needs during one step.
+    pub(super) fn step_context<'a>(
         &'a mut self,
         replica: &'a mut Replica,
         clients: &'a mut ClientRequests,
@@ -88,12 +89,12 @@ impl Leadership {
         self.admission.on_elected();
     }
 
-    /// A connection has begun or ended.
+    /// Resets duplicate detection for a peer that has connected or disconnected.
     pub(super) fn forget_peer(&mut self, peer: NodeId) {
         self.last_forwarded.remove(&peer);
     }
 
-    /// The leader has refused a node that has asked this member.
+    /// Stores the leader's refusal of a newcomer that contacted this member, until it asks again.
     pub(super) fn on_join_refused(&mut self, newcomer: Newcomer, refusal: Refusal) {
         self.joining.on_refused(newcomer, refusal);
     }
@@ -102,33 +103,36 @@ impl Leadership {
         self.proposals.has_forwarded()
     }
 
-    /// Whether [`LeaderStepContext::end_trials`] or [`LeaderStepContext::maintain_leases`] has work.
+    /// Whether [`LeaderStepContext::end_trials`] or [`LeaderStepContext::maintain_leases`] has
+    /// something to do right now.
     pub(super) fn has_work(&self, now: Time, replica: &Replica) -> bool {
         self.trials.first_ended(now, replica.raft()).is_some() || self.leases.has_work(replica)
     }
 
-    /// Whether writes fail for this node's quota while it leads.
+    /// Whether this node's quota is used up, so that it refuses writes as the leader.
     pub(super) fn is_over_quota(&self, replica: &Replica) -> bool {
         self.admission.is_over_quota(replica)
     }
 
-    /// The size of the writes that wait to be proposed.
+    /// The total size of the writes that this leader holds back and has yet to propose.
     pub(super) fn held_bytes(&self) -> u64 {
         self.handover.held_bytes()
     }
 }
 
-/// Whether a leader lets new writes wait: for the next leader (R27), its disk, or its memory.
+/// Whether a leader holds back at least some new writes: during a leadership transfer (R27), until
+/// its disk catches up, or while too many `keep_value` copies are unapplied.
 pub(super) fn holds_writes(replica: &Replica) -> bool {
-    replica.copies_much() || holds_all_writes(replica.raft())
+    replica.has_copy_backlog() || holds_all_writes(replica.raft())
 }
 
-/// Whether a leader lets even the writes wait that copy no values.
+/// Whether a leader holds back new writes of any size, because it is transferring leadership, is
+/// about to stop, or has too much waiting for its disk.
 pub(super) fn holds_all_writes(raft: &Raft) -> bool {
     raft.is_transferring() || raft.is_retiring() || raft.is_backlog_full()
 }
 
-/// A leader during one step.
+/// The leader's operations, with the parts of `RaftMode` that they borrow during one step.
 pub(super) struct LeaderStepContext<'a> {
     parts: &'a mut Leadership,
     replica: &'a mut Replica,
@@ -137,7 +141,7 @@ pub(super) struct LeaderStepContext<'a> {
 }
 
 impl LeaderStepContext<'_> {
-    /// A client of this node needs the leader.
+    /// Executes, as the leader, a request of one of this node's own clients.
     pub(super) fn on_task(&mut self, now: Time, id: RequestId, task: LeaderRequestWork) {
         let requester = LeaderRequestOrigin::Client(id);
         let term = self.replica.raft().term();
@@ -161,13 +165,14 @@ impl LeaderStepContext<'_> {
                 let out = &mut RaftResponder::early(self.replica, self.effects);
                 match self.replica.state().recall(&command) {
                     Some(outcome) => self.clients.complete(id, outcome, true, out),
-                    None => self.clients.fail_try(id, failure, out),
+                    None => self.clients.fail_attempt(id, failure, out),
                 }
             }
         }
     }
 
-    /// Another node forwards a request of its client.
+    /// Executes a request that `node` has forwarded, or passes it back if this node does not lead
+    /// in `term`.
     pub(super) fn on_forwarded(
         &mut self,
         now: Time,
@@ -207,14 +212,17 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// A write that is not from a client of this node. It may have to wait, like theirs.
+    /// Admits and proposes a write that a peer has forwarded or this node has issued itself. The
+    /// write is held back while the leader is busy.
     pub(super) fn on_write(&mut self, command: Bytes, requester: LeaderRequestOrigin) {
         let holds_all = holds_all_writes(self.replica.raft());
-        let copies =
-            || admission::may_copy(&command).is_some_and(|it| it.view().any(|it| it.copies()));
+        let copies = || {
+            admission::may_copy(&command)
+                .is_some_and(|request| request.view().any(|access| access.copies()))
+        };
         let is_behind = holds_all
             || self.parts.handover.holds_user_of(&command)
-            || self.replica.copies_much() && copies();
+            || self.replica.has_copy_backlog() && copies();
         let is_held = is_behind && !may_overtake(self.replica, &command);
         if !is_held && self.parts.leases.renew(self.replica, &command, requester) {
             return;
@@ -228,7 +236,8 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// A repetition of a write that was applied gets its outcome instead.
+    /// Refuses a write with `failure`. If the write repeats one that was already applied, replies
+    /// with the remembered outcome instead.
     fn refuse_write(&mut self, command: &Bytes, requester: LeaderRequestOrigin, failure: Failure) {
         let state = self.replica.state();
         let answered = match state.recall(command) {
@@ -240,7 +249,7 @@ impl LeaderStepContext<'_> {
         self.respond(requester, answered, SendTiming::Now);
     }
 
-    /// Proposes the maintenance that is due.
+    /// Resends unanswered lease polls, and proposes the next due maintenance, such as a compaction.
     pub(super) fn maintain(&mut self) {
         self.parts.leases.repeat(&mut RaftResponder::early(self.replica, self.effects));
         let Some(command) = self.parts.maintenance.due(self.replica) else { return };
@@ -249,7 +258,7 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Proposes the renewals again that have waited long in the log.
+    /// Proposes lease renewals again that are still unapplied after half of their lease's TTL.
     pub(super) fn repeat_renewals(&mut self) {
         let Self { parts, replica, effects, .. } = self;
         let has_space = |command: &Bytes| {
@@ -262,19 +271,22 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Proposes maintenance if it can't wait for the next heartbeat.
+    /// Proposes maintenance at once, if the history or the remembered replies exceed their limits.
     pub(super) fn maintain_if_urgent(&mut self) {
         if maintenance::is_urgent(self.replica) {
             self.maintain();
         }
     }
 
-    /// Polls the voters about unlogged leases, and ends those whose time is over.
+    /// Polls the voters about leases whose renewals are not logged, and proposes to end the expired
+    /// ones.
     pub(super) fn maintain_leases(&mut self) {
         self.parts.leases.poll(&mut RaftResponder::early(self.replica, self.effects));
         let Some(command) = self.parts.leases.due(self.replica) else { return };
         let mut proposed = self.propose_own(&command, MAINTENANCE_BYTES / 2);
-        // A live lease would end, too: the disk has no space for logged renewals.
+        // The disk has no space to list the expired leases, so one short entry moves all leases to
+        // the log's clock. Do that only if all are expired: a live one could not be renewed on a
+        // full disk.
         if proposed.is_none() && self.parts.leases.are_all_due(self.replica) {
             proposed = self.propose_own(&Command::LogLeases, 0);
         }
@@ -288,14 +300,16 @@ impl LeaderStepContext<'_> {
         self.answer_leases(SendTiming::Now);
     }
 
-    /// Answers the confirmed renewals, and the reads of remaining times.
+    /// Answers the lease renewals that a majority has confirmed, and the reads of leases' remaining
+    /// times.
     pub(super) fn answer_leases(&mut self, when: SendTiming) {
         while let Some((requester, answered)) = self.parts.leases.next_answer(self.replica) {
             self.respond(requester, answered, when);
         }
     }
 
-    /// An entry was applied: answers the proposals that it decides.
+    /// Answers the proposals that the applied entry `id` decides. `result` is the outcome of the
+    /// entry's command, and whether the command was a duplicate.
     pub(super) fn on_applied(
         &mut self,
         id: EntryId,
@@ -313,7 +327,7 @@ impl LeaderStepContext<'_> {
                     Answered::Applied { outcome, duplicate, revision }
                 }
                 (None, Some(change)) if proposed == id => *change,
-                // A different entry was committed at this index: this one will never be applied
+                // Another entry was committed at this index, so the proposal will never be applied
                 // (R12).
                 _ => Answered::NotLeader,
             };
@@ -322,7 +336,8 @@ impl LeaderStepContext<'_> {
         self.pass_back_outdated(id, when);
     }
 
-    /// A snapshot has skipped the entries up to `last`: their clients won't learn the outcomes.
+    /// Handles the proposals up to `last`, which a snapshot has skipped: their outcomes are
+    /// unknown.
     pub(super) fn on_skipped(&mut self, last: EntryId) {
         while let Some((_, PendingProposal { requester, .. })) =
             self.parts.proposals.take_up_to(last.index)
@@ -330,7 +345,7 @@ impl LeaderStepContext<'_> {
             if let LeaderRequestOrigin::Client(id) = requester {
                 self.clients.on_lost(id, &mut RaftResponder::early(self.replica, self.effects));
             } else {
-                self.respond(requester, Answered::refused(lost()), SendTiming::Now);
+                self.respond(requester, Answered::refused(leader_lost()), SendTiming::Now);
             }
         }
         self.pass_back_outdated(last, SendTiming::Now);
@@ -342,13 +357,13 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Answers the reads whose round was acknowledged by a majority.
+    /// Answers the reads for which a majority has confirmed that this node still leads.
     pub(super) fn answer_reads(&mut self, when: SendTiming) {
         while let Some((round, readers)) = self.parts.rounds.next_confirmed(self.replica.raft()) {
             self.effects.observe(Event::ServeRead { round: round.number, index: round.index.0 });
             for QueuedRead(reader, leases) in readers {
                 if let LeaderRequestOrigin::Peer { node, .. } = reader {
-                    // The node must first know that this much is committed.
+                    // The follower serves the read only after it has learned the commit index.
                     self.replica.raft_mut().tell_commit(node);
                 }
                 match leases {
@@ -359,8 +374,8 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// This node has lost its leadership. Its reads and renewals go to the next leader, since they
-    /// are harmless.
+    /// Passes the waiting reads and lease renewals back after this node has lost its leadership.
+    /// They are safe to repeat at the next leader.
     pub(super) fn resign(&mut self) {
         let readers = self.parts.rounds.take_all().map(|QueuedRead(reader, _)| reader);
         for requester in readers.chain(self.parts.leases.resign()) {
@@ -369,7 +384,8 @@ impl LeaderStepContext<'_> {
         self.await_successor();
     }
 
-    /// Passes the held requests back, because the next leader may accept them.
+    /// Passes the held writes and the waiting voter changes back, so that the next leader gets
+    /// them.
     pub(super) fn await_successor(&mut self) {
         self.parts.handover.on_resigned();
         let held = self.parts.handover.take_held().into_iter().map(|(_, requester)| requester);
@@ -378,7 +394,7 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Another node leads now.
+    /// Answers the requests for a leadership transfer, now that `leader` has taken over.
     pub(super) fn on_successor(&mut self, leader: NodeId) {
         let Some(member) = self.replica.raft().configuration().get(leader) else { return };
         let name = member.name.clone();
@@ -387,8 +403,8 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// If nobody has taken over in time, this node goes on. Returns whether it has released the
-    /// writes that it held.
+    /// Fails a leadership transfer that has timed out, and proposes the held writes as soon as this
+    /// leader accepts writes again. Returns whether it has released them.
     pub(super) fn end_handover(&mut self) -> bool {
         let raft = self.replica.raft();
         if self.parts.handover.is_idle() || !raft.leads() || raft.is_transferring() {
@@ -408,7 +424,7 @@ impl LeaderStepContext<'_> {
         true
     }
 
-    /// A node asks this member to join the cluster. The leader decides.
+    /// Handles a join request that a new node has sent to this member, by passing it to the leader.
     pub(super) fn on_newcomer(&mut self, newcomer: Newcomer) -> Result<(), Refusal> {
         if let Some(refusal) = self.parts.joining.take_refusal(&newcomer) {
             return Err(refusal);
@@ -421,7 +437,8 @@ impl LeaderStepContext<'_> {
         Ok(())
     }
 
-    /// The member `via` forwards a node's request to join.
+    /// Validates, at the leader, a join request that came through the member `via`. If it is
+    /// acceptable, starts checking the newcomer's address.
     pub(super) fn on_join(&mut self, via: NodeId, newcomer: Newcomer) {
         match join_requests::next_step(self.replica, &newcomer) {
             Ok(Some(_)) => {
@@ -434,7 +451,8 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// The address of a node that wants to join was checked.
+    /// Continues a join after the newcomer's address was checked: proposes the new configuration,
+    /// or refuses the newcomer.
     pub(super) fn on_verified(&mut self, now: Time, node: NodeId, outcome: Result<(), String>) {
         let Some((newcomer, via)) = self.parts.joining.on_verified(node) else { return };
         let outcome = outcome.map_err(Refusal::for_now);
@@ -458,14 +476,16 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Decides the changes of the voters whose trials have ended.
+    /// Decides each waiting change of the voters whose trial has succeeded or timed out. A trial is
+    /// an empty entry that a majority of the new voters must store first.
     pub(super) fn end_trials(&mut self, now: Time) {
         while let Some(trial) = self.parts.trials.take_ended(now, self.replica.raft()) {
             self.lead(now, trial.requester, trial.request, Some(trial.entry));
         }
     }
 
-    /// Handles a request that only the leader can do, for a client of any node.
+    /// Plans and executes an administrative request, such as a membership change. `trial` is the
+    /// index of the empty entry that tested the new voters, if that has been done.
     fn lead(
         &mut self,
         now: Time,
@@ -521,7 +541,8 @@ impl LeaderStepContext<'_> {
         Ok(())
     }
 
-    /// Lets another member lead. Returns which one.
+    /// Starts a leadership transfer to `target`, or to any suitable voter. Returns the chosen
+    /// member.
     fn hand_over(&mut self, now: Time, target: Option<NodeId>) -> Result<NodeId, Failure> {
         let chosen = self
             .replica
@@ -540,7 +561,8 @@ impl LeaderStepContext<'_> {
         self.parts.admission.check(self.replica, command, self.parts.handover.held_bytes())
     }
 
-    /// The caller has checked that this node leads.
+    /// Appends a command to the log, and counts it against the leader's limits. This node must
+    /// lead.
     fn propose(&mut self, command: Bytes, requester: LeaderRequestOrigin) {
         let index = self.append(command.clone(), requester);
         self.parts.admission.on_proposed(index, &command);
@@ -559,7 +581,8 @@ impl LeaderStepContext<'_> {
         entry.index
     }
 
-    /// Proposes maintenance, if the disks have space for it with `spare` bytes left.
+    /// Proposes a command of the leader itself. Returns `None` if the disks can't store it with
+    /// `spare` bytes left over.
     fn propose_own(&mut self, command: &Command, spare: u64) -> Option<Index> {
         let command = command.encode(&Origin::default());
         admission::check_free_space(self.replica, &command, spare).ok()?;
@@ -578,7 +601,7 @@ impl LeaderStepContext<'_> {
         }
     }
 
-    /// Sends the outcome of a request to where it came from.
+    /// Sends a request's outcome to the local client or the peer that is waiting for it.
     fn respond(&mut self, requester: LeaderRequestOrigin, outcome: Answered, when: SendTiming) {
         let out = &mut RaftResponder::new(self.replica, when, self.effects);
         match requester {

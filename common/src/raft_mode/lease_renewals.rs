@@ -1,5 +1,5 @@
-//! What a member remembers of the renewals of unlogged leases. `leadership/leases.rs` has the
-//! protocol.
+//! Each member's memory of when the unlogged leases were last renewed. A new leader asks for it, as
+//! `leadership/leases.rs` describes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,19 +10,21 @@ use crate::raft::Raft;
 use crate::raft_mode::message::{LeasePoll, LeaseQuestion};
 use crate::time::{Time, millis};
 
-/// When the unlogged leases were last renewed, as far as this node knows, in its running time.
+/// When each unlogged lease was last renewed, as far as this node knows. The times are in running
+/// time, which excludes stalls.
 ///
-/// Invariants: no age is greater than the time since a renewal that this node has acknowledged or
-/// applied, in this process or an earlier one; `renewed` has only leases of the state.
+/// Invariants: a lease's age never exceeds the time since a renewal that this node has acknowledged
+/// or applied, even before a restart. `renewed` has only leases that exist in the state.
 #[derive(Debug, Default)]
 pub(super) struct LeaseRenewalTimes {
     renewed: BTreeMap<LeaseId, Time>,
-    /// When all leases counted as renewed; `None` before the first step.
+    /// The renewal time of every lease that is not in `renewed`; `None` before the first step.
     all_renewed: Option<Time>,
 }
 
 impl LeaseRenewalTimes {
-    /// An earlier process may have acknowledged any renewal. Spec: Restart.
+    /// At the first step, counts all leases as just renewed: before the restart, this node may have
+    /// acknowledged a renewal of any of them. Spec: Restart.
     pub(super) fn begin_step(&mut self, now: Time) {
         self.all_renewed.get_or_insert(now);
     }
@@ -35,7 +37,8 @@ impl LeaseRenewalTimes {
         *self = Self { renewed: BTreeMap::new(), all_renewed: Some(now) };
     }
 
-    /// No lease ages while there is no leader.
+    /// Moves all renewal times forward by `outage`, since leases must not age while there is no
+    /// leader.
     pub(super) fn on_outage(&mut self, now: Time, outage: Duration) {
         let all = self.renewed.values_mut().chain(&mut self.all_renewed);
         for at in all {
@@ -43,7 +46,9 @@ impl LeaseRenewalTimes {
         }
     }
 
-    /// A command was applied. A grant covers the renewals that have overtaken its entry.
+    /// Counts the unlogged leases that the applied command changed as just renewed, and forgets the
+    /// others that it changed. For a grant, this covers any renewal that reached this node before
+    /// the entry.
     pub(super) fn on_applied(&mut self, now: Time, leases: &Leases) {
         for lease in leases.changed() {
             if leases.unlogged(lease).is_some() {
@@ -54,12 +59,13 @@ impl LeaseRenewalTimes {
         }
     }
 
-    /// The time since the last renewal of a lease of the state.
+    /// The time since the last known renewal of `lease`, which must exist in the state.
     pub(super) fn age(&self, now: Time, lease: LeaseId) -> Duration {
         now.since(self.renewed.get(&lease).copied().or(self.all_renewed).unwrap_or(now))
     }
 
-    /// The answer to a leader's poll, if this node may give one. Spec: Remember, Recall.
+    /// Handles a leader's poll. Returns the leases' ages in milliseconds (none for `Remember`), or
+    /// `None` if this node must not answer. Spec: Remember, Recall.
     pub(super) fn on_poll(
         &mut self,
         now: Time,
@@ -67,22 +73,26 @@ impl LeaseRenewalTimes {
         raft: &Raft,
         leases: &Leases,
     ) -> Option<Vec<u64>> {
-        // T4: a later leader may have asked this node for the ages already.
+        // Ignore a deposed leader: its successor may already have asked this node for the ages
+        // (T4).
         if poll.term.0 < raft.term() {
             return None;
         }
         let is_known = |lease: &LeaseId| leases.unlogged(*lease).is_some();
         match poll.question {
             LeaseQuestion::Remember => {
-                for it in poll.leases.iter().copied().filter(is_known) {
-                    self.renew(now, it);
+                for lease in poll.leases.iter().copied().filter(is_known) {
+                    self.renew(now, lease);
                 }
                 Some(Vec::new())
             }
             LeaseQuestion::Recall { applied } => {
-                // A stalled node would prolong the leases that it lacks with every election.
+                // An unknown lease is reported with age 0. So a lagging node must not answer, or it
+                // would prolong the leases that it lacks at every election.
                 let knows = raft.applied_index() >= applied.0 || poll.leases.iter().all(is_known);
-                let age = |it: &LeaseId| if is_known(it) { millis(self.age(now, *it)) } else { 0 };
+                let age = |lease: &LeaseId| {
+                    if is_known(lease) { millis(self.age(now, *lease)) } else { 0 }
+                };
                 (knows && poll.term.0 == raft.term()).then(|| poll.leases.iter().map(age).collect())
             }
         }

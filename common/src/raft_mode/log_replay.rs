@@ -1,5 +1,5 @@
-//! Applies the log while it is read at a restart, so that this needs no more memory than a running
-//! node.
+//! Applies the log record by record while it is read at startup, so that a restart needs no more
+//! memory than a running node.
 
 use crate::config::Config;
 use crate::raft::record::Record;
@@ -8,13 +8,13 @@ use crate::raft_mode::RaftMode;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::snapshot::Snapshot;
 
-/// A [`RaftMode`] that gets the records of its log one at a time. See [`RaftMode::recover`].
+/// Restores a [`RaftMode`] like [`RaftMode::recover`], but from one log record at a time.
 #[derive(Debug)]
 pub(crate) struct RaftModeLogReplay {
     replica: Replica,
     log: raft::RaftLogReplay,
     bootstraps: bool,
-    /// Whether applied entries stay in memory.
+    /// Whether entries stay in memory after they are applied.
     keeps_log: bool,
 }
 
@@ -32,7 +32,7 @@ impl RaftModeLogReplay {
         Self { replica, log: raft::RaftLogReplay::default(), bootstraps, keeps_log }
     }
 
-    /// Repeats the next record.
+    /// Replays the next log record, and applies the entries that are then known to be committed.
     pub(crate) fn add(&mut self, record: Record) {
         let Self { replica, log, .. } = self;
         log.add(replica.raft_mut(), record);
@@ -43,10 +43,10 @@ impl RaftModeLogReplay {
         }
     }
 
-    /// The result, after the last record.
+    /// Returns the restored `RaftMode`. Call this after the last record.
     pub(crate) fn finish(mut self) -> Result<RaftMode, RecoverError> {
         self.log.finish(self.replica.raft_mut(), self.bootstraps)?;
         self.replica.apply_silently();
-        Ok(RaftMode::over(self.replica))
+        Ok(RaftMode::from_replica(self.replica))
     }
 }

@@ -20,59 +20,63 @@ use crate::raft;
 use crate::raft::message::NUMBER_MAX;
 use crate::term::{Index, Term};
 
-/// The longest reason that is sent.
+/// The maximum length of the reason in a `JoinRefused` message.
 const REASON_BYTES_MAX: usize = 1_024;
 
-/// The most leases in a poll: it fits into a short frame, and takes a step about a millisecond.
+/// The most leases in one poll, so that it fits into a short frame and is handled in about 1 ms.
 pub(super) const POLLED_LEASES_MAX: usize = 2_048;
 
-/// A message. Add variants only at the end.
+/// A message between two nodes in raft mode. Variants are encoded by position, so add new ones only
+/// at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// For consensus.
+    /// A message of the Raft algorithm itself.
     Raft(raft::message::Message),
-    /// Forwards a client's request that only the leader can do.
+    /// Forwards a client's request to the leader.
     Ask {
-        /// Numbers the sender's requests; echoed in the answer.
+        /// The sender's number for this request, which the answer repeats.
         ask: u64,
-        /// The sender's current term, in which the receiver leads. In any other term, the request
-        /// is too late. For an [`Ask::Read`], it also counts towards the majority.
+        /// The term in which the sender believes the receiver to lead. In any other term, the
+        /// receiver passes the request back. For an [`Ask::Read`], the term also counts as the
+        /// sender's confirmation of that leadership.
         term: Term,
         what: Ask,
     },
-    /// The answer to `Ask`.
+    /// The leader's answer to a forwarded request ([`Message::Ask`]).
     Answer {
-        /// Copied from the request.
+        /// The number of the request that this answers.
         ask: u64,
         outcome: Answered,
     },
-    /// A node has asked the sender to join the cluster.
+    /// Forwards a new node's request to join the cluster to the leader.
     Join(Newcomer),
-    /// The leader refuses a node that has asked the receiver to join.
+    /// The leader refuses a join request that the receiver has forwarded.
     JoinRefused(Box<Newcomer>, Refusal),
-    /// The sender lags, and asks whether a claim to a lock was decided. From version 3 on.
+    /// A lagging node asks whether a lock claim was granted or has ended. From version 3 on.
     AskClaim { name: Key, token: u64 },
-    /// The answer to `AskClaim` if the claim was granted or has ended by this revision.
+    /// The answer to `AskClaim`: at `revision`, the claim holds the lock or has ended. A claim that
+    /// still waits gets no answer.
     ClaimDecided { token: u64, is_granted: bool, revision: u64 },
-    /// From version 3 on.
+    /// The leader asks a voter to remember or report lease renewals. From version 3 on.
     LeasePoll(LeasePoll),
-    /// The answer to a `LeasePoll`; to a recall, with the time since each lease was renewed.
+    /// A voter's answer to a `LeasePoll`. For a `Recall`, `ages_ms` has the time since each lease
+    /// was renewed; otherwise it is empty.
     LeasePolled { term: Term, number: u64, ages_ms: Vec<u64> },
-    /// The entries that have enrolled the agents which are connected to the sender. It goes to any
-    /// peer whose hello announces version 4.
+    /// The agents that are connected to the sender, each as the index of the entry that enrolled
+    /// it. It is sent to every peer whose hello announces version 4.
     #[doc(hidden)]
     ConnectedAgents(BTreeSet<u64>),
-    /// Asks the leader to enrol an agent, if its namesake has been away for so many milliseconds.
-    /// From version 4 on.
+    /// Asks the leader to enrol an agent in place of another with the same name, if that one has
+    /// been away for the given milliseconds. From version 4 on.
     #[doc(hidden)]
     ReplaceAgent(Box<AgentEnrolRequest>, u64),
 }
 
-/// A leader's question to the voters about unlogged leases.
+/// A leader's request to the voters about unlogged leases, whose renewals are kept only in memory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeasePoll {
     pub term: Term,
-    /// Counted from 1 in each term.
+    /// Identifies the poll. The leader counts from 1 in each term.
     pub number: u64,
     pub question: LeaseQuestion,
     pub leases: Vec<LeaseId>,
@@ -81,42 +85,44 @@ pub struct LeasePoll {
 /// What a [`LeasePoll`] asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaseQuestion {
-    /// Count the leases as just renewed.
+    /// The voter should record the leases as just renewed.
     Remember,
-    /// Report when they were renewed. They exist after the entry `applied`.
+    /// The voter should report how long ago each lease was renewed. All of the leases exist in the
+    /// state after the entry `applied`.
     Recall { applied: Index },
 }
 
-/// The first `count` leases from an id on.
+/// A page of leases in the order of their ids: up to `count`, from `start` or from the first lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseRange {
     pub start: Option<LeaseId>,
     pub count: usize,
 }
 
-/// A node that wants to join.
+/// A node that asks to join the cluster, with the ticket that shows its invitation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Newcomer {
     pub node: NodeId,
     pub name: NodeName,
     pub key: PublicKey,
-    /// Where its peers reach it, `host:port`.
+    /// The address at which peers can reach the node, as `host:port`.
     pub address: String,
     pub ticket: Ticket,
 }
 
-/// A request that only the leader can do.
+/// A request that a node forwards, because only the leader can execute it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ask {
-    /// Append a [`crate::kv::command::Proposal`].
+    /// Append this encoded [`crate::kv::command::Proposal`] to the log.
     Propose(Bytes),
-    /// Report the current commit index of the cluster (thesis §6.4).
+    /// Report the commit index, as the read index of a linearizable read (Raft thesis §6.4).
     Read,
-    /// Do an operation that only the leader does.
+    /// Execute an administrative request, such as a membership change.
     Lead(Box<Request>),
-    /// As `Propose`, but only if the access rules still have this digest. From version 3 on.
+    /// Like `Propose`, but only if the leader's access rules have the digest `rules`. From version
+    /// 3 on.
     ProposeUnder { rules: u64, command: Bytes },
-    /// As `Read`, and report how long these leases still last. From version 3 on.
+    /// Like `Read`, and also report the remaining time of these leases. From version 3 on.
     LeaseTimes(LeaseRange),
 }
 
@@ -127,41 +133,41 @@ pub enum Answered {
     Applied {
         /// The effect of the command.
         outcome: Outcome,
-        /// Whether an earlier request had already done it.
+        /// Whether the command repeated an earlier request, and so was not executed again.
         duplicate: bool,
         /// The revision after the command.
         revision: u64,
     },
-    /// Everything committed before the request is at or before this index.
+    /// The read index: everything that was committed before the request is at or before it.
     ReadAt(Index),
-    /// The members were changed, or would be in a dry run.
+    /// The result of a membership change, or of its dry run.
     Member(MemberChanged),
-    /// This node leads now.
+    /// The leadership transfer is complete, and the named node leads.
     Transferred(NodeName),
     /// Nothing was done; the request may be sent to another leader.
     NotLeader,
-    /// The request failed for good.
+    /// The request failed, and the forwarding node passes the failure on to its client.
     Refused {
         code: ErrorCode,
         applied: Applied,
-        /// The reason, for people.
+        /// A human-readable reason.
         message: String,
-        /// What the user can do about it.
+        /// What the user can do about the failure.
         hint: Option<Box<str>>,
         retry_after_ms: Option<u64>,
     },
-    /// The settings after the request.
+    /// The cluster's number of voters and its version, after a request to change them.
     Settings(Settings),
-    /// As `ReadAt`, with the remaining milliseconds of leases, in the order of their ids.
+    /// Like `ReadAt`, with the remaining milliseconds of each requested lease, ordered by id.
     LeaseTimes(Index, Vec<(LeaseId, u64)>),
-    /// From version 3 on.
+    /// The result of `member_prune`. From version 3 on.
     Pruned(Pruned),
-    /// From version 3 on.
+    /// The result of `leader_zone`. From version 3 on.
     LeaderZone(PreferredZone),
 }
 
 impl Answered {
-    /// A failure, in the form in which it is sent to the client's node.
+    /// Converts a failure to the form in which the leader sends it to the client's node.
     pub(super) fn refused(failure: Failure) -> Self {
         let Failure { code, applied, message, hint, retry_after_ms, .. } = failure;
         Self::Refused {
@@ -181,7 +187,8 @@ impl From<raft::message::Message> for Message {
 }
 
 impl Message {
-    /// Whether its term is credible for a node in `term`.
+    /// Whether the message's term, if it has one, is not implausibly far ahead of the receiver's
+    /// `term`.
     pub fn is_believable(&self, term: Term) -> bool {
         match self {
             Self::Raft(message) => message.is_believable(term),
@@ -194,7 +201,7 @@ impl Message {
         }
     }
 
-    /// Whether a correct node could have sent it.
+    /// Whether the message's numbers, lengths and addresses are within what a correct node sends.
     pub fn is_plausible(&self) -> bool {
         match self {
             Self::Raft(message) => message.is_plausible(),

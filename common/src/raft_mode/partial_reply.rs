@@ -1,18 +1,19 @@
-//! Raft mode's part of a reply that the node or its driver builds.
+//! Results that raft mode hands to the node or its driver, which builds the final reply from them.
 
 use crate::ops::keys::Range;
 use crate::ops::reply::{Header, List};
 use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::SendTiming;
 
-/// In which form the success of a request is wanted. A failure is always a reply.
+/// Whether a successful request yields a complete reply, or a [`RaftReplyPart`] that the node
+/// completes. A failure is always a complete reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FullOrPartialReply {
     Reply,
     Partial,
 }
 
-/// A request that has succeeded in raft mode, and is not answered yet.
+/// Raft mode's result for a successful request, from which the node has yet to build the reply.
 #[derive(Debug)]
 pub(crate) struct RaftReplyPart {
     pub(crate) request: RequestId,
@@ -23,7 +24,7 @@ pub(crate) struct RaftReplyPart {
 
 #[derive(Debug)]
 pub(crate) enum RaftReplyPartContent {
-    /// The keys of a range that are in raft mode.
+    /// A list request, and the page of its keys that are in raft mode.
     Page(Box<Range>, List),
     Facts(ReplyFacts),
 }

@@ -16,30 +16,31 @@ use crate::raft_mode::message::LeaseRange;
 use crate::raft_mode::replica::Replica;
 use crate::raft_mode::state_reads::look_up;
 
-/// A query of the state.
+/// A read of the state: a client's own read, or the read that builds the reply to a change of modes
+/// or access rules.
 #[derive(Debug)]
 pub(super) enum StateQuery {
-    /// A client's request.
+    /// A client's read request.
     Client(Request),
-    /// A client's request about leases, with their remaining milliseconds by the leader's clock.
+    /// A client's read of leases, with the milliseconds that the leader says each lease has left.
     Timed(Request, Vec<(LeaseId, u64)>),
-    /// The mode table after a request that was sent twice, or after this change was decided.
+    /// Reads the mode table once the mode change at this log index is decided. `None` is for a
+    /// repeated request, which has nothing to wait for.
     ModesSet(Option<u64>),
-    /// The mode table after a row was set at this revision.
+    /// Reads the mode table after a `mode_set` that was applied at this revision.
     ModeSetAt(u64),
-    /// The access rules after a change.
+    /// Reads the access rules after they were changed.
     RulesSet,
 }
 
 impl StateQuery {
-    /// The answer from this node's state.
+    /// Evaluates the query against this node's current state.
     pub(super) fn answer(&self, replica: &Replica) -> Result<Reply, Failure> {
         match self {
             Self::Client(request) => look_up(replica.state(), replica.read_stamp(), request),
             Self::RulesSet => look_up(replica.state(), replica.read_stamp(), &Request::AccessList),
-            Self::Timed(request, times) => {
-                look_up(replica.state(), replica.read_stamp(), request).map(|it| timed(it, times))
-            }
+            Self::Timed(request, times) => look_up(replica.state(), replica.read_stamp(), request)
+                .map(|reply| with_lease_times(reply, times)),
             Self::ModeSetAt(revision) => {
                 let changed = Some(!replica.has_repeated_mode(*revision));
                 Ok(Reply::Modes(Modes { modes: replica.state().modes.to_rows(), changed }))
@@ -52,7 +53,7 @@ impl StateQuery {
         }
     }
 
-    /// Checks the permissions of an etcd user in the state that will answer.
+    /// Checks that the etcd user may run this query, by the permissions in `state`.
     pub(super) fn authorize(&self, user: Option<&EtcdUser>, state: &State) -> Result<(), Failure> {
         match self {
             Self::Client(request) | Self::Timed(request, _) => Ok(state.authorize(user, request)?),
@@ -60,8 +61,8 @@ impl StateQuery {
         }
     }
 
-    /// The leases whose remaining times the leader has to report. Before version 3, the log has
-    /// them.
+    /// The leases whose remaining times this query needs from the leader. Returns `None` if it
+    /// shows no leases, or before cluster version 3, where every node knows the times from the log.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others show no leases")]
     pub(super) fn leases(&self, replica: &Replica) -> Option<LeaseRange> {
         let (start, count) = match self {
@@ -72,7 +73,8 @@ impl StateQuery {
         (replica.raft().version() >= 3).then_some(LeaseRange { start, count })
     }
 
-    /// The lock for whose next holder it waits.
+    /// Returns the lock's name, if this query waits for a new holder and the holder has not changed
+    /// yet.
     pub(super) fn holder_awaited(&self, state: &State) -> Option<&Key> {
         let Self::Client(Request::Leader(Leader { name, after: Some(after), .. })) = self else {
             return None;
@@ -81,15 +83,16 @@ impl StateQuery {
         (token == *after).then_some(name)
     }
 
-    /// Whether it waits for an undecided change of modes.
+    /// Whether this query waits for a mode change that is still undecided in `state`.
     pub(super) fn awaits_change(&self, state: &State) -> bool {
         let open = state.modes.open_change().map(|change| change.index);
         matches!(self, Self::ModesSet(Some(change)) if open == Some(*change))
     }
 }
 
-/// A lease that the leader has not named was granted since, and keeps the time from the state.
-fn timed(mut reply: Reply, times: &[(LeaseId, u64)]) -> Reply {
+/// Replaces the remaining times of the leases in `reply` by the leader's `times`. A lease that is
+/// missing from `times` was granted since, and keeps the time from this node's state.
+fn with_lease_times(mut reply: Reply, times: &[(LeaseId, u64)]) -> Reply {
     let correct = |lease: &mut Lease| {
         if let Ok(at) = times.binary_search_by_key(&lease.lease, |(id, _)| *id) {
             lease.remaining_ms = times[at].1;
@@ -105,7 +108,8 @@ fn timed(mut reply: Reply, times: &[(LeaseId, u64)]) -> Reply {
     reply
 }
 
-/// Checks that the cluster has reached a revision that a client has seen.
+/// Fails if a client has seen a later revision than the cluster has. The replica must be up to
+/// date.
 pub(super) fn check_reached(replica: &Replica, seen: u64) -> Result<(), Failure> {
     let latest = replica.state().revision;
     if seen <= latest {
@@ -118,7 +122,8 @@ pub(super) fn check_reached(replica: &Replica, seen: u64) -> Result<(), Failure>
     Err(Failure::bad_request(message).with_hint("start a new session or watch"))
 }
 
-/// Whether the entry at `index` has changed the mode.
+/// Fails if the mode change that began at the log `index` was refused, timed out, or was followed
+/// by another change before this node saw its result.
 fn check_changed(replica: &Replica, index: Option<u64>) -> Result<(), Failure> {
     let Some(index) = index else { return Ok(()) };
     let Some(change) = replica.state().modes.change().filter(|change| change.index == index) else {
@@ -131,7 +136,7 @@ fn check_changed(replica: &Replica, index: Option<u64>) -> Result<(), Failure> {
         Stage::Open | Stage::Done => return Ok(()),
         Stage::HasKeys(node) => {
             let name = members().find(|(member, _)| *member == node);
-            let name = name.map_or_else(|| node.to_string(), |(_, it)| it.name.to_string());
+            let name = name.map_or_else(|| node.to_string(), |(_, member)| member.name.to_string());
             has_keys(&name)
         }
         Stage::Late => {

@@ -1,5 +1,5 @@
-//! Carries out the reads for which the state is fresh enough: at once or, if they take long, as
-//! jobs on a clone of that state.
+//! Executes the reads for which the state is fresh enough. Cheap reads run at once, and expensive
+//! ones as background jobs on a clone of the state.
 
 mod pagination;
 
@@ -26,16 +26,18 @@ use crate::raft_mode::state_reads::{as_scan, look_up};
 use crate::term::Stamp;
 use crate::time::Time;
 
-/// The most jobs at a time. A connection has only one, so it can't hold up all others.
+/// The most reads that run as background jobs at once. Each connection may run only one, so that it
+/// can't hold up the others.
 const RUNNING_MAX: usize = 4;
 
-/// The most reads that wait for a job. Each keeps its state alive.
+/// The most expensive reads that may wait to be run. Each keeps a clone of the state in memory.
 const WAITING_MAX: usize = 1_024;
 
-/// A read is a job from this share of a step's work on, since a step may answer many.
+/// A read becomes a background job if it costs more than a step's budget divided by this number,
+/// because one step may answer many reads.
 const READS_PER_STEP: u64 = 5;
 
-/// The answer, and the rows that were sorted for it.
+/// A read's outcome, and the rows that a sorted scan has ordered, to be cached for its next page.
 type ReadResult = (Result<Reply, Failure>, Option<Arc<CachedSortedScan>>);
 
 #[derive(Debug, Default)]
@@ -43,18 +45,18 @@ pub(super) struct ReadExecutor {
     waiting: VecDeque<(ReadRecipient, Request, State)>,
     running: Vec<RunningRead>,
     pages: PaginationCache,
-    /// The node takes them after each step.
+    /// The results from which the node builds replies. It collects them after each step.
     partial_replies: Vec<RaftReplyPart>,
 }
 
-/// Who gets the answer, and how.
+/// The request that a read answers, and how its reply is to be sent.
 #[derive(Debug)]
 struct ReadRecipient {
     request: RequestId,
     form: FullOrPartialReply,
     header: Header,
     when: SendTiming,
-    /// The revision at which its further pages are read.
+    /// The revision that the read sees. Later pages of the same list are read at it, too.
     revision: u64,
 }
 
@@ -80,13 +82,15 @@ impl ReadExecutor {
             return out.answer(request, header, query.answer(replica));
         };
         let scan = as_scan(replica.state(), operation);
-        let revision = scan.as_ref().and_then(|it| it.revision).unwrap_or(replica.state().revision);
+        let revision =
+            scan.as_ref().and_then(|scan| scan.revision).unwrap_or(replica.state().revision);
         let is_under_way =
             revision < replica.state().history.floor() && self.pages.is_rest(operation, revision);
         let newest =
-            if let Request::Diff(it) = operation { it.to.max(Some(it.from)) } else { None };
+            if let Request::Diff(diff) = operation { diff.to.max(Some(diff.from)) } else { None };
         let retained = is_under_way.then(|| replica.state_with(revision));
-        let state = retained.filter(|it| newest <= Some(it.revision)).unwrap_or(replica.state());
+        let state =
+            retained.filter(|kept| newest <= Some(kept.revision)).unwrap_or(replica.state());
         let sorted = self.pages.sorted_for(operation);
         let cost = match &scan {
             Some(_) if sorted.is_some() => 0,
@@ -109,8 +113,9 @@ impl ReadExecutor {
         }
     }
 
-    /// Answers the reads whose jobs have ended, and begins the next ones.
-    pub(super) fn go_on(&mut self, replica: &mut Replica, effects: &mut Effects) {
+    /// Answers the reads whose background jobs have finished, and starts jobs for the waiting
+    /// reads.
+    pub(super) fn advance_jobs(&mut self, replica: &mut Replica, effects: &mut Effects) {
         for job in std::mem::take(&mut self.running) {
             match job.found.take() {
                 None => self.running.push(job),
@@ -123,28 +128,29 @@ impl ReadExecutor {
         }
         while let Some((reader, operation, state)) = self.next_waiting() {
             let stamp = replica.read_stamp();
-            let its = operation.clone();
-            let found = replica.jobs().begin(move || find(&state, stamp, &its, None));
+            let request = operation.clone();
+            let found = replica.jobs().begin(move || find(&state, stamp, &request, None));
             self.running.push(RunningRead { reader, operation, found, is_abandoned: false });
         }
         self.pages.expire(replica.now(), replica.jobs());
     }
 
-    /// A client will ask for the rest of a page at this revision, which may have been empty.
+    /// Notes that a client will ask for the rest of a truncated page. `rest` is the page's
+    /// revision, and whether the page was empty.
     pub(super) fn expect_rest(&mut self, now: Time, rest: (u64, bool)) {
         self.pages.expect(now, rest);
     }
 
-    /// Whether a list may continue at one of these revisions.
+    /// Whether a running read, or the next page of a list, may need one of `revisions`.
     pub(super) fn continues_within(&self, revisions: &Range<u64>) -> bool {
         self.pages.expects(revisions.clone())
-            || self.readers().any(|it| revisions.contains(&it.revision))
+            || self.readers().any(|reader| revisions.contains(&reader.revision))
     }
 
     pub(super) fn forget(&mut self, request: RequestId) {
         self.waiting.retain(|(reader, ..)| reader.request != request);
-        for it in &mut self.running {
-            it.is_abandoned |= it.reader.request == request;
+        for job in &mut self.running {
+            job.is_abandoned |= job.reader.request == request;
         }
     }
 
@@ -166,7 +172,7 @@ impl ReadExecutor {
     }
 
     fn readers(&self) -> impl Iterator<Item = &ReadRecipient> {
-        let running = self.running.iter().filter(|it| !it.is_abandoned).map(|it| &it.reader);
+        let running = self.running.iter().filter(|job| !job.is_abandoned).map(|job| &job.reader);
         running.chain(self.waiting.iter().map(|(reader, ..)| reader))
     }
 
@@ -175,8 +181,9 @@ impl ReadExecutor {
             return None;
         }
         let has_job =
-            |connection| self.running.iter().any(|it| it.reader.request.connection == connection);
-        let at = self.waiting.iter().position(|(it, ..)| !has_job(it.request.connection))?;
+            |connection| self.running.iter().any(|job| job.reader.request.connection == connection);
+        let at =
+            self.waiting.iter().position(|(reader, ..)| !has_job(reader.request.connection))?;
         self.waiting.remove(at)
     }
 

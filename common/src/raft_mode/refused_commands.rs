@@ -1,4 +1,4 @@
-//! The failures for commands that the state has refused.
+//! Converts the reasons for which the state refuses a command into failures for the client.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,8 @@ use crate::ops::keys::Selection;
 use crate::raft_mode::compacted;
 use crate::raft_mode::failures::{RETRY_AFTER_MS, has_keys};
 
-/// If a transaction compares numbers: the failure for a value that is none, with the keys that may
-/// have it.
+/// Builds the failure for a transaction that compared a value that is not a number, naming the keys
+/// that may hold it. Returns `None` if the transaction has no numeric comparison.
 pub(super) fn incomparable(command: &[u8]) -> Option<Failure> {
     const NAMED_MAX: usize = 8;
     let request = Proposal::read(command)?.command.into_request()?;
@@ -37,13 +37,13 @@ pub(super) fn incomparable(command: &[u8]) -> Option<Failure> {
     Some(Failure::bad_request(message).with_hint("the transaction has changed nothing"))
 }
 
-/// The failure for a command that was refused.
+/// Converts the reason for which the state refused a command into a failure for the client.
 pub(crate) fn refused(why: Refused) -> Failure {
     let condition_failed = |message: &str| Failure::new(ErrorCode::ConditionFailed, message);
     match why {
         Refused::HasKeys => has_keys("the cluster"),
         Refused::OtherMode(mode) => {
-            // This node used an older mode table.
+            // This node routed the request by an outdated mode table, so a retry will work.
             let message = format!("the key has just changed to {} mode", mode.as_str());
             Failure::new(ErrorCode::NotReady, message).retry_after_ms(RETRY_AFTER_MS)
         }
@@ -51,8 +51,8 @@ pub(crate) fn refused(why: Refused) -> Failure {
             "field `request`: that client and seq were already used for a different request",
         ),
         Refused::Forgotten => forgotten(),
-        Refused::Untold => untold(Applied::Yes),
-        Refused::UntoldUnchanged => untold(Applied::No),
+        Refused::Untold => reply_not_stored(Applied::Yes),
+        Refused::UntoldUnchanged => reply_not_stored(Applied::No),
         Refused::TooManyModes => Failure::new(ErrorCode::TooLarge, "the mode table is full"),
         Refused::Unreadable => {
             Failure::new(ErrorCode::Version, "the cluster does not support this operation")
@@ -111,7 +111,7 @@ pub(crate) fn refused(why: Refused) -> Failure {
 
 const TOO_MUCH_WORK: &str = "the transaction reads the same keys too many times";
 
-fn untold(applied: Applied) -> Failure {
+fn reply_not_stored(applied: Applied) -> Failure {
     let message = "field `request`: already executed, but its reply is no longer stored";
     Failure { applied: Some(applied), ..Failure::new(ErrorCode::Timeout, message) }
 }

@@ -1,5 +1,5 @@
-//! Decides which writes pass those that a leader holds back: the renewals of leases and of agents'
-//! enrolments. They are short, and a delay would cost a live holder its lease.
+//! Decides which writes overtake those that a busy leader holds back: the renewals of leases and of
+//! agents' enrolments. They are short, and a delay would cost a live holder its lease.
 
 use crate::identity::LeaseId;
 use crate::kv::command::{Command, Proposal};
@@ -7,14 +7,17 @@ use crate::ops::request::Request;
 use crate::raft_mode::replica::Replica;
 use crate::sizes::{ENTRY_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_BYTES_MAX};
 
-/// Longer commands are not decoded. A renewal has little more than the names of a user and a node.
+/// A longer command can't be a renewal, and is not decoded to find out. A renewal holds little more
+/// than the names of a user and a node.
 pub(super) const RENEWAL_BYTES_MAX: usize = 1_024;
 
-/// How far renewals may exceed the limits of the log. The last other write may take half of it.
+/// How many bytes renewals may add beyond the log's backlog limits. The last ordinary write that
+/// was admitted may already have used half of this.
 const EXCESS_BYTES_MAX: u64 = 2 * ENTRY_BYTES_MAX as u64;
 
-/// Whether this node leads, and takes a write however full its backlog is. A lease that does not
-/// exist may be granted by a held write, and a handover needs a log that stands still.
+/// Whether `command` is a renewal that this leader accepts although its backlog is full. The lease
+/// must exist, since a held write might be the one that grants it. Nothing overtakes during a
+/// leadership transfer, which needs the log to stop growing.
 pub(super) fn may_overtake(replica: &Replica, command: &[u8]) -> bool {
     let raft = replica.raft();
     let is_open = raft.leads() && !raft.is_transferring() && !raft.is_retiring();
@@ -23,7 +26,7 @@ pub(super) fn may_overtake(replica: &Replica, command: &[u8]) -> bool {
     let is_renewal = |Proposal { command, .. }| {
         let lease = command.request().and_then(renewed_lease);
         lease.is_some_and(|lease| replica.state().leases.get(lease).is_some())
-            || matches!(command, Command::Enrol(it) if it.invitation.is_none())
+            || matches!(command, Command::Enrol(request) if request.invitation.is_none())
     };
     command.len() <= RENEWAL_BYTES_MAX
         && is_open
@@ -32,8 +35,9 @@ pub(super) fn may_overtake(replica: &Replica, command: &[u8]) -> bool {
 }
 
 pub(super) fn renewed_lease(request: &Request) -> Option<LeaseId> {
-    let (Request::LeaseKeepAlive(it) | Request::LeaseKeepAliveUnlogged(it)) = request else {
+    let (Request::LeaseKeepAlive(renewal) | Request::LeaseKeepAliveUnlogged(renewal)) = request
+    else {
         return None;
     };
-    Some(it.lease)
+    Some(renewal.lease)
 }

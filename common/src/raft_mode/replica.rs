@@ -1,4 +1,4 @@
-//! This node's copy of the replicated state, and the consensus that feeds it.
+//! This node's copy of the replicated state, and the Raft instance whose entries it applies.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -38,10 +38,10 @@ use crate::sizes::{RAFT_VALUE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
 use crate::term::{EntryId, Index, Stamp};
 use crate::time::Time;
 
-/// Consensus, and the result of what it has committed.
+/// The Raft instance, and the state that results from applying its committed entries.
 ///
-/// Invariant: `state` and `journal` have exactly the entries that `raft` counts as applied. Other
-/// parts can only read the state.
+/// Invariant: `state` and `journal` reflect exactly the entries that `raft` counts as applied.
+/// Other modules can only read the state.
 #[derive(Debug)]
 pub(super) struct Replica {
     config: Config,
@@ -51,37 +51,41 @@ pub(super) struct Replica {
     clock: LogClock,
     renewals: LeaseRenewalTimes,
     presence: AgentPresence,
-    /// The newest version that each connected peer knows.
+    /// The newest cluster version that each connected peer supports.
     versions: BTreeMap<NodeId, u32>,
-    /// The access rules of `state`, and their digest.
+    /// The access rules of `state` and their digest, cached until the rules change.
     rules: (Arc<Rules>, u64),
     jobs: BackgroundJobQueue,
-    /// The job that applies the next entry. Meanwhile, `state` serves local reads.
+    /// The background job that is applying the next entry to a clone, while `state` serves reads.
     applying: Option<BackgroundJobResultSlot<(State, Journal, Applied, u64)>>,
     retention: HistoryRetention,
-    /// The changes that the loop has made since its last sweep.
+    /// The number of changes added to the history inline since the last `sweep`.
     changes: usize,
-    /// The size of the values that this leader's entries up to an index will copy.
+    /// The last entry of this leader that copies values (`keep_value`), and the estimated bytes
+    /// that the entries up to it will copy.
     copying: (Index, u64),
-    /// The revisions of the latest `mode_set`s that left the table as it was. Outcomes are stored
-    /// and sent, so a new one would work only after an upgrade is finalized.
+    /// The revisions of the latest `mode_set`s that changed nothing. This is not an `Outcome`
+    /// variant, because outcomes are stored and sent, so a new variant would need a finalized
+    /// upgrade.
     repeated_modes: VecDeque<u64>,
 }
 
-/// As many as one connection can have in flight.
+/// The most no-op `mode_set`s that are remembered: as many as one connection can have in flight.
 const REPEATED_MODES_MAX: usize = 1_024;
 
-/// So many changes are removed from memory in one batch, and two for each that it has added.
+/// Each batch frees this many compacted changes, plus two for each change that it has added.
 const SWEEP_MIN: usize = 2_000;
 
-/// Further writes wait while so much is to be copied, so that compactions keep pace.
+/// Writes that copy values (`keep_value`) wait while unapplied entries will copy this many bytes,
+/// so that compaction keeps pace.
 const COPYING_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// A follower with more to apply does it in its loop, which makes the leader wait for it.
+/// With more unapplied bytes than this, a node applies entries inline whatever they cost. That
+/// blocks a follower's event loop, and so makes the leader wait for it.
 const UNAPPLIED_BYTES_MAX: u64 = 4 * UNCOMMITTED_BYTES_MAX as u64;
 
 impl Replica {
-    /// `state` is the result of the entries that `raft` has applied.
+    /// `state` must be the result of exactly the entries that `raft` has applied.
     pub(super) fn new(config: Config, raft: Raft, mut state: State) -> Self {
         state.set_cluster_version(raft.applied_version());
         let journal = Journal::new(raft.applied_index(), &state);
@@ -121,7 +125,8 @@ impl Replica {
         &self.state
     }
 
-    /// The state for a reader under way, which continues at a revision that may be compacted.
+    /// Returns a state that still has `revision` for a resumed watch or list, or else the current
+    /// one.
     pub(super) fn state_with(&self, revision: u64) -> &State {
         self.retention.with(revision).unwrap_or(&self.state)
     }
@@ -140,14 +145,14 @@ impl Replica {
         &mut self.jobs
     }
 
-    /// The most work that a step should do itself.
+    /// The most work that a step should do inline, measured in keys visited.
     pub(super) fn cost_max(&self) -> u64 {
         self.jobs.cost_max()
     }
 
-    /// This leader has proposed a request that may copy values.
+    /// Adds the values that a newly proposed request will copy (`keep_value`) to the copy budget.
     pub(super) fn on_proposed(&mut self, index: Index, request: &Request) {
-        // An entry before it may store a longer value.
+        // An unapplied entry may first replace the value by a longer one.
         let coming = self.raft.unapplied_bytes().min(RAFT_VALUE_BYTES_MAX as u64);
         request.view().each(|access| {
             if let Some(key) = access.keys.key().filter(|_| access.copies()) {
@@ -157,7 +162,7 @@ impl Replica {
         });
     }
 
-    pub(super) fn copies_much(&self) -> bool {
+    pub(super) fn has_copy_backlog(&self) -> bool {
         self.copying_bytes() >= COPYING_BYTES_MAX
     }
 
@@ -166,13 +171,14 @@ impl Replica {
         if last.0 > self.raft.applied_index() { bytes } else { 0 }
     }
 
-    /// Changes with the access rules, when an agent is revoked, and with etcd's authentication.
+    /// A digest of the permissions. It changes when the access rules change, an agent is revoked,
+    /// or etcd's authentication is switched on or off.
     pub(super) fn rules_digest(&self) -> u64 {
         let has_auth = u64::from(self.state.accounts.is_enabled()) << 63;
         self.rules.1 ^ self.state.agents.revocations() ^ has_auth
     }
 
-    /// For tests that let a state diverge.
+    /// Lets a test corrupt the state, to make it diverge from the other members.
     #[cfg(test)]
     pub(super) fn state_mut(&mut self) -> &mut State {
         &mut self.state
@@ -187,12 +193,12 @@ impl Replica {
         self.clock.now
     }
 
-    /// The time by which unlogged leases age: that of the current step, without this node's stalls.
+    /// The time of the current step minus this node's stalls. Unlogged leases age by this time.
     pub(super) fn running_time(&self) -> Time {
         self.clock.running_time()
     }
 
-    /// The time to write into a new entry.
+    /// The timestamp for a new log entry.
     pub(super) fn stamp(&self) -> Stamp {
         self.clock.stamp()
     }
@@ -202,13 +208,15 @@ impl Replica {
         self.renewals.begin_step(self.running_time());
     }
 
-    /// Lets the log's clock run between entries, for as long as there is a leader and no stall.
+    /// Records at the end of a batch whether there is a leader, since leases age only while there
+    /// is.
     pub(super) fn note_contact(&mut self, now: Time) {
         self.clock.end_batch(now, self.raft.unapplied_bytes() > 0, self.raft.leads());
         let own = self.raft.leads().then_some(Duration::ZERO);
         if let Some(silence) = own.or_else(|| self.raft.leader_silence(now)) {
             let at = Time(now.0.saturating_sub(silence));
-            // A node that has missed the election was cut off while the others had a leader.
+            // If this node missed the election, it was cut off while the others had a leader. Its
+            // own gap in contact is then no outage of the cluster.
             let was_present =
                 self.clock.had_contact_in(self.raft.term()) || self.raft.voted_for().is_some();
             let outage = self.clock.on_contact(at, self.raft.term(), &self.config);
@@ -218,20 +226,20 @@ impl Replica {
         }
     }
 
-    /// The size above which this node compacts the history while it leads.
+    /// The history size in bytes above which this node, as the leader, compacts the history.
     pub(super) fn history_bytes_max(&self) -> u64 {
         self.history_bytes_max_under(StorageLimits::from(&self.config.keeping))
     }
 
-    /// The history's size in `limits`, unless their quota allows less: a tenth of the quota, or what
-    /// the keys leave of nine tenths.
+    /// The maximum history size under `limits`. Their quota may lower it to what the keys leave of
+    /// 90 % of the quota, but not below 10 % of the quota.
     pub(super) fn history_bytes_max_under(&self, limits: StorageLimits) -> u64 {
         let left_of =
-            |quota: u64| (quota / 10 * 9).saturating_sub(self.stored_of(quota)).max(quota / 10);
+            |quota: u64| (quota / 10 * 9).saturating_sub(self.quota_used(quota)).max(quota / 10);
         limits.quota_bytes.map_or(u64::MAX, left_of).min(limits.history_bytes)
     }
 
-    /// The time for a read at any node: an estimate of the log's clock.
+    /// The timestamp for a read on any node. It estimates the log's clock since the last entry.
     pub(super) fn read_stamp(&self) -> Stamp {
         Stamp { log_ms: self.state.log_ms.saturating_add(self.clock.led_ms()), ..self.stamp() }
     }
@@ -240,7 +248,7 @@ impl Replica {
         self.renewals.renew(self.running_time(), lease);
     }
 
-    /// The time since the last renewal of an unlogged lease that this node knows.
+    /// The time since the last renewal of an unlogged lease, as far as this node knows.
     pub(super) fn age_of(&self, lease: LeaseId) -> Duration {
         self.renewals.age(self.running_time(), lease)
     }
@@ -249,7 +257,8 @@ impl Replica {
         self.renewals.on_poll(self.running_time(), poll, &self.raft, &self.state.leases)
     }
 
-    /// Notes the time at which a running node has applied an entry.
+    /// Updates the clock and the leases' renewal times after an entry was applied, except at
+    /// startup.
     fn note_applied(&mut self, index: Index, payload: &Payload) {
         self.clock.on_progress();
         if payload.command().is_some() {
@@ -303,8 +312,9 @@ impl Replica {
         effects.nested(Message::Raft, |record| record, |none| match none {}, act).0
     }
 
-    /// Applies the next committed entry. Returns it, and its result if it has a command. It
-    /// applies none while a job has the entry, or once the step has `spent` enough.
+    /// Applies the next committed entry, and returns its id and its command's result. Returns
+    /// `None` if there is none, a background job is applying it, or the step has `spent` its
+    /// budget.
     pub(super) fn apply_next(&mut self, spent: &mut u64) -> Option<(EntryId, Option<Applied>)> {
         let (id, entry) = self.raft.next_committed()?;
         let floor = self.state.history.floor();
@@ -314,10 +324,10 @@ impl Replica {
             None => None,
         };
         self.retention.on_applied(self.clock.now, floor, &self.state);
-        // After a restart without the others, a node must know modes and rules. So the commit of
-        // this entry is saved now, and not only with the next heartbeat.
+        // A node that restarts without the others must know the modes and access rules. So save
+        // this entry's commit now, instead of at the next heartbeat.
         if let Some(Outcome::ModeSet | Outcome::RulesSet | Outcome::ModeAwaited { .. }) =
-            applied.as_ref().map(|it| &it.outcome)
+            applied.as_ref().map(|applied| &applied.outcome)
         {
             self.raft.save_commit();
         }
@@ -332,7 +342,7 @@ impl Replica {
         Some((id, applied))
     }
 
-    /// Whether the `mode_set` of this revision is known to have left the table as it was.
+    /// Whether the `mode_set` applied at `revision` is known to have changed nothing.
     pub(super) fn has_repeated_mode(&self, revision: u64) -> bool {
         self.repeated_modes.contains(&revision)
     }
@@ -354,7 +364,7 @@ impl Replica {
         let proposal = Proposal::read(command);
         let cost_max = self.cost_max();
         let cost =
-            self.state.cost_of_entry(stamp, proposal.as_ref().map(|it| &it.command), cost_max);
+            self.state.cost_of_entry(stamp, proposal.as_ref().map(|read| &read.command), cost_max);
         *spent += cost;
         if *spent <= cost_max || self.raft.unapplied_bytes() > UNAPPLIED_BYTES_MAX {
             let before = self.state.history.len();
@@ -376,7 +386,8 @@ impl Replica {
         None
     }
 
-    /// Whether committed entries wait only for another step. Notifies consensus if any wait at all.
+    /// Reports to Raft whether committed entries are still unapplied. Returns whether another step
+    /// can apply them at once, because no background job is running for them.
     pub(super) fn end_applying(&mut self) -> bool {
         let has_more = self.raft.next_committed().is_some();
         self.raft.note_applying(has_more);
@@ -387,7 +398,7 @@ impl Replica {
         self.jobs.discard((std::mem::replace(&mut self.state, state), self.applying.take()));
     }
 
-    /// Applies the entries that the disk knows as committed, before there are any clients.
+    /// Applies all committed entries inline and without replies, while there are no clients.
     pub(super) fn apply_silently(&mut self) {
         while let Some((id, entry)) = self.raft.next_committed() {
             if let Some((stamp, command)) = entry.payload.command() {
@@ -404,7 +415,7 @@ impl Replica {
         self.describe_state();
     }
 
-    /// Applies the committed entries while the log is read. Old history is removed at once.
+    /// Applies the committed entries during log replay, and frees compacted history at once.
     pub(super) fn apply_replayed(&mut self) {
         self.apply_silently();
         self.state.history.sweep(usize::MAX);
@@ -419,31 +430,32 @@ impl Replica {
         }
     }
 
-    /// Only members have client URLs.
+    /// Removes the client URLs of the nodes that a new configuration no longer has.
     fn forget_urls(&mut self, payload: &Payload) {
         let Payload::Configuration(members) = payload else { return };
         let urls = std::mem::take(&mut self.state.client_urls).into_iter();
         self.state.client_urls = urls.filter(|(id, _)| members.get(*id).is_some()).collect();
     }
 
-    /// An entry is being applied. If it removes a voter to free its name, the entry before it has
-    /// counted the successor's use of a secret, or of an invitation for that name.
+    /// If the entry removes a voter so that a newcomer can take its name, reserves its place among
+    /// the voters. The preceding entry has recorded the newcomer as a user of a secret or an
+    /// invitation.
     fn reserve_seat(&mut self, index: Index, payload: &Payload) {
         let Payload::Configuration(_) = payload else { return };
         let joining_as = |name: &NodeName| {
-            let named = self
-                .state
-                .invitations
-                .iter()
-                .filter(|it| it.is_secret() || it.name.as_ref() == Some(name));
-            let users = named.filter(|it| !it.is_observer).flat_map(|it| &it.used_by);
+            let named = self.state.invitations.iter().filter(|invitation| {
+                invitation.is_secret() || invitation.name.as_ref() == Some(name)
+            });
+            let users = named
+                .filter(|invitation| !invitation.is_observer)
+                .flat_map(|invitation| &invitation.used_by);
             users.map(|(node, _)| *node).collect()
         };
         self.raft.reserve_seat(self.clock.now, index, joining_as);
         self.state.invitations.forget_users_of_secrets();
     }
 
-    /// Reports the state's hash and size to consensus. Returns its hash.
+    /// Reports the state's hash and size to Raft, and updates the rules' digest. Returns the hash.
     pub(super) fn describe_state(&mut self) -> u64 {
         if !Arc::ptr_eq(&self.rules.0, &self.state.rules) {
             self.rules = (Arc::clone(&self.state.rules), self.state.rules.digest());
@@ -454,10 +466,11 @@ impl Replica {
         hash
     }
 
-    /// Removes a part of the compacted history from memory. Returns whether more is left.
+    /// Frees a part of the compacted history. Returns whether another call can free more.
     pub(super) fn sweep(&mut self) -> bool {
         let count = SWEEP_MIN + 2 * std::mem::take(&mut self.changes);
-        // A job sweeps its own clone.
+        // While a job applies an entry, the job frees the history in its clone, which replaces
+        // `state`.
         if !self.state.history.has_forgotten() || self.applying.is_some() {
             return false;
         }
@@ -466,8 +479,8 @@ impl Replica {
         self.state.history.has_forgotten()
     }
 
-    /// Takes a snapshot if one is due. It is a clone that shares its data with the state, and is
-    /// written while the node goes on.
+    /// Has the driver write a snapshot, if one is due. The snapshot is a cheap clone of the state,
+    /// so the node keeps working meanwhile.
     pub(super) fn take_snapshot(&mut self, now: Time, effects: &mut Effects) {
         if let Some((last, configuration)) = self.raft.begin_snapshot(now) {
             effects.observe(Event::TakeSnapshot { index: last.index.0 });
@@ -476,14 +489,14 @@ impl Replica {
         }
     }
 
-    /// The state after the whole log, whether that is committed or not.
+    /// Applies the whole log, including uncommitted entries, and returns the resulting state.
     pub(super) fn into_last_state(mut self) -> State {
         self.raft.commit_all();
         self.apply_silently();
         self.state
     }
 
-    /// Replaces the state by a snapshot that is on the disk. Returns whether consensus accepted it.
+    /// Replaces the state by a snapshot that is already on disk. Returns false if Raft rejects it.
     pub(super) fn install(&mut self, now: Time, snapshot: Snapshot, effects: &mut Effects) -> bool {
         let Snapshot { last, configuration, mut state } = snapshot;
         state.set_cluster_version(configuration.version());
@@ -499,7 +512,7 @@ impl Replica {
         true
     }
 
-    /// The header of an answer in this mode.
+    /// Builds the header of a reply in raft mode, with this node's current term and revision.
     pub(super) fn header(&self, served: Option<Served>) -> Header {
         Header {
             node: self.config.name.clone(),
@@ -511,7 +524,7 @@ impl Replica {
         }
     }
 
-    /// Fails if this node is about to stop, has diverged or was removed: then it serves nothing.
+    /// Fails if this node must serve nothing: it is too old for the cluster, removed or diverged.
     pub(super) fn check_standing(&self) -> Result<(), Failure> {
         let name = &self.config.name;
         match self.raft.standing() {
@@ -537,13 +550,13 @@ impl Replica {
         }
     }
 
-    /// Whether this node knows the mode of each key. Modes may have changed before it joined, so it
-    /// must have seen that it is a member.
+    /// Whether this node's mode table can be trusted. Modes may have changed before the node
+    /// joined, so it must have applied the log up to its own admission.
     pub(super) fn knows_modes(&self) -> bool {
         self.raft.has_applied_as_member()
     }
 
-    /// The failure if this node has no state to read yet.
+    /// The failure for a read while this node has not received the cluster's state yet.
     pub(super) fn no_state(&self) -> Failure {
         let message = format!("{} has not received the cluster's state yet", self.config.name);
         Failure::new(ErrorCode::NotReady, message)
@@ -551,7 +564,7 @@ impl Replica {
             .with_hint("run distdbctl wait synced")
     }
 
-    /// The failure while this node does not apply the entries that it knows to be committed.
+    /// The failure while a full disk or a stall keeps this node from applying committed entries.
     pub(super) fn cannot_apply(&self) -> Failure {
         let name = &self.config.name;
         let lacking = self.raft.lacking();
@@ -565,27 +578,28 @@ impl Replica {
             .with_hint("use another node; distdbctl explain shows why")
     }
 
-    /// Whether this node's state has reached `revision`.
+    /// Whether this node has applied its own admission, and its state has reached `revision`.
     pub(super) fn has_reached(&self, revision: u64) -> bool {
         self.knows_modes() && self.state.revision >= revision
     }
 
-    /// What counts for the quota. History does not, because it is cut when space is needed.
-    /// Remembered answers, which also expire on their own, count only above half of the quota.
-    pub(super) fn stored_of(&self, quota: u64) -> u64 {
+    /// The bytes that count against `quota`. History does not count, because it is compacted when
+    /// space is needed. Data that expires by itself, such as remembered replies, counts only above
+    /// half of the quota.
+    pub(super) fn quota_used(&self, quota: u64) -> u64 {
         let passing = self.state.passing_bytes();
         let counted = passing.saturating_sub(quota / 2).min(quota / 2);
         self.state.bytes() - self.state.history.bytes() - passing + counted
     }
 
-    /// Checks that all members know a request. Writes are left to the leader: this node may not
-    /// have heard yet that the version was raised.
+    /// Checks that the cluster version supports a request. Writes are left to the leader to check,
+    /// because this node may not have heard yet that the version was raised.
     pub(super) fn check_version(&self, request: &Request) -> Result<(), Failure> {
         if request.is_write() { Ok(()) } else { request.check_version(self.raft.version().max(1)) }
     }
 
-    /// Whether a request can meet etcd users. Before version 3 there are none, and no entry may
-    /// name one; a request that needs that version is refused by the leader then.
+    /// Whether `request` keeps its etcd user. Before cluster version 3, no entry may name one, so
+    /// writes drop it. A write that needs version 3 keeps it, since the leader refuses that write.
     pub(super) fn has_users(&self, request: &Request) -> bool {
         self.raft.version() >= 3
             || self.state.accounts.is_enabled()
@@ -593,7 +607,8 @@ impl Replica {
             || !request.is_write()
     }
 
-    /// Checks that the leader can read a request. It would take any bytes into its log.
+    /// Checks that the leader's release supports `feature`. An older leader would append the write
+    /// to its log without understanding it.
     pub(super) fn check_leader(
         &self,
         leader: NodeId,
@@ -602,12 +617,12 @@ impl Replica {
         self.version_of(leader).map_or(Ok(()), |version| feature.check(version))
     }
 
-    /// At the leader: checks that all members know a write. The entry that raises the version need
-    /// not be committed, since the write can only be committed after it.
+    /// At the leader: checks that the cluster version supports a write. An uncommitted upgrade
+    /// counts, since the write can only be committed after it.
     pub(super) fn check_command(&self, command: &Bytes) -> Result<(), Failure> {
         let version = self.raft.configuration().version();
         let proposal = (version < PROTOCOL).then(|| Proposal::read(command)).flatten();
-        let Some(request) = proposal.and_then(|it| it.command.into_request()) else {
+        let Some(request) = proposal.and_then(|read| read.command.into_request()) else {
             return Ok(());
         };
         request.check_version(version)
@@ -617,17 +632,17 @@ impl Replica {
         let members = self.raft.configuration().members();
         UpgradeReadiness::of(
             self.raft.version(),
-            members.map(|(id, it)| (&it.name, self.version_of(id))),
+            members.map(|(id, member)| (&member.name, self.version_of(id))),
         )
     }
 
-    /// The newest version that a member knows; `None` if it is not connected.
+    /// The newest cluster version that a member supports; `None` if it is not connected.
     fn version_of(&self, member: NodeId) -> Option<u32> {
         let theirs = self.versions.get(&member).copied();
         if member == self.config.node { Some(PROTOCOL) } else { theirs }
     }
 
-    /// The log's clock after all entries, applied or not.
+    /// The log's clock at the end of the log, including unapplied entries.
     fn last_log_ms(&self) -> u64 {
         let log = self.raft.log();
         let unapplied = self.raft.applied_index() + 1..=log.last().index.0;
@@ -635,7 +650,8 @@ impl Replica {
             let entry = log.get(Index(index))?;
             entry.payload.command().map(|(stamp, _)| stamp.log_ms)
         });
-        // This node has not timed the entries that it has yet to apply.
+        // The estimate in `read_stamp` starts at the last applied entry, so a later entry overrides
+        // it.
         stamps.max().map_or(self.read_stamp().log_ms, |last| last.max(self.state.log_ms))
     }
 }
@@ -652,7 +668,7 @@ fn execute(
     applied
 }
 
-/// Removes compacted changes from memory. Returns their size.
+/// Frees up to `count` compacted changes. Returns the bytes that were freed.
 fn sweep(state: &mut State, count: usize) -> u64 {
     let before = state.history.bytes();
     state.history.sweep(count);

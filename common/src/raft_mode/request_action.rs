@@ -1,4 +1,4 @@
-//! What a request needs: a proposal, a query of the state, or the leader itself.
+//! Classifies a request by how it is executed: as a log entry, as a read, or by the leader itself.
 
 use bytes::Bytes;
 
@@ -14,21 +14,22 @@ use crate::raft_mode::message::LeaseRange;
 use crate::raft_mode::query::StateQuery;
 use crate::sizes::ENTRY_BYTES_MAX;
 
-/// What has to be done for a request.
+/// How a client's request is executed.
 #[derive(Debug)]
 pub(super) enum RequestDispatch {
-    /// An encoded proposal.
+    /// A write, encoded as a proposal for the log. `is_tagged` means that it is safe to repeat,
+    /// usually because it has a request id.
     Write { command: Bytes, is_tagged: bool },
-    /// A query of the state.
+    /// A read of this node's state.
     Read(StateQuery),
-    /// An operation that only the leader does.
+    /// An administrative request that the leader executes, such as a membership change.
     Lead(Request),
-    /// A claim with this token that waits for the lock.
+    /// An applied lock claim with this token, which waits until it is granted the lock.
     Await(u64),
 }
 
 impl RequestDispatch {
-    /// The action for a call, and how fresh the state must be.
+    /// Decides how to execute a call, and how fresh the state must be if it is a read.
     pub(super) fn of(
         call: Call,
         etcd_user: Option<&EtcdUser>,
@@ -49,7 +50,7 @@ impl RequestDispatch {
                 (Self::Write { command, is_tagged: tag.is_some() }, ReadFreshness::Linearizable)
             }
             Kind::Lead => (Self::Lead(request), ReadFreshness::Linearizable),
-            // This node's own knowledge is enough, and it can be asked without a majority.
+            // These reads use only this node's own state, so that they work without a majority.
             Kind::Own => read(request, ReadFreshness::Stale),
             Kind::Write | Kind::Read => {
                 let freshness = ReadFreshness::of(request.read(), request.min_revision());
@@ -58,7 +59,7 @@ impl RequestDispatch {
         }
     }
 
-    /// Checks that it fits into the log, and so into frames and snapshots.
+    /// Checks that a write fits into a log entry, and therefore into frames and snapshots.
     pub(super) fn check_size(&self) -> Result<(), Failure> {
         match self {
             Self::Write { command, .. } => check_size(command),
@@ -66,18 +67,19 @@ impl RequestDispatch {
         }
     }
 
-    /// Whether doing it twice is harmless.
+    /// Whether executing the request twice is harmless, so that it can be retried at a new leader.
     pub(super) fn is_repeatable(&self) -> bool {
         matches!(self, Self::Write { is_tagged: true, .. } | Self::Read(_) | Self::Await(_))
     }
 
-    /// The lock for whose next holder it may wait.
+    /// The lock's name, if this is a `leader` request, which may wait for the lock's next holder.
     pub(super) fn observed_lock(&self) -> Option<&Key> {
-        let Self::Read(StateQuery::Client(Request::Leader(it))) = self else { return None };
-        Some(&it.name)
+        let Self::Read(StateQuery::Client(Request::Leader(leader))) = self else { return None };
+        Some(&leader.name)
     }
 
-    /// Whether it may change the state.
+    /// Whether the request may change the state. That includes the read that completes a change of
+    /// modes or access rules.
     pub(super) fn changes(&self) -> bool {
         match self {
             Self::Read(query) => {
@@ -91,16 +93,17 @@ impl RequestDispatch {
     }
 }
 
-/// How fresh the state must be for an answer.
+/// How fresh this node's state must be before it serves a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReadFreshness {
-    /// The state has every write that was acknowledged before the request came.
+    /// The state must have every write that was acknowledged before the read arrived.
     Linearizable,
-    /// The state has this revision.
+    /// The state must have reached this revision.
     Session(u64),
-    /// The state has this revision, and the client was told that the revision exists.
+    /// Like `Session`, but a node gave the client this revision. So the read fails, instead of
+    /// waiting, if the leader has not reached it either.
     Seen(u64),
-    /// Any state.
+    /// Any state will do, however old.
     Stale,
 }
 
@@ -115,7 +118,7 @@ impl ReadFreshness {
     }
 }
 
-/// Checks that a proposal, of a client or of another node, fits into the log.
+/// Checks that an encoded proposal fits into one log entry.
 pub(super) fn check_size(command: &Bytes) -> Result<(), Failure> {
     if command.len() + Entry::OVERHEAD <= ENTRY_BYTES_MAX {
         return Ok(());
@@ -128,7 +131,7 @@ pub(super) fn check_size(command: &Bytes) -> Result<(), Failure> {
     Err(Failure { applied: Some(Applied::No), ..failure })
 }
 
-/// What this node has to do for a request, as the leader.
+/// The work that this node does as the leader, for a request of one of its own clients.
 #[expect(clippy::large_enum_variant, reason = "it is matched at once, and never stored")]
 pub(super) enum LeaderRequestWork {
     Write(Bytes),

@@ -9,14 +9,14 @@ use crate::raft_mode::Effects;
 use crate::raft_mode::message::Message;
 use crate::raft_mode::replica::Replica;
 
-/// Who asked the leader for something.
+/// Where a request at the leader came from, and so where its outcome goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LeaderRequestOrigin {
     /// A client of this node.
     Client(RequestId),
-    /// Another node, which forwarded it.
+    /// Another node, which forwarded the request as its message number `ask`.
     Peer { node: NodeId, ask: u64 },
-    /// This node itself: no client waits for it.
+    /// This node itself, so no client waits for the outcome.
     Itself,
 }
 
@@ -32,12 +32,12 @@ impl<'a> RaftResponder<'a> {
         Self { replica, when, effects }
     }
 
-    /// A responder that sends at once.
+    /// Returns a responder that sends at once, without waiting for the disk.
     pub(super) fn early(replica: &'a Replica, effects: &'a mut Effects) -> Self {
         Self::new(replica, SendTiming::Now, effects)
     }
 
-    /// A responder that waits for the next sync.
+    /// Returns a responder whose answers and messages wait for the next disk sync.
     pub(super) fn late(&mut self) -> RaftResponder<'_> {
         RaftResponder::new(self.replica, SendTiming::AfterSync, self.effects)
     }
@@ -46,7 +46,8 @@ impl<'a> RaftResponder<'a> {
         self.when
     }
 
-    /// The state that the answers are about.
+    /// The replica, borrowed for longer than `self`, so that the caller can read it while it
+    /// answers.
     pub(super) fn replica(&self) -> &'a Replica {
         self.replica
     }

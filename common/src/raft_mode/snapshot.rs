@@ -1,5 +1,5 @@
-//! Snapshots, which replace the beginning of the log. They hold the resulting state and the
-//! members.
+//! Raft snapshots. A snapshot replaces the beginning of the log by the state and the membership
+//! that result from it.
 
 use std::io::Read;
 
@@ -13,19 +13,20 @@ use crate::raft::message::NUMBER_MAX;
 use crate::storage::snapshot::{self, Content, Kind, SnapshotError};
 use crate::term::EntryId;
 
-/// The state after an entry (Raft §7). A clone takes no time.
+/// The replicated state and the membership after one log entry (Raft §7). Cloning it is cheap.
 #[derive(Debug, Clone)]
 pub struct Snapshot {
-    /// The last entry that it covers.
+    /// The last log entry that the snapshot covers.
     pub last: EntryId,
-    /// The members at that entry.
+    /// The cluster's members as of the entry `last`.
     pub configuration: Configuration,
     /// Keys, leases, locks, modes and everything else that the log determines.
     pub state: State,
 }
 
 impl Snapshot {
-    /// What consensus needs of a snapshot, and its state. Without one, the state is new.
+    /// Splits a snapshot into the part that Raft needs and the state. Without a snapshot, returns
+    /// an empty state with the default `mode`.
     pub(super) fn split(
         snapshot: Option<Self>,
         mode: Mode,
@@ -37,7 +38,7 @@ impl Snapshot {
     }
 }
 
-/// The first item of a snapshot.
+/// The first item in a snapshot file, before the parts of the state.
 #[derive(Debug, Serialize, Deserialize)]
 struct RaftSnapshotHead {
     last: EntryId,
@@ -84,7 +85,7 @@ mod tests {
     use crate::kv::store::Writing;
     use crate::term::Index;
 
-    /// R25: there must be space for entries after the last index.
+    /// R25: a snapshot's index must leave room for later entries.
     #[test]
     fn r25_a_snapshot_that_goes_too_far_is_damage() {
         let read = |index| {

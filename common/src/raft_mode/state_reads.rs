@@ -34,7 +34,7 @@ pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<
         RaftReadRequest::Get(args) => Reply::Get(Box::new(get(state, args)?)),
         RaftReadRequest::List(range) => Reply::List(list(state, range)?),
         RaftReadRequest::Scan(scan) if scan.at_ms.is_some() => {
-            Reply::Page(state.scan(&dated(state, scan)).map_err(refused)?)
+            Reply::Page(state.scan(&resolve_time(state, scan)).map_err(refused)?)
         }
         RaftReadRequest::Scan(scan) => Reply::Page(state.scan(scan).map_err(refused)?),
         RaftReadRequest::Transact(_) | RaftReadRequest::TransactFenced(_) => {
@@ -64,8 +64,8 @@ pub(super) fn look_up(state: &State, stamp: Stamp, request: &Request) -> Result<
             let next = leases.next().map(|(id, _)| id);
             Reply::Leases(Leases { leases: page, more: next.is_some(), next })
         }
-        RaftReadRequest::EtcdAuth(it) => {
-            Reply::AuthFacts(Box::new(state.accounts.answer(&it.ask, stamp.unix_ms)?))
+        RaftReadRequest::EtcdAuth(args) => {
+            Reply::AuthFacts(Box::new(state.accounts.answer(&args.ask, stamp.unix_ms)?))
         }
         RaftReadRequest::Leader(Leader { name, .. }) => Reply::Holder(holder(state, name)),
         RaftReadRequest::ModeSet(ModeSet { prefix, rule, .. }) => {
@@ -98,7 +98,7 @@ fn invitations(state: &State, now: Stamp) -> Reply {
         return Reply::Invitations(of_members);
     }
     all.extend(of_members.invitations);
-    all.sort_by_key(|it| it.expires_ms);
+    all.sort_by_key(|invitation| invitation.expires_ms);
     let listed = all.into_iter().map(|open| {
         let role = state.agents.role_of(open.invitation).cloned();
         ListedInvitation::from_fields(open, role)
@@ -130,34 +130,37 @@ fn list(state: &State, range: &Range) -> Result<reply::List, Failure> {
     Ok(page(range, state.within(&span, revision).map(|(key, item)| item.row(key))))
 }
 
-/// A scan of the same keys at the same revision, if the request reads a range page by page.
+/// Converts a paginated read (list, diff or scan) to a scan of the same keys at the same revision.
+/// Returns `None` for other requests.
 pub(super) fn as_scan(state: &State, request: &Request) -> Option<Scan> {
-    if let Request::List(it) = request {
-        let mut scan = Scan::new(Span::bounded(&it.prefix, it.start.as_deref(), it.end.as_deref()));
-        scan.revision = it.at.map(|at| revision_of(state, at));
-        scan.limit = it.limit.unwrap_or(0);
-        scan.visible = it.visible.clone();
+    if let Request::List(list) = request {
+        let mut scan =
+            Scan::new(Span::bounded(&list.prefix, list.start.as_deref(), list.end.as_deref()));
+        scan.revision = list.at.map(|at| revision_of(state, at));
+        scan.limit = list.limit.unwrap_or(0);
+        scan.visible = list.visible.clone();
         Some(scan)
-    } else if let Request::Diff(it) = request {
-        let mut scan = Scan::new(Span::bounded(&it.prefix, it.start.as_deref(), None));
-        scan.limit = it.limit.unwrap_or(0);
-        scan.revision = Some(it.from.min(it.to.unwrap_or(u64::MAX)));
+    } else if let Request::Diff(diff) = request {
+        let mut scan = Scan::new(Span::bounded(&diff.prefix, diff.start.as_deref(), None));
+        scan.limit = diff.limit.unwrap_or(0);
+        scan.revision = Some(diff.from.min(diff.to.unwrap_or(u64::MAX)));
         Some(scan)
     } else if let Request::Scan(scan) = request {
-        Some(dated(state, scan))
+        Some(resolve_time(state, scan))
     } else {
         None
     }
 }
 
-/// The scan with the revision of its time, if it has one.
-fn dated(state: &State, scan: &Scan) -> Scan {
-    let mut dated = scan.clone();
-    dated.revision = scan.at_ms.map(|ms| revision_of(state, Moment::UnixMs(ms))).or(scan.revision);
-    dated
+/// Returns a copy of `scan` that reads at the revision of its time `at_ms`, if it has one.
+fn resolve_time(state: &State, scan: &Scan) -> Scan {
+    let mut resolved = scan.clone();
+    resolved.revision =
+        scan.at_ms.map(|ms| revision_of(state, Moment::UnixMs(ms))).or(scan.revision);
+    resolved
 }
 
-/// The revision at a point in history, if its state is still known.
+/// Resolves a time or a revision to a revision. Fails if that is compacted or in the future.
 fn revision_at(state: &State, at: Moment) -> Result<u64, Failure> {
     check_revision(state, revision_of(state, at))
 }
@@ -165,14 +168,18 @@ fn revision_at(state: &State, at: Moment) -> Result<u64, Failure> {
 fn revision_of(state: &State, at: Moment) -> u64 {
     match at {
         Moment::Revision(revision) => revision,
-        Moment::UnixMs(ms) => state.history.first_behind(ms).map_or(state.revision, |it| it - 1),
+        Moment::UnixMs(ms) => {
+            state.history.first_behind(ms).map_or(state.revision, |next| next - 1)
+        }
     }
 }
 
 fn check_revision(state: &State, revision: u64) -> Result<u64, Failure> {
-    // Released clients don't know the code `future`.
+    // Report `bad_request` instead of `future`, a code that released clients don't know.
     state.check_revision(revision).map(|()| revision).map_err(|why| match refused(why) {
-        it if it.code == ErrorCode::Future => Failure { code: ErrorCode::BadRequest, ..it },
+        failure if failure.code == ErrorCode::Future => {
+            Failure { code: ErrorCode::BadRequest, ..failure }
+        }
         other => other,
     })
 }
@@ -214,7 +221,7 @@ fn history_of(
     Ok(reply::History { versions, more: false, next: None, floor })
 }
 
-/// The bytes that a difference takes in a line beyond its keys and values.
+/// The JSON overhead of one item in a `diff` reply, beyond its key and values.
 const DIFFERENCE_LINE_BYTES: usize = 48;
 
 const _: () = assert!(
@@ -242,7 +249,8 @@ fn diff(
             continue;
         }
         let size = |item: Option<&store::Item>| item.map_or(0, |item| item.bytes().len());
-        // Two of the longest values do not fit after other items of a page.
+        // An item with a very long value starts a new page, or its two values could overflow the
+        // reply.
         let is_too_long = !items.is_empty() && size(before).max(size(after)) > VALUE_BYTES_MAX;
         if items.len() >= limit.min(PAGE_ITEMS_MAX) || bytes >= PAGE_BYTES_MAX || is_too_long {
             return reply::Diff { items, more: true, next: Some(key.clone()), to };
@@ -272,7 +280,7 @@ fn lease_reply(stamp: Stamp, id: LeaseId, lease: &lease::Lease) -> Lease {
     }
 }
 
-/// A page of a lease's keys, and the start of the next page.
+/// Returns a page of a lease's keys, and the first key of the next page, if there is one.
 fn keys_of(lease: &lease::Lease, args: &LeaseShow) -> (Vec<Key>, Option<Key>) {
     let mut keys = Vec::new();
     let mut bytes = 0;
@@ -310,7 +318,7 @@ fn no_lease() -> Failure {
     Failure::new(ErrorCode::NotFound, message)
 }
 
-/// The failure for a revision that is no longer kept.
+/// The failure for a read of a compacted revision. `floor` is the oldest revision that is kept.
 pub(crate) fn compacted(floor: u64) -> Failure {
     let message = format!("history begins at revision {floor}; earlier revisions were compacted");
     let hint = "read the current values, or use a later revision";

@@ -17,42 +17,44 @@ use crate::term::Stamp;
 use crate::time::{Time, millis};
 
 impl RaftMode {
-    /// Fails if this node is about to stop, has diverged or was removed: then it serves nothing.
+    /// Checks that this node may serve requests.
     ///
     /// # Errors
     ///
-    /// The reason.
+    /// The node is too old for the cluster's version, was removed, or has diverged from the others.
     pub fn check_standing(&self) -> Result<(), Failure> {
         self.replica.check_standing()
     }
 
-    /// The header of an answer in this mode.
+    /// Builds the header of a reply in raft mode, with this node's current term and revision.
     pub fn header(&self, served: Option<Served>) -> Header {
         self.replica.header(served)
     }
 
-    /// The failure if this node has no state to read yet.
+    /// Returns the failure for a read while this node has not received the cluster's state yet.
     pub fn no_state(&self) -> Failure {
         self.replica.no_state()
     }
 
-    /// Whether this node knows the mode of each key. Modes may have changed before it joined, so it
-    /// must have seen that it is a member.
+    /// Whether this node's mode table can be trusted. Modes may have changed before the node
+    /// joined, so it must have applied the log up to its own admission.
     pub fn knows_modes(&self) -> bool {
         self.replica.knows_modes()
     }
 
-    /// The mode table.
+    /// Returns the rows of the mode table, which assigns a replication mode to each key prefix.
     pub fn mode_rows(&self) -> Arc<[ModeRow]> {
         self.state().modes.to_rows()
     }
 
-    /// The mode of a key, or of a prefix without longer rows.
+    /// Returns the replication mode of a key. It also works for a prefix, if the mode table has no
+    /// longer prefix below it.
     pub fn mode_of(&self, key: &str) -> Mode {
         self.state().modes.mode_of(key)
     }
 
-    /// Sets the fields of `status` that compare the history and the keys with `limits`.
+    /// Fills in the quota fields of `status` from `limits`, and the history limits if one is
+    /// reached.
     pub(crate) fn report_limits(&self, limits: StorageLimits, status: &mut Status) {
         let history = &self.state().history;
         let events = limits.history_events;
@@ -61,11 +63,11 @@ impl RaftMode {
         status.history_limits = is_full.then(|| HistoryLimits::new(events, bytes));
         if let Some(raft) = &mut status.raft {
             raft.quota_bytes = limits.quota_bytes;
-            raft.quota_used_bytes = self.replica.stored_of(limits.quota_bytes.unwrap_or(u64::MAX));
+            raft.quota_used_bytes = self.replica.quota_used(limits.quota_bytes.unwrap_or(u64::MAX));
         }
     }
 
-    /// Adds the status of the log and its state.
+    /// Fills in the fields of `status` that describe the Raft log and the replicated state.
     pub fn report(&self, now: Time, status: &mut Status) {
         let raft = self.raft();
         let state = self.state();
@@ -111,23 +113,25 @@ impl RaftMode {
         }
     }
 
-    /// An estimate of the log's clock.
+    /// The timestamp for a read on this node. It estimates the log's clock since the last entry.
     pub(crate) fn read_stamp(&self) -> Stamp {
         self.replica.read_stamp()
     }
 
-    /// Whether clients should not try a member. A voter is expected back.
+    /// Whether `member` is a non-voter that has gone, so that clients should not try it. A voter
+    /// never counts as gone, because it is expected back.
     pub(crate) fn has_left(&self, member: NodeId) -> bool {
         let raft = self.raft();
         !raft.configuration().is_voter(member) && raft.is_gone(self.replica.now(), member)
     }
 
-    /// The hash of the state.
+    /// Returns the hash of the replicated state, which is equal on members at the same log index.
     pub fn state_hash(&self) -> u64 {
         self.state().hash()
     }
 
-    /// Whether the node can serve clients, with the reason.
+    /// Returns `Ok` if the node can serve clients, and `Err` if not. Both hold a human-readable
+    /// reason.
     pub fn readiness(&self) -> Result<String, String> {
         let reason = self.participation()?;
         if self.raft().falls_behind() || self.raft().applying() == ApplyStatus::Stuck {
@@ -150,7 +154,8 @@ impl RaftMode {
         if applies { Ok(()) } else { Err(self.replica.cannot_apply()) }
     }
 
-    /// Whether the node takes part in the cluster, with the reason.
+    /// Returns `Ok` if the node is an admitted member that knows a leader and has the state, even
+    /// if it lags. Both variants hold a human-readable reason.
     pub(crate) fn participation(&self) -> Result<String, String> {
         let name = &self.replica.config().name;
         if let Err(failure) = self.replica.check_standing() {
@@ -177,22 +182,24 @@ impl RaftMode {
         self.readiness().is_ok()
     }
 
-    /// Whether the node's state agrees with the others', and it was not removed.
+    /// Whether the node was not removed, and its state has not diverged from the other members'.
     pub fn is_in_good_standing(&self) -> bool {
         self.raft().standing() == Standing::Good
     }
 
-    /// Whether the node hears from the cluster: then it is up to date, except for messages under
-    /// way.
+    /// Whether the node is ready, applies entries, and has recently heard from the cluster. Its
+    /// state then lacks only what is still in transit.
     pub fn is_fresh(&self, now: Time) -> bool {
         self.is_ready() && self.raft().is_fresh(now) && self.check_applying().is_ok()
     }
 
-    /// Whether the cluster accepts writes, as far as this node knows; if not, why.
+    /// Checks that the quota and the disks have space for writes, as far as this node knows. The
+    /// error is a human-readable reason.
     pub(crate) fn takes_writes(&self, now: Time) -> Result<(), String> {
         let raft = self.raft();
-        // Only the leader's quota counts. If it does not report that, it probably has the same.
-        let reporting = raft.leader().filter(|it| !raft.leads() && raft.sends_reports(*it));
+        // Only the leader's quota counts. If the leader is too old to report it, assume that it
+        // equals this node's.
+        let reporting = raft.leader().filter(|leader| !raft.leads() && raft.sends_reports(*leader));
         match reporting.and_then(|leader| raft.configuration().get(leader)) {
             Some(leader) if raft.write_blocker() == Some(WriteStallCause::Quota) => {
                 Err(format!("the quota of {}, the leader, is used up", leader.name))
@@ -205,7 +212,8 @@ impl RaftMode {
         }
     }
 
-    /// Whether the leader has a majority that stores writes without delay; if not, why.
+    /// Checks that the leader has a majority that stores writes without delay. The error is a
+    /// human-readable reason.
     pub(crate) fn commits_writes(&self) -> Result<(), &'static str> {
         match self.raft().write_blocker() {
             Some(WriteStallCause::NoMajority) => {
@@ -216,13 +224,13 @@ impl RaftMode {
         }
     }
 
-    /// The size of the log entries in the next frames, including those that may be proposed before
-    /// then.
+    /// The bytes of log entries that have yet to be written to disk, including the held writes that
+    /// may be proposed first.
     pub(crate) fn unsaved_bytes(&self) -> u64 {
         self.raft().unsaved_bytes() + self.leadership.held_bytes()
     }
 
-    /// The most bytes that the next snapshot takes, including entries that are not applied yet.
+    /// An upper bound for the size of the next snapshot, which counts unapplied entries too.
     pub(crate) fn saved_bytes(&self) -> u64 {
         self.state().saved_bytes() + self.raft().unapplied_bytes()
     }

@@ -1,6 +1,5 @@
-//! The requests that this node has forwarded to a leader. (Raft §8: "the server will reject the
-//! client's request and supply information about the most recent leader". Here the server asks the
-//! leader itself.)
+//! The requests that this node has forwarded to a leader. In Raft §8, a follower rejects the
+//! request and names the leader. Here the follower contacts the leader on the client's behalf.
 
 use std::collections::BTreeMap;
 
@@ -10,36 +9,35 @@ use crate::raft_mode::message::{Ask, Message};
 use crate::raft_mode::responder::RaftResponder;
 use crate::term::Term;
 
-/// More requests than a process ever forwards, so that each process can have its own range of
-/// numbers.
+/// The size of each process's range of message numbers: more than a process ever forwards.
 const FORWARDS_MAX: u64 = 1_000_000_000;
 
 /// The forwarded requests that leaders have yet to answer.
 ///
-/// Invariant: their numbers only grow, so a leader can ignore duplicates (R26).
+/// Invariant: message numbers only grow, so a leader can ignore duplicates (R26).
 #[derive(Debug)]
 pub(super) struct ForwardedRequests {
     /// Reads that will be forwarded together, in one message.
     reads: Vec<RequestId>,
     open: BTreeMap<u64, UnansweredForward>,
-    /// The number of the last forward.
+    /// The number of the last message that was forwarded.
     last: u64,
 }
 
-/// A forward: one message to a leader, for one or more requests.
+/// One message to a leader, sent on behalf of one or more client requests.
 #[derive(Debug)]
 struct UnansweredForward {
     node: NodeId,
-    /// The term in which that node leads.
+    /// The term in which `node` was the leader when the message was sent.
     term: Term,
     requests: Vec<RequestId>,
 }
 
 impl ForwardedRequests {
-    /// The number of the first forward is random, so that an answer for an earlier process of this
-    /// node is not taken for a new one.
-    pub(super) fn new(draw: u64) -> Self {
-        let last = draw % (u64::MAX / FORWARDS_MAX) * FORWARDS_MAX;
+    /// Starts the message numbers at a random point, so that a late answer to an earlier process of
+    /// this node is not mistaken for an answer to this process.
+    pub(super) fn new(random: u64) -> Self {
+        let last = random % (u64::MAX / FORWARDS_MAX) * FORWARDS_MAX;
         Self { reads: Vec::new(), open: BTreeMap::new(), last }
     }
 
@@ -51,7 +49,8 @@ impl ForwardedRequests {
         std::mem::take(&mut self.reads)
     }
 
-    /// Forwards a request. Without `requests`, its answer is ignored.
+    /// Sends `what` to the leader `node` on behalf of `requests`. If `requests` is empty, the
+    /// answer is ignored.
     pub(super) fn send(
         &mut self,
         node: NodeId,
@@ -68,23 +67,23 @@ impl ForwardedRequests {
         out.send(node, Message::Ask { ask, term, what });
     }
 
-    /// The node that has the latest open forward.
+    /// The receiver of the newest unanswered message, if there is one.
     pub(super) fn awaited(&self) -> Option<NodeId> {
         self.open.values().next_back().map(|forward| forward.node)
     }
 
-    /// Closes a forward that was answered, and returns its requests.
+    /// Removes the answered message number `ask`, and returns the requests that it was sent for.
     pub(super) fn on_answer(&mut self, ask: u64) -> Vec<RequestId> {
         self.open.remove(&ask).map(|forward| forward.requests).unwrap_or_default()
     }
 
-    /// Closes the forwards to a node that was disconnected, and returns their requests.
+    /// Removes the unanswered messages to a disconnected node, and returns their requests.
     pub(super) fn on_unreachable(&mut self, node: NodeId) -> Vec<RequestId> {
         self.close(|forward| forward.node == node)
     }
 
-    /// Closes the forwards to leaders before `term` whose requests can all be repeated, and
-    /// returns these.
+    /// Removes each unanswered message to a leader before `term`, if all its requests are safe to
+    /// repeat. Returns the requests of the removed messages.
     pub(super) fn on_new_term(
         &mut self,
         term: u64,

@@ -1,4 +1,4 @@
-//! The claims that wait for a lock.
+//! The lock claims (requests to acquire a lock) that wait until the lock is free.
 //!
 //! A claim goes through the log like any write. If the lock is not free, the request waits at the
 //! node that received it. This node sees in its own state when the claim is granted, so a release
@@ -6,7 +6,7 @@
 //! then the client is told that the lock is busy: no client holds a lock without knowing it. If the
 //! claim got the lock meanwhile, the client keeps it, and is told so.
 //!
-//! A node that lags or is stalled would see the grant late or never, so it keeps asking its leader.
+//! A node that lags or is stalled would see the grant late or never, so it polls its leader.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,16 +19,19 @@ use crate::ops::request::Request;
 use crate::protocol::RequestId;
 use crate::time::Time;
 
-/// A lock that is granted to a waiter on a lagging node stays unused for at most this long.
+/// How often a lagging node asks the leader about its waiting lock claims. A lock that is granted
+/// to one of them stays unused for at most this long.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The waiting claims of this node's clients. Each is also a pending request.
+/// The lock claims of this node's clients that wait for their lock. Each is also in
+/// `PendingRequests`.
 #[derive(Debug, Default)]
 pub(super) struct LockWaiters {
-    /// By their tokens. A client that has lost its connection may repeat a claim before the old
-    /// connection is closed, so a token may have several requests.
+    /// The waiting requests, ordered by their claim's token. A token may have several requests,
+    /// because a client that reconnects may repeat its claim before the old connection is closed.
     waiting: BTreeSet<(u64, RequestId)>,
-    /// The claims of all nodes that were granted, or have ended, since the last check.
+    /// The claims, of any node's clients, that were granted or ended since the last
+    /// `take_decisions`.
     decisions: Vec<GrantEvent>,
     next_poll_at: Time,
 }
@@ -50,7 +53,7 @@ impl LockWaiters {
         std::mem::take(&mut self.decisions)
     }
 
-    /// The claims about which a node that lags asks its leader now.
+    /// Returns all waiting claims if it is time to poll the leader about them, and none otherwise.
     pub(super) fn take_due(&mut self, now: Time) -> BTreeSet<(u64, RequestId)> {
         if self.waiting.is_empty() || now < self.next_poll_at {
             return BTreeSet::new();
@@ -59,22 +62,22 @@ impl LockWaiters {
         self.waiting.clone()
     }
 
-    /// The requests that wait with this token.
+    /// The requests that wait for the claim with this token.
     pub(super) fn of(&self, token: u64) -> Vec<RequestId> {
         let id = |number| RequestId { connection: number, sequence: number };
         self.waiting.range((token, id(0))..=(token, id(u64::MAX))).map(|(_, id)| *id).collect()
     }
 
-    /// A snapshot has replaced the entries with the decisions. Returns all waiting claims, which
-    /// must be looked up in its state.
+    /// Returns all waiting claims after a snapshot was installed. The caller must look each up in
+    /// the new state, because the entries that decided them were skipped.
     pub(super) fn on_snapshot(&mut self) -> BTreeSet<(u64, RequestId)> {
         self.decisions.clear();
         self.waiting.clone()
     }
 }
 
-/// Whether a claim was granted or has ended; `None` while it waits. The state may be older or newer
-/// than the claim.
+/// Looks up a lock claim: `Some(true)` if it holds the lock, `Some(false)` if it has ended, and
+/// `None` if it still waits or `state` is older than the claim.
 pub(in crate::raft_mode) fn is_granted(state: &State, name: &Key, token: u64) -> Option<bool> {
     match state.locks.is_held(name, token) {
         Some(true) => Some(true),
@@ -83,7 +86,7 @@ pub(in crate::raft_mode) fn is_granted(state: &State, name: &Key, token: u64) ->
     }
 }
 
-/// The lock and the lease of a request that claims one.
+/// Returns the lock's name and the lease of a `lock` or `elect` request; `None` for other requests.
 pub(super) fn claim_of(request: &Request) -> Option<(Key, LeaseId)> {
     let (Request::Lock(lock) | Request::Elect(lock)) = request else { return None };
     Some((lock.name.clone(), lock.lease))

@@ -1,4 +1,5 @@
-//! Stops requests that this node has permitted, when it may have missed a change of permissions.
+//! Stops requests that this node has authorized with access rules that may be outdated, because the
+//! node lags behind the leader.
 
 use crate::identity::NodeId;
 use crate::ops::failure::{ErrorCode, Failure};
@@ -7,7 +8,8 @@ use crate::raft_mode::clients::pending::PendingRequest;
 use crate::raft_mode::failures::RETRY_AFTER_MS;
 use crate::raft_mode::replica::Replica;
 
-/// The digest that the leader must compare with its own before it accepts a write.
+/// Returns the digest of the access rules under which a write was authorized, if those may be
+/// outdated. The leader accepts the write only if its own rules have the same digest.
 pub(super) fn rules_to_confirm(
     pending: &PendingRequest,
     replica: &Replica,
@@ -15,19 +17,22 @@ pub(super) fn rules_to_confirm(
 ) -> Option<u64> {
     let raft = replica.raft();
     let current = replica.rules_digest();
-    let unconfirmed = pending.rules.filter(|it| *it != current || raft.may_lag(replica.now()));
+    let unconfirmed =
+        pending.rules.filter(|digest| *digest != current || raft.may_lag(replica.now()));
     unconfirmed.or(pending.omits_user.then_some(current)).filter(|_| raft.sends_reports(leader))
 }
 
-/// For requests that go to the leader without a digest.
+/// Fails if the access rules that authorized a request may be outdated. This is for administrative
+/// requests, which carry no digest that the leader could check.
 pub(super) fn check_rules(pending: &PendingRequest, replica: &Replica) -> Result<(), Failure> {
-    if pending.rules.is_some_and(|it| it != replica.rules_digest() || lags(replica)) {
+    if pending.rules.is_some_and(|digest| digest != replica.rules_digest() || lags(replica)) {
         return Err(not_ready("the node lags, and may have outdated access rules"));
     }
     Ok(())
 }
 
-/// A write that omits its etcd user must not reach a cluster that may have users by now.
+/// Fails if a write was encoded without its etcd user (as before cluster version 3), and the
+/// cluster may have reached version 3 since. The leader could not check that user's permissions.
 pub(super) fn check_omission(
     pending: &PendingRequest,
     replica: &Replica,
@@ -41,8 +46,8 @@ pub(super) fn check_omission(
     Ok(())
 }
 
-/// Whether a change of the access rules must stop a call. An unrelated one must not end the leases
-/// and locks that a user has already.
+/// Whether a call must be stopped if the access rules change while it is under way. Renewing and
+/// releasing are exempt, so that an unrelated change does not end a user's leases and locks.
 pub(super) fn depends_on_rules(call: &Call) -> bool {
     use Request::{LeaseKeepAlive, LeaseKeepAliveUnlogged, LeaseRevoke, Resign, Unlock};
     let is_of_holder = matches!(

@@ -3,16 +3,17 @@
 //! The writes of a connection take effect in the order in which the client sent them, even if the
 //! leader changes. Two rules ensure that:
 //!
-//! 1. A write is given to a leader only if the same leader got the previous write in the same term,
-//!    or if that one was answered. If not, it waits.
-//! 2. A leader returns no writes while it leads, and accepts none that were meant for another term.
-//!    So a node that gets a write back also gets all later ones back.
+//! 1. A write is sent to a leader only if the previous write was answered, or went to the same
+//!    leader in the same term. Otherwise the write waits.
+//! 2. A leader passes no writes back while it leads, and accepts none that were meant for another
+//!    term. So a node that gets a write back also gets all later writes back.
 //!
-//! So a returned write is again ahead of the later ones: these wait here, or have yet to come back.
-//! A write that was lost with its leader may be in the next leader's log, and is then ahead of
-//! everything that the next leader is given.
+//! So a write that comes back is still ahead of the later writes, which either wait here or have
+//! yet to come back. A write that was lost with its leader may be in the next leader's log. It is
+//! then ahead of everything that is sent to the next leader.
 //!
-//! The one exception is a renewal, which overtakes the writes that a busy leader holds back.
+//! The one exception is the renewal of a lease, which overtakes the writes that a busy leader holds
+//! back.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -35,51 +36,56 @@ use crate::raft_mode::request_action::RequestDispatch;
 use crate::term::Index;
 use crate::time::Time;
 
-/// The most requests that wait for an answer. Further ones are refused.
+/// The most requests that may wait for an answer. Beyond it, only a few per connection are
+/// admitted.
 const PENDING_MAX: usize = 20_000;
 
-/// The requests that are not answered yet. Only these methods change one.
+/// The unanswered requests of this node's clients, with their deadlines.
 ///
 /// Invariant: each request in `waiting` is in `all`.
 #[derive(Debug, Default)]
 pub(super) struct PendingRequests {
     all: WaitingRequests<PendingRequest>,
-    /// The requests that no leader has.
+    /// The requests that wait to be sent to a leader.
     waiting: BTreeSet<RequestId>,
-    /// Whether any of them may have become ready to go since the last check.
-    may_go: bool,
+    /// Whether a request in `waiting` may have become ready since the last `take_waiting`.
+    needs_routing: bool,
 }
 
 #[derive(Debug)]
 pub(super) struct PendingRequest {
-    /// What its client calls it.
+    /// The `id` that the client gave the request, by which it can cancel it.
     name: Option<Id>,
-    /// A cancelled claim is withdrawn as soon as it is in the log.
+    /// Whether the client has cancelled the request. A cancelled lock claim is withdrawn as soon as
+    /// it is applied.
     pub(super) is_cancelled: bool,
     pub(super) action: RequestDispatch,
     pub(super) form: FullOrPartialReply,
-    /// What it uses that version 1 lacks.
+    /// The newest feature that the request uses, which the leader must support; `None` if version 1
+    /// suffices.
     pub(super) feature: Option<&'static VersionGatedFeature>,
-    /// If rules can limit its user: the digest of those that have allowed it.
+    /// The digest of the access rules that authorized the request; `None` if a change of the rules
+    /// need not stop it.
     pub(super) rules: Option<u64>,
     pub(super) etcd_user: Option<EtcdUser>,
-    /// Whether it is the write of an etcd user, in the form that version 2 has.
+    /// Whether the write's etcd user was left out, because entries can't name one before version 3.
     pub(super) omits_user: bool,
-    /// For a session's read: the revision that the state must reach.
+    /// For a session read: the revision that this node's state must reach first.
     pub(super) session: Option<u64>,
-    /// For a read: the entry that the state must have.
+    /// For a linearizable read: the log index that this node must apply first.
     pub(super) index: Option<Index>,
-    /// For a claim: its lock and its lease.
+    /// For a lock claim: the lock's name, and the lease that the claim belongs to.
     pub(super) lock: Option<(Key, LeaseId)>,
-    /// For a claim: its time was over, and it is being withdrawn.
+    /// For a lock claim: whether it has timed out, and is being withdrawn through the log.
     pub(super) is_withdrawn: bool,
-    /// The term of the leader that has the request.
-    given: Option<u64>,
-    /// Whether it may have gone ahead of earlier writes of its connection.
+    /// The term of the leader that is handling the request; `None` if no leader is.
+    leader_term: Option<u64>,
+    /// Whether this write is a renewal that may have overtaken earlier writes of its connection.
     has_overtaken: bool,
-    /// The revision of the state to which the leader applied it.
-    pub(super) judged_at: u64,
-    /// Whether an earlier leader may have applied it. It is only tried again if that is harmless.
+    /// The leader's revision after it applied the write; 0 until the leader has reported that.
+    pub(super) applied_revision: u64,
+    /// Whether an earlier attempt may have taken effect. If so, a failure reports an unknown
+    /// outcome.
     pub(super) is_uncertain: bool,
 }
 
@@ -105,14 +111,14 @@ impl PendingRequest {
             index: None,
             lock,
             is_withdrawn: false,
-            given: None,
+            leader_term: None,
             has_overtaken: false,
-            judged_at: 0,
+            applied_revision: 0,
             is_uncertain: false,
         }
     }
 
-    /// The bytes that it takes in the log.
+    /// The size of the request's log entry; 0 unless it is a write.
     pub(super) fn log_bytes(&self) -> usize {
         let RequestDispatch::Write { command, .. } = &self.action else { return 0 };
         Entry::OVERHEAD + command.len()
@@ -122,27 +128,27 @@ impl PendingRequest {
         matches!(&self.action, RequestDispatch::Write { command, .. } if may_overtake(replica, command))
     }
 
-    /// Whether it is a write that stores copies of values.
+    /// Whether this is a write that stores a key's current value again (`keep_value`).
     pub(super) fn copies(&self) -> bool {
         let RequestDispatch::Write { command, .. } = &self.action else { return false };
-        let request = Proposal::read(command).and_then(|it| it.command.into_request());
-        request.is_some_and(|it| it.view().any(|access| access.copies()))
+        let request = Proposal::read(command).and_then(|proposal| proposal.command.into_request());
+        request.is_some_and(|request| request.view().any(|access| access.copies()))
     }
 
-    /// The leader may report the outcome of a write before this node has applied it; the header's
-    /// revision must then still be at least that of the reply.
+    /// Builds the reply's header. The leader may report a write's outcome before this node has
+    /// applied it, so the revision is raised to include the client's own write.
     pub(super) fn reply_header(&self, replica: &Replica) -> Header {
         let header = replica.header(None);
-        Header { revision: header.revision.max(Some(self.judged_at)), ..header }
+        Header { revision: header.revision.max(Some(self.applied_revision)), ..header }
     }
 
     pub(super) fn may_be_applied(&self) -> bool {
-        self.action.changes() && (self.given.is_some() || self.is_uncertain)
+        self.action.changes() && (self.leader_term.is_some() || self.is_uncertain)
     }
 }
 
-/// The timeout for withdrawing a claim.
-const WITHDRAWAL: Duration = Duration::from_secs(5);
+/// The timeout of the write that withdraws a lock claim from the lock's queue.
+const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl PendingRequests {
     pub(super) fn admits(&self, id: RequestId) -> bool {
@@ -161,7 +167,7 @@ impl PendingRequests {
     pub(super) fn take(&mut self, id: RequestId) -> Option<PendingRequest> {
         let pending = self.all.take(id)?;
         // The next write may have waited for this one.
-        self.may_go |= matches!(pending.action, RequestDispatch::Write { .. });
+        self.needs_routing |= matches!(pending.action, RequestDispatch::Write { .. });
         self.waiting.remove(&id);
         Some(pending)
     }
@@ -179,18 +185,20 @@ impl PendingRequests {
         self.all.next_late(now)
     }
 
-    /// Whether [`Self::take_waiting`] is due.
-    pub(super) fn may_go(&self) -> bool {
-        self.may_go
+    /// Whether the caller should call [`Self::take_waiting`], since a request may have become
+    /// ready.
+    pub(super) fn needs_routing(&self) -> bool {
+        self.needs_routing
     }
 
     pub(super) fn wake(&mut self) {
-        self.may_go = true;
+        self.needs_routing = true;
     }
 
-    /// The requests that no leader has. The caller routes each, or lets it [`Self::wait`] again.
+    /// Removes the requests that wait for a leader. The caller must route each one, or put it back
+    /// with [`Self::wait`].
     pub(super) fn take_waiting(&mut self) -> BTreeSet<RequestId> {
-        self.may_go = false;
+        self.needs_routing = false;
         std::mem::take(&mut self.waiting)
     }
 
@@ -198,51 +206,54 @@ impl PendingRequests {
         self.waiting.insert(id);
     }
 
-    /// Whether the leader of `term` got the previous write, if that is not answered.
+    /// Whether a write may go to the leader of `term` without breaking its connection's order: the
+    /// previous unanswered write, if any, must have gone to that leader.
     pub(super) fn follows(&self, request: RequestId, term: u64) -> bool {
-        let is_in_order = |it: &PendingRequest| !it.has_overtaken || it.given != Some(term);
-        let mut before = self.all.before(request).rev().filter(|(_, it)| is_in_order(it));
+        let is_in_order =
+            |earlier: &PendingRequest| !earlier.has_overtaken || earlier.leader_term != Some(term);
+        let mut before = self.all.before(request).rev().filter(|(_, earlier)| is_in_order(earlier));
         let write =
             before.find(|(_, pending)| matches!(pending.action, RequestDispatch::Write { .. }));
-        write.is_none_or(|(_, pending)| pending.given == Some(term))
+        write.is_none_or(|(_, pending)| pending.leader_term == Some(term))
     }
 
-    /// If a request `overtakes`, later writes don't follow it, but the write before it.
+    /// Records whether a write overtakes earlier ones. If so, the connection's next write is
+    /// ordered after the write before this one.
     pub(super) fn note_order(&mut self, id: RequestId, overtakes: bool) {
         if overtakes {
             self.change(id, |pending| pending.has_overtaken = true);
         }
     }
 
-    /// The leader of `term` gets a request.
-    pub(super) fn give(&mut self, id: RequestId, term: u64) {
-        self.change(id, |pending| pending.given = Some(term));
+    /// Records that the leader of `term` is handling the request.
+    pub(super) fn assign(&mut self, id: RequestId, term: u64) {
+        self.change(id, |pending| pending.leader_term = Some(term));
     }
 
-    /// Lets a request wait for the next leader. Returns the term of the leader that had it.
+    /// Queues a request to be routed again. Returns the term of the leader that was handling it.
     pub(super) fn retry(&mut self, request: RequestId) -> Option<u64> {
         let pending = self.all.get_mut(request)?;
         self.waiting.insert(request);
-        pending.given.take()
+        pending.leader_term.take()
     }
 
-    /// Like [`Self::retry`], if the leader that had it may have carried it out.
+    /// Like [`Self::retry`], for a request that its last leader may have executed.
     pub(super) fn retry_uncertain(&mut self, id: RequestId) {
         self.change(id, |pending| pending.is_uncertain = true);
         self.retry(id);
     }
 
-    /// The leader has applied a write at this revision.
+    /// Records the revision at which the leader has applied a write.
     pub(super) fn on_applied(&mut self, id: RequestId, revision: u64) {
-        self.change(id, |pending| pending.judged_at = revision);
+        self.change(id, |pending| pending.applied_revision = revision);
     }
 
-    /// A read waits for the state to have this entry.
+    /// Records the log index that this node must apply before it serves a read.
     pub(super) fn await_index(&mut self, id: RequestId, index: Index) {
         self.change(id, |pending| pending.index = Some(index));
     }
 
-    /// The leader has reported the remaining times of the leases that a read shows.
+    /// Attaches the leader's remaining milliseconds of each lease to a read that shows leases.
     pub(super) fn on_lease_times(&mut self, id: RequestId, times: Vec<(LeaseId, u64)>) {
         self.change(id, |pending| {
             if let RequestDispatch::Read(StateQuery::Client(request)) = &pending.action {
@@ -251,7 +262,7 @@ impl PendingRequests {
         });
     }
 
-    /// A write was applied, and its answer is the result of a query.
+    /// Turns an applied write into a read, whose result becomes the write's reply.
     pub(super) fn become_read(&mut self, id: RequestId, query: StateQuery) {
         self.change(id, |pending| {
             pending.action = RequestDispatch::Read(query);
@@ -259,11 +270,11 @@ impl PendingRequests {
         });
     }
 
-    /// A claim was applied, and waits for its lock. Returns the name of that.
+    /// Marks an applied lock claim as waiting for its lock. Returns the lock's name.
     pub(super) fn await_grant(&mut self, now: Time, id: RequestId, token: u64) -> Option<Key> {
         let pending = self.all.get_mut(id)?;
         let (name, _) = pending.lock.clone()?;
-        pending.given = None;
+        pending.leader_term = None;
         pending.is_uncertain = true; // A failure must not say that nothing was done.
         pending.action = RequestDispatch::Await(token);
         if pending.is_cancelled {
@@ -272,8 +283,8 @@ impl PendingRequests {
         Some(name)
     }
 
-    /// If the request waits for a lock, it becomes the write that withdraws the claim. Returns the
-    /// token of that.
+    /// If the request waits for a lock, turns it into the write that withdraws its claim, and
+    /// returns the claim's token.
     pub(super) fn withdraw(&mut self, now: Time, id: RequestId) -> Option<u64> {
         let pending = self.all.get_mut(id)?;
         let (&RequestDispatch::Await(token), Some((name, _))) =
@@ -286,22 +297,25 @@ impl PendingRequests {
         pending.action = RequestDispatch::Write { command, is_tagged: true };
         pending.is_withdrawn = true;
         pending.rules = None;
-        self.all.postpone(id, now + WITHDRAWAL);
+        self.all.postpone(id, now + WITHDRAWAL_TIMEOUT);
         self.retry(id);
         Some(token)
     }
 
-    /// Ends a read or a claim as its deadline would. Returns whether there is one of that name.
+    /// Brings forward the deadline of the connection's read or lock claim with the id `name`.
+    /// Returns false if there is no such request.
     pub(super) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
         let all = &mut self.all;
-        let waits =
-            |it: &PendingRequest| !it.is_cancelled && (it.lock.is_some() || !it.action.changes());
-        let found = all.find(connection, |it| it.name.as_ref() == Some(name) && waits(it));
+        let waits = |pending: &PendingRequest| {
+            !pending.is_cancelled && (pending.lock.is_some() || !pending.action.changes())
+        };
+        let found =
+            all.find(connection, |pending| pending.name.as_ref() == Some(name) && waits(pending));
         let Some((id, pending)) = found else { return false };
         pending.is_cancelled = true;
         let is_under_way =
             matches!(pending.action, RequestDispatch::Write { .. }) && pending.may_be_applied();
-        all.postpone(id, if is_under_way { now + WITHDRAWAL } else { now });
+        all.postpone(id, if is_under_way { now + WITHDRAWAL_TIMEOUT } else { now });
         true
     }
 

@@ -9,17 +9,21 @@ use crate::raft_mode::replica::Replica;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The timeout of a claim to a lock.
+/// The default timeout of requests that wait without limit, such as a lock claim.
 const FOREVER: Duration = Duration::from_secs(366 * 24 * 3_600);
 
-/// The timeout of a request that has none.
+/// The timeout for a request whose client has not set one.
 pub(super) fn default_for(request: &Request) -> Duration {
     if request.is_long() { FOREVER } else { TIMEOUT }
 }
 
-/// The failure for a request whose time is over. It says whether the request may have taken
-/// effect.
-pub(super) fn late(replica: &Replica, pending: &PendingRequest, awaits_holder: bool) -> Failure {
+/// Builds the failure for a request that has timed out. It names the likely cause, and says whether
+/// the request may have taken effect.
+pub(super) fn failure_for(
+    replica: &Replica,
+    pending: &PendingRequest,
+    awaits_holder: bool,
+) -> Failure {
     if pending.may_be_applied() {
         let message = "timed out waiting for the write to commit";
         let failure = Failure::new(ErrorCode::Timeout, message);
@@ -31,7 +35,7 @@ pub(super) fn late(replica: &Replica, pending: &PendingRequest, awaits_holder: b
     if awaits_holder {
         return Failure::new(ErrorCode::Timeout, "timed out waiting for the holder to change");
     }
-    if pending.action.changes() && replica.raft().leads() && replica.copies_much() {
+    if pending.action.changes() && replica.raft().leads() && replica.has_copy_backlog() {
         let message = "too many writes that copy long values are waiting";
         return Failure::new(ErrorCode::Overloaded, message);
     }
@@ -49,7 +53,7 @@ pub(super) fn late(replica: &Replica, pending: &PendingRequest, awaits_holder: b
     }
 }
 
-/// The failure for a session's read that this node can't serve yet.
+/// The failure for a session read, if this node has not reached the session's `revision`.
 fn behind(replica: &Replica, revision: u64) -> Failure {
     let name = &replica.config().name;
     let reached = replica.state().revision;
@@ -58,7 +62,8 @@ fn behind(replica: &Replica, revision: u64) -> Failure {
     Failure::new(ErrorCode::Behind, message).with_hint(hint)
 }
 
-/// The failure if nothing can be committed, with the reason.
+/// The failure for a request that timed out because this node has no working leader or majority, or
+/// can't keep up with the leader.
 fn unavailable(replica: &Replica) -> Failure {
     let hint = "distdbctl explain shows why";
     if replica.raft().leads() {

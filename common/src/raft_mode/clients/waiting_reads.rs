@@ -1,12 +1,11 @@
-//! The reads that wait for this node's state.
+//! The reads that wait until this node's state is fresh enough.
 //!
-//! A linearizable read waits for the entry that the leader has named.
+//! A linearizable read waits until this node has applied the read index that the leader gave it.
 //!
-//! A session's read needs less: the state must have reached the revision that the session has seen.
-//! It waits for that until its deadline (X6). If the client says that a node gave it the revision,
-//! the leader is asked as well, as for a linearizable read. If the cluster has not committed that
-//! revision, the client has seen it in another cluster, or in this one before an older copy was
-//! restored.
+//! A session read needs less: the state must reach the revision that the session has seen. It waits
+//! for that until its deadline (X6). If the client says that a node gave it the revision, the
+//! leader is asked as well, as for a linearizable read. If the cluster has not committed that
+//! revision, the client saw it in another cluster, or before an older backup was restored.
 
 use std::collections::BTreeSet;
 
@@ -19,14 +18,14 @@ use crate::raft_mode::replica::Replica;
 use crate::raft_mode::request_action::RequestDispatch;
 use crate::term::Index;
 
-/// The waiting reads, by what they wait for. Each is also a pending request.
+/// The waiting reads, indexed by what they wait for. Each is also in `PendingRequests`.
 #[derive(Debug, Default)]
 pub(super) struct WaitingReads {
     at_index: BTreeSet<(Index, RequestId)>,
     at_revision: BTreeSet<(u64, RequestId)>,
-    /// For the decision on a change of modes.
+    /// The reads that wait until the open mode change is decided.
     at_change: BTreeSet<RequestId>,
-    /// For a new holder of a lock.
+    /// The reads that wait until the named lock has a new holder.
     at_holder: BTreeSet<(Key, RequestId)>,
 }
 
@@ -39,8 +38,8 @@ impl WaitingReads {
         self.at_revision.insert((revision, id));
     }
 
-    /// Lets a read wait if the state is fresh enough, but lacks what the query waits for. Returns
-    /// whether it waits.
+    /// Parks a read whose query waits for an event that has not happened yet: a new holder of a
+    /// lock, or the decision of a mode change. Returns whether the read was parked.
     pub(super) fn await_event(&mut self, id: RequestId, query: &StateQuery, state: &State) -> bool {
         if let Some(name) = query.holder_awaited(state) {
             self.at_holder.insert((name.clone(), id));
@@ -56,7 +55,7 @@ impl WaitingReads {
         action.observed_lock().is_some_and(|name| self.at_holder.contains(&(name.clone(), id)))
     }
 
-    /// Removes the next read whose entry or revision the state has.
+    /// Removes and returns one read whose log index or revision this node has reached.
     pub(super) fn next_reached(&mut self, replica: &Replica) -> Option<RequestId> {
         let applied = Index(replica.raft().applied_index());
         if self.at_index.first().is_some_and(|(index, _)| *index <= applied) {
@@ -66,7 +65,7 @@ impl WaitingReads {
         self.at_revision.pop_first().map(|(_, id)| id)
     }
 
-    /// Removes the reads that wait for a change of modes, once it is decided.
+    /// Removes and returns the reads that wait for a mode change, unless a change is still open.
     pub(super) fn take_decided(&mut self, state: &State) -> BTreeSet<RequestId> {
         if state.modes.open_change().is_some() {
             return BTreeSet::new();
@@ -74,19 +73,19 @@ impl WaitingReads {
         std::mem::take(&mut self.at_change)
     }
 
-    /// Removes the reads that wait for a new holder of this lock.
+    /// Removes and returns the reads that wait for a new holder of the lock `name`.
     pub(super) fn take_observers(&mut self, name: Key) -> Vec<RequestId> {
         let id = |number| RequestId { connection: number, sequence: number };
-        let its = (name.clone(), id(0))..=(name, id(u64::MAX));
-        self.at_holder.extract_if(its, |_| true).map(|(_, id)| id).collect()
+        let of_lock = (name.clone(), id(0))..=(name, id(u64::MAX));
+        self.at_holder.extract_if(of_lock, |_| true).map(|(_, id)| id).collect()
     }
 
-    /// Removes the reads that wait for a new holder of any lock.
+    /// Removes and returns the reads that wait for a new holder of any lock.
     pub(super) fn take_all_observers(&mut self) -> Vec<RequestId> {
         std::mem::take(&mut self.at_holder).into_iter().map(|(_, id)| id).collect()
     }
 
-    /// A request was answered or abandoned.
+    /// Removes an answered or abandoned read from all indexes.
     pub(super) fn forget(&mut self, id: RequestId, pending: &PendingRequest) {
         if let Some(revision) = pending.session {
             self.at_revision.remove(&(revision, id));

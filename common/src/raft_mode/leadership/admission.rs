@@ -1,8 +1,8 @@
 //! Decides whether a leader accepts a write: it must fit into the log, the free disk space and the
 //! quota.
 //!
-//! The answers of writes with `once` are remembered for a day, even if space is needed. So they
-//! have a limit, which includes the answers of writes that are not applied yet.
+//! The reply to a write with a `once` id is remembered for a day, even if space is needed. So these
+//! replies have a limit of their own, which also counts the writes that are not applied yet.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -23,30 +23,33 @@ use crate::storage::MAINTENANCE_BYTES;
 use crate::term::Index;
 use crate::time::Time;
 
-/// How long a refused write shows that the quota is used up, unless space is freed for it.
-const REFUSAL_REPORTED: Duration = Duration::from_secs(60);
+/// After a write was refused for the quota, the quota is reported as used up for this long, unless
+/// space is freed for that write.
+const QUOTA_REFUSAL_WINDOW: Duration = Duration::from_secs(60);
 
 const QUOTA_HINT: &str = "delete keys, or raise distdbd's --quota";
 
-/// The size of an operation's result without a value.
+/// The estimated size of one operation's remembered result, if it contains no value.
 const RESULT_BYTES: u64 = 16;
 
-/// What a leader remembers to judge the next write.
+/// Decides whether the leader has space for a write, in its log, on the disks and in the quota.
 ///
 /// Invariant: `once_bytes` is the sum of `once`.
 #[derive(Debug, Default)]
 pub(super) struct WriteAdmission {
     refusals: DiskFullPeriod,
-    /// The answers that the proposed writes with `once` will add when they are applied.
+    /// For each unapplied write with a `once` id: its index, and the most bytes that its remembered
+    /// reply will take.
     once: VecDeque<(Index, u64)>,
     once_bytes: u64,
-    /// The size of the last write that the quota had no space for.
+    /// The size of the last write that was refused for the quota.
     refused_bytes: u64,
     refused_at: Time,
 }
 
 impl WriteAdmission {
-    /// Checks whether this leader can accept a write, while it holds back `held_bytes` of others.
+    /// Checks whether this leader can accept a write. `held_bytes` is the size of the writes that
+    /// it has accepted but not yet proposed.
     pub(super) fn check(
         &mut self,
         replica: &Replica,
@@ -79,7 +82,8 @@ impl WriteAdmission {
         }
     }
 
-    /// All entries up to this one were applied, so the state has their answers.
+    /// Releases the space reserved for `once` replies up to `applied`, since the state now counts
+    /// them.
     pub(super) fn on_applied(&mut self, applied: Index) {
         while let Some((index, bytes)) = self.once.front().copied()
             && index <= applied
@@ -95,21 +99,22 @@ impl WriteAdmission {
         self.refused_bytes = 0;
     }
 
-    /// Whether the quota is used up. Writes fail shortly before its last byte, but one that is
-    /// larger than a quarter of it says nothing about the others.
+    /// Whether the quota is used up. Writes start to fail before the last byte is used, so a
+    /// recently refused write counts as stored. It counts for at most a quarter of the quota,
+    /// because the refusal of a huge write says nothing about ordinary ones.
     pub(super) fn is_over_quota(&self, replica: &Replica) -> bool {
-        let is_recent = replica.now().since(self.refused_at) < REFUSAL_REPORTED;
+        let is_recent = replica.now().since(self.refused_at) < QUOTA_REFUSAL_WINDOW;
         let refused = if is_recent { self.refused_bytes } else { 0 };
-        let is_over = |quota| replica.stored_of(quota) + refused.min(quota / 4) >= quota;
+        let is_over = |quota| replica.quota_used(quota) + refused.min(quota / 4) >= quota;
         replica.config().keeping.quota_bytes.is_some_and(is_over)
     }
 
-    /// Whether a proposal fits into the quota. Proposals that free space are always accepted.
+    /// Checks that a proposal fits into the quota. A proposal that stores nothing may exceed it.
     fn check_quota(&mut self, replica: &Replica, proposal: &Bytes) -> Result<(), Failure> {
         let Some(quota) = replica.config().keeping.quota_bytes else { return Ok(()) };
         self.check_once(replica, quota, proposal)?;
         let needed = proposal.len() as u64;
-        let taken = replica.stored_of(quota) + replica.raft().unapplied_bytes();
+        let taken = replica.quota_used(quota) + replica.raft().unapplied_bytes();
         if taken + needed <= quota || !grows(proposal) {
             return Ok(());
         }
@@ -122,7 +127,7 @@ impl WriteAdmission {
         Err(failure.retry_after_ms(1_000))
     }
 
-    /// Whether there is space to remember another answer for a day.
+    /// If the write has a `once` id, checks that there is space to remember its reply for a day.
     fn check_once(&self, replica: &Replica, quota: u64, proposal: &Bytes) -> Result<(), Failure> {
         let Some(bytes) = once_bytes(proposal) else { return Ok(()) };
         let known = replica.state().once.bytes();
@@ -143,7 +148,8 @@ impl WriteAdmission {
     }
 }
 
-/// Whether the disks have space for a write, with `spare` bytes left afterwards.
+/// Checks that the disks have space for a write. On full disks, a write that stores nothing may use
+/// the reserve, if `spare` bytes of it remain.
 pub(super) fn check_free_space(
     replica: &Replica,
     command: &Bytes,
@@ -159,28 +165,29 @@ pub(super) fn check_free_space(
     Err(message)
 }
 
-/// The most bytes of a quota for remembered answers: for those of `once`, kept for a day, and for
-/// others.
+/// The share of the quota that remembered replies may take. It applies separately to the replies
+/// for `once` ids and to those for request ids.
 pub(super) fn answers_max(quota: u64) -> u64 {
     quota / 4
 }
 
-/// The request of a proposal, unless it is a plain put: that copies nothing, and is not decoded.
+/// Decodes a proposal's request, unless it is a plain put. A put neither copies a value nor renews
+/// a lease, so the most common write is spared the decoding.
 pub(super) fn may_copy(proposal: &[u8]) -> Option<Request> {
-    /// The variants of its command and its request.
+    /// How an encoded put begins: the variant numbers of `Command::Asked` and `Request::Put`.
     const PUT: [u8; 2] = [0, 0];
     let (_, command): (Origin, &[u8]) = postcard::take_from_bytes(proposal).ok()?;
     let command = (!command.starts_with(&PUT)).then(|| postcard::from_bytes(command).ok())??;
     Command::into_request(command)
 }
 
-/// Whether a proposal stores anything.
+/// Whether a proposal may add data to the state, unlike a deletion, for example.
 fn grows(proposal: &[u8]) -> bool {
     let command = Proposal::read(proposal).map(|proposal| proposal.command);
     command.as_ref().and_then(Command::request).is_some_and(Request::stores)
 }
 
-/// The most bytes to remember for a write with `once`.
+/// An upper bound for the size of a write's remembered reply; `None` if it has no `once` id.
 fn once_bytes(proposal: &[u8]) -> Option<u64> {
     let (origin, _): (Origin, &[u8]) = postcard::take_from_bytes(proposal).ok()?;
     origin.once?;

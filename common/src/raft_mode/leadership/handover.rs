@@ -1,5 +1,5 @@
-//! The requests that wait during a leadership transfer ([`crate::raft`]): those that asked for it,
-//! and writes.
+//! The requests that wait during a leadership transfer ([`crate::raft`]): the transfer requests
+//! themselves, and the writes that the leader holds back.
 
 use bytes::Bytes;
 
@@ -7,17 +7,21 @@ use crate::access::Actor;
 use crate::kv::command::Origin;
 use crate::raft_mode::responder::LeaderRequestOrigin;
 
+/// The requests that wait for a leadership transfer to end, or for the leader to accept writes
+/// again.
+///
 /// Invariant: `held_bytes` is the size of the commands in `held`.
 #[derive(Debug, Default)]
 pub(super) struct LeaderHandoverQueue {
-    /// The requests that asked for it.
+    /// The requests that asked for the running leadership transfer.
     requesters: Vec<LeaderRequestOrigin>,
-    /// Writes forwarded by other nodes meanwhile, or while the leader's backlog is full.
+    /// The writes that the leader holds back, during a transfer or while its backlog is full.
+    /// Writes of its own clients wait in `clients` instead.
     held: Vec<(Bytes, LeaderRequestOrigin)>,
     held_bytes: u64,
-    /// The authors of `held`.
+    /// The distinct users who sent the writes in `held`.
     users: Vec<Option<Actor>>,
-    /// Requests that wait for the name of the next leader.
+    /// The transfer requests after this node has stepped down. Their reply names the next leader.
     successor_awaited: Vec<LeaderRequestOrigin>,
 }
 
@@ -35,7 +39,8 @@ impl LeaderHandoverQueue {
         self.held.push((command, requester));
     }
 
-    /// Whether a write may be behind a held one of its connection.
+    /// Whether a write of the same user is held. If so, `command` must wait too, because both may
+    /// come from one connection.
     pub(super) fn holds_user_of(&self, command: &[u8]) -> bool {
         !self.users.is_empty() && self.users.contains(&user_of(command))
     }
@@ -54,7 +59,7 @@ impl LeaderHandoverQueue {
         self.requesters.is_empty() && self.held.is_empty()
     }
 
-    /// Nobody has taken over in time. Returns the requests that asked for it.
+    /// Removes and returns the transfer requests, because no other node took over in time.
     pub(super) fn on_failed(&mut self) -> Vec<LeaderRequestOrigin> {
         std::mem::take(&mut self.requesters)
     }
@@ -65,7 +70,7 @@ impl LeaderHandoverQueue {
         self.successor_awaited.append(&mut self.requesters);
     }
 
-    /// Returns the requests that have waited for the next leader.
+    /// Removes and returns the transfer requests that have waited to learn who leads next.
     pub(super) fn on_successor(&mut self) -> Vec<LeaderRequestOrigin> {
         std::mem::take(&mut self.successor_awaited)
     }

@@ -1,10 +1,10 @@
 //! How a node becomes a learner ([`crate::cluster::joining`]).
 //!
-//! It asks any member, which forwards the request to the leader. The leader checks its invitation,
-//! and then that it answers at its address. If an absent member has the same name, its data
-//! directory was lost, and it is removed; if it was a voter, its place among the voters is
-//! reserved. The node is notified that it is a member only after that was committed and can't be
-//! undone.
+//! The new node asks any member, which forwards the request to the leader. The leader checks the
+//! node's invitation, and then that the node answers at its address. If an absent member has the
+//! same name, that member has lost its data directory and is removed. If it was a voter, its place
+//! among the voters is reserved. The node is notified of its membership only after that is
+//! committed.
 //!
 //! The entry that counts the use of an invitation comes right before the new configuration. The
 //! members change only when all earlier changes are committed, so the leader has counted every node
@@ -21,24 +21,24 @@ use crate::raft::configuration::{Change, Configuration};
 use crate::raft_mode::message::Newcomer;
 use crate::raft_mode::replica::Replica;
 
-/// The most addresses that are checked at the same time.
+/// The most newcomers whose addresses are checked at the same time.
 const VERIFYING_MAX: usize = 16;
 
-/// The most refusals that are kept until the nodes ask again.
+/// The most refusals that a member stores for newcomers, which get them when they ask again.
 const REFUSED_MAX: usize = 64;
 
-/// The nodes that want to join.
+/// The join requests in progress: address checks at the leader, and refusals yet to be delivered.
 #[derive(Debug, Default)]
 pub(super) struct JoinRequests {
-    /// The nodes whose addresses are being checked, and the member that each one has asked.
+    /// The newcomers whose addresses are being checked, each with the member that it contacted.
     verifying: BTreeMap<NodeId, (Newcomer, NodeId)>,
-    /// The nodes that have asked this member, and that the leader has refused.
+    /// The newcomers that contacted this member and that the leader refused, with the reason.
     refused: BTreeMap<PublicKey, (Newcomer, Refusal)>,
 }
 
 impl JoinRequests {
-    /// Remembers that the address of a newcomer, which has asked the member `via`, is being
-    /// checked. Returns the task for that, unless it is under way, or too many others are.
+    /// Returns the task that checks a newcomer's address, and remembers the member `via` that it
+    /// contacted. Returns `None` if that check is already running, or too many others are.
     pub(super) fn verify<S>(&mut self, newcomer: Newcomer, via: NodeId) -> Option<Task<S>> {
         if self.verifying.len() >= VERIFYING_MAX || self.verifying.contains_key(&newcomer.node) {
             return None;
@@ -48,13 +48,14 @@ impl JoinRequests {
         Some(task)
     }
 
-    /// Returns the newcomer whose address was checked, and the member that it has asked.
+    /// Ends the address check of `node`. Returns its join request, and the member that it
+    /// contacted.
     pub(super) fn on_verified(&mut self, node: NodeId) -> Option<(Newcomer, NodeId)> {
         self.verifying.remove(&node)
     }
 
-    /// Why the leader has refused the same request before. It may have come back with another
-    /// token.
+    /// Takes the stored refusal for a newcomer. Returns `None` if its request has changed since,
+    /// for example because it has another token now.
     pub(super) fn take_refusal(&mut self, newcomer: &Newcomer) -> Option<Refusal> {
         let (earlier, refusal) = self.refused.remove(&newcomer.key)?;
         (earlier == *newcomer).then_some(refusal)
@@ -68,7 +69,9 @@ impl JoinRequests {
     }
 }
 
-/// The configuration that adds the newcomer, or frees its name; `None` if it has to ask again.
+/// Validates a join request, and returns the configuration to propose: one that adds the newcomer,
+/// or first removes an absent member with its name. `None` means that the newcomer has to ask
+/// again.
 pub(super) fn next_step(
     replica: &Replica,
     newcomer: &Newcomer,
@@ -77,7 +80,7 @@ pub(super) fn next_step(
     let now = replica.now();
     let raft = replica.raft();
     let members = replica.raft().configuration();
-    // A deposed leader must not deny an invitation that its successor has made.
+    // Decide only on an up-to-date state: a deposed leader may lack its successor's invitations.
     let is_behind = raft.applied_index() < ticket.index.max(raft.commit_index());
     if is_behind || members.get(*node).is_some() || raft.check_change().is_err() {
         return Ok(None);
@@ -90,7 +93,8 @@ pub(super) fn next_step(
     invitation.check(replica.stamp(), (*node, *key), name, holder.is_some())?;
     raft.check_disks(now).map_err(Refusal::for_now)?;
     let Some(holder) = holder else {
-        // They would share their registrations, and their name in the history.
+        // A member and an agent with one name would share their registrations, and their name in
+        // the history.
         if replica.state().agents.named(name, replica.stamp()).is_some() {
             let reason = format!(
                 "an agent is named {name}; choose another --node, or run distdbctl member revoke \
@@ -109,7 +113,7 @@ pub(super) fn next_step(
     if holder == replica.config().node || raft.is_connected(holder) {
         return Err(Refusal::for_now(format!("a running member is already named {name}")));
     }
-    let next = members.after(&Change::Remove(holder)).filter(|it| raft.has_quorum(now, it));
+    let next = members.after(&Change::Remove(holder)).filter(|next| raft.has_quorum(now, next));
     next.map(Some).ok_or_else(|| {
         Refusal::for_now(format!(
             "the existing voter {name} can't be replaced: there would be no majority without it"

@@ -4,16 +4,18 @@
 //!
 //! 1. A renewal is confirmed when a majority of the voters remembers it. A voter ignores the
 //!    leaders of earlier terms.
-//! 2. A renewal takes its place after the last entry of the leader's log, and is judged when that
-//!    is applied. So none is confirmed once the expiry is proposed, by this leader or a former one.
-//! 3. A new leader applies its log, and asks a majority for the age of each lease. The youngest
-//!    counts. The voters leave out the time without a leader, because nobody could renew then.
+//! 2. A renewal is ordered after the last entry of the leader's log, and its outcome is decided
+//!    when that entry is applied. So no renewal is confirmed once the lease's expiry is proposed,
+//!    by this leader or a former one.
+//! 3. A new leader applies its log, and then *recalls*: it asks a majority for each lease's age,
+//!    the time since its last renewal. The lowest age counts. The voters leave out the time without
+//!    a leader, because nobody could renew then.
 //! 4. A node counts all leases as just renewed when it starts, installs a snapshot, or applies a
 //!    change of the voters: the majority that remembers a renewal may be gone.
 //! 5. A renewal may always go through the log instead. Every node remembers it then, and it voids
 //!    an expiry that was decided before it was applied.
-//! 6. If a full disk has no space to name the leases that end, and all are due, one short entry
-//!    makes them logged.
+//! 6. If a full disk has no space to list the expired leases, and all have expired, one short entry
+//!    turns them into logged leases.
 //! 7. Ages and deadlines are in running time (`raft_mode/clock.rs`), so a stall does not count.
 //!
 //! ```text
@@ -32,7 +34,7 @@
 //!
 //! # Not done
 //!
-//! - Ages are never saved. A lease that nobody renews lasts if the members restart within each TTL.
+//! - Ages are never saved. If the members restart within each TTL, a lease lasts without renewals.
 
 mod age_recovery;
 mod deadlines;
@@ -56,27 +58,29 @@ use crate::raft_mode::responder::{LeaderRequestOrigin, RaftResponder};
 use crate::term::{Index, Term};
 use crate::time::{Time, millis};
 
-/// The most leases that one entry ends. It then has about 3 KB.
+/// The most leases that one `Expire` entry ends, which limits the entry to about 3 KB.
 const EXPIRED_MAX: usize = 256;
 
-/// The unlogged leases during one term of a leader.
+/// Renews and expires the unlogged leases (those renewed in memory) during one term of a leader.
 #[derive(Debug, Default)]
 pub(super) struct UnloggedLeaseTracker {
     term: Term,
     deadlines: LeaseDeadlines,
     renewing: PendingLeaseRenewals,
     recall: LeaseAgeRecovery,
-    /// The number of the last poll.
+    /// The number of the last poll that was sent to the voters in this term.
     polls: u64,
-    /// The confirmed reads of remaining times, which wait for the recall.
+    /// The reads of leases' remaining times. They wait until the voters have reported the leases'
+    /// ages.
     readers: Vec<(LeaderRequestOrigin, LeaseRange)>,
-    /// The next expiry waits until this entry is applied, and until this time.
+    /// The last proposed expiry. The next one waits until this entry is applied.
     proposed: Index,
+    /// The earliest running time at which the next expiry may be proposed.
     expires_from: Time,
 }
 
 impl UnloggedLeaseTracker {
-    /// For a node that was just elected.
+    /// Creates the tracker for a newly elected leader, which knows no lease's deadline yet.
     pub(super) fn new(replica: &Replica) -> Self {
         Self {
             term: Term(replica.raft().term()),
@@ -85,7 +89,8 @@ impl UnloggedLeaseTracker {
         }
     }
 
-    /// Takes a write if it is a renewal that needs no entry. Spec: Renew.
+    /// Handles `command` if it is a lease renewal that needs no log entry. Returns false if the
+    /// caller must propose the command instead. Spec: Renew.
     pub(super) fn renew(
         &mut self,
         replica: &mut Replica,
@@ -102,7 +107,8 @@ impl UnloggedLeaseTracker {
         self.readers.push((reader, range));
     }
 
-    /// An entry was applied.
+    /// Updates the deadlines of the leases that the applied entry has changed, and decides the
+    /// renewals that waited for that entry.
     pub(super) fn on_applied(&mut self, replica: &Replica, has_command: bool) {
         if !self.is_current(replica.raft()) {
             return;
@@ -110,9 +116,9 @@ impl UnloggedLeaseTracker {
         let leases = &replica.state().leases;
         for id in leases.changed().take_while(|_| has_command) {
             match leases.unlogged(id) {
-                Some(it) => {
+                Some(lease) => {
                     self.deadlines
-                        .set(id, replica.running_time() + Duration::from_millis(it.ttl_ms));
+                        .set(id, replica.running_time() + Duration::from_millis(lease.ttl_ms));
                 }
                 None => self.deadlines.remove(id),
             }
@@ -121,7 +127,8 @@ impl UnloggedLeaseTracker {
         self.renewing.judge(replica);
     }
 
-    /// A client sends no further renewal while one waits for the entries up to `last`.
+    /// Restarts the TTL of each lease whose renewal waits only for entries up to `last`. Its client
+    /// sends no further renewal until that one is answered, so the lease must not expire meanwhile.
     fn prolong_waiting(&mut self, replica: &Replica, last: Index) {
         for id in self.renewing.waiting_for(last) {
             if let Some(lease) = replica.state().leases.unlogged(id) {
@@ -138,7 +145,7 @@ impl UnloggedLeaseTracker {
         }
     }
 
-    /// Polls the voters for the new renewals, and for the next page of the recall.
+    /// Sends the new renewals to the voters, and asks them for the next page of lease ages.
     pub(super) fn poll(&mut self, out: &mut RaftResponder<'_>) {
         if self.is_current(out.replica().raft()) {
             self.renewing.poll(&mut self.polls, out);
@@ -146,20 +153,20 @@ impl UnloggedLeaseTracker {
         }
     }
 
-    /// Whether [`Self::poll`] or [`Self::due`] has more work at once.
+    /// Whether [`Self::poll`] or [`Self::due`] has something to do right now.
     pub(super) fn has_work(&self, replica: &Replica) -> bool {
         let now = replica.running_time();
         let raft = replica.raft();
         self.is_current(raft) && self.recall.may_advance(raft) || self.may_expire(now, raft)
     }
 
-    /// Repeats the polls that may have been lost.
+    /// Resends the polls that a majority has not answered, in case they were lost.
     pub(super) fn repeat(&mut self, out: &mut RaftResponder<'_>) {
         self.renewing.repeat(out);
         self.recall.repeat(out);
     }
 
-    /// Removes the next request that can be answered.
+    /// Removes the next renewal or read that is ready, and returns its requester and its answer.
     pub(super) fn next_answer(
         &mut self,
         replica: &Replica,
@@ -174,7 +181,8 @@ impl UnloggedLeaseTracker {
         }
     }
 
-    /// The command that ends the leases whose time is over. Spec: ProposeExpiry.
+    /// Returns the command that ends the expired leases, if one should be proposed now.
+    /// Spec: ProposeExpiry.
     pub(super) fn due(&mut self, replica: &Replica) -> Option<Command> {
         let now = replica.running_time();
         if !self.may_expire(now, replica.raft()) {
@@ -187,7 +195,8 @@ impl UnloggedLeaseTracker {
         Some(Command::Expire(self.deadlines.due(now).take(EXPIRED_MAX).filter_map(named).collect()))
     }
 
-    /// Leases that the entry had no space for follow without a pause.
+    /// Records the proposed expiry. If more leases have expired than it could list, the next expiry
+    /// skips the usual pause.
     pub(super) fn on_proposed(&mut self, now: Time, index: Index) {
         self.proposed = index;
         if self.deadlines.due(now).nth(EXPIRED_MAX).is_some() {
@@ -200,7 +209,7 @@ impl UnloggedLeaseTracker {
         all.all(|(_, id)| self.deadlines.get(id).is_some_and(|at| at <= replica.running_time()))
     }
 
-    /// Ends the term. Returns all who wait for an answer.
+    /// Resets the tracker when this node stops leading. Returns the requesters that still wait.
     pub(super) fn resign(&mut self) -> impl Iterator<Item = LeaderRequestOrigin> + use<> {
         let Self { renewing, readers, .. } = std::mem::take(self);
         renewing.into_requesters().chain(readers.into_iter().map(|(reader, _)| reader))

@@ -1,7 +1,8 @@
-//! A lease does not end while its renewal waits in the log.
+//! Keeps a logged lease from expiring while its renewal waits in the log.
 //!
-//! A renewal counts from the time in its entry, but its client sends the next one only when it has
-//! the answer. So if the entry waits for half of the TTL, the leader repeats it.
+//! A renewal counts from the timestamp of its entry, but the client sends the next renewal only
+//! after it has the answer. So if the entry is still unapplied after half of the TTL, the leader
+//! proposes the renewal again.
 
 use std::collections::BTreeMap;
 
@@ -12,17 +13,17 @@ use crate::kv::command::{Origin, Proposal};
 use crate::raft_mode::replica::Replica;
 use crate::term::Index;
 
-/// The last renewal of each lease that this leader has proposed since its last heartbeat, or has
-/// yet to apply.
+/// The last renewal that this leader has proposed for each lease. Applied ones are removed at the
+/// next heartbeat.
 #[derive(Debug, Default)]
 pub(super) struct UnappliedRenewals(BTreeMap<LeaseId, UnappliedRenewal>);
 
 #[derive(Debug)]
 struct UnappliedRenewal {
-    /// The client's entry.
+    /// The index of the entry with the client's original renewal.
     index: Index,
     command: Bytes,
-    /// The log's clock in that entry, or in its last repetition.
+    /// The log's clock when the renewal was last proposed, for the client or as a repetition.
     log_ms: u64,
 }
 
@@ -37,7 +38,8 @@ impl UnappliedRenewals {
         self.0.insert(lease, UnappliedRenewal { index, command, log_ms });
     }
 
-    /// The repetitions that are due, as far as the log `has_space` for them.
+    /// Returns the commands that repeat the renewals which have waited for half of their TTL. Skips
+    /// those that `has_space` rejects.
     pub(super) fn due(
         &mut self,
         replica: &Replica,
@@ -45,15 +47,16 @@ impl UnappliedRenewals {
     ) -> Vec<Bytes> {
         let raft = replica.raft();
         let now_ms = replica.stamp().log_ms;
-        self.0.retain(|_, it| raft.leads() && it.index.0 > raft.applied_index());
-        let repeat = |(lease, it): (&LeaseId, &mut UnappliedRenewal)| {
+        self.0.retain(|_, renewal| raft.leads() && renewal.index.0 > raft.applied_index());
+        let repeat = |(lease, renewal): (&LeaseId, &mut UnappliedRenewal)| {
             let half_ms = replica.state().leases.get(*lease)?.ttl_ms / 2;
-            let is_due = now_ms.saturating_sub(it.log_ms) >= half_ms;
+            let is_due = now_ms.saturating_sub(renewal.log_ms) >= half_ms;
             let Proposal { origin, command, .. } =
-                is_due.then(|| Proposal::read(&it.command))??;
-            // With its ids, it would count as a duplicate. Its user is checked again.
+                is_due.then(|| Proposal::read(&renewal.command))??;
+            // Drop the ids, or the command would be a duplicate. Keep the user, who is checked
+            // again.
             let command = command.encode(&Origin { tag: None, once: None, ..origin });
-            has_space(&command).then(|| it.log_ms = now_ms).map(|()| command)
+            has_space(&command).then(|| renewal.log_ms = now_ms).map(|()| command)
         };
         self.0.iter_mut().filter_map(repeat).collect()
     }

@@ -1,5 +1,6 @@
-//! The leader's own proposals: it writes the time while leases end by it, and compacts history.
-//! Both go through the log, so that all members have the same state.
+//! The entries that a leader proposes by itself: *ticks*, which advance the log's clock so that
+//! leases expire, and compactions of the history. Both go through the log, so that all members keep
+//! the same state.
 
 use std::time::Duration;
 
@@ -12,37 +13,41 @@ use crate::raft_mode::replica::Replica;
 use crate::term::Index;
 use crate::time::{Time, millis};
 
-/// The pause between entries that end leases, and the delay of a term's first tick.
+/// The minimum pause between two entries that only advance the clock or expire leases. A new leader
+/// also waits this long before its first tick.
 const TICK: Duration = Duration::from_millis(250);
 
-/// How long the log may go without the time while leases run: one of `TICKS_TO_END` parts of the
-/// time until the first end, within these bounds. A restart of all members loses that much. A
-/// failover loses nothing, because the followers time the gap.
-const QUIET_MIN: Duration = Duration::from_secs(2);
-const QUIET_MAX: Duration = Duration::from_secs(10);
+/// While logged leases exist, the leader proposes a tick if no entry has carried the time for a
+/// while: the time until the first lease expires, divided by `TICKS_TO_END`, within these bounds. A
+/// restart of all members sets the clock back by that gap. A failover does not, because the
+/// followers time the gap.
+const CLOCK_GAP_MIN: Duration = Duration::from_secs(2);
+const CLOCK_GAP_MAX: Duration = Duration::from_secs(10);
 const TICKS_TO_END: u32 = 100;
 
-/// How often the time is written while a disk is full and no lease is about to end: each tick takes
-/// some of the reserve.
-const FULL_TICK: Duration = Duration::from_secs(30);
+/// The interval between ticks (entries that only carry the time) while a disk is full and nothing
+/// has expired. It is long because each tick uses some of the disk's reserve.
+const FULL_DISK_TICK: Duration = Duration::from_secs(30);
 
-/// When a leader last proposed something on its own.
+/// Decides when the leader proposes its next maintenance entry, such as a clock tick or a
+/// compaction.
 #[derive(Debug, Default)]
 pub(super) struct LeaderMaintenanceTimes {
-    ticked: Time,
-    /// The first tick of a term comes early, so that the clock also advances in short terms.
+    ticked_at: Time,
+    /// Whether this leader has proposed a tick yet. The first one comes early, so that the log's
+    /// clock advances even in short terms.
     has_ticked: bool,
-    /// The last proposal: the next one waits until it is applied.
+    /// The index of the last maintenance entry. The next one waits until this one is applied.
     proposed: Index,
 }
 
 impl LeaderMaintenanceTimes {
     pub(super) fn new(now: Time) -> Self {
-        Self { ticked: now, has_ticked: false, proposed: Index(0) }
+        Self { ticked_at: now, has_ticked: false, proposed: Index(0) }
     }
 
-    /// The command that is due, but only one entry at a time: a leader without a majority must not
-    /// fill its log.
+    /// Returns the maintenance command to propose now, if any. Only one is unapplied at a time, so
+    /// that a leader without a majority does not fill its log.
     pub(super) fn due(&mut self, replica: &Replica) -> Option<Command> {
         let now = replica.now();
         let first = replica.raft().leads_since()?;
@@ -50,9 +55,9 @@ impl LeaderMaintenanceTimes {
         if !is_settled || replica.raft().is_transferring() {
             return None;
         }
-        // Every entry has the time. Also, with a long heartbeat interval a tick would be due each
-        // time.
-        if let Some(floor) = floor_due(replica) {
+        // Ticks come last, since every entry carries the time anyway. With a long heartbeat
+        // interval, a tick would also be due at every call, and would starve the other commands.
+        if let Some(floor) = due_compaction(replica) {
             return Some(Command::Asked(Request::Compact(Compact::To(floor))));
         }
         if let Some(change) = agreed_change(replica) {
@@ -67,11 +72,11 @@ impl LeaderMaintenanceTimes {
         let is_over = due.min().is_some_and(|at| at <= replica.stamp().log_ms);
         let tick = match self.clock_interval(replica) {
             _ if is_over => Some(expiry_pause(replica)),
-            Some(_) if replica.raft().is_any_full(now) => Some(FULL_TICK),
+            Some(_) if replica.raft().is_any_full(now) => Some(FULL_DISK_TICK),
             interval => interval,
         };
-        tick.filter(|tick| now.since(self.ticked) >= *tick)?;
-        self.ticked = now;
+        tick.filter(|tick| now.since(self.ticked_at) >= *tick)?;
+        self.ticked_at = now;
         self.has_ticked = true;
         Some(Command::Tick)
     }
@@ -80,43 +85,47 @@ impl LeaderMaintenanceTimes {
         self.proposed = index;
     }
 
-    /// The least pause between ticks, if something depends on the time, and no entry has it.
+    /// The minimum pause between ticks, if a mode change or a lease needs the log's clock to
+    /// advance. Returns `None` if nothing does, or if a recent entry has carried the time.
     fn clock_interval(&self, replica: &Replica) -> Option<Duration> {
         if replica.state().modes.open_change().is_some() {
             return Some(TICK);
         }
         let now_ms = replica.stamp().log_ms;
         let left = Duration::from_millis(replica.state().leases.ends_at()?.saturating_sub(now_ms));
-        // A successor of an earlier version would continue the clock from the last entry.
+        // Before version 3, a new leader continues the clock from the last entry, so tick often.
         if !self.has_ticked || replica.raft().version() < 3 {
             return Some(TICK);
         }
         let quiet = Duration::from_millis(now_ms.saturating_sub(replica.state().log_ms));
-        (quiet >= (left / TICKS_TO_END).clamp(QUIET_MIN, QUIET_MAX)).then_some(TICK)
+        (quiet >= (left / TICKS_TO_END).clamp(CLOCK_GAP_MIN, CLOCK_GAP_MAX)).then_some(TICK)
     }
 }
 
-/// The pause between entries that end something. On a full disk, what ends frees space.
+/// The minimum pause between entries that expire something. On a full disk it is longer than usual,
+/// but shorter than that of plain ticks, because expiries free space.
 pub(super) fn expiry_pause(replica: &Replica) -> Duration {
-    if replica.raft().is_any_full(replica.now()) { FULL_TICK / 6 } else { TICK }
+    if replica.raft().is_any_full(replica.now()) { FULL_DISK_TICK / 6 } else { TICK }
 }
 
-/// Whether something has outgrown its limit, and can't wait for the next heartbeat.
+/// Whether the history or the remembered replies exceed a limit, so that maintenance can't wait for
+/// the next heartbeat.
 pub(super) fn is_urgent(replica: &Replica) -> bool {
-    /// Fewer are not worth more entries.
+    /// Up to this many changes above the history's limit, compaction waits for the heartbeat.
     const EXCESS_CHANGES: u64 = 32_768;
     let excess =
         (replica.state().history.len() as u64).saturating_sub(replica.config().keeping.events);
     excess > EXCESS_CHANGES || is_history_long(replica) || are_answers_large(replica)
 }
 
-/// Whether the remembered answers of writes exceed their limit.
+/// Whether the replies remembered for request ids should drop their values: they exceed their share
+/// of the quota, or keep a nearly full quota from admitting writes.
 fn are_answers_large(replica: &Replica) -> bool {
     let Some(quota) = replica.config().keeping.quota_bytes else { return false };
     let sessions = &replica.state().sessions;
-    // Below half of the quota there is enough space for them.
+    // Data that expires by itself counts against the quota only above half of the quota.
     let holds_up =
-        || replica.state().passing_bytes() > quota / 2 && replica.stored_of(quota) > quota / 8 * 7;
+        || replica.state().passing_bytes() > quota / 2 && replica.quota_used(quota) > quota / 8 * 7;
     sessions.has_values() && (sessions.outcome_bytes() > answers_max(quota) || holds_up())
 }
 
@@ -124,29 +133,29 @@ fn is_history_long(replica: &Replica) -> bool {
     replica.state().history.bytes() > replica.history_bytes_max()
 }
 
-/// The revision at which history should begin, if that is later than now.
-fn floor_due(replica: &Replica) -> Option<u64> {
+/// The revision up to which the history should be compacted now; `None` if no compaction is due.
+fn due_compaction(replica: &Replica) -> Option<u64> {
     let history = &replica.state().history;
     let keeping @ Keeping { events, .. } = &replica.config().keeping;
     let age = keeping.age_at(replica.raft().version());
-    // Changes above the age limit are removed; of the rest, only the last ones up to the count
-    // limit stay. The state before the first recent change is kept, so that it can be undone.
+    // Remove the changes beyond the age limit, and then the oldest beyond the count limit. Keep the
+    // revision before the first recent change, so that this change can be undone.
     let by_age = history.first_since(replica.stamp().log_ms.saturating_sub(millis(age))) - 1;
     let by_count = history.nth_from_end(usize::try_from(*events).unwrap_or(usize::MAX));
     let is_long = is_history_long(replica) || replica.raft().check_disks(replica.now()).is_err();
-    // A large revision, such as the deletion of many keys, is removed as a whole if more than
-    // half of it is due.
+    // To free space, remove the older half. A large revision, such as the deletion of many keys, is
+    // removed as a whole if the cut falls inside it.
     let half = is_long.then(|| history.nth_from_end(history.len().div_ceil(2))).flatten();
     let by_bytes = half.map(|revision| (revision + 1).min(replica.state().revision));
     let floor = [by_count, by_bytes].into_iter().flatten().fold(by_age, u64::max);
-    // A few changes are not worth an entry.
-    let forgets = if is_long { 0 } else { history.len() as u64 / 64 };
+    // Unless space is short, compact only when more than 1/64 of the history can go.
+    let slack = if is_long { 0 } else { history.len() as u64 / 64 };
     let has_changes = history.since(history.floor()).next().is_some();
-    let is_worth_it = floor > history.floor() + forgets && has_changes;
+    let is_worth_it = floor > history.floor() + slack && has_changes;
     (is_worth_it && !history.has_forgotten()).then_some(floor)
 }
 
-/// The change that all members have agreed to, including those that have joined meanwhile.
+/// The index of the open mode change, once all members have agreed to it, including new members.
 fn agreed_change(replica: &Replica) -> Option<u64> {
     let change = replica.state().modes.open_change()?;
     let mut members = replica.raft().configuration().members();

@@ -1,8 +1,8 @@
 //! Validates the requests that only the leader executes: changes of the membership, the leader and
 //! the cluster's settings. Nothing is changed here.
 //!
-//! Nodes of two neighbouring versions run side by side. The newer ones do nothing that the older
-//! ones don't know, until an operator raises the cluster's version, which needs all members.
+//! Nodes of two consecutive versions can run side by side. The newer nodes use nothing that the
+//! older ones don't know, until an operator raises the cluster version. That requires all members.
 
 mod placement;
 
@@ -20,26 +20,28 @@ use crate::raft_mode::replica::Replica;
 use crate::term::Index;
 use crate::time::Time;
 
-/// A learner that lacks more entries than this is not promoted, not even on request: it could not
-/// vote for anything until it has them (M6).
+/// A learner that lacks more entries than this is not promoted, even on request, because it could
+/// not help to commit anything until it has them (M6).
 const PROMOTE_LAG_MAX: u64 = 1_000;
 
-/// What the leader does for a request.
+/// What the leader has to do for an administrative request that passed validation.
 pub(super) enum MembershipChangePlan {
-    /// Nothing has to change.
+    /// Nothing has to change, so the leader only sends this answer.
     Answer(Answered),
     /// The leader proposes this configuration, and gives the answer once that is committed.
     Configure(Configuration, Answered),
-    /// The leader first checks whether a majority of these voters stores an entry, and then plans
-    /// again.
+    /// The leader first appends an empty *trial* entry, to test whether a majority of this
+    /// configuration's voters stores it. Then it plans the request again.
     Try(Configuration),
-    /// The leader hands over to this member, or to any.
+    /// The leader transfers leadership to this member; with `None`, to any suitable voter.
     Transfer(Option<NodeId>),
-    /// The leader hands over, and passes the request back.
+    /// The request removes the leader itself. It transfers leadership, and its successor gets the
+    /// request.
     Leave,
 }
 
-/// `trial` is the entry of an earlier [`MembershipChangePlan::Try`].
+/// Validates an administrative request, and decides what the leader has to do for it. After a
+/// [`MembershipChangePlan::Try`], `trial` is the index of the entry that tested the new voters.
 pub(super) fn plan(
     replica: &Replica,
     now: Time,
@@ -48,13 +50,15 @@ pub(super) fn plan(
 ) -> Result<MembershipChangePlan, Failure> {
     request.check_version(replica.raft().configuration().version())?;
     match LeaderOp::of(request).ok_or_else(|| unknown(request.name()))? {
-        LeaderOp::MemberRemove(it) => change_member(replica, now, Change::Remove, it, trial),
-        LeaderOp::MemberPromote(it) => change_member(replica, now, Change::Promote, it, trial),
-        LeaderOp::TransferLeader(it) => transfer(replica, now, it.member.as_deref()),
-        LeaderOp::MemberSeats(it) => change_settings(replica, now, &next_seats(replica, it.seats)?),
-        LeaderOp::MemberPrune(it) => placement::prune(replica, now, it),
-        LeaderOp::MemberSwap(it) => placement::swap(replica, now, it, trial),
-        LeaderOp::LeaderZone(it) => placement::prefer(replica, now, it),
+        LeaderOp::MemberRemove(args) => change_member(replica, now, Change::Remove, args, trial),
+        LeaderOp::MemberPromote(args) => change_member(replica, now, Change::Promote, args, trial),
+        LeaderOp::TransferLeader(args) => transfer(replica, now, args.member.as_deref()),
+        LeaderOp::MemberSeats(args) => {
+            change_settings(replica, now, &next_seats(replica, args.seats)?)
+        }
+        LeaderOp::MemberPrune(args) => placement::prune(replica, now, args),
+        LeaderOp::MemberSwap(args) => placement::swap(replica, now, args, trial),
+        LeaderOp::LeaderZone(args) => placement::prefer_zone(replica, now, args),
         LeaderOp::UpgradeFinalize => {
             change_settings(replica, now, &Change::Version(replica.upgrade().target()?))
         }
@@ -84,7 +88,7 @@ fn change_member(
     OfMember { member, dry_run }: &OfMember,
     trial: Option<Index>,
 ) -> Result<MembershipChangePlan, Failure> {
-    let node = member_called(replica, member)?;
+    let node = find_member(replica, member)?;
     let change = change(node);
     let Some(next) = replica.raft().configuration().after(&change) else {
         return Err(Failure::bad_request(format!("{member} is already a voter")));
@@ -95,7 +99,7 @@ fn change_member(
         let failure = Failure::new(ErrorCode::ConditionFailed, message);
         return Err(failure.with_hint("raise that number with distdbctl member seats"));
     }
-    let change_report = consequences(replica, now, node, &next, trial);
+    let change_report = quorum_report(replica, now, node, &next, trial);
     if !change_report.safe && replica.raft().is_yet_to_hear(now) {
         let message = "the leader was just elected and has not heard from all voters yet";
         return Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(100));
@@ -126,8 +130,8 @@ fn change_member(
         return Ok(MembershipChangePlan::Try(next));
     }
     if node == replica.config().node {
-        // "... a leader that is removed": it hands over first, and the new leader gets the
-        // request (M5).
+        // A leader does not remove itself. It transfers leadership first, and the new leader gets
+        // the request (M5).
         return Ok(MembershipChangePlan::Leave);
     }
     Ok(MembershipChangePlan::Configure(
@@ -141,7 +145,7 @@ fn transfer(
     now: Time,
     member: Option<&str>,
 ) -> Result<MembershipChangePlan, Failure> {
-    let target = member.map(|member| member_called(replica, member)).transpose()?;
+    let target = member.map(|member| find_member(replica, member)).transpose()?;
     if target == Some(replica.config().node) {
         return Ok(MembershipChangePlan::Answer(Answered::Transferred(
             replica.config().name.clone(),
@@ -178,17 +182,18 @@ fn next_seats(replica: &Replica, seats: Option<usize>) -> Result<Change, Failure
     (1..=SEATS_MAX).contains(&seats).then_some(Change::Seats(seats)).ok_or_else(wrong)
 }
 
-/// Full disks still have space to remove a member or to move the leader, but not without end.
+/// Checks that the disks can store a membership change or a leadership transfer. Full disks keep a
+/// reserve for these, but it can run out.
 fn check_reserves(replica: &Replica, now: Time, voters: &Configuration) -> Result<(), Failure> {
     let checked = replica.raft().check_reserves(now, voters);
     checked.map_err(|message| disk_full(message, replica.raft().full_for(now)))
 }
 
-fn member_called(replica: &Replica, member: &str) -> Result<NodeId, Failure> {
-    let is_it = |(node, known): &(NodeId, &Member)| {
+fn find_member(replica: &Replica, member: &str) -> Result<NodeId, Failure> {
+    let is_match = |(node, known): &(NodeId, &Member)| {
         known.name.as_str() == member || node.to_string() == member
     };
-    let found = replica.raft().configuration().members().find(is_it).map(|(node, _)| node);
+    let found = replica.raft().configuration().members().find(is_match).map(|(node, _)| node);
     found.ok_or_else(|| {
         Failure::new(ErrorCode::NotFound, format!("no member is named {member:?}"))
             .with_hint("see distdbctl member list")
@@ -205,7 +210,8 @@ fn check_lag(replica: &Replica, node: NodeId, member: &str) -> Result<(), Failur
     Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(1_000))
 }
 
-/// Fails if a connected member has not caught up, and so can't take `role`.
+/// Fails if a connected member is stalled or catching up, and so can't become `role`. `role` is
+/// only for the message.
 fn check_progress(
     replica: &Replica,
     node: NodeId,
@@ -224,8 +230,9 @@ fn check_progress(
     }
 }
 
-/// Why a voter that answers would not help to commit writes, if that is so.
-pub(super) fn defect_of(
+/// Returns why a reachable voter would not help to commit writes, as a phrase such as "is stalled".
+/// Returns `None` if the voter is healthy, and has stored the `trial` entry if there is one.
+pub(super) fn voter_obstacle(
     raft: &Raft,
     now: Time,
     voter: NodeId,
@@ -235,7 +242,7 @@ pub(super) fn defect_of(
     if progress == MemberProgress::Stalled {
         Some("is stalled")
     } else if !raft.can_store(voter) && raft.check_disks(now).is_ok() {
-        // If the cluster is out of space already, a removal may be the way out.
+        // Ignore a full disk if the whole cluster is out of space: a removal may be the way out.
         Some("has a full disk")
     } else if trial.is_none_or(|entry| raft.has_stored(voter, entry)) {
         None
@@ -246,8 +253,9 @@ pub(super) fn defect_of(
     }
 }
 
-/// How a change of the members affects the quorum.
-fn consequences(
+/// Reports how changing to the configuration `next` affects the quorum, and whether writes could
+/// still be committed.
+fn quorum_report(
     replica: &Replica,
     now: Time,
     node: NodeId,
@@ -259,10 +267,10 @@ fn consequences(
     let voters_after = next.voters().count();
     let quorum_after = next.majority();
     let reachable =
-        || next.members().filter(|(id, it)| it.votes && replica.raft().is_heard(now, *id));
+        || next.members().filter(|(id, member)| member.votes && replica.raft().is_heard(now, *id));
     let reachable_after = reachable().count();
-    let defects = reachable().filter_map(|(id, it)| {
-        Some(format!("{} {}; ", it.name, defect_of(replica.raft(), now, id, trial)?))
+    let defects = reachable().filter_map(|(id, member)| {
+        Some(format!("{} {}; ", member.name, voter_obstacle(replica.raft(), now, id, trial)?))
     });
     let defects: Vec<_> = defects.collect();
     let safe = voters_after > 0 && reachable_after - defects.len() >= quorum_after;

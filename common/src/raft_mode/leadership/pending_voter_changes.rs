@@ -1,4 +1,5 @@
-//! Changes of the voters that wait until those of the new majority have stored a trial entry.
+//! The changes of the voters that wait for their *trial*: the leader appends an empty entry, and
+//! makes the change only if a majority of the new voters stores that entry.
 
 use std::time::Duration;
 
@@ -6,15 +7,16 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::request::Request;
 use crate::raft::Raft;
 use crate::raft::configuration::Configuration;
-use crate::raft_mode::leadership::members::defect_of;
+use crate::raft_mode::leadership::members::voter_obstacle;
 use crate::raft_mode::responder::LeaderRequestOrigin;
 use crate::term::Index;
 use crate::time::Time;
 
-/// How long the voters have, beside the time of their last syncs. A client waits longer by default.
+/// How long the new voters have to store the trial entry, in addition to twice their last sync
+/// time. It is shorter than a client's default timeout.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Changes are made by operators, one at a time.
+/// The most voter changes that may wait. Operators make them one at a time, so few ever do.
 const WAITING_MAX: usize = 64;
 
 #[derive(Debug, Default)]
@@ -26,8 +28,9 @@ pub(super) struct PendingVoterChanges {
 pub(super) struct PendingVoterChange {
     pub(super) requester: LeaderRequestOrigin,
     pub(super) request: Request,
-    /// The members after the change.
+    /// The configuration that the change would produce.
     pub(super) next: Configuration,
+    /// The index of the empty trial entry that a majority of the voters in `next` must store.
     pub(super) entry: Index,
     pub(super) since: Time,
 }
@@ -45,15 +48,17 @@ impl PendingVoterChanges {
         self.waiting.push(trial);
     }
 
-    /// Removes one that has succeeded, or whose time is over.
+    /// Removes a change whose trial entry a majority has stored, or whose trial has timed out.
     pub(super) fn take_ended(&mut self, now: Time, raft: &Raft) -> Option<PendingVoterChange> {
         self.first_ended(now, raft).map(|at| self.waiting.remove(at))
     }
 
     pub(super) fn first_ended(&self, now: Time, raft: &Raft) -> Option<usize> {
-        let has_ended = |it: &PendingVoterChange| {
-            it.next.is_majority(|voter| defect_of(raft, now, voter, Some(it.entry)).is_none())
-                || now.since(it.since) >= TRIAL_TIMEOUT + raft.longest_delay(&it.next) * 2
+        let has_ended = |change: &PendingVoterChange| {
+            change
+                .next
+                .is_majority(|voter| voter_obstacle(raft, now, voter, Some(change.entry)).is_none())
+                || now.since(change.since) >= TRIAL_TIMEOUT + raft.longest_delay(&change.next) * 2
         };
         self.waiting.iter().position(has_ended)
     }

@@ -6,13 +6,13 @@ use crate::raft_mode::message::Answered;
 use crate::raft_mode::responder::LeaderRequestOrigin;
 use crate::term::{EntryId, Index, Term};
 
-/// Proposals that wait to be applied, by their log positions. An entry that was removed from this
-/// log may still be in another one, and be committed. The entry that is committed at a position
-/// decides.
+/// This node's proposals that wait for their outcome, by index and term. A proposal stays here even
+/// if its entry is truncated from this node's log, because another node may still commit it. The
+/// entry that is finally committed at its index decides the outcome.
 #[derive(Debug, Default)]
 pub(super) struct PendingProposals {
     waiting: BTreeMap<(Index, Term), PendingProposal>,
-    /// The latest term with an applied entry.
+    /// The term of the last applied entry.
     applied: Term,
 }
 
@@ -27,24 +27,26 @@ impl PendingProposals {
         self.waiting.insert((entry.index, entry.term), proposal);
     }
 
-    /// Whether another node waits for any of them.
+    /// Whether any waiting proposal was forwarded by another node.
     pub(super) fn has_forwarded(&self) -> bool {
-        self.waiting.values().any(|it| matches!(it.requester, LeaderRequestOrigin::Peer { .. }))
+        self.waiting
+            .values()
+            .any(|proposal| matches!(proposal.requester, LeaderRequestOrigin::Peer { .. }))
     }
 
-    /// Removes the next proposal at or before `index`.
+    /// Removes and returns the first proposal, if its index is at most `index`.
     pub(super) fn take_up_to(&mut self, index: Index) -> Option<(EntryId, PendingProposal)> {
         let first = self.waiting.first_entry()?;
-        let (index_of_it, term) = *first.key();
-        if index_of_it > index {
+        let (first_index, term) = *first.key();
+        if first_index > index {
             return None;
         }
-        Some((EntryId { term, index: index_of_it }, first.remove()))
+        Some((EntryId { term, index: first_index }, first.remove()))
     }
 
-    /// Removes the proposals that can never be applied, because an entry of a later `term` is
-    /// committed at `index`: from there on no log can have entries of earlier terms (§5.4.3, Leader
-    /// Completeness).
+    /// Removes the proposals that can never be applied, and returns their requesters. Once an entry
+    /// of `term` is committed at `index`, no entry of an earlier term can follow it (Raft §5.4.3,
+    /// Leader Completeness).
     pub(super) fn take_outdated(
         &mut self,
         EntryId { term, index }: EntryId,
@@ -53,7 +55,8 @@ impl PendingProposals {
             return Vec::new();
         }
         self.applied = term;
-        let is_outdated = |(_, its): &(Index, Term), _: &mut PendingProposal| *its < term;
+        let is_outdated =
+            |(_, proposed_in): &(Index, Term), _: &mut PendingProposal| *proposed_in < term;
         let behind = (index.next(), Term(0))..;
         self.waiting
             .extract_if(behind, is_outdated)
@@ -65,6 +68,6 @@ impl PendingProposals {
 #[derive(Debug)]
 pub(super) struct PendingProposal {
     pub(super) requester: LeaderRequestOrigin,
-    /// What to answer if it changes the members.
+    /// For a configuration entry: the answer to send once it is applied. `None` for a command.
     pub(super) change: Option<Box<Answered>>,
 }

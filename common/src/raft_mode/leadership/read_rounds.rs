@@ -1,8 +1,7 @@
-//! The reads that wait at a leader for consensus to confirm them.
+//! The linearizable reads that wait at the leader until a majority confirms its leadership.
 //!
-//! A linearizable read waits until the leader has confirmed its leadership
-//! ([`crate::raft::Round`]), and the state has what was committed before that. All reads that
-//! arrive in one batch of this node share a round.
+//! A read waits for one round of confirmations ([`crate::raft::Round`]), and until the leader has
+//! applied what was committed before that round. All reads of one batch share a round.
 
 use std::collections::VecDeque;
 
@@ -10,15 +9,17 @@ use crate::raft::{Raft, Round};
 use crate::raft_mode::message::LeaseRange;
 use crate::raft_mode::responder::LeaderRequestOrigin;
 
-/// Who reads, and the leases whose remaining times the read needs.
+/// A read at the leader: its requester and, if it shows leases, those whose remaining times it
+/// needs.
 #[derive(Debug)]
 pub(super) struct QueuedRead(pub(super) LeaderRequestOrigin, pub(super) Option<LeaseRange>);
 
-/// The reads that wait at a leader.
+/// The linearizable reads at the leader, grouped by the round that confirms its leadership for
+/// them.
 #[derive(Debug, Default)]
 pub(super) struct ReadIndexRounds {
     queued: Vec<QueuedRead>,
-    /// In the order of their rounds.
+    /// The rounds that have begun, each with its reads, the oldest first.
     waiting: VecDeque<(Round, Vec<QueuedRead>)>,
 }
 
@@ -32,7 +33,8 @@ impl ReadIndexRounds {
         queued.into_iter().chain(waiting.into_iter().flat_map(|(_, readers)| readers))
     }
 
-    /// Begins a round for all reads that have arrived.
+    /// Starts one round of leadership confirmation for all queued reads. Returns `None` if there
+    /// are none, or if Raft can't start a round yet.
     pub(super) fn begin(&mut self, raft: &mut Raft) -> Option<&Round> {
         if self.queued.is_empty() {
             return None;
@@ -42,7 +44,8 @@ impl ReadIndexRounds {
         self.waiting.back().map(|(round, _)| round)
     }
 
-    /// Removes the next round that a majority has acknowledged, and whose entry is applied.
+    /// Removes the oldest round with its reads, if a majority has acknowledged it and its read
+    /// index is applied.
     pub(super) fn next_confirmed(&mut self, raft: &Raft) -> Option<(Round, Vec<QueuedRead>)> {
         let (round, _) = self.waiting.front()?;
         if round.number > raft.confirmed_round()? || round.index.0 > raft.applied_index() {

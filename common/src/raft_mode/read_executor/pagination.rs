@@ -17,16 +17,19 @@ use crate::raft_mode::background_jobs::BackgroundJobQueue;
 use crate::raft_mode::compacted_history::PAUSE_MAX;
 use crate::time::Time;
 
-/// The most revisions that are remembered.
+/// The most revisions that are remembered for lists whose next page is expected.
 const REVISIONS_MAX: usize = 1_024;
 
-/// The most sorted lists that are remembered. Each takes 32 bytes for a key.
+/// The most sorted scans whose rows are cached. Each takes 32 bytes per key.
 const SORTED_MAX: usize = 4;
 
-/// Invariant: both are in the order of their last use.
+/// Remembers the revisions and the sorted rows that the next pages of unfinished lists will need.
+///
+/// Invariant: both queues are ordered by the time of last use, the oldest first.
 #[derive(Debug, Default)]
 pub(super) struct PaginationCache {
-    /// Each with whether its page was empty: the rest of such a list looks like a new one.
+    /// The revision of each unfinished list, and whether its page was empty. After an empty page,
+    /// the request for the rest has no start key, and so looks like a new list.
     revisions: VecDeque<(Time, (u64, bool))>,
     sorted: VecDeque<(Time, Arc<CachedSortedScan>)>,
 }
@@ -37,13 +40,13 @@ impl PaginationCache {
         self.revisions.push_back((now, rest));
     }
 
-    /// Expects the rest of each page of a transaction that was cut.
+    /// Remembers the revision of each scan in a transaction's `results` whose page was truncated.
     pub(super) fn expect_rests(&mut self, now: Time, results: &[StepDone]) {
         for result in results {
             match result {
                 StepDone::Scan(page) => {
-                    if let Some(it) = page.revision {
-                        self.expect(now, (it, page.items.is_empty()));
+                    if let Some(revision) = page.revision {
+                        self.expect(now, (revision, page.items.is_empty()));
                     }
                 }
                 StepDone::Transact { results, .. } => self.expect_rests(now, results),
@@ -56,10 +59,10 @@ impl PaginationCache {
         self.revisions.iter().any(|(_, (revision, _))| revisions.contains(revision))
     }
 
-    /// Whether a request at this revision may be for the rest of a list.
+    /// Whether `request` may be asking for the next page of a list that was read at `revision`.
     pub(super) fn is_rest(&self, request: &Request, revision: u64) -> bool {
-        let mut its = self.revisions.iter().filter(|(_, (its, _))| *its == revision);
-        its.any(|(_, (_, was_empty))| {
+        let mut at_revision = self.revisions.iter().filter(|(_, (known, _))| *known == revision);
+        at_revision.any(|(_, (_, was_empty))| {
             is_later_page(request) || *was_empty && matches!(request, Request::Scan(_))
         })
     }
@@ -71,7 +74,7 @@ impl PaginationCache {
 
     pub(super) fn sorted_for(&self, request: &Request) -> Option<Arc<CachedSortedScan>> {
         let Request::Scan(scan) = request else { return None };
-        self.sorted.iter().map(|(_, sorted)| sorted).find(|it| it.serves(scan)).cloned()
+        self.sorted.iter().map(|(_, sorted)| sorted).find(|sorted| sorted.serves(scan)).cloned()
     }
 
     pub(super) fn expire(&mut self, now: Time, jobs: &mut BackgroundJobQueue) {
@@ -84,10 +87,10 @@ impl PaginationCache {
 
 fn take_unused<T>(all: &mut VecDeque<(Time, T)>, now: Time, most: usize) -> Option<T> {
     all.front().filter(|(used, _)| all.len() > most || now.since(*used) >= PAUSE_MAX)?;
-    all.pop_front().map(|(_, it)| it)
+    all.pop_front().map(|(_, item)| item)
 }
 
-/// Whether a request has the form of one for the rest of a list.
+/// Whether `request` has a start key, as a request for a later page of a list does.
 fn is_later_page(request: &Request) -> bool {
     matches!(
         request,
@@ -97,15 +100,15 @@ fn is_later_page(request: &Request) -> bool {
     )
 }
 
-/// Whether a page has less than its client has asked for.
+/// Whether the node has truncated a page, so that it has fewer items than the client asked for.
 pub(super) fn is_cut(request: &Request, reply: &Reply) -> bool {
     match (request, reply) {
         (_, Reply::Page(page)) => page.cut,
-        (Request::List(operation), Reply::List(it)) => {
-            it.more && it.items.len() < at_most(operation.limit)
+        (Request::List(operation), Reply::List(list)) => {
+            list.more && list.items.len() < at_most(operation.limit)
         }
-        (Request::Diff(operation), Reply::Diff(it)) => {
-            it.more && it.items.len() < at_most(operation.limit)
+        (Request::Diff(operation), Reply::Diff(diff)) => {
+            diff.more && diff.items.len() < at_most(operation.limit)
         }
         (_, _) => false,
     }

@@ -11,16 +11,16 @@ pub(super) fn invited(cluster: &mut Cluster, node: u8, invite: Invite) -> Newcom
     let invite = Invite { verifier: Verifier([node; 32]), ..invite };
     let id = cluster.request(1, Request::MemberInvite(invite), None);
     cluster.settle();
-    let Some(Answer::Reply(_, Ok(Reply::Invited(it)))) = cluster.answer(id) else {
+    let Some(Answer::Reply(_, Ok(Reply::Invited(invited)))) = cluster.answer(id) else {
         panic!("no token")
     };
-    let ticket = Ticket { invitation: it.invitation, index: it.index, is_proven: true };
+    let ticket = Ticket { invitation: invited.invitation, index: invited.index, is_proven: true };
     let key = PublicKey([node; 32]);
     let address = format!("n{node}:7101");
     Newcomer { node: NodeId(node.into()), name: name(node.into()), key, address, ticket }
 }
 
-/// The newcomer asks node 2, and answers at its address if the leader looks.
+/// The newcomer asks node 2, and answers at its address if the leader checks that.
 pub(super) fn join(cluster: &mut Cluster, who: &Newcomer) {
     cluster.receive(2, 1, Message::Join(who.clone()));
     cluster.step(1, Input::Verified { node: who.node, outcome: Ok(()) });
@@ -61,7 +61,7 @@ fn nobody_is_dialled_without_a_good_invitation() {
     let with = |ticket| Newcomer { ticket, ..who.clone() };
     let unknown = Ticket { invitation: InvitationId(1), ..who.ticket };
     assert_kept_out(&mut cluster, with(unknown), Some(Denial::Unknown));
-    // A later leader may have made it.
+    // A later leader may have created the invitation.
     assert_kept_out(&mut cluster, with(Ticket { index: 1_000, ..unknown }), None);
     assert_kept_out(&mut cluster, with(Ticket { is_proven: false, ..who.ticket }), None);
     assert_kept_out(&mut cluster, another(&who), Some(Denial::OtherName(name(4))));

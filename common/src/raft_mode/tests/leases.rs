@@ -44,7 +44,7 @@ fn a_distant_end_needs_few_ticks() {
     assert_eq!(cluster.log(1).len(), before + 4);
 }
 
-/// As `lock` renews it. At 8 KB for each synced entry, that is 420 MB a day.
+/// The lease is renewed as often as `lock` does. At 8 KB per synced entry, that is 420 MB a day.
 #[test]
 fn a_lease_that_is_renewed_needs_one_tick_for_each_renewal() {
     let mut cluster = Cluster::led(3);

@@ -85,7 +85,7 @@ fn a_claim_that_is_asked_after_twice_is_granted_to_who_is_still_there() {
     assert!(cluster.answer(old).is_none());
 }
 
-/// `observe` would else report an outage every few seconds while the same leader stays.
+/// Otherwise `observe` would report an outage every few seconds while the same leader stays.
 #[test]
 fn to_wait_in_vain_for_the_next_holder_is_no_outage() {
     let mut cluster = cluster();

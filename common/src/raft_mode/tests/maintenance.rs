@@ -99,7 +99,7 @@ fn a_store_full_of_history_takes_writes() {
     }
 }
 
-/// D5: the same for a deletion, whose changes all have one revision.
+/// D5: history is also removed in time after a deletion, whose changes all have one revision.
 #[test]
 fn a_full_store_that_was_emptied_takes_writes_again() {
     let mut cluster = cluster(Keeping { quota_bytes: Some(100_000), ..Keeping::default() });
@@ -146,8 +146,10 @@ fn history_is_forgotten_by_age() {
 
 #[test]
 fn only_the_default_age_grows_with_version_3() {
-    let hours =
-        |age| [2, 3].map(|it| Keeping { age, ..Keeping::default() }.age_at(it).as_secs() / 3_600);
+    let hours = |age| {
+        [2, 3]
+            .map(|version| Keeping { age, ..Keeping::default() }.age_at(version).as_secs() / 3_600)
+    };
     assert_eq!(hours(Keeping::AGE_BY_VERSION), [1, 720]);
     assert_eq!(hours(Duration::from_secs(3_600)), [1, 1]);
 }
@@ -225,7 +227,7 @@ fn a_time_before_the_floor_is_not_told() {
     assert_eq!(cluster.revision_read(since), Some(3));
 }
 
-/// A quarter of the quota is for answers: four of them.
+/// A quarter of the quota is for remembered answers, which is enough for four of them here.
 const VALUE_BYTES: usize = 10_000;
 const QUOTA_BYTES: u64 = 16 * (VALUE_BYTES as u64 + 100);
 
@@ -313,7 +315,8 @@ fn touches_that_wait_hold_up_no_other_client() {
     let input =
         |id, line: &str| Input::Request { id, call: Call::parse(line.as_bytes()).expect(line) };
     let put = input(id(3, 0), r#"{"op":"put","key":"other","value":""}"#);
-    cluster.step_all(1, (0..20).map(|it| input(id(2, it), touch)).chain([put]).collect());
+    cluster
+        .step_all(1, (0..20).map(|sequence| input(id(2, sequence), touch)).chain([put]).collect());
     assert!(has_succeeded(&cluster, id(3, 0)) && !has_succeeded(&cluster, id(2, 19)));
 }
 
@@ -331,11 +334,11 @@ fn others_pass_a_flood_of_touches_at_the_leader_and_through_a_follower() {
             let call = Call { user, ..Call::parse(line.as_bytes()).expect(line) };
             Input::Request { id: id(uid, sequence), call }
         };
-        let flood = (0..20).map(|it| input(2, it, touch));
+        let flood = (0..20).map(|sequence| input(2, sequence, touch));
         cluster.step_all(node, flood.chain([input(3, 0, other)]).collect());
         cluster.pass(HEARTBEAT * 10);
         assert!(has_succeeded(&cluster, id(3, 0)) && has_succeeded(&cluster, id(2, 19)));
-        let position = |id| cluster.answers.iter().position(|it| it.0 == id);
+        let position = |id| cluster.answers.iter().position(|answer| answer.0 == id);
         assert!(position(id(3, 0)) < position(id(2, 10)), "through node {node}");
     }
 }

@@ -30,7 +30,7 @@ fn a_configuration_that_was_cut_counts_no_more() {
     pass_trial(&mut cluster);
     let voters = |cluster: &Cluster, node| cluster.raft(node).configuration().voters().count();
     assert_eq!((voters(&cluster, 1), voters(&cluster, 2)), (3, 4));
-    cluster.step(1, Input::Abandoned(removal)); // Or the next leader would be asked.
+    cluster.step(1, Input::Abandoned(removal)); // Or it is retried at the next leader.
     cluster.pool.clear();
     cluster.elect_among(2, &[2, 3, 4]);
     cluster.beat(2);

@@ -23,7 +23,7 @@ const SECOND: Duration = Duration::from_secs(1);
 fn renewals_through_any_node_write_nothing() {
     let mut cluster = granted(3);
     cluster.pass(SECOND);
-    let saved = |cluster: &Cluster| cluster.disks.values().map(|it| it.0.len()).sum::<usize>();
+    let saved = |cluster: &Cluster| cluster.disks.values().map(|disk| disk.0.len()).sum::<usize>();
     let before = saved(&cluster);
     for seq in 0..9 {
         cluster.pass(TTL / 3);
@@ -77,7 +77,7 @@ fn a_renewal_outlasts_the_voters_that_remember_it() {
     assert_lasts(&mut cluster, &[4, 5], TTL - HEARTBEAT * 2);
 }
 
-/// T1.
+/// T1: a new leader does not restart the TTLs.
 #[test]
 fn elections_keep_no_lease_alive() {
     let mut cluster = granted(3);
@@ -110,8 +110,8 @@ fn old_heartbeats_after_a_freeze_do_not_make_it_count() {
     cluster.live(1);
     cluster.now = cluster.now + TTL * 3;
     for node in [2, 3] {
-        for it in cluster.take(1, node) {
-            cluster.receive(1, node, it);
+        for message in cluster.take(1, node) {
+            cluster.receive(1, node, message);
         }
     }
     cluster.elect_among(2, &[2, 3]);
@@ -171,7 +171,7 @@ fn a_renewal_of_a_lease_that_has_become_logged_may_be_repeated() {
     assert_eq!(cluster.failure(id).code, ErrorCode::Overloaded);
 }
 
-/// T4.
+/// T4: a former leader can't renew a lease that its successor may expire.
 #[test]
 fn a_deposed_leader_confirms_no_renewal() {
     let mut cluster = granted(3);

@@ -36,7 +36,7 @@ fn so_do_general_transactions_deleted_ranges_client_urls_and_long_values() {
     ] {
         let id = cluster.call(2, Call::parse(line.as_bytes()).expect("a request"));
         cluster.settle();
-        assert_eq!(outcome(&cluster, id).map_err(|it| it.code), Err(ErrorCode::Version));
+        assert_eq!(outcome(&cluster, id).map_err(|failure| failure.code), Err(ErrorCode::Version));
     }
     let reading = br#"{"op":"transact","then":[{"op":"scan","key":"k"}]}"#;
     let id = cluster.call(2, Call::parse(reading).expect("a request"));
@@ -52,7 +52,7 @@ fn a_leader_that_knows_only_version_1_is_not_sent_one() {
     cluster.nodes.get_mut(&2).expect("it runs").replica.on_peer_up(NodeId(1), 1);
     let id = cluster.request(2, comparison(), None);
     assert_eq!(cluster.take(2, 1), []);
-    assert_eq!(outcome(&cluster, id).map_err(|it| it.code), Err(ErrorCode::Version));
+    assert_eq!(outcome(&cluster, id).map_err(|failure| failure.code), Err(ErrorCode::Version));
 }
 
 #[test]
@@ -105,7 +105,8 @@ fn it_is_also_refused_by_the_leader_if_the_follower_has_noticed_nothing() {
         r#"{"grant_role":{"user":"root","role":"root"}}"#,
         r#"{"enable":{"secret":"AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="}}"#,
     ];
-    let changes = changes.map(|it| Request::EtcdAuthChange(serde_json::from_str(it).expect(it)));
+    let changes =
+        changes.map(|json| Request::EtcdAuthChange(serde_json::from_str(json).expect(json)));
     for request in [Request::UpgradeFinalize].into_iter().chain(changes) {
         let id = cluster.request(1, request, None);
         cluster.settle_between(&[1, 2]);

@@ -1,4 +1,5 @@
-//! A new leader asks a majority for the ages of the unlogged leases, page by page.
+//! The *recall*: a new leader asks a majority of the voters, page by page, how long ago each
+//! unlogged lease was renewed. From these ages it computes the leases' deadlines.
 
 use std::time::Duration;
 
@@ -12,17 +13,18 @@ use crate::raft_mode::responder::RaftResponder;
 use crate::term::Index;
 use crate::time::Time;
 
-/// For so many election timeouts, reads wait for the recall. Then they report the TTL of the leases
-/// that it has not reached.
+/// How many election timeouts a read of remaining times waits for the voters to report the leases'
+/// ages. After that, a lease of unknown age is shown with its full TTL.
 const READ_WAIT_TIMEOUTS: u32 = 2;
 
-/// The progress of a leader's recall.
+/// A new leader's progress in asking the voters how long ago each unlogged lease was renewed.
 #[derive(Debug, Default)]
 pub(super) struct LeaseAgeRecovery {
     awaited_until: Time,
-    /// The position of the last lease that was asked for.
+    /// The last lease whose age was requested. The next page starts after it.
     cursor: Option<(u64, LeaseId)>,
-    /// The open poll, and the lowest ages in its answers.
+    /// The poll for the current page, and the lowest age in milliseconds reported for each of its
+    /// leases.
     page: Option<(OpenLeasePoll, Vec<u64>)>,
     is_complete: bool,
 }
@@ -37,8 +39,9 @@ impl LeaseAgeRecovery {
         !self.is_complete && now < self.awaited_until
     }
 
-    /// This node's own ages count only once it has applied the entries of former leaders, and each
-    /// change of the voters.
+    /// Whether the next page can be requested. A majority must have answered the current page. This
+    /// node must also have applied the former leaders' entries and each change of the voters, or
+    /// its own ages would not be valid.
     pub(super) fn may_advance(&self, raft: &Raft) -> bool {
         let is_applied = |index: Index| index.0 <= raft.applied_index();
         !self.is_complete
@@ -48,7 +51,8 @@ impl LeaseAgeRecovery {
             && self.page.as_ref().is_none_or(|(poll, _)| poll.has_majority(raft))
     }
 
-    /// Sets the deadlines of a page that a majority has answered, and asks for the next one.
+    /// Sets the deadlines of the page of leases that a majority has answered, and requests the next
+    /// page.
     pub(super) fn advance(
         &mut self,
         deadlines: &mut LeaseDeadlines,
@@ -63,7 +67,8 @@ impl LeaseAgeRecovery {
             for (lease, age_ms) in poll.leases().iter().zip(ages_ms) {
                 self.conclude(*lease, Duration::from_millis(age_ms), deadlines, replica);
             }
-            // Later grants get their deadlines when they are applied.
+            // A short page is the last. Leases granted later get a deadline when the grant is
+            // applied.
             self.is_complete = poll.leases().len() < POLLED_LEASES_MAX;
         }
         let next = replica.state().leases.unlogged_after(self.cursor).take(POLLED_LEASES_MAX);
@@ -94,7 +99,9 @@ impl LeaseAgeRecovery {
         }
     }
 
-    /// A deadline of this term stays: its renewal is later than all that former leaders confirmed.
+    /// Sets a lease's deadline from the voters' lowest `age` and this node's own. An existing
+    /// deadline stays: it comes from a renewal in this term, which is newer than any under a former
+    /// leader.
     fn conclude(
         &self,
         id: LeaseId,

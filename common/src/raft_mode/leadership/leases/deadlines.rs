@@ -1,11 +1,11 @@
-//! When the unlogged leases end, in the leader's running time.
+//! The deadlines of the unlogged leases, in the leader's running time (which excludes stalls).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::identity::LeaseId;
 use crate::time::Time;
 
-/// A lease that has no deadline yet does not expire.
+/// The deadlines of leases, indexed by lease and by time. A lease without one does not expire.
 ///
 /// Invariant: both collections have the same pairs.
 #[derive(Debug, Default)]
@@ -32,7 +32,7 @@ impl LeaseDeadlines {
         }
     }
 
-    /// The leases whose time is over, the earliest first.
+    /// The leases whose deadline has passed, the earliest first.
     pub(super) fn due(&self, now: Time) -> impl Iterator<Item = LeaseId> {
         self.by_time.iter().take_while(move |(at, _)| *at <= now).map(|(_, lease)| *lease)
     }

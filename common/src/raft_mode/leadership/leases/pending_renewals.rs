@@ -1,4 +1,5 @@
-//! The renewals that wait at a leader for a majority, and for the entries before them.
+//! The renewals of unlogged leases that wait at the leader. Each waits until a majority remembers
+//! it, and until the log entries before it are applied.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -19,10 +20,13 @@ use crate::raft_mode::replica::Replica;
 use crate::raft_mode::responder::{LeaderRequestOrigin, RaftResponder};
 use crate::term::Index;
 
-/// More than three nodes let wait. Further renewals go to the log, which has limits of its own.
+/// The most renewals that may wait: more than the pending requests of three nodes. Further renewals
+/// go through the log, which has its own limits.
 const WAITING_MAX: usize = 65_536;
 
-/// The renewals in the order of their arrival.
+/// The unanswered lease renewals, in order of arrival. A renewal is *judged* (its outcome is
+/// decided) when the entries before it are applied, and *remembered* when a majority has answered
+/// its poll.
 ///
 /// Invariant: `judged` and `unjudged` together have the same renewals, in the same order, as
 /// `remembered`, `polls` and `unpolled`.
@@ -30,7 +34,7 @@ const WAITING_MAX: usize = 65_536;
 pub(super) struct PendingLeaseRenewals {
     judged: VecDeque<(LeaderRequestOrigin, Answered)>,
     unjudged: VecDeque<PendingLeaseRenewal>,
-    /// How many a majority remembers.
+    /// How many of the oldest renewals a majority of the voters has acknowledged.
     remembered: usize,
     polls: VecDeque<OpenLeasePoll>,
     unpolled: Vec<LeaseId>,
@@ -42,13 +46,14 @@ struct PendingLeaseRenewal {
     origin: Origin,
     etcd_user: Option<EtcdUser>,
     lease: LeaseId,
-    /// The last entry of the log at its arrival.
+    /// The last log index when the renewal arrived. Its outcome is decided once that is applied.
     after: Index,
 }
 
 impl PendingLeaseRenewals {
-    /// Takes a renewal of an unlogged lease, and returns the lease with its TTL. One that would be
-    /// refused is left to the log, where an entry under way may yet grant its lease.
+    /// Queues `command` if it renews an unlogged lease, and returns the lease and its TTL. Returns
+    /// `None` if the command must go through the log. That includes a renewal that would be refused
+    /// now, because an unapplied entry may yet grant its lease.
     pub(super) fn accept(
         &mut self,
         replica: &Replica,
@@ -57,7 +62,8 @@ impl PendingLeaseRenewals {
     ) -> Option<(LeaseId, Duration)> {
         let state = replica.state();
         let is_full = self.judged.len() + self.unjudged.len() >= WAITING_MAX;
-        // An earlier release may have restored unlogged leases from a backup.
+        // Check the version too: an earlier release may have restored unlogged leases from a
+        // backup.
         let is_in_use = replica.raft().version() >= 3 && state.leases.has_unlogged();
         if is_full || command.len() > RENEWAL_BYTES_MAX || !is_in_use {
             return None;
@@ -67,7 +73,7 @@ impl PendingLeaseRenewals {
         let etcd_user = command.etcd_user().cloned();
         let lease = renewed_lease(request)?;
         state.authorize(etcd_user.as_ref(), request).ok()?;
-        // A request id needs no entry, since a repeated renewal is harmless. A `once` id does.
+        // A request id needs no log entry, since renewing twice is harmless. A `once` id needs one.
         let ttl_ms = state.renewable(&origin, lease).filter(|_| origin.once.is_none())?.ttl_ms;
         let after = replica.raft().log().last().index;
         self.unjudged.push_back(PendingLeaseRenewal { requester, origin, etcd_user, lease, after });
@@ -76,23 +82,28 @@ impl PendingLeaseRenewals {
         Some((lease, Duration::from_millis(ttl_ms)))
     }
 
-    /// The leases whose renewals wait for no entry after this one.
+    /// The leases with an undecided renewal that waits only for entries up to `last`.
     pub(super) fn waiting_for(&self, last: Index) -> impl Iterator<Item = LeaseId> {
-        self.unjudged.iter().take_while(move |it| it.after <= last).map(|it| it.lease)
+        self.unjudged
+            .iter()
+            .take_while(move |renewal| renewal.after <= last)
+            .map(|renewal| renewal.lease)
     }
 
-    /// Finds the outcomes of the renewals that follow the last applied entry.
+    /// Decides the outcome of each renewal whose preceding log entries are all applied.
     pub(super) fn judge(&mut self, replica: &Replica) {
         let state = replica.state();
         let applied = Index(replica.raft().applied_index());
-        let count = self.unjudged.partition_point(|it| it.after <= applied);
+        let count = self.unjudged.partition_point(|renewal| renewal.after <= applied);
         for PendingLeaseRenewal { requester, origin, etcd_user, lease, .. } in
             self.unjudged.drain(..count)
         {
             let outcome = match state.renewable(&origin, lease) {
-                Some(it) => {
-                    Outcome::Leased { lease, ttl_ms: it.ttl_ms, keys: it.keys.len() as u64 }
-                }
+                Some(renewed) => Outcome::Leased {
+                    lease,
+                    ttl_ms: renewed.ttl_ms,
+                    keys: renewed.keys.len() as u64,
+                },
                 None if state.leases.get(lease).is_some() => {
                     let failure = Failure::new(ErrorCode::Overloaded, "the lease has just changed");
                     let answer = Answered::refused(failure.retry_after_ms(RETRY_AFTER_MS));
@@ -109,7 +120,7 @@ impl PendingLeaseRenewals {
         }
     }
 
-    /// Notifies the voters of the renewals that have arrived.
+    /// Asks the voters to remember the renewals that have arrived since the last call.
     pub(super) fn poll(&mut self, polls: &mut u64, out: &mut RaftResponder<'_>) {
         for leases in std::mem::take(&mut self.unpolled).chunks(POLLED_LEASES_MAX) {
             self.polls.push_back(OpenLeasePoll::begin(
@@ -133,7 +144,8 @@ impl PendingLeaseRenewals {
         }
     }
 
-    /// Removes the next renewal that is both remembered and judged. Spec: Confirm.
+    /// Removes the oldest renewal, if a majority remembers it and its outcome is decided.
+    /// Spec: Confirm.
     pub(super) fn next_confirmed(
         &mut self,
         raft: &Raft,
@@ -150,6 +162,6 @@ impl PendingLeaseRenewals {
 
     pub(super) fn into_requesters(self) -> impl Iterator<Item = LeaderRequestOrigin> {
         let judged = self.judged.into_iter().map(|(requester, _)| requester);
-        judged.chain(self.unjudged.into_iter().map(|it| it.requester))
+        judged.chain(self.unjudged.into_iter().map(|renewal| renewal.requester))
     }
 }

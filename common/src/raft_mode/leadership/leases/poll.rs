@@ -1,4 +1,4 @@
-//! A question about leases that a majority of the voters must answer.
+//! A leader's poll about unlogged leases, which a majority of the voters must answer.
 
 use std::collections::BTreeSet;
 
@@ -9,18 +9,18 @@ use crate::raft_mode::responder::RaftResponder;
 use crate::term::Term;
 use crate::time::Time;
 
-/// An open poll.
+/// A poll about leases that the leader has sent, and the voters that have answered it so far.
 #[derive(Debug)]
 pub(super) struct OpenLeasePoll {
     message: LeasePoll,
-    /// Including the leader.
+    /// The voters that have answered. The leader counts itself from the start.
     answered: BTreeSet<NodeId>,
-    begun: Time,
-    sent: Time,
+    begun_at: Time,
+    sent_at: Time,
 }
 
 impl OpenLeasePoll {
-    /// Sends the poll that follows number `last`.
+    /// Sends a new poll to the voters. Increments the counter `last` to number it.
     pub(super) fn begin(
         last: &mut u64,
         question: LeaseQuestion,
@@ -32,8 +32,8 @@ impl OpenLeasePoll {
         let now = out.replica().now();
         let message = LeasePoll { term: Term(raft.term()), number: *last, question, leases };
         let answered = BTreeSet::from([out.replica().config().node]);
-        let poll = Self { message, answered, begun: now, sent: now };
-        // Polls must not pile up on the link to a silent voter.
+        let poll = Self { message, answered, begun_at: now, sent_at: now };
+        // Skip the silent voters, so that polls don't pile up on their links.
         poll.send(|voter| raft.is_heard(now, voter) || raft.is_yet_to_hear(now), out);
         poll
     }
@@ -54,12 +54,13 @@ impl OpenLeasePoll {
         raft.configuration().is_majority(|voter| self.answered.contains(&voter))
     }
 
-    /// Asks again if that is due. The pauses double, because the link may only be slow.
+    /// Resends the poll to the voters that have not answered, if a majority is still missing. The
+    /// pause doubles each time, because the link may only be slow.
     pub(super) fn repeat(&mut self, out: &mut RaftResponder<'_>) {
         let replica = out.replica();
-        let pause = self.sent.since(self.begun).max(replica.config().heartbeat_interval);
-        if replica.now() >= self.sent + pause && !self.has_majority(replica.raft()) {
-            self.sent = replica.now();
+        let pause = self.sent_at.since(self.begun_at).max(replica.config().heartbeat_interval);
+        if replica.now() >= self.sent_at + pause && !self.has_majority(replica.raft()) {
+            self.sent_at = replica.now();
             self.send(|_| true, out);
         }
     }

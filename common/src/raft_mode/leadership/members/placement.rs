@@ -6,7 +6,7 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::placement::{LeaderZone, PreferredZone, Prune, Pruned, Swap};
 use crate::raft::configuration::{Change, Configuration};
 use crate::raft_mode::leadership::members::{
-    MembershipChangePlan, check_lag, check_reserves, consequences, member_called,
+    MembershipChangePlan, check_lag, check_reserves, find_member, quorum_report,
 };
 use crate::raft_mode::message::Answered;
 use crate::raft_mode::replica::Replica;
@@ -39,7 +39,7 @@ pub(super) fn prune(
     Ok(MembershipChangePlan::Configure(next, Answered::Pruned(Pruned::from_fields(names, true))))
 }
 
-pub(super) fn prefer(
+pub(super) fn prefer_zone(
     replica: &Replica,
     now: Time,
     args: &LeaderZone,
@@ -65,7 +65,8 @@ pub(super) fn prefer(
     Ok(MembershipChangePlan::Configure(next, answer(true)))
 }
 
-/// One entry promotes the observer and marks the voter, which any leader then demotes.
+/// Plans to exchange a voter for an observer. One entry promotes the observer and marks the voter
+/// as outgoing. Whichever node leads then demotes that voter.
 pub(super) fn swap(
     replica: &Replica,
     now: Time,
@@ -74,8 +75,8 @@ pub(super) fn swap(
 ) -> Result<MembershipChangePlan, Failure> {
     let raft = replica.raft();
     let members = replica.raft().configuration();
-    let old = member_called(replica, &swap.voter)?;
-    let new = member_called(replica, &swap.observer)?;
+    let old = find_member(replica, &swap.voter)?;
+    let new = find_member(replica, &swap.observer)?;
     raft.check_change()?;
     if members.voters().count() > members.seats() {
         return Err(not_ready("a voter is about to be demoted"));
@@ -87,7 +88,7 @@ pub(super) fn swap(
         }
         let summary = format!("{observer} already votes, and {voter} does not");
         let change_report =
-            MemberChanged { summary, ..consequences(replica, now, new, members, None) };
+            MemberChanged { summary, ..quorum_report(replica, now, new, members, None) };
         return Ok(MembershipChangePlan::Answer(Answered::Member(change_report)));
     };
     let after = both.after(&Change::Demote(old)).filter(|_| old != new);
@@ -96,7 +97,7 @@ pub(super) fn swap(
     check_reserves(replica, now, &both)?;
     let Some(entry) = trial else { return Ok(MembershipChangePlan::Try(both)) };
     let [between, change_report] =
-        [&both, &after].map(|it| consequences(replica, now, new, it, Some(entry)));
+        [&both, &after].map(|next| quorum_report(replica, now, new, next, Some(entry)));
     let change_report = if between.safe { change_report } else { between };
     if *dry_run {
         return Ok(MembershipChangePlan::Answer(Answered::Member(change_report)));
@@ -111,7 +112,7 @@ pub(super) fn swap(
     Ok(MembershipChangePlan::Configure(both.with_outgoing(old), answer))
 }
 
-/// Fails if the observer can't vote now, or if the leader would undo the swap.
+/// Fails if the observer is not ready to vote, or if the leader would automatically undo the swap.
 fn check_swap(
     replica: &Replica,
     now: Time,

@@ -98,8 +98,8 @@ impl LeaseSimulation {
 
     fn judge(&mut self) {
         for (id, answer) in self.cluster.answers.drain(..) {
-            if let Answer::Reply(_, Ok(Reply::Lease(it))) = answer {
-                let until = self.promised.entry(it.lease).or_default();
+            if let Answer::Reply(_, Ok(Reply::Lease(lease))) = answer {
+                let until = self.promised.entry(lease.lease).or_default();
                 *until = (self.sent[&id] + SHORT).max(*until);
             }
         }
