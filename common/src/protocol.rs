@@ -1,10 +1,10 @@
 //! The common interface of all protocols: a deterministic `step` from an input to effects.
 //!
-//! A protocol has no clock, socket, file or thread. Its driver (the daemon, the simulator, a
-//! script) calls it with inputs and the time, and carries out the [`Effects`]. These can't be read
-//! until [`Effects::commit`] has made durable what they promise; then they become an [`Outbox`]
-//! that can be delivered. A driver that must not wait for its disk calls
-//! [`crate::node::Node::submit`] instead: then the node holds the effects until [`Input::Durable`].
+//! A protocol has no clock, socket, file or thread. Its *driver* (the daemon, the simulator or a
+//! test script) calls it with inputs and the time, and carries out the [`Effects`]. The driver
+//! can't read the effects until [`Effects::commit`] has made their log records durable, and turned
+//! them into an [`Outbox`]. A driver that must not wait for its disk calls
+//! [`crate::node::Node::submit`] instead. The node then holds the effects until [`Input::Durable`].
 
 pub mod allowance;
 mod delegated_replies;
@@ -40,12 +40,13 @@ use crate::value::Value;
 pub trait Protocol: Sized {
     /// A message to a peer.
     type Message;
-    /// A log record: what a restart reads back.
+    /// A record in the write-ahead log, which is read back at a restart.
     type Record;
-    /// A complete state, for the disk or for a peer.
+    /// A copy of the complete state, to be written to the disk or sent to a peer.
     type Snapshot;
 
-    /// Takes one input. The same record, inputs and times give the same effects, byte for byte.
+    /// Handles one input. The same stored state, inputs and times give the same effects, byte for
+    /// byte.
     fn step(
         &mut self,
         now: Time,
@@ -53,10 +54,11 @@ pub trait Protocol: Sized {
         effects: &mut Effects<Self>,
     );
 
-    /// Does work that is cheaper once for many steps; called before each [`Effects::commit`].
+    /// Does the work that is batched over many steps. The driver calls it before each
+    /// [`Effects::commit`].
     fn flush(&mut self, now: Time, effects: &mut Effects<Self>);
 
-    /// When the next [`Input::Tick`] is due. Drivers need not poll.
+    /// Returns when the driver must send the next [`Input::Tick`]; `None` if no timer is set.
     fn deadline(&self) -> Option<Time>;
 }
 
@@ -64,12 +66,12 @@ pub trait Protocol: Sized {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId {
     pub connection: u64,
-    /// Numbers the requests of the connection.
+    /// The request's sequence number within its connection.
     pub sequence: u64,
 }
 
 impl RequestId {
-    /// Less than all others.
+    /// The smallest possible id, for use as the start of a range.
     pub const FIRST: Self = Self { connection: 0, sequence: 0 };
 }
 
@@ -81,7 +83,7 @@ pub enum Recipients {
 }
 
 impl Recipients {
-    /// All of them.
+    /// Returns the receivers as a slice.
     pub fn as_slice(&self) -> &[NodeId] {
         match self {
             Self::One(node) => std::slice::from_ref(node),
@@ -100,14 +102,14 @@ pub struct Envelope<M> {
 /// An answer to a client.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Answer {
-    /// The reply. Only for `watch`, more answers follow.
+    /// The reply to a request. It is the last answer, except for a `watch` that has started.
     Reply(Header, Result<Reply, Failure>),
-    /// A line of a watch after its reply.
+    /// A line of a watch's stream, which follows the watch's reply.
     Watch(WatchLine),
 }
 
 impl Answer {
-    /// Whether it is the last answer to its request.
+    /// Whether no further answers to the same request will follow.
     pub fn is_last(&self) -> bool {
         match self {
             Self::Reply(_, outcome) => !matches!(outcome, Ok(Reply::Watch(_))),
@@ -116,7 +118,7 @@ impl Answer {
     }
 }
 
-/// Work for the driver, done while the node goes on.
+/// Work that the driver does in the background, while the node keeps running.
 #[derive(Debug)]
 pub enum Task<S> {
     /// Write the snapshot to the disk. Answered by [`Input::SnapshotWritten`] or
@@ -124,15 +126,17 @@ pub enum Task<S> {
     WriteSnapshot(S),
     /// Send the snapshot on the disk to a connected peer. Answered by [`Input::SnapshotSent`].
     SendSnapshot(NodeId),
-    /// Check whether the node with this key is at this address. Answered by [`Input::Verified`].
+    /// Check that the node with this id and key answers at this address. Answered by
+    /// [`Input::Verified`].
     Verify(NodeId, PublicKey, String),
-    /// Store a new key beside the one in use. Answered by [`Input::KeyMade`].
+    /// Generate a new key pair, and store it beside the one in use. Answered by [`Input::KeyMade`].
     MakeKey,
-    /// Answer a node that has asked to join. They are answered in the order of their requests.
+    /// Send this answer to a node that has asked to join. Answers come in the order of the
+    /// requests.
     Receive(NodeId, Reception),
-    /// The log up to here is covered by this kind of snapshot, and can be deleted.
+    /// A snapshot of this kind covers the log up to this position, so that part can be deleted.
     Release(Kind, u64),
-    /// The node is no longer a member: stop it.
+    /// Stop the node, because it is no longer a member.
     Retire,
 }
 
@@ -141,17 +145,18 @@ pub enum Task<S> {
 pub struct Change {
     pub key: Key,
     pub kind: EventKind,
-    /// Of the change.
+    /// The revision at which the change was made.
     pub revision: u64,
     /// The old value; `None` if the key did not exist.
     pub before: Option<Value>,
     /// The new value; `None` if the key does not exist any more.
     pub after: Option<Value>,
-    /// Who made it, if that is known.
+    /// The user who made the change, if known.
     pub actor: Option<Actor>,
 }
 
-/// What one or more steps want done. Can't be read before [`Effects::commit`].
+/// What one or more steps ask the driver to do: save records, send messages, answer clients and run
+/// tasks. Only the early effects are available before [`Effects::commit`].
 #[derive(Debug)]
 pub struct Effects<P: Protocol> {
     records: Vec<P::Record>,
@@ -160,14 +165,15 @@ pub struct Effects<P: Protocol> {
     messages: Vec<(DurabilityRequirement, Envelope<P::Message>)>,
     disconnects: Vec<(DurabilityRequirement, NodeId)>,
     answers: Vec<(RequestId, Answer)>,
-    /// One for each of `answers`. Kept apart, so that watch lines can leave without a copy.
+    /// What must be durable before each of `answers` is sent. It is a separate list, so that
+    /// `answers`, with its many watch lines, can be passed on without copying.
     answer_needs: Vec<DurabilityRequirement>,
     changes: Vec<Change>,
     events: Vec<Observed>,
     /// The Lamport clock of the current step.
     clock: u64,
     pub(crate) allowance: BatchLogSpaceBudget,
-    /// Of the effects that are added next.
+    /// What must be durable before the effects that are added from now on may leave the node.
     needs: DurabilityRequirement,
     pub(crate) saving: FlushSaveMode,
 }
@@ -193,31 +199,34 @@ impl<P: Protocol> Default for Effects<P> {
 }
 
 impl<P: Protocol> Effects<P> {
-    /// No effects yet, with the memory of an earlier [`Outbox::answers`].
+    /// Creates empty effects that reuse the allocation of an earlier [`Outbox::answers`].
     pub fn reusing(mut answers: Vec<(RequestId, Answer)>) -> Self {
         answers.clear();
         Self { answers, ..Self::default() }
     }
 
-    /// Adds a record to the log.
+    /// Adds a record that the commit will write to the log.
     pub fn persist(&mut self, record: P::Record) {
         self.records.push(record);
     }
 
-    /// The records that the commit will write.
+    /// Returns the records that the commit will write.
     pub fn records(&self) -> &[P::Record] {
         &self.records
     }
 
-    /// Sends `message` before the commit, since it promises nothing about this node's disk: so a
-    /// leader's sync and its followers' overlap (Raft thesis §10.2.1). The events so far leave with
-    /// it, or a trace could show the message's effect before its cause.
+    /// Sends `message` without waiting for the commit. The message must promise nothing about this
+    /// node's disk. This lets a leader and its followers sync in parallel (Raft thesis §10.2.1).
+    ///
+    /// The events so far are released with the message, so that no trace shows its effect before
+    /// its cause.
     pub fn send_early(&mut self, to: Recipients, message: P::Message) {
         self.release_early_events();
         self.early.messages.push(Envelope { to, message });
     }
 
-    /// The effects that `add` adds wait only until this part of the state is durable.
+    /// Runs `add`. The effects that it adds wait only until the state that `needs` names is
+    /// durable.
     pub(crate) fn needing<T>(
         &mut self,
         needs: DurabilityRequirement,
@@ -229,24 +238,25 @@ impl<P: Protocol> Effects<P> {
         result
     }
 
-    /// A sync has ended, so the events that say what the disk has may leave in their order.
+    /// Releases all events so far, in order. A sync has just ended, so this includes those that
+    /// report it.
     pub(crate) fn release_durable_events(&mut self) {
         self.early.events.append(&mut self.events);
     }
 
-    /// Releases the events so far, except those that say what the disk has.
+    /// Releases the events so far ahead of the commit, except those that report a disk sync.
     fn release_early_events(&mut self) {
         let released = self.events.extract_if(.., |observed| !observed.event.tells_of_disk());
         self.early.events.extend(released);
     }
 
-    /// Answers a request before the commit: a majority already has the write, so the answer holds
-    /// whatever this node's disk does.
+    /// Answers a request without waiting for the commit. The answer must hold whatever happens to
+    /// this node's disk, for example because a majority already has the write.
     pub fn answer_early(&mut self, to: RequestId, answer: Answer) {
         self.early.answers.push((to, answer));
     }
 
-    /// Calls `amend` with all answers so far, which it may change.
+    /// Calls `amend` on each answer added so far, so that it can modify the answer.
     pub fn amend_answers(&mut self, mut amend: impl FnMut(RequestId, &mut Answer)) {
         let answers = self.early.answers.iter_mut().chain(&mut self.answers);
         for (request, answer) in answers {
@@ -265,12 +275,12 @@ impl<P: Protocol> Effects<P> {
         });
     }
 
-    /// Takes what may leave before the commit.
+    /// Takes the effects that may be delivered before the commit.
     pub fn take_early(&mut self) -> Outbox<P> {
         std::mem::take(&mut self.early)
     }
 
-    /// Adds work for the driver.
+    /// Adds background work for the driver.
     pub fn task(&mut self, task: Task<P::Snapshot>) {
         let only_reads = matches!(task, Task::SendSnapshot(_) | Task::Verify(..));
         self.tasks
@@ -295,7 +305,7 @@ impl<P: Protocol> Effects<P> {
         self.disconnects.push((self.needs, peer));
     }
 
-    /// Answers a request.
+    /// Answers a request, once the state that the answer depends on is durable.
     pub fn answer(&mut self, to: RequestId, answer: Answer) {
         self.answers.push((to, answer));
         self.answer_needs.push(self.needs);
@@ -306,61 +316,62 @@ impl<P: Protocol> Effects<P> {
         self.changes.push(change);
     }
 
-    /// Sets the Lamport clock of the events that follow.
+    /// Sets the Lamport clock with which the following events are stamped.
     pub fn set_clock(&mut self, clock: u64) {
         self.clock = clock;
     }
 
-    /// Records an event.
+    /// Records an event for logs, traces and checkers.
     pub fn observe(&mut self, event: impl Into<Event>) {
         self.events.push(Observed { lamport: self.clock, event: event.into() });
     }
 
-    /// The number of events so far. If a step does not change it, the step has observed nothing.
+    /// Returns the number of events so far. Compare it before and after a step to see if it emitted
+    /// any.
     pub fn observed(&self) -> usize {
         self.early.events.len() + self.events.len()
     }
 
-    /// Makes the records durable, if there are any, and only then returns what may leave the node.
+    /// Makes the records durable, if there are any, and only then returns the effects to deliver.
     ///
     /// # Errors
     ///
-    /// The disk has failed: nothing may leave, and the node must not go on.
+    /// The disk has failed. Nothing may be delivered, and the node must stop.
     pub fn commit(self, storage: &mut impl Save<P::Record>) -> io::Result<Outbox<P>> {
         if !self.records.is_empty() {
             storage.save(&self.records)?;
         }
         Ok(Outbox {
-            messages: all(self.messages),
-            disconnects: all(self.disconnects),
+            messages: without_needs(self.messages),
+            disconnects: without_needs(self.disconnects),
             answers: self.answers,
-            tasks: all(self.tasks),
+            tasks: without_needs(self.tasks),
             events: self.events,
         })
     }
 }
 
-fn all<T>(effects: Vec<(DurabilityRequirement, T)>) -> Vec<T> {
+fn without_needs<T>(effects: Vec<(DurabilityRequirement, T)>) -> Vec<T> {
     effects.into_iter().map(|(_, effect)| effect).collect()
 }
 
-/// What may leave the node.
+/// The effects that the driver may deliver now, because all that they depend on is durable.
 #[derive(Debug)]
 pub struct Outbox<P: Protocol> {
-    /// In the order in which to send them.
+    /// The messages to peers, in the order in which to send them.
     pub messages: Vec<Envelope<P::Message>>,
     /// Connections to close after the messages were sent.
     pub disconnects: Vec<NodeId>,
-    /// In the order in which to send them.
+    /// The answers to clients, in the order in which to send them.
     pub answers: Vec<(RequestId, Answer)>,
-    /// Work for the driver.
+    /// Background work for the driver.
     pub tasks: Vec<Task<P::Snapshot>>,
-    /// For logs, traces and checkers, in order.
+    /// The events for logs, traces and checkers, in order.
     pub events: Vec<Observed>,
 }
 
 impl<P: Protocol> Outbox<P> {
-    /// The events without their times.
+    /// Returns the events without their Lamport clocks.
     pub fn events(&self) -> impl Iterator<Item = &Event> {
         self.events.iter().map(|observed| &observed.event)
     }

@@ -1,19 +1,20 @@
 //! Limits what a node adds to its log on its own, so that no batch needs more disk space than
 //! there is.
 //!
-//! Space for an input is reserved before the node accepts it; otherwise the node learns that the
-//! disk is full. But a small input may cause large writes, at once or later: a prefix is deleted, a
-//! write arrives that others have waited for, or a leader is elected. Such work is done in pieces,
-//! and each piece asks here for space. A piece that does not fit waits for the next batch, and its
-//! space is reserved before that batch is saved.
+//! The node reserves disk space for an input before it accepts the input, and so learns in time
+//! that the disk is full. But a small input may cause large writes, at once or later: a prefix is
+//! deleted, a write arrives that others have waited for, or a leader is elected. Such work is done
+//! in pieces, and each piece asks [`Effects::may_add`] for space. A piece that does not fit waits
+//! for the next batch, and its space is reserved before that batch is saved.
 
 use crate::protocol::{Effects, Protocol};
 
-/// How many bytes the node may still add on its own in this batch.
+/// How many bytes the node may still add to its log in this batch, beyond those reserved for
+/// inputs.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BatchLogSpaceBudget {
     left: usize,
-    /// The longest piece that had to wait, in bytes.
+    /// The size in bytes of the largest write that did not fit into this batch; 0 if all did.
     pub(crate) lacked: usize,
 }
 
@@ -23,7 +24,7 @@ impl BatchLogSpaceBudget {
     }
 }
 
-/// No limit, for drivers without a disk.
+/// The default has no limit, which suits drivers without a disk.
 impl Default for BatchLogSpaceBudget {
     fn default() -> Self {
         Self::of(u64::MAX)
@@ -31,8 +32,8 @@ impl Default for BatchLogSpaceBudget {
 }
 
 impl<P: Protocol> Effects<P> {
-    /// Whether a piece of so many bytes may be added to the log. If not, ask again in the next
-    /// batch.
+    /// Takes `bytes` from this batch's budget of log space. Returns false if they don't fit: the
+    /// caller must then leave its write out, and try again in the next batch.
     pub fn may_add(&mut self, bytes: usize) -> bool {
         let fits = bytes <= self.allowance.left;
         if fits {
@@ -43,23 +44,23 @@ impl<P: Protocol> Effects<P> {
         fits
     }
 
-    /// How many bytes may still be added.
+    /// Returns how many bytes of this batch's budget of log space are left.
     pub fn bytes_left(&self) -> usize {
         self.allowance.left
     }
 
-    /// The released name of [`Self::bytes_left`].
+    /// The former name of [`Self::bytes_left`], kept for compatibility.
     #[doc(hidden)]
     pub fn room(&self) -> usize {
         self.bytes_left()
     }
 
-    /// Whether a piece has to wait for the next batch.
+    /// Whether [`Self::may_add`] has refused a write in this batch.
     pub fn lacks_space(&self) -> bool {
         self.allowance.lacked > 0
     }
 
-    /// The released name of [`Self::lacks_space`].
+    /// The former name of [`Self::lacks_space`], kept for compatibility.
     #[doc(hidden)]
     pub fn lacks_room(&self) -> bool {
         self.lacks_space()

@@ -1,4 +1,4 @@
-//! Replies that a node's driver builds, because the core has no secrets and no threads.
+//! Replies that the driver builds, because they need secrets or threads, which the core lacks.
 
 use crate::identity::InvitationId;
 use crate::ops::backup::{Backup, BackupPiece};
@@ -15,18 +15,19 @@ pub struct Delegated {
     pub facts: ReplyFacts,
 }
 
-/// What the core contributes to such a reply. It is exhaustive, so that a driver which lacks a
-/// reply does not compile.
+/// The facts from which the driver builds a [`Delegated`] reply. The enum is exhaustive on purpose,
+/// so that a driver that misses a new kind of reply fails to compile.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ReplyFacts {
-    /// The invitation is stored, at this index of the log; 0 without a log.
+    /// The invitation was stored at this index of the Raft log; 0 if there is no log.
     Invited { invitation: InvitationId, index: u64 },
-    /// The client may have this backup, and the state is fresh enough for it.
+    /// The client is permitted to take this backup, and the node's state is fresh enough for it.
     BackupAllowed(Backup),
 }
 
 impl ReplyFacts {
-    /// The reply under a driver that builds none: it has no token and no data.
+    /// The fallback reply if the driver builds none: an invitation without a token, or a backup
+    /// without data.
     pub(crate) fn into_bare_reply(self) -> Reply {
         match self {
             Self::Invited { invitation, index } => {

@@ -1,8 +1,8 @@
-//! Effects that wait for a sync while the node continues to work.
+//! Holds effects back until their records are synced to disk, while the node continues to work.
 //!
-//! Records are saved in groups, and one group is being synced at a time. So an effect waits for
-//! nothing, for that group, or for the next one. Effects with the same [`DurabilityRequirement`] keep their
-//! order, and so do the answers to one connection.
+//! Records are saved in groups, and only one group is synced at a time. So an effect waits for
+//! nothing, for the running group, or for the next one. Effects with the same
+//! [`DurabilityRequirement`] keep their order, and so do the answers to one connection.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,16 +14,16 @@ use crate::ops::reply::Reply;
 use crate::protocol::{Answer, Delegated, Effects, Outbox, Protocol, Recipients, RequestId};
 use crate::sizes::LISTS_MAX;
 
-/// The most messages or answers that wait for one group. Only a disk that hangs gets this far.
-/// Further messages are dropped, as a broken link would drop them.
+/// The most messages, or answers, that may wait for one sync. Only a hanging disk reaches this
+/// limit. Further messages are dropped, as a broken link would drop them.
 const HELD_MAX: usize = 65_536;
 
-/// The most pages of keys that wait for one group. A disk that syncs within a second never gets
-/// this far.
+/// The most replies with pages of keys that may wait for one sync. A disk that syncs within a
+/// second never reaches this limit.
 const PAGES_MAX: usize = 2 * LISTS_MAX;
 
-/// A group of records that is on its way to the disk. Only the node makes one. Its driver returns
-/// it with [`crate::protocol::Input::Durable`] after the sync.
+/// Identifies a group of records that is being synced to the disk. The node creates it, and the
+/// driver returns it with [`crate::protocol::Input::Durable`] after the sync.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Group(pub(crate) u64);
 
@@ -32,28 +32,28 @@ pub struct Group(pub(crate) u64);
 pub(crate) enum DurabilityRequirement {
     #[default]
     Nothing,
-    /// The node's identity and its members.
+    /// The node's identity and its list of members.
     Identity,
     Raft,
     Causal,
-    /// Both `Identity` and `Causal`: all that clients may see. Raft shows them only what a majority
-    /// has.
+    /// Both `Identity` and `Causal`, which is all that clients can see. `Raft` is not needed,
+    /// because raft mode shows clients only what a majority has stored.
     Visible,
 }
 
 /// What a flush does with unsaved changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum FlushSaveMode {
-    /// The changes are saved and durable before the next step: [`Effects::commit`].
+    /// The changes are saved by [`Effects::commit`], and are durable before the next step.
     #[default]
     Blocking,
-    /// The changes are saved as a new group.
+    /// The changes are saved as a new group of records, which is synced in the background.
     Begun,
-    /// The changes are left for later, because a group is being synced.
+    /// The changes are not saved yet, because the previous group of records is still being synced.
     Postponed,
 }
 
-/// The group that an effect waits for.
+/// Which disk sync an effect waits for: none (`Over`), the one in progress, or the one after it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum AwaitedSyncGroup {
     Over,
@@ -62,7 +62,8 @@ pub(crate) enum AwaitedSyncGroup {
 }
 
 impl AwaitedSyncGroup {
-    /// What an effect waits for that shows this node's identity or its members.
+    /// The sync that an effect must wait for, if it reveals this node's identity or its list of
+    /// members.
     pub(crate) fn of(membership: &Membership) -> Self {
         match (membership.is_unsaved(), membership.is_syncing()) {
             (true, _) => Self::Next,
@@ -72,24 +73,25 @@ impl AwaitedSyncGroup {
     }
 }
 
-/// The effects that have not left yet.
+/// The effects that are held back until a disk sync completes.
 pub(crate) struct EffectsAwaitingSync<P: Protocol> {
-    /// By [`AwaitedSyncGroup`].
+    /// One queue for each [`AwaitedSyncGroup`], indexed by that enum.
     stages: [EffectQueue<P>; 3],
 }
 
 struct EffectQueue<P: Protocol> {
     outbox: Outbox<P>,
     delegated: Vec<Delegated>,
-    /// The connections that have answers in it.
+    /// The connections that have answers in this queue.
     connections: BTreeSet<u64>,
-    /// The requests whose answers in it are pages of keys.
+    /// The requests whose answers in this queue are pages of keys.
     pages: BTreeSet<RequestId>,
 }
 
 impl<P: Protocol> fmt::Debug for EffectsAwaitingSync<P> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let counts = |it: &EffectQueue<P>| (it.outbox.messages.len(), it.outbox.answers.len());
+        let counts =
+            |queue: &EffectQueue<P>| (queue.outbox.messages.len(), queue.outbox.answers.len());
         formatter.debug_list().entries(self.stages.iter().map(counts)).finish()
     }
 }
@@ -107,7 +109,8 @@ impl<P: Protocol> Default for EffectsAwaitingSync<P> {
 }
 
 impl<P: Protocol> EffectsAwaitingSync<P> {
-    /// Keeps the effects that have to wait, and returns all that may leave.
+    /// Queues each effect for the sync that `wait` names for it, and returns all effects that may
+    /// be delivered now.
     pub(crate) fn pass(
         &mut self,
         effects: Effects<P>,
@@ -140,8 +143,8 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         delegated: Vec<(DurabilityRequirement, Delegated)>,
         wait: impl Fn(DurabilityRequirement) -> AwaitedSyncGroup,
     ) -> Vec<Delegated> {
-        for (needs, it) in delegated {
-            self.stages[wait(needs) as usize].delegated.push(it);
+        for (needs, reply) in delegated {
+            self.stages[wait(needs) as usize].delegated.push(reply);
         }
         std::mem::take(&mut self.stages[AwaitedSyncGroup::Over as usize].delegated)
     }
@@ -178,17 +181,18 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         &mut self.stages[wait as usize].outbox
     }
 
-    /// What the last answer to a connection waits for.
+    /// The latest sync for which any held answer to `connection` waits.
     pub(crate) fn wait_of(&self, connection: u64) -> AwaitedSyncGroup {
-        let has_it =
+        let has_answers =
             |wait: &AwaitedSyncGroup| self.stages[*wait as usize].connections.contains(&connection);
         [AwaitedSyncGroup::Next, AwaitedSyncGroup::Running]
             .into_iter()
-            .find(has_it)
+            .find(has_answers)
             .unwrap_or(AwaitedSyncGroup::Over)
     }
 
-    /// The next group is being synced.
+    /// Call this when a sync starts: the effects that waited for the next sync now wait for this
+    /// one.
     pub(crate) fn begin(&mut self) {
         assert!(
             self.stages[AwaitedSyncGroup::Running as usize].connections.is_empty(),
@@ -197,7 +201,8 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         self.stages.swap(AwaitedSyncGroup::Running as usize, AwaitedSyncGroup::Next as usize);
     }
 
-    /// The running group is durable.
+    /// Call this when the running sync has completed: the next `pass` returns the effects that
+    /// waited.
     pub(crate) fn release(&mut self) {
         let running = &mut self.stages[AwaitedSyncGroup::Running as usize];
         running.connections.clear();
@@ -208,13 +213,15 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         self.outbox(AwaitedSyncGroup::Over).append(released);
     }
 
-    /// Nobody reads the answers to `request` any more.
+    /// Drops the held answers to `request`, whose client no longer reads them.
     pub(crate) fn abandon(&mut self, request: RequestId) {
         for stage in &mut self.stages {
-            stage.delegated.retain(|it| it.request != request);
+            stage.delegated.retain(|reply| reply.request != request);
         }
-        let has_it = |stage: &&mut EffectQueue<P>| stage.connections.contains(&request.connection);
-        for EffectQueue { outbox, connections, pages, .. } in self.stages.iter_mut().filter(has_it)
+        let has_answers =
+            |stage: &&mut EffectQueue<P>| stage.connections.contains(&request.connection);
+        for EffectQueue { outbox, connections, pages, .. } in
+            self.stages.iter_mut().filter(has_answers)
         {
             outbox.answers.retain(|(to, _)| *to != request);
             pages.remove(&request);
@@ -224,7 +231,8 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         }
     }
 
-    /// There is a new link to `peer`: what was meant for the previous one is dropped.
+    /// Drops the held messages and disconnects for `peer`. Call this when it has reconnected, since
+    /// they were meant for the previous link.
     pub(crate) fn forget(&mut self, peer: NodeId) {
         for EffectQueue { outbox, .. } in &mut self.stages {
             outbox.disconnects.retain(|other| *other != peer);
@@ -239,7 +247,7 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
         }
     }
 
-    /// Whether so many answers wait that watches must not add more.
+    /// Whether so many answers wait for a sync that watches must not add more.
     pub(crate) fn is_full(&self) -> bool {
         self.stages[AwaitedSyncGroup::Next as usize].outbox.answers.len() > HELD_MAX
             || self.stages[AwaitedSyncGroup::Running as usize].outbox.answers.len() > HELD_MAX
@@ -247,7 +255,8 @@ impl<P: Protocol> EffectsAwaitingSync<P> {
 }
 
 impl<P: Protocol> EffectQueue<P> {
-    /// Counts an answer that is about to wait here. One page too many becomes a refusal.
+    /// Registers an answer that is about to be queued. A page of keys beyond `PAGES_MAX` is
+    /// replaced by an `Overloaded` failure.
     fn admit(&mut self, request: RequestId, answer: &mut Answer) {
         self.connections.insert(request.connection);
         let Answer::Reply(_, outcome) = answer else { return };
@@ -266,7 +275,7 @@ impl<P: Protocol> EffectQueue<P> {
 }
 
 impl<P: Protocol> Outbox<P> {
-    /// Adds what leaves after this.
+    /// Appends the effects of `later`, to be delivered after those of this outbox.
     pub fn append(&mut self, later: Self) {
         fn append<T>(all: &mut Vec<T>, mut later: Vec<T>) {
             if all.is_empty() { *all = later } else { all.append(&mut later) }
@@ -351,8 +360,8 @@ mod tests {
     fn pass(held: &mut EffectsAwaitingSync<Node>, effects: Effects<Node>) -> Vec<u64> {
         let waits =
             |needs| matches!(needs, DurabilityRequirement::Causal | DurabilityRequirement::Visible);
-        let outbox = held.pass(effects, |it| {
-            if waits(it) { AwaitedSyncGroup::Running } else { AwaitedSyncGroup::Over }
+        let outbox = held.pass(effects, |needs| {
+            if waits(needs) { AwaitedSyncGroup::Running } else { AwaitedSyncGroup::Over }
         });
         outbox.answers.iter().map(|(to, _)| to.sequence).collect()
     }

@@ -12,13 +12,14 @@ use crate::protocol::{Group, RequestId};
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;
 
-/// An input of a protocol.
+/// An event that the driver feeds to a protocol's `step`. `M` is the protocol's type of message,
+/// and `S` its type of snapshot.
 #[expect(clippy::large_enum_variant, reason = "requests and messages are what most inputs are")]
 #[derive(Debug, Clone)]
 pub enum Input<M, S> {
-    /// Always the first input.
+    /// The node has started. This is always the first input.
     Start,
-    /// The deadline was reached.
+    /// The time that `Protocol::deadline` returned has been reached.
     Tick,
     /// A peer is connected and has passed the handshake.
     PeerUp(Box<Hello>),
@@ -26,27 +27,27 @@ pub enum Input<M, S> {
     PeerDown(NodeId),
     /// A connected peer has sent a message.
     Message { from: NodeId, message: M },
-    /// A long message is still arriving from a connected peer. Its other messages may wait behind
-    /// that one.
+    /// A long message is still arriving from a connected peer, so the peer is alive. Its other
+    /// messages may be queued behind the long one.
     Receiving(NodeId),
     /// A client has sent a request.
     Request { id: RequestId, call: Call },
-    /// Nobody reads the answers to this request any more: its client has given up, or is gone.
+    /// The client of this request has given up or disconnected, so nobody reads its answers.
     Abandoned(RequestId),
-    /// This group of records is on the disk.
+    /// The sync of this group of records has completed, so they are durable.
     Durable(Group),
     /// The free space on the disk has changed, or was measured again.
     Disk(FreeSpace),
-    /// A snapshot up to this log index is on the disk.
+    /// A Raft snapshot up to this log index has been written to the disk.
     SnapshotWritten(u64),
-    /// A snapshot of causal mode up to this position is on the disk.
+    /// A snapshot of causal mode up to this position has been written to the disk.
     CausalWritten(u64),
-    /// There was not enough space for this kind of snapshot.
+    /// A snapshot of this kind could not be written, for lack of disk space.
     SnapshotLacking(Kind),
-    /// A client's connection is writable again, so its watches can continue. The name is released,
-    /// and a variant can't have an alias.
+    /// A client's connection is writable again, so its watches can continue. The variant keeps this
+    /// name for compatibility.
     Room { connection: u64 },
-    /// The operating system's clock, in milliseconds since 1970.
+    /// A reading of the wall clock, in milliseconds since the Unix epoch.
     Wall(u64),
     /// A peer's snapshot has arrived, and is on the disk.
     SnapshotReceived(S),
@@ -58,53 +59,56 @@ pub enum Input<M, S> {
     },
     /// A node that may not be a member yet asks to join.
     Newcomer(Box<Hello>, Option<Ticket>),
-    /// A new key of this node is on the disk.
+    /// A new key pair of this node has been generated and stored. This is its public key.
     KeyMade(PublicKey),
-    /// The answer to this node's request to join. Only a refusal may come from a non-member.
+    /// The answer to this node's request to join. Only a refusal is accepted from a non-member.
     Reception(Reception),
-    /// A member says that this node was removed.
+    /// A member reports that this node was removed from the cluster.
     Removed,
-    /// Whether a node answers at the address that it gave; if not, why.
+    /// The result of checking that `node` answers at the address that it gave. An error has the
+    /// reason.
     Verified { node: NodeId, outcome: Result<(), String> },
-    /// The node is about to stop: it hands over its leadership, and takes no more requests.
+    /// The node is about to stop, so it should transfer its leadership and take no more requests.
     Retire,
-    /// The node stops: all waiting clients are notified.
+    /// The node stops now, so it must answer all waiting requests.
     Stop,
-    /// A peer that counts as connected has dialled again, so its link may have ended unnoticed.
+    /// A peer that counts as connected has dialled again, so its old link may have ended unnoticed.
     Knocked(NodeId),
-    /// A step of a node that has a cluster secret.
+    /// Progress in forming or joining a cluster by means of a shared cluster secret.
     #[doc(hidden)]
     Forming(Step),
-    /// The node will soon stop, and still serves: it notifies its peers, and answers the waits for
-    /// `stopping`.
+    /// The node will stop soon, but still serves. It notifies its peers, and answers the clients
+    /// that wait for `stopping`.
     #[doc(hidden)]
     AnnounceStop,
-    /// The node advertises this address from now on. Its links stay.
+    /// The node advertises this address from now on. Its existing links stay open.
     #[doc(hidden)]
     OwnAddress(String),
-    /// So many bytes of a snapshot were sent to a member so far.
+    /// A running snapshot transfer to `to` has sent this many bytes so far.
     #[doc(hidden)]
     SnapshotProgress { to: NodeId, bytes: u64 },
-    /// An agent asks to be enrolled, or to stay so. Only the state shows the outcome.
+    /// An agent asks to be enrolled, or to renew its enrolment. There is no reply: the driver sees
+    /// the outcome in the state.
     #[doc(hidden)]
     Enrol(Box<AgentEnrolRequest>),
-    /// A link to the agent that the entry at `index` has enrolled has begun or ended.
+    /// An agent has connected or disconnected. `index` is that of the log entry that enrolled it.
     #[doc(hidden)]
     AgentLink { index: u64, is_up: bool },
-    /// Nothing listens at the address of a member, so it has no agents.
+    /// Nothing listens at this member's address, so the member can't be serving any agents.
     #[doc(hidden)]
     PortClosed(NodeId),
-    /// The connected backups need the changes after this revision; `None` if there are none.
+    /// Continuous backups still need the changes after this revision; `None` if no backup is
+    /// connected.
     #[doc(hidden)]
     KeepChangesAfter(Option<u64>),
-    /// What a peer has sent about the last backup.
+    /// A peer has reported the last backup that it knows of.
     #[doc(hidden)]
     LastBackup(LastBackup),
 }
 
 impl<M, S> Input<M, S> {
-    /// Converts the input for a protocol inside this one. `None` for messages and snapshots, which
-    /// have other types there.
+    /// Converts the input for a nested protocol. Returns `None` for messages and snapshots, whose
+    /// types differ between protocols.
     pub fn inward<N, T>(self) -> Option<Input<N, T>> {
         Some(match self {
             Self::Message { .. } | Self::SnapshotReceived(_) => return None,
@@ -143,7 +147,8 @@ impl<M, S> Input<M, S> {
         })
     }
 
-    /// The result of writing a snapshot: `mark` is how far it goes; `None` if there was no space.
+    /// Builds the input that reports the result of writing a snapshot. `mark` is the last log
+    /// position that the snapshot covers; `None` if there was no disk space.
     pub fn written(kind: Kind, mark: Option<u64>) -> Self {
         match (kind, mark) {
             (Kind::Raft, Some(mark)) => Self::SnapshotWritten(mark),

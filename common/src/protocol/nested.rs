@@ -6,8 +6,9 @@ use crate::protocol::Change;
 use crate::protocol::{Effects, Envelope, Protocol, Task};
 
 impl<P: Protocol> Effects<P> {
-    /// Runs a step of `Q`, a protocol inside `P`, and takes over its effects. Returns the step's
-    /// result, and the changes, because only the node knows the watches.
+    /// Runs `step` of the nested protocol `Q`, and converts its effects into effects of `P`.
+    /// Returns the step's result and the changed keys, which the caller must pass on to the
+    /// watches.
     pub fn nested<Q: Protocol, T>(
         &mut self,
         message: fn(Q::Message) -> P::Message,
@@ -17,21 +18,23 @@ impl<P: Protocol> Effects<P> {
     ) -> (T, Vec<Change>) {
         let Self { clock, allowance, needs, saving, .. } = *self;
         let mut inner = Effects::<Q> { clock, allowance, needs, saving, ..Effects::default() };
-        self.trade(&mut inner);
+        self.swap_shared_lists(&mut inner);
         let result = step(&mut inner);
-        self.trade(&mut inner);
+        self.swap_shared_lists(&mut inner);
         self.allowance = inner.allowance;
         let outward = |Envelope { to, message: m }| Envelope { to, message: message(m) };
         self.records.extend(inner.records.into_iter().map(record));
         self.early.messages.extend(inner.early.messages.into_iter().map(outward));
         self.tasks.extend(inner.tasks.into_iter().map(|(needs, task)| (needs, task.map(snapshot))));
-        self.messages.extend(inner.messages.into_iter().map(|(needs, it)| (needs, outward(it))));
+        self.messages
+            .extend(inner.messages.into_iter().map(|(needs, sent)| (needs, outward(sent))));
         self.disconnects.extend(inner.disconnects);
         (result, inner.changes)
     }
 
-    /// Lends the lists that are the same for all protocols, or takes them back: nothing is copied.
-    fn trade<Q: Protocol>(&mut self, inner: &mut Effects<Q>) {
+    /// Swaps the lists whose type is the same in all protocols with those of `inner`. Swapping
+    /// before and after a nested step avoids copying them.
+    fn swap_shared_lists<Q: Protocol>(&mut self, inner: &mut Effects<Q>) {
         swap(&mut self.early.answers, &mut inner.early.answers);
         swap(&mut self.early.events, &mut inner.early.events);
         swap(&mut self.answers, &mut inner.answers);
@@ -43,7 +46,7 @@ impl<P: Protocol> Effects<P> {
 impl<S> Task<S> {
     fn map<T>(self, snapshot: fn(S) -> T) -> Task<T> {
         match self {
-            Self::WriteSnapshot(it) => Task::WriteSnapshot(snapshot(it)),
+            Self::WriteSnapshot(inner) => Task::WriteSnapshot(snapshot(inner)),
             Self::SendSnapshot(to) => Task::SendSnapshot(to),
             Self::Verify(node, key, address) => Task::Verify(node, key, address),
             Self::MakeKey => Task::MakeKey,

@@ -1,18 +1,18 @@
-//! Requests that wait for something, each with its deadline.
+//! A table of client requests that wait for an answer, each with an optional deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::protocol::RequestId;
 use crate::time::Time;
 
-/// This many requests of each connection may always wait.
+/// Each connection may have this many waiting requests, even if the table is full.
 const ALWAYS_WAITING: usize = 4;
 
-/// Waiting requests, in the order in which each connection has sent them. They cost nothing until
-/// their deadlines.
+/// Waiting requests, ordered by connection and then by arrival. An index by deadline finds those
+/// that have timed out without a scan.
 #[derive(Debug)]
 pub(crate) struct WaitingRequests<W> {
-    /// Boxed, because the map moves its values around.
+    /// The values are boxed, because a `BTreeMap` moves its values when it inserts and removes.
     all: BTreeMap<RequestId, Box<(W, Option<Time>)>>,
     deadlines: BTreeSet<(Time, RequestId)>,
 }
@@ -24,15 +24,15 @@ impl<W> Default for WaitingRequests<W> {
 }
 
 impl<W> WaitingRequests<W> {
-    /// Whether another one can be admitted. Even a full table takes a few of each connection:
-    /// greedy clients must not shut out others.
+    /// Whether `request` may be added to a table limited to `count_max`. Even a full table takes a
+    /// few requests of each connection, so that greedy clients can't shut out others.
     pub(crate) fn admits(&self, request: RequestId, count_max: usize) -> bool {
         self.len() < count_max || self.before(request).take(ALWAYS_WAITING).count() < ALWAYS_WAITING
     }
 
     pub(crate) fn add(&mut self, request: RequestId, wait: W, deadline: Option<Time>) {
         let before = self.all.insert(request, Box::new((wait, deadline)));
-        self.reorder(request, before.and_then(|it| it.1), deadline);
+        self.reorder(request, before.and_then(|entry| entry.1), deadline);
     }
 
     pub(crate) fn take(&mut self, request: RequestId) -> Option<W> {
@@ -49,20 +49,20 @@ impl<W> WaitingRequests<W> {
     }
 
     pub(crate) fn get(&self, request: RequestId) -> Option<&W> {
-        self.all.get(&request).map(|it| &it.0)
+        self.all.get(&request).map(|entry| &entry.0)
     }
 
     pub(crate) fn get_mut(&mut self, request: RequestId) -> Option<&mut W> {
-        self.all.get_mut(&request).map(|it| &mut it.0)
+        self.all.get_mut(&request).map(|entry| &mut entry.0)
     }
 
-    /// The requests of a connection.
+    /// The waiting requests of a connection, in the order in which they were sent.
     pub(crate) fn of(&self, connection: u64) -> impl DoubleEndedIterator<Item = (&RequestId, &W)> {
         let id = |sequence| RequestId { connection, sequence };
-        self.all.range(id(0)..=id(u64::MAX)).map(|(id, it)| (id, &it.0))
+        self.all.range(id(0)..=id(u64::MAX)).map(|(id, entry)| (id, &entry.0))
     }
 
-    /// The first request of a connection that fits.
+    /// The first waiting request of `connection` for which `fits` returns true.
     pub(crate) fn find(
         &mut self,
         connection: u64,
@@ -72,12 +72,14 @@ impl<W> WaitingRequests<W> {
         Some((request, self.get_mut(request)?))
     }
 
-    /// The earlier requests of the same connection.
+    /// The waiting requests that the same connection sent before `request`.
     pub(crate) fn before(
         &self,
         request: RequestId,
     ) -> impl DoubleEndedIterator<Item = (&RequestId, &W)> {
-        self.all.range(RequestId { sequence: 0, ..request }..request).map(|(id, it)| (id, &it.0))
+        self.all
+            .range(RequestId { sequence: 0, ..request }..request)
+            .map(|(id, entry)| (id, &entry.0))
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -88,27 +90,28 @@ impl<W> WaitingRequests<W> {
         self.all.is_empty()
     }
 
-    /// The next deadline.
+    /// The earliest deadline of any waiting request.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// A request that has reached its deadline. It still waits, without one.
+    /// Returns a request whose deadline has passed. The request stays in the table, but is not
+    /// returned again unless it gets a new deadline.
     pub(crate) fn next_late(&mut self, now: Time) -> Option<RequestId> {
         self.deadline().filter(|at| *at <= now)?;
         self.deadlines.pop_first().map(|(_, request)| request)
     }
 
-    /// Sets a new deadline.
+    /// Replaces a request's deadline. The new one may be earlier or later.
     pub(crate) fn postpone(&mut self, request: RequestId, deadline: Time) {
-        let Some(it) = self.all.get_mut(&request) else { return };
-        let before = it.1.replace(deadline);
+        let Some(entry) = self.all.get_mut(&request) else { return };
+        let before = entry.1.replace(deadline);
         self.reorder(request, before, Some(deadline));
     }
 
-    /// Removes all.
+    /// Removes and returns all waiting requests.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = (RequestId, W)> + use<W> {
-        std::mem::take(self).all.into_iter().map(|(id, it)| (id, it.0))
+        std::mem::take(self).all.into_iter().map(|(id, entry)| (id, entry.0))
     }
 }
 
