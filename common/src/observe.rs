@@ -1,6 +1,6 @@
-//! The events of the core, for logs, traces and checkers. Each action of the specification
-//! (`spec/DistributedDb.tla`) has a variant with the same name. The other variants are for
-//! operators, or wrap the events of a mode.
+//! The events that a node's core emits, for logs, traces and checkers. Each action of the
+//! specification (`spec/DistributedDb.tla`) has a variant with the same name. The other variants
+//! are for operators, or wrap the events of a mode.
 
 mod broadcast;
 mod causal;
@@ -23,41 +23,42 @@ use crate::key::Key;
 use crate::term::EntryId;
 use crate::term::{Ballot, Match};
 
-/// Something that a step did.
+/// An event that a node reports during a step, for logs, traces and checkers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "ev")]
 pub enum Event {
-    /// The node has started; it serves nothing yet.
+    /// The node has started, but does not serve clients yet.
     Start { incarnation: Incarnation },
-    /// A peer is connected.
+    /// A peer has connected.
     Link { peer: NodeId, name: NodeName, incarnation: Incarnation },
-    /// A peer is no longer connected.
+    /// A peer has disconnected.
     Unlink { peer: NodeId, reason: &'static str },
-    /// A client's write took effect here.
+    /// Broadcast: a client's write took effect on this node.
     Write {
-        /// Numbers this node's writes.
+        /// The write's sequence number among this node's writes.
         number: u64,
         key: Key,
         /// The write's position in logical time.
         version: Version,
         deleted: bool,
     },
-    /// A peer's write arrived.
+    /// Broadcast: a peer's write arrived.
     Deliver {
         from: NodeId,
-        /// Numbers the writes of `from`.
+        /// The write's sequence number among the writes of `from`.
         number: u64,
         key: Key,
         /// The write's position in logical time.
         version: Version,
-        /// Whether the key now holds it. If not, it holds a later one.
+        /// Whether the write was applied. If not, the key already had a later version.
         won: bool,
     },
-    /// Writes of a peer will not arrive: a gap in its count.
+    /// Broadcast: a gap in a peer's sequence numbers shows that some of its writes were lost.
     Miss { from: NodeId, writes: u64 },
-    /// The next chunk of a donor's state is asked for.
+    /// Broadcast: this node requests the next chunk of state from its donor, the peer it syncs
+    /// from.
     RequestSync { donor: NodeId, session: u64, chunk: u64 },
-    /// A chunk of this node's state was sent.
+    /// Broadcast: this node sent a chunk of its state to a peer that syncs from it.
     ServeSync {
         to: NodeId,
         session: u64,
@@ -66,127 +67,128 @@ pub enum Event {
         entries: usize,
         done: bool,
     },
-    /// A donor's chunk was merged.
+    /// Broadcast: this node merged a chunk of state from its donor, the peer it syncs from.
     MergeChunk {
         donor: NodeId,
         session: u64,
         /// The number of keys in the chunk.
         entries: usize,
-        /// How many of them changed something here.
+        /// The number of keys in the chunk that changed this node's state.
         won: usize,
         done: bool,
     },
-    /// A donor still lacks writes that were sent before this node was connected; it is asked again.
+    /// Broadcast: the peer that this node syncs from lacks writes that were sent before this node
+    /// connected. So the sync is requested again.
     DonorBehind {
-        /// The donor, whose state would have left a gap.
+        /// The peer whose state would have left a gap.
         donor: NodeId,
     },
-    /// The node serves from here on.
+    /// Broadcast: the node starts to serve clients.
     BecomeReady {
         how: Readiness,
-        /// The number of keys it holds.
+        /// The number of keys that the node holds.
         keys: u64,
     },
-    /// The states of some connected peers were merged once more.
+    /// Broadcast: a repair has merged the states of some connected peers into this node's again.
     Repair {
         /// The number of keys that changed.
         changed: u64,
     },
-    /// A member has come, or has another address.
+    /// A member has joined, or has changed its address.
     Member { id: NodeId, name: NodeName, address: String },
-    /// Raft: the node asks whether it could win an election.
+    /// Raft: the node starts a pre-vote, to ask whether it could win an election.
     BecomePreCandidate { term: u64 },
-    /// Raft: an election begins.
+    /// Raft: the node starts an election.
     BecomeCandidate {
         term: u64,
         /// The candidate's last log entry.
         last: EntryId,
     },
-    /// Raft: a vote was asked for.
+    /// Raft: the node has answered a candidate's request for its vote.
     HandleRequestVote {
         from: NodeId,
-        /// The voter's.
+        /// The term of this node, the voter.
         term: u64,
-        /// The candidate's.
+        /// The term in the candidate's request.
         asked: u64,
         ballot: Ballot,
-        /// Whether it was granted.
+        /// Whether this node granted its vote.
         granted: bool,
     },
-    /// Raft: an election was won.
+    /// Raft: the node has won an election.
     BecomeLeader { term: u64 },
-    /// Raft: leadership or a candidacy has ended.
+    /// Raft: the node has stopped being the leader or a candidate.
     StepDown { term: u64 },
     /// Raft: the leader has not heard from a majority for an election timeout.
     LoseQuorum { term: u64 },
-    /// Raft: another node leads.
+    /// Raft: the node follows another node as the leader of `term`.
     Follow { term: u64, leader: NodeId },
-    /// Raft: a command is in the leader's log.
+    /// Raft: the leader has appended a command to its log.
     Propose {
         /// The command's position in the log.
         entry: EntryId,
     },
-    /// Raft: a configuration is in the leader's log.
+    /// Raft: the leader has appended a new membership configuration to its log.
     ProposeConfiguration {
         /// The configuration's position in the log.
         index: u64,
         voters: Vec<NodeId>,
-        /// Voters and learners.
+        /// All members, voting or not.
         members: Vec<NodeId>,
-        /// Barred for good; it need not have been a member.
+        /// The node that this configuration bans permanently. It need not have been a member.
         removed: Option<NodeId>,
     },
-    /// Raft: entries of a leader have arrived.
+    /// Raft: the node has handled a leader's entries or heartbeat (AppendEntries).
     HandleAppend {
         from: NodeId,
         term: u64,
-        /// The entry before the first one.
+        /// The entry that precedes the received entries.
         prev: EntryId,
         /// The number of entries.
         entries: usize,
         /// The leader's commit index.
         commit: u64,
-        /// Numbers the rounds of reads.
+        /// The number of the leader's latest round of confirming its leadership for reads.
         round: u64,
         outcome: Match,
     },
-    /// Raft: a leader contradicts what is committed. Nothing was changed.
+    /// Raft: a leader sent entries that contradict committed ones. The log was not changed.
     Contradiction {
         from: NodeId,
-        /// The entry before those that contradict.
+        /// The index of the entry that precedes the contradicting entries.
         index: u64,
     },
     /// Raft: a follower has reported how much of the log it has.
     HandleAppended {
         from: NodeId,
         term: u64,
-        /// Numbers the rounds of reads.
+        /// The number of the read-confirmation round that the follower acknowledges.
         round: u64,
-        /// Whether it has the entries that were sent. If not, only traces get the event.
+        /// Whether the follower accepted the entries. A rejection is emitted only for traces.
         ok: bool,
-        /// The follower's last matching entry; if not `ok`, the entry after which it lacks some.
+        /// The follower's last matching index; if not `ok`, the index after which it lacks entries.
         index: u64,
     },
     /// Raft: the commit index has grown.
     AdvanceCommit { index: u64 },
-    /// Raft: more is applied.
+    /// Raft: the node has applied the entries up to `index`.
     Apply {
         index: u64,
         /// The hash of the state at `index`.
         hash: u64,
     },
-    /// Raft: a round of reads begins.
+    /// Raft: the leader starts a round that confirms its leadership for the waiting reads.
     BeginRead {
-        /// Counted from 1 in each term.
+        /// The round's number, counted from 1 in each term.
         round: u64,
-        /// The reads must see at least this entry.
+        /// The read index: the reads must see at least this entry.
         index: u64,
     },
-    /// Raft: a round of reads was acknowledged by a majority.
+    /// Raft: a majority has confirmed the leadership for a round of reads, which can be served.
     ServeRead {
-        /// Counted from 1 in each term.
+        /// The round's number, counted from 1 in each term.
         round: u64,
-        /// The reads see at least this entry.
+        /// The read index: the reads see at least this entry.
         index: u64,
     },
     /// Raft: a snapshot is about to be written.
@@ -196,46 +198,47 @@ pub enum Event {
     },
     /// Raft: a snapshot is about to be sent.
     SendSnapshot { to: NodeId },
-    /// Raft: a snapshot has replaced log and state.
+    /// Raft: a received snapshot has replaced this node's log and state.
     InstallSnapshot { last: EntryId },
-    /// Raft: a configuration is committed.
+    /// Raft: a membership configuration is committed.
     Members {
         /// The configuration's position in the log.
         index: u64,
         /// The number of voters.
         voters: usize,
     },
-    /// Raft: the leader does not take this node into the cluster.
+    /// Raft: this node's request to join the cluster was refused.
     JoinRefused { reason: String },
     /// Raft: this node is no longer a member.
     Removed,
-    /// Raft: leadership is handed over.
+    /// Raft: the leader starts to transfer leadership to `to`.
     Transfer { to: NodeId },
-    /// Raft: this node's state is not that of the others.
+    /// Raft: this node's state differs from that of the other members.
     Diverged {
-        /// The entry at which it was noticed.
+        /// The log index at which the difference was noticed.
         index: u64,
     },
-    /// Raft: the leader hands over, because its disk takes so long to store an entry.
+    /// Raft: the leader transfers leadership, because its disk takes `ms` to store an entry, while
+    /// a majority needs only `majority_ms`.
     SlowDisk { ms: u64, majority_ms: u64 },
-    /// Raft: a member lacks entries that it has acknowledged in this term.
+    /// Raft: a member has lost entries that it had acknowledged in this term.
     FellBack { member: NodeId, acknowledged: u64 },
     /// Raft: the leader proposes to remove a non-voter that has been down for too long.
     Forget { name: NodeName, down_ms: u64 },
-    /// The disk is full, or has free space again.
+    /// The node's disk has become full, or has free space again.
     DiskFull { is_full: bool },
     /// A node was refused because a connected member has the same name.
     NameTaken { id: NodeId, name: NodeName },
     /// A restarted node in broadcast mode can't raise its Lamport clock, because the wall clock
     /// shows an implausible year.
     ImplausibleWallClock { unix_us: u64 },
-    /// Lab 1's details, only for traces.
+    /// A detailed event of broadcast mode (Lab 1), only for traces.
     #[serde(untagged)]
     Broadcast(BroadcastEvent),
-    /// Lab 2's events.
+    /// An event of causal mode (Lab 2).
     #[serde(untagged)]
     Causal(CausalEvent),
-    /// Lab 3's details, only for traces.
+    /// A detailed event of raft mode (Lab 3), only for traces.
     #[serde(untagged)]
     Raft(RaftEvent),
 }

@@ -7,33 +7,33 @@ use crate::identity::{Incarnation, NodeId};
 use crate::key::Key;
 use crate::observe::Event;
 
-/// Something that a step did, or the state after it.
+/// A trace event of broadcast mode: an action within a step, or the node's state after the step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "ev")]
 pub enum BroadcastEvent {
-    /// A heartbeat brought something new.
+    /// A peer's heartbeat carried new information.
     Hear {
         from: NodeId,
-        /// The number of its latest write.
+        /// The sequence number of the sender's latest write.
         number: u64,
         /// The sender's Lamport clock, which orders its versions.
         clock: u64,
         ready: bool,
-        /// A hash of the peers that it is connected with.
+        /// A hash of the set of peers to which the sender is connected.
         mesh: u64,
     },
-    /// Writes of a peer will not arrive, and need not: this node does not serve yet, and its donor
-    /// must have them.
+    /// Some writes of a peer will not arrive. That is harmless, because this node does not serve
+    /// yet, and must get them from the peer that it syncs from.
     Skip {
         from: NodeId,
-        /// The number of writes.
+        /// The number of skipped writes.
         writes: u64,
     },
-    /// A peer asked for the state of this node, which does not serve yet.
+    /// This node refused to send its state to a peer, because it does not serve yet itself.
     RefuseSync { to: NodeId, session: u64 },
-    /// A donor has failed: a node that does not serve yet drops what it got.
+    /// The sync from `donor` has failed. A node that does not serve yet drops what it has received.
     AbandonSync { donor: NodeId, session: u64 },
-    /// The state after a step that did anything.
+    /// The node's state at the end of a step that emitted other events.
     BroadcastState {
         /// The Lamport clock.
         clock: u64,
@@ -42,21 +42,21 @@ pub enum BroadcastEvent {
         ready: bool,
         /// The number of keys.
         keys: u64,
-        /// The number of deletions that it remembers.
+        /// The number of deleted keys that the node still remembers.
         tombstones: u64,
         donor: Option<NodeId>,
         members: Vec<NodeId>,
         linked: Vec<NodeId>,
-        /// The last write that it has heard of each node.
+        /// For each peer and its incarnation, the number of its last write known to this node.
         seen: Vec<(NodeId, Incarnation, u64)>,
     },
-    /// The tombstones up to this clock were dropped.
+    /// The node dropped its tombstones up to the Lamport clock value `through`.
     DropTombstones { through: u64 },
-    /// The next `ServeSync` is a chunk of an incremental repair.
+    /// The next `ServeSync` event sends a chunk of an incremental repair, with these keys.
     SelectRepairKeys {
         /// The keys of the chunk's entries. A chunk of hashes has none.
         keys: Vec<Key>,
-        /// Whether the donor has reached the end of its keys.
+        /// Whether this node, the sender, has reached the end of its keys.
         done: bool,
     },
     /// A restarted node has raised its Lamport clock to the wall clock, before its first write.

@@ -12,60 +12,61 @@ use crate::identity::NodeId;
 use crate::key::Key;
 use crate::observe::Event;
 
-/// Something that a step did.
+/// An event of causal mode.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "ev")]
 pub enum CausalEvent {
-    /// A client's write was made here.
+    /// This node has accepted a write from one of its clients.
     Originate {
         dot: Dot,
         key: Key,
-        /// The versions that it replaces.
+        /// The versions of the key that the write replaces.
         replaces: Vec<Dot>,
-        /// Details for a trace.
+        /// Further details of the write, present only if the node is traced.
         #[serde(skip_serializing_if = "Option::is_none")]
         made: Option<Box<Made>>,
     },
-    /// A write took effect here.
+    /// A write was applied to this node's state.
     ApplyWrite {
         dot: Dot,
         key: Key,
-        /// Whether it adds no version.
+        /// Whether the write is a deletion, which adds no version.
         deleted: bool,
         way: Arrival,
     },
-    /// A write waits for the writes it depends on.
+    /// A received write is held back until the writes that it depends on have arrived.
     Hold { dot: Dot, from: NodeId },
-    /// A transfer of a member's state to this node begins.
+    /// A transfer of the state of the member `donor` to this node begins.
     BeginStateSync { donor: NodeId },
-    /// The transfer of a member's state has ended.
+    /// The transfer of a member's state to this node has completed.
     EndStateSync {
         donor: NodeId,
         /// The number of keys that changed.
         keys: u64,
     },
-    /// The transfer of a member's state was given up.
+    /// The transfer of a member's state to this node was abandoned.
     AbandonStateSync { donor: NodeId, reason: &'static str },
-    /// No member serves, and all are connected: this node serves with the state it has.
+    /// All members are connected and none serves yet, so this node starts to serve with its own
+    /// state.
     ServeWithoutDonor,
-    /// This node gives its state to a peer.
+    /// This node starts to transfer its state to a peer.
     GiveState {
         to: NodeId,
-        /// Numbers the sessions of `to`.
+        /// The number that `to` has given this transfer.
         session: u64,
     },
     /// A peer has seen the same writes, but its state differs.
     StatesDiffer { peer: NodeId },
-    /// A peer has most likely failed.
+    /// The failure detector suspects that a peer has failed.
     Suspect { peer: NodeId },
     /// A peer is no longer suspected.
     Trust { peer: NodeId },
     /// A snapshot is about to be written.
     TakeCausalSnapshot {
-        /// The last step that the snapshot covers.
+        /// The position of the last logged step that the snapshot covers.
         position: u64,
     },
-    /// Only for traces.
+    /// A detailed event that only traces need.
     #[serde(untagged)]
     Detail(CausalDetail),
 }
@@ -83,7 +84,8 @@ impl From<CausalDetail> for Event {
 }
 
 impl CausalEvent {
-    /// Whether the node's surroundings may have to react.
+    /// Whether the driver may have to react, because the node's readiness or a suspicion has
+    /// changed.
     pub(super) fn is_news(&self) -> bool {
         match self {
             Self::EndStateSync { .. }

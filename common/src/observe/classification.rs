@@ -3,7 +3,7 @@
 use crate::observe::Event;
 
 impl Event {
-    /// The number of the lab that it belongs to.
+    /// Returns the number of the event's mode in traces: 1 for broadcast, 2 for causal, 3 for raft.
     pub fn lab(&self) -> u32 {
         let is_of_broadcast = matches!(
             self,
@@ -31,7 +31,7 @@ impl Event {
         }
     }
 
-    /// Whether the node's surroundings may have to react: a member, a link, a role or the node's
+    /// Whether the driver may have to react, because a member, a link, a role or the node's
     /// readiness has changed.
     pub fn is_news(&self) -> bool {
         match self {

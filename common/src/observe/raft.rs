@@ -7,57 +7,57 @@ use crate::identity::NodeId;
 use crate::observe::Event;
 use crate::term::EntryId;
 
-/// Something that a step did, or the state after it.
+/// A trace event of raft mode: an action within a step, or the node's state after the step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "ev")]
 pub enum RaftEvent {
-    /// The node starts, with what its disk has kept or with nothing.
+    /// The node starts with the state that it has recovered from its disk, which may be empty.
     Restart {
         term: u64,
         voted_for: Option<NodeId>,
         /// The last entry that the snapshot covers.
         base: EntryId,
-        /// The commit index, as far as it is known.
+        /// The commit index, as far as this node knows it.
         commit: u64,
-        /// The entry before the first of `entries`. The log may begin before `base`.
+        /// The entry that precedes `entries`. The log may begin before `base`.
         prev: EntryId,
         entries: Vec<Held>,
         voters: Vec<NodeId>,
-        /// Voters and learners.
+        /// All members, voting or not.
         members: Vec<NodeId>,
     },
-    /// The node has heard of a later term.
+    /// The node has learned of a later term, and adopted it.
     UpdateTerm { term: u64 },
-    /// A granted vote has arrived, and counts.
+    /// A candidate has received and counted a vote in its favour.
     HandleVote { from: NodeId, term: u64 },
     /// The leader sends entries or a heartbeat.
     SendAppend {
         to: NodeId,
         term: u64,
-        /// The entry before the first one.
+        /// The entry that precedes `entries`.
         prev: EntryId,
         entries: Vec<Held>,
         /// The leader's commit index.
         commit: u64,
-        /// Numbers the rounds of reads.
+        /// The number of the leader's latest round of confirming its leadership for reads.
         round: u64,
     },
     /// The node answers a leader's entries.
     SendAppended {
         to: NodeId,
         term: u64,
-        /// Numbers the rounds of reads.
+        /// The number of the read-confirmation round that this answer acknowledges.
         round: u64,
-        /// Whether they are in the log.
+        /// Whether this node accepted the leader's entries.
         ok: bool,
-        /// The last matching entry; if not `ok`, the entry after which they are missing.
+        /// The last matching index; if not `ok`, the index after which this node lacks entries.
         index: u64,
     },
-    /// Term, vote and log are on the disk as they were when their sync began.
+    /// A disk sync has completed. The fields show the term, vote and log as of the sync's start.
     Sync {
         term: u64,
         voted_for: Option<NodeId>,
-        /// The last entry.
+        /// The last log entry that the sync made durable.
         last: EntryId,
     },
     /// A snapshot is on the disk.
@@ -65,35 +65,37 @@ pub enum RaftEvent {
         /// The last entry that the snapshot covers.
         index: u64,
     },
-    /// The state at the end of a step that did anything.
+    /// The node's Raft state at the end of a step that emitted other events.
     RaftState {
         term: u64,
         voted_for: Option<NodeId>,
         role: &'static str,
-        /// The last entry of its log.
+        /// The last entry of the node's log.
         last: EntryId,
         /// The content of the last entry; `None` if only a snapshot covers it.
         holds: Option<Held>,
-        /// The commit index, as far as it is known.
+        /// The commit index, as far as this node knows it.
         commit: u64,
-        /// The last applied entry.
+        /// The index of the last applied entry.
         applied: u64,
-        /// The last entry that the newest snapshot on its disk covers.
+        /// The index of the last entry that the newest snapshot on the disk covers.
         base: u64,
-        /// The last entry on the disk.
+        /// The index of the last entry that is durable on the disk.
         durable: u64,
     },
-    /// Term, vote and log are given to the log writer. [`Self::Sync`] follows when they are durable.
+    /// The term, vote and log are handed to the log writer. [`Self::Sync`] follows when they are
+    /// durable.
     BeginSync,
-    /// An observer has taken committed entries from its feeder.
+    /// An observer has received committed entries from its feeder, the member that relays the log
+    /// to it.
     HandleFed {
         from: NodeId,
-        /// The feeder's.
+        /// The feeder's term.
         term: u64,
-        /// The entry before the first one.
+        /// The entry that precedes `entries`.
         prev: EntryId,
         entries: Vec<Held>,
-        /// The index up to which its log is now committed; a full disk takes fewer than have come.
+        /// The observer's new commit index. With a full disk, it may store only some of `entries`.
         last: u64,
     },
 }
@@ -105,18 +107,19 @@ impl From<RaftEvent> for Event {
 }
 
 impl Event {
-    /// Whether it holds only once the step's commit is durable.
+    /// Whether the event reports a completed disk sync, and so must not be emitted before that
+    /// sync.
     pub fn tells_of_disk(&self) -> bool {
         matches!(self, Self::Raft(RaftEvent::Sync { .. }))
     }
 }
 
-/// An entry in short form: different entries have different digests.
+/// A log entry's summary for a trace, in which a digest stands for the content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Held {
     pub term: u64,
-    /// Whether it is a command of a client.
+    /// Whether the entry holds a command, unlike a configuration or an empty entry.
     pub command: bool,
-    /// A hash of its content.
+    /// A hash of the entry's content.
     pub digest: u32,
 }

@@ -2,16 +2,17 @@
 
 use serde::Serialize;
 
-/// Why a node may serve.
+/// Why a node in broadcast mode became ready to serve clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Readiness {
     /// The node is the only member.
     Alone,
-    /// The node has the whole state of a ready peer.
+    /// The node has copied the complete state of a ready peer.
     Synced,
-    /// All members are connected, none is ready, and it has the lowest id.
+    /// All members are connected and none is ready, so this node, with the lowest id, starts first.
     Founded,
-    /// No ready member was found in time: see [`crate::broadcast::doubt`].
+    /// No ready member was found in time, so the node serves with its own state. See
+    /// [`crate::broadcast::doubt`].
     FoundedInDoubt,
 }

@@ -1,23 +1,24 @@
-//! The lines of traces, each with the node's Lamport clock.
+//! The format of trace lines. Each line has an event and the node's Lamport clock, `lc`.
 //!
-//! Sorted by `lc`, then by node, then in each node's own order, the lines of several nodes have
-//! every cause before its effect (Lamport 1978). A process begins with `Start`. If it crashed, the
-//! next line of its node is another `Start`.
+//! To merge the traces of several nodes, sort the lines by `lc`, then by node, keeping each node's
+//! own order. Every cause then precedes its effect (Lamport 1978). A process begins with `Start`.
+//! If it crashed, the next line of its node is another `Start`.
 
 use serde::Serialize;
 
 use crate::identity::{NodeId, NodeName};
 use crate::observe::Event;
 
-/// An event and its time.
+/// An event, with the Lamport clock at which it happened.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Observed {
-    /// The node's Lamport clock. Whatever another node did because of this event has a higher one.
+    /// The node's Lamport clock. Any event that this one causes on another node has a higher value.
     pub lamport: u64,
     pub event: Event,
 }
 
-/// A line of a trace: a JSON object. No event may have a member with one of these names.
+/// One line of a trace, as a JSON object. The event's fields are flattened into the same object, so
+/// no event may have a field that is named like one of this struct's.
 #[derive(Debug, Serialize)]
 pub struct Line<'a> {
     v: u32,
@@ -32,10 +33,11 @@ pub struct Line<'a> {
 }
 
 impl<'a> Line<'a> {
-    /// The version of the format.
+    /// The version of the trace format, written as `v` in each line.
     pub const VERSION: u32 = 2;
 
-    /// Line `seq` of a process of this node, `at_us` microseconds after its start.
+    /// Creates the line with the sequence number `seq` within its process, for an event `at_us`
+    /// microseconds after the process started.
     pub fn new(
         (node, node_id): (&'a NodeName, NodeId),
         seq: u64,

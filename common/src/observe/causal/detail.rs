@@ -8,34 +8,34 @@ use crate::clock::{Dot, VectorClock};
 use crate::identity::NodeId;
 use crate::key::Key;
 
-/// Keys, each with the dots of versions.
+/// A list of keys, each with the dots (write ids) of its versions.
 pub type KeyDots = Vec<(Key, Vec<Dot>)>;
 
-/// Something that a step did, or the state after it.
+/// A trace event of causal mode: an action within a step, or the node's state after the step.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "ev")]
 pub enum CausalDetail {
-    /// What was found on the disk at the start.
+    /// The state that the node has recovered from its disk at startup.
     Recover {
-        /// The last step.
+        /// The position of the last logged step.
         position: u64,
-        /// The writes that it has seen.
+        /// The writes that the node has seen.
         clock: VectorClock,
         lamport: u64,
         ready: bool,
-        /// Of each writer, the last write that the log no longer keeps.
+        /// For each writer, its newest write that has been removed from the log.
         behind: Vec<Dot>,
-        /// All keys.
+        /// All keys, with their versions.
         held: KeyDots,
-        /// The steps of the last record.
+        /// The steps in the last record on the disk.
         last: Vec<Redone>,
     },
-    /// Who belongs to the cluster, as far as this node knows.
+    /// The members of the cluster, as far as this node knows.
     CausalMembers { members: Vec<NodeId> },
     /// A client has read a key.
     SessionRead {
         key: Key,
-        /// What the client had seen.
+        /// The writes that the client had seen before this read.
         context: Option<Context>,
         /// The versions that the client gets.
         dots: Vec<Dot>,
@@ -43,28 +43,29 @@ pub enum CausalDetail {
     /// A member has acknowledged more writes.
     HandleAck {
         peer: NodeId,
-        /// All writes that it has.
+        /// All writes that the member has acknowledged.
         clock: VectorClock,
     },
-    /// A reply names the members that have the client's write.
+    /// The reply to a client's write, with the members that have the write.
     Answer {
         dot: Dot,
-        /// The number of members that must have it.
+        /// The number of members that must have the write before the client gets its reply.
         needed: usize,
-        /// The members that have it.
+        /// The members that have the write.
         holders: Vec<NodeId>,
     },
     /// Writes that all members have were removed from the log.
     Collect {
-        /// Of each writer, the last write that the log no longer keeps.
+        /// For each writer, its newest write that has been removed from the log.
         behind: Vec<Dot>,
     },
-    /// The log was too long, and was cut.
+    /// The log exceeded its size limit, so its oldest writes were removed.
     Trim {
-        /// Of each writer, the last write that the log no longer keeps.
+        /// For each writer, its newest write that has been removed from the log.
         behind: Vec<Dot>,
     },
-    /// A donor has announced its state, and this node's is copied.
+    /// A state transfer has begun: the donor has announced its state, and this node has copied its
+    /// own state to merge the donor's chunks into.
     StageState {
         donor: NodeId,
         session: u64,
@@ -72,95 +73,96 @@ pub enum CausalDetail {
         clock: VectorClock,
         lamport: u64,
     },
-    /// A part of a donor's state was merged.
+    /// A chunk of a state transfer was merged.
     MergeStateChunk {
-        /// The keys that have changed.
+        /// The keys that the chunk has changed, with their versions.
         changed: KeyDots,
     },
-    /// All steps up to this one are on the disk.
+    /// All steps up to `position` are durable on the disk.
     Sync {
-        /// The last step.
+        /// The position of the last durable step.
         position: u64,
     },
     /// The node's state at the end of a commit.
     CausalState {
-        /// The last step.
+        /// The position of the last logged step.
         position: u64,
-        /// The writes that it has seen.
+        /// The writes that the node has seen.
         clock: VectorClock,
         lamport: u64,
         ready: bool,
-        /// Of each writer, the last write that the log no longer keeps.
+        /// For each writer, its newest write that has been removed from the log.
         behind: Vec<Dot>,
-        /// The writes that wait for those they depend on.
+        /// The received writes that wait for the writes on which they depend.
         waiting: Vec<Dot>,
         /// The number of keys.
         keys: u64,
-        /// The keys that may have changed.
+        /// The keys that may have changed since the last report, with their versions.
         held: KeyDots,
     },
-    /// The steps so far are given to the log writer. [`Self::Sync`] follows when they are durable.
+    /// The unsaved steps are handed to the log writer. [`Self::Sync`] follows when they are
+    /// durable.
     SaveRecord {
-        /// The last step.
+        /// The position of the last step in the record.
         position: u64,
     },
-    /// The state that is reported next has steps that are not durable yet.
+    /// The next `CausalState` event includes steps that are not durable yet.
     Unsynced,
-    /// The read that was just reported is answered without waiting for the disk.
+    /// The read of the preceding `SessionRead` event is answered without waiting for the disk.
     ReadDurable {
-        /// The context that the client gets.
+        /// The causal context that the client gets with the reply.
         clock: VectorClock,
     },
-    /// The answer that was just reported leaves without waiting for the disk.
+    /// The reply of the preceding `Answer` event is sent without waiting for the disk.
     AnswerDurable {
-        /// The context that the client gets, unless it keeps its own.
+        /// The causal context that the client gets with the reply, unless it keeps its own.
         clock: VectorClock,
     },
 }
 
-/// What a trace records of a write beyond the log.
+/// The details of a client's write that only a trace records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Made {
-    /// What its writer has seen since its previous write.
+    /// The write's dependencies: what its node has seen since that node's previous write.
     pub past: Vec<Dot>,
     pub lamport: u64,
-    /// Whether it adds no version.
+    /// Whether the write is a deletion, which adds no version.
     pub deleted: bool,
-    /// How it was decided which versions it replaces.
+    /// How the versions that the write replaces were chosen.
     pub basis: Basis,
-    /// What its client had seen.
+    /// The writes that the client had seen.
     pub context: Option<Context>,
-    /// The tag of the client's request.
+    /// The client's request id.
     pub tag: Option<String>,
 }
 
-/// The versions that a write replaces.
+/// How a write chooses the versions of its key that it replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Basis {
-    /// All that this node has.
+    /// All versions that this node has.
     All,
     /// The versions that the client has seen.
     Context,
-    /// This node's share of a counter.
+    /// The version that holds this node's share of a counter.
     Share,
-    /// Some that were chosen otherwise.
+    /// A subset of the versions that was chosen in another way.
     Some,
 }
 
-/// Where a write came from.
+/// How a write reached this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Arrival {
-    /// A client of this node.
+    /// From a client of this node.
     Own,
-    /// A peer.
+    /// From this peer, and applied at once.
     From(NodeId),
-    /// A peer; it had waited for the writes it depends on.
+    /// From a peer, after it was held back for the writes that it depends on.
     Waited,
 }
 
-/// A step that was read back from the disk.
+/// A logged step of causal mode that was replayed from the disk at startup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Redone {
@@ -168,26 +170,26 @@ pub enum Redone {
     Apply {
         dot: Dot,
         key: Key,
-        /// The versions that it replaces.
+        /// The versions of the key that the write replaces.
         replaces: Vec<Dot>,
-        /// What its writer had seen since its previous write.
+        /// The write's dependencies: what its node had seen since that node's previous write.
         past: Vec<Dot>,
         lamport: u64,
-        /// Whether it adds no version.
+        /// Whether the write is a deletion, which adds no version.
         deleted: bool,
-        /// The tag of the client's request.
+        /// The client's request id.
         tag: Option<String>,
     },
     /// A state transfer began.
     BeginSync {
-        /// The writes that the donor had seen.
+        /// The writes that the sender of the state had seen.
         clock: VectorClock,
         lamport: u64,
     },
-    /// A part of the donor's state was merged.
+    /// A chunk of a state transfer was merged, with these keys and versions.
     Stage(KeyDots),
     /// The state transfer ended.
     EndSync,
-    /// The node serves.
+    /// The node began to serve clients.
     Ready,
 }
