@@ -1,23 +1,23 @@
-//! Long frames in fragments, so that short messages can pass between them on a slow link.
+//! Splits long frames into fragments, so that short messages can pass between them on a slow link.
 //!
 //! The payload of a [`Kind::Fragment`] is one byte, which is 1 in the last fragment and otherwise 0,
 //! and then the next bytes of the long frame. A link carries one fragmented frame at a time.
 //!
-//! A transfer is not resumed: a new leader or feeder sends an unfinished entry from its start, as
-//! does the leader when it promotes an observer. A member that has just connected confirms reads
-//! only after its first batch of entries.
+//! An interrupted transfer is not resumed. A new leader or feeder (a member that relays the log to
+//! an observer) sends an unfinished entry from its start, as does the leader when it promotes an
+//! observer. A member that has just connected confirms reads only after its first batch of entries.
 //!
-//! Version 0.2.0 sends a large value in one piece. On the leader or on the member behind a slow
-//! link, that can stall the member. As a former leader, it can delay an election until its queued
-//! messages have arrived.
+//! Version 0.2.0 sends a large value in one piece. If the leader or the member behind a slow link
+//! runs that version, the value can stall the member. A former leader of that version can delay an
+//! election until its queued messages have arrived.
 
 use crate::peer::frame::{self, FrameError, Kind, LENGTH_BYTES};
 use crate::sizes::FRAME_BYTES_MAX;
 
-/// The first version of the peer protocol with fragments.
+/// The first version of the peer protocol that supports fragments.
 pub const SINCE_PROTOCOL: u32 = 2;
 
-/// Appends a frame with the next bytes of a long frame.
+/// Appends to `out` a fragment frame that carries `bytes`, the next part of a long frame.
 pub fn encode(bytes: &[u8], is_last: bool, out: &mut Vec<u8>) {
     frame::encode_with(Kind::Fragment, out, |out| {
         out.push(u8::from(is_last));
@@ -25,21 +25,21 @@ pub fn encode(bytes: &[u8], is_last: bool, out: &mut Vec<u8>) {
     });
 }
 
-/// The fragments that have arrived on a link.
+/// Collects the fragments that arrive on a link, until they form a complete frame.
 ///
-/// Invariant: it holds no more than the longest frame.
+/// Invariant: the buffer never exceeds the maximum length of a frame.
 #[derive(Debug, Default)]
 pub struct Reassembly {
     bytes: Vec<u8>,
 }
 
 impl Reassembly {
-    /// Whether more fragments are expected.
+    /// Whether a frame is partly received, so that more fragments are expected.
     pub fn is_begun(&self) -> bool {
         !self.bytes.is_empty()
     }
 
-    /// Adds the payload of a fragment. After the last one, it returns the bytes of all.
+    /// Adds the payload of a fragment. After the last fragment, returns the complete frame's bytes.
     ///
     /// # Errors
     ///

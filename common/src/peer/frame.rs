@@ -1,5 +1,5 @@
-//! Frames: `u32 length, u32 crc, u8 version, u8 kind, payload`, numbers little-endian. The length
-//! and the CRC-32 cover everything after them.
+//! The frames of the peer protocol: `u32 length, u32 crc, u8 version, u8 kind, payload`. Numbers
+//! are little-endian. The length and the CRC-32 each cover everything that follows them.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -11,10 +11,10 @@ use crate::sizes::FRAME_BYTES_MAX;
 const VERSION: u8 = 1;
 
 pub(super) const LENGTH_BYTES: usize = 4;
-/// CRC, version and kind.
+/// The bytes between a frame's length and its payload: the CRC, the version and the kind.
 const HEAD_BYTES: usize = 6;
 
-/// The content of a frame.
+/// The type of a frame's payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -26,8 +26,8 @@ pub enum Kind {
     Message = 2,
     /// [`crate::cluster::hello::Received`], in JSON.
     Received = 3,
-    /// The sender's Lamport clock at the time of the next messages, in postcard. A
-    /// [`LastBackup`] may follow it, which version 0.2.0 ignores.
+    /// The sender's Lamport clock for the messages that follow, in postcard. A [`LastBackup`] may
+    /// follow the clock; version 0.2.0 ignores it.
     Clock = 4,
     /// [`crate::cluster::joining::Decision`], in JSON.
     Decision = 5,
@@ -41,27 +41,27 @@ pub enum Kind {
     Agent = 9,
 }
 
-/// An invalid frame. The connection can't be used any more.
+/// The reason why a frame is invalid. The connection can't be used afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Too long, or too short for a frame.
+    /// The frame's length is above the limit, or too short for a frame's header.
     #[error("a frame with an invalid length of {0} bytes")]
     Length(usize),
     /// The checksum is wrong.
     #[error("a frame with a wrong checksum")]
     Checksum,
-    /// This node does not know the version.
+    /// This node does not know the frame's layout version.
     #[error("a frame of unsupported version {0}")]
     Version(u8),
-    /// This node does not know the kind.
+    /// This node does not know the frame's kind, or expected another kind.
     #[error("a frame of unknown kind {0}")]
     Kind(u8),
-    /// The payload does not fit the kind.
+    /// The payload can't be decoded as the frame's kind requires.
     #[error("a frame with a malformed payload")]
     Payload,
 }
 
-/// A frame inside a buffer.
+/// A decoded frame, whose payload borrows from the receive buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Frame<'a> {
     pub kind: Kind,
@@ -83,7 +83,7 @@ pub fn encode_clock(clock: u64, out: &mut Vec<u8>) {
     encode_stamp(clock, None, out);
 }
 
-/// Like [`encode_clock`], with the sender's last backup, if it knows of one.
+/// Like [`encode_clock`], and adds the last backup that the sender knows of, if any.
 pub fn encode_stamp(clock: u64, backup: Option<LastBackup>, out: &mut Vec<u8>) {
     encode_with(Kind::Clock, out, |out| {
         let bytes = std::mem::take(out);
@@ -95,21 +95,24 @@ pub fn encode_stamp(clock: u64, backup: Option<LastBackup>, out: &mut Vec<u8>) {
     });
 }
 
-/// What a node sends to a peer beside its messages, to measure their link and its disk.
+/// A probe that a node sends to a peer, to measure their link's round-trip time and to report the
+/// speed of its own disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pulse {
-    /// The sender's time, from an origin of its own.
+    /// The sender's clock in microseconds. Its origin is arbitrary, so only the sender can
+    /// interpret it.
     pub sent_us: u64,
-    /// The receiver's last `sent_us`, and the time since that has arrived.
+    /// The last `sent_us` that the sender got from the receiver, and the microseconds since then.
     pub echo_us: Option<(u64, u64)>,
     /// How long the sender's disk takes to sync.
     pub sync_ms: u64,
 }
 
-/// The clock 0, and bytes that are no valid number. Readers without pulses find only that clock.
+/// The prefix that marks a `Clock` frame as a [`Pulse`]: the clock 0, and then an invalid varint.
+/// An older node reads only the clock 0, and ignores the rest.
 const PULSE_MARK: [u8; 12] = *b"\0\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff";
 
-/// Appends a frame with a pulse.
+/// Appends a `Clock` frame that carries a [`Pulse`].
 pub fn encode_pulse(pulse: &Pulse, out: &mut Vec<u8>) {
     encode_with(Kind::Clock, out, |out| {
         out.extend(PULSE_MARK);
@@ -138,11 +141,11 @@ pub(super) fn encode_with(kind: Kind, out: &mut Vec<u8>, payload: impl FnOnce(&m
     out[start + LENGTH_BYTES..checked].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// The frame at the beginning of `buffer`; `None` until it is complete.
+/// Decodes the frame at the start of `buffer`. Returns `None` if more bytes are needed.
 ///
 /// # Errors
 ///
-/// [`FrameError`]: the rest of the bytes can't be read either.
+/// The frame is invalid or longer than `bytes_max`. The bytes after it can't be decoded either.
 pub fn decode(buffer: &[u8], bytes_max: usize) -> Result<Option<Frame<'_>>, FrameError> {
     let Some((length, rest)) = buffer.split_first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
     let length = u32::from_le_bytes(*length) as usize;
@@ -177,16 +180,16 @@ pub fn decode(buffer: &[u8], bytes_max: usize) -> Result<Option<Frame<'_>>, Fram
 }
 
 impl Frame<'_> {
-    /// Decodes the message.
+    /// Decodes the payload as a message in postcard.
     ///
     /// # Errors
     ///
-    /// [`FrameError::Payload`] if it is invalid.
+    /// [`FrameError::Payload`] if the payload is malformed.
     pub fn message<M: DeserializeOwned>(&self) -> Result<M, FrameError> {
         postcard::from_bytes(self.payload).map_err(|_| FrameError::Payload)
     }
 
-    /// Decodes the clock, and the last backup if one follows it.
+    /// Decodes a `Clock` frame: the Lamport clock, and the last backup if one follows it.
     ///
     /// # Errors
     ///
@@ -197,25 +200,25 @@ impl Frame<'_> {
         Ok((clock, postcard::from_bytes(rest).ok()))
     }
 
-    /// The pulse in a frame with a clock, if it has one.
+    /// Returns the [`Pulse`] that a `Clock` frame carries, if any.
     pub fn pulse(&self) -> Option<Pulse> {
         postcard::from_bytes(self.payload.strip_prefix(&PULSE_MARK)?).ok()
     }
 
-    /// Decodes the JSON.
+    /// Decodes the payload as JSON.
     ///
     /// # Errors
     ///
-    /// [`FrameError::Payload`] if it is invalid.
+    /// [`FrameError::Payload`] if the payload is malformed.
     pub fn json<M: DeserializeOwned>(&self) -> Result<M, FrameError> {
         serde_json::from_slice(self.payload).map_err(|_| FrameError::Payload)
     }
 
-    /// Decodes the JSON of a frame that must have this kind.
+    /// Decodes the payload as JSON, after checking that the frame is of the expected `kind`.
     ///
     /// # Errors
     ///
-    /// It has another kind, or [`FrameError::Payload`].
+    /// [`FrameError::Kind`] for another kind, or [`FrameError::Payload`] for a malformed payload.
     pub fn json_of<M: DeserializeOwned>(&self, kind: Kind) -> Result<M, FrameError> {
         if self.kind == kind { self.json() } else { Err(FrameError::Kind(self.kind as u8)) }
     }
