@@ -1,4 +1,4 @@
-//! Answers about a node, its peers, and the protocol.
+//! The replies that describe a node, its peers, and the client protocol.
 
 use std::sync::Arc;
 
@@ -13,37 +13,38 @@ use crate::ops::placement::ZoneStatus;
 /// The node's identity, features and limits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// The version of this protocol.
+    /// The version of the client protocol.
     pub protocol: u32,
     /// The version of `distdbd`.
     pub version: String,
     pub node: NodeName,
     /// The cluster id, once the node has one.
     pub cluster: Option<ClusterId>,
-    /// The replication modes, `faults` if these are enabled, and `frames` and `binary_keys` if these
-    /// are accepted.
+    /// What the node supports: its replication modes, `faults` if fault injection is enabled, and
+    /// `frames` and `binary_keys` if it accepts those.
     pub features: Vec<String>,
     pub limits: Limits,
-    /// The credentials of the client that asks, as reported by the kernel.
+    /// The credentials of the requesting client, as reported by the kernel.
     pub peer: Option<PeerCredentials>,
 }
 
-/// The limits of the protocol.
+/// The size limits that a node enforces on its clients' requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// The maximum line length.
+    /// The maximum length of a line, in bytes.
     pub line_bytes: usize,
     /// The deepest nesting of JSON in a line.
     pub nesting: usize,
     /// The maximum number of open requests per connection.
     pub outstanding: usize,
-    /// The maximum key length.
+    /// The maximum length of a key, in bytes.
     pub key_bytes: usize,
-    /// The maximum value length.
+    /// The maximum length of a value, in bytes.
     pub value_bytes: usize,
 }
 
-/// `SO_PEERCRED`, read at connect. The pid is only for information: it may be reused.
+/// The credentials of a client's process, read with `SO_PEERCRED` when it connects. The pid is only
+/// for information, because pids are reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerCredentials {
     pub uid: u32,
@@ -51,52 +52,52 @@ pub struct PeerCredentials {
     pub pid: i32,
 }
 
-/// The state of a node and its peers; answered at any time.
+/// The state of a node and its peers. A node reports it even while it is not ready.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Status {
     pub node: NodeName,
     pub id: NodeId,
     /// The cluster id, once the node has one.
     pub cluster: Option<ClusterId>,
-    /// Where its peers reach it, `host:port`.
+    /// The address at which peers reach the node, as `host:port`.
     pub address: String,
-    /// How often it has started with its data directory.
+    /// How many times the node has started with this data directory.
     pub incarnation: u64,
     /// `leader`, `follower`, `candidate`, `learner`, `observer` or `agent`; `none` in a broadcast
     /// cluster, which has no roles.
     pub role: String,
-    /// The leader, as far as this node knows; `None` after an election timeout without a message
-    /// from it.
+    /// The leader, as far as this node knows; `None` if it has not heard from the leader for an
+    /// election timeout.
     pub leader: Option<NodeName>,
-    /// Time since this node last heard from the leader; `None` if it leads itself.
+    /// The time since this node last heard from the leader; `None` if this node is the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_contact_ms: Option<u64>,
-    /// The Raft term; 0 without a log.
+    /// The current Raft term; 0 without a Raft log.
     pub term: u64,
-    /// The last committed entry; 0 without a log.
+    /// The index of the last committed entry; 0 without a Raft log.
     pub commit_index: u64,
-    /// The last applied entry; 0 without a log.
+    /// The index of the last applied entry; 0 without a Raft log.
     pub applied_index: u64,
-    /// The last entry of the log; 0 without a log.
+    /// The index of the last entry in the log; 0 without a Raft log.
     #[serde(default)]
     pub last_index: u64,
-    /// The last entry in the newest snapshot.
+    /// The index of the last entry that the newest snapshot covers.
     #[serde(default)]
     pub snapshot_index: u64,
     /// Counts the operations that changed the state. In broadcast mode, the node's Lamport clock.
     pub revision: u64,
-    /// 16 hexadecimal digits; equal on nodes with the same state.
+    /// A hash of the state, as 16 hexadecimal digits. It is equal on nodes with the same state.
     pub state_hash: String,
     pub ready: bool,
-    /// Why it is ready, or not yet.
+    /// Why the node is ready, or why it is not.
     pub reason: String,
-    /// The mode table.
+    /// The mode table, which assigns a replication mode to each key prefix.
     pub modes: Arc<[ModeRow]>,
     /// All other members, in the order of their names.
     pub peers: Vec<PeerStatus>,
     /// The number of existing keys.
     pub keys: u64,
-    /// The number of deletions that are remembered.
+    /// The number of deleted keys that the node still remembers.
     pub tombstones: u64,
     /// The size of keys and values, in bytes, without the overhead of the map.
     pub stored_bytes: u64,
@@ -109,66 +110,69 @@ pub struct Status {
     /// Whether the disk is too full for writes.
     #[serde(default)]
     pub disk_full: bool,
-    /// Only where causal mode runs.
+    /// The status of causal mode; absent if the node does not run that mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub causal: Option<CausalStatus>,
-    /// Only where raft mode runs.
+    /// The status of raft mode; absent if the node does not run that mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftStatus>,
-    /// This node's progress; absent without a log, and before version 0.4.0. A stalled node is
-    /// still `ready` as long as it applies entries.
+    /// Whether this node keeps up with the Raft log; absent without a log, and before version
+    /// 0.4.0. A stalled node is still `ready` as long as it applies entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<MemberProgress>,
-    /// The peers that are stalled. Their state is `syncing`, like that of peers that catch up.
+    /// The peers that are connected, but can't store or apply entries. In `peers`, their state is
+    /// `syncing`, like that of peers that are catching up.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stalled: Vec<NodeName>,
     /// This node's zone, once the cluster has recorded it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
-    /// All zones, if any member has one.
+    /// The zones of the cluster; absent if no member has a zone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub zones: Vec<ZoneStatus>,
-    /// The agents, if there are any, and all connected members run version 0.5.0 or later.
+    /// The numbers of connected and absent agents; absent if there are no agents, or a connected
+    /// member runs a version before 0.5.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agents: Option<AgentCounts>,
-    /// The last time that the times in history go backwards by more than 10 s, if they do.
+    /// The last point at which the history's timestamps go backwards by more than 10 s, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_set_back: Option<ClockSetBack>,
-    /// The limits for the history, if it has reached one of them. They are the leader's, or this
-    /// node's own if it does not know those.
+    /// The history's limits, present only if the history has reached one of them. They are the
+    /// leader's limits, or this node's own if it does not know the leader's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_limits: Option<HistoryLimits>,
 }
 
-/// Older changes are compacted when the history exceeds either limit.
+/// The limits of the history. Its oldest changes are compacted when it exceeds either limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct HistoryLimits {
-    /// The number of changes.
+    /// The maximum number of changes.
     pub events: u64,
-    /// Their size, which the quota may lower.
+    /// The maximum size of the changes, in bytes. The quota may lower it.
     pub bytes: u64,
 }
 
 impl HistoryLimits {
-    /// For the daemon.
+    /// Creates the limits. Only the daemon needs this.
     #[doc(hidden)]
     pub fn new(events: u64, bytes: u64) -> Self {
         Self { events, bytes }
     }
 }
 
-/// A step backwards in the recorded times. A clock was wrong before it, or after it.
+/// A point at which the history's timestamps go backwards, because a wall clock was wrong before or
+/// after that point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ClockSetBack {
-    /// The first revision after it.
+    /// The first revision after the timestamps went backwards.
     pub revision: u64,
-    /// Its size.
+    /// How far the timestamps went backwards, in milliseconds.
     pub by_ms: u64,
 }
 
-/// The warning for somebody who has given a time.
+/// Formats the warning for a user who selects a state by its time.
 impl std::fmt::Display for ClockSetBack {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let by = humantime::format_duration(std::time::Duration::from_secs(self.by_ms / 1_000));
@@ -182,7 +186,7 @@ impl std::fmt::Display for ClockSetBack {
 }
 
 impl Status {
-    /// The progress of one of the `peers`.
+    /// Returns how well `peer`, which is one of `peers`, keeps up with the cluster.
     pub fn progress_of(&self, peer: &PeerStatus) -> MemberProgress {
         match peer.state {
             PeerState::Up => MemberProgress::CaughtUp,
@@ -193,7 +197,8 @@ impl Status {
     }
 }
 
-/// Whether a member works, by what it has recently stored and applied. Worse is greater.
+/// How well a member keeps up, judged by what it has recently stored and applied. The variants are
+/// ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberProgress {
@@ -208,7 +213,7 @@ pub enum MemberProgress {
 }
 
 impl MemberProgress {
-    /// The state in a sentence: "node2 is catching up".
+    /// Returns the words for this state in a sentence, as in "node2 is catching up".
     pub fn in_words(self) -> &'static str {
         match self {
             Self::CaughtUp => "caught up",
@@ -219,55 +224,55 @@ impl MemberProgress {
     }
 }
 
-/// What a node holds in raft mode beyond keys.
+/// The status of raft mode: its history, quota, leases, locks and versions.
 ///
 /// A node of version 0.1 does not send `quota_used_bytes`, nor the fields from `seats` on. They are
 /// 0 or empty then, and are not serialized: see [`Self::known_version`].
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct RaftStatus {
-    /// The oldest revision that is kept.
+    /// The oldest revision that has not been compacted.
     pub floor: u64,
-    /// The number of changes that are kept.
+    /// The number of changes in the history.
     pub history_events: u64,
-    /// Their size in bytes, without the current keys.
+    /// The size of the history in bytes, without the current keys.
     pub history_bytes: u64,
-    /// The limit for keys and history together, if there is one. It is the leader's, or this
-    /// node's own if it does not know the leader's.
+    /// The limit for keys and history together, in bytes, if there is one. It is the leader's
+    /// quota, or this node's own if it does not know the leader's.
     pub quota_bytes: Option<u64>,
     /// How much of the quota is in use, in bytes.
     #[serde(default)]
     pub quota_used_bytes: u64,
     /// The number of active leases.
     pub leases: u64,
-    /// The number of claims to locks, granted or not.
+    /// The number of lock claims, both those that hold a lock and those that wait for one.
     pub claims: u64,
     /// The number of `once` ids that are remembered.
     pub once_ids: u64,
-    /// The clock that leases use, in milliseconds. It stops while there are no writes and no
-    /// leases.
+    /// The log's clock, by which leases expire, in milliseconds. It stops while there are no writes
+    /// and no leases.
     pub log_ms: u64,
     /// The configured number of voters.
     #[serde(default)]
     pub seats: usize,
-    /// The cluster version.
+    /// The cluster version, which determines the features that the members may use.
     #[serde(default)]
     pub cluster_version: u32,
     /// The newest cluster version that this node supports.
     #[serde(default)]
     pub node_version: u32,
-    /// During an upgrade: the members that are down or not yet upgraded.
+    /// During an upgrade: the members that prevent it, because they are down or not yet upgraded.
     #[serde(default)]
     pub held_back_by: Vec<NodeName>,
 }
 
 impl RaftStatus {
-    /// The cluster's version; `None` if the node is too old to have one.
+    /// Returns the cluster version; `None` if the node is too old to report one.
     pub fn known_version(&self) -> Option<u32> {
         Some(self.cluster_version).filter(|version| *version > 0)
     }
 }
 
-// A derived writer would turn what an old node has not reported into zeros.
+// Not derived, because that would write zeros for the fields that an old node has not reported.
 impl Serialize for RaftStatus {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let Self {
@@ -314,49 +319,53 @@ impl Serialize for RaftStatus {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PeerStatus {
     pub name: NodeName,
-    /// Where its peers reach it, `host:port`.
+    /// The address at which other nodes reach the peer, as `host:port`.
     pub address: String,
     pub state: PeerState,
-    /// Time since its last frame; `None` if there was none since this node started.
+    /// The time since the last frame from the peer; `None` if none has come since this node
+    /// started.
     pub last_contact_ms: Option<u64>,
     /// In broadcast mode: writes of the peer's current incarnation that this node has not received;
     /// a sync sets it to 0. In raft mode, at the leader: entries that the peer does not have yet.
     pub lag: u64,
-    /// Whether its disk is full, by its latest report.
+    /// Whether the peer's disk is full, according to its latest report.
     #[serde(default)]
     pub disk_full: bool,
-    /// Why it is down, if that is known: `connection refused`, for example.
+    /// Why the peer is down, if that is known: `connection refused`, for example.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Only where causal mode runs.
+    /// The failure detector's view of the peer; only in causal mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspicion: Option<Suspicion>,
-    /// Only where causal mode runs: writes that are kept until the peer has acknowledged them.
+    /// The number of writes that are kept until the peer acknowledges them; only in causal mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unacked: Option<u64>,
 }
 
 impl PeerStatus {
-    /// Whether its link was given up after it had reported that it does not hear this node.
+    /// Returns whether the peer is down after reporting that it does not hear this node, which
+    /// means that the link worked in only one direction.
     pub fn is_one_way(&self) -> bool {
-        let is_deaf = self.suspicion.as_ref().is_some_and(|it| it.hears_us == Some(false));
+        let is_deaf = self.suspicion.as_ref().is_some_and(|view| view.hears_us == Some(false));
         is_deaf && self.state == PeerState::Down
     }
 
-    /// The writes that it lacks in all modes. Of one that is down, a new leader can't know that.
+    /// Returns the number of writes that the peer lacks, in all modes. Returns `None` if the peer
+    /// is down, because a new leader can't know its position then.
     pub fn behind(&self) -> Option<u64> {
         (self.state != PeerState::Down).then(|| self.lag + self.unacked.unwrap_or(0))
     }
 }
 
-/// The failure detector's view of a peer. It never changes data: it only makes other nodes pass on
-/// what the peer may not be able to send.
+/// The failure detector's view of a peer. A suspicion never changes data: it only makes other nodes
+/// relay the writes that the peer may be unable to send.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Suspicion {
-    /// Phi: the probability that the suspicion is wrong is ten to the power of minus phi.
+    /// The suspicion level phi. The probability that the suspicion is wrong is ten to the power of
+    /// minus phi.
     pub level: f64,
     pub suspected: bool,
-    /// Time since `suspected` last changed.
+    /// The time since `suspected` last changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,
     /// Whether the peer hears this node, by its latest report. If not, the link works, or last
@@ -365,29 +374,29 @@ pub struct Suspicion {
     pub hears_us: Option<bool>,
 }
 
-/// What a node holds in causal mode.
+/// The status of causal mode on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CausalStatus {
-    /// The writes that it has seen, as in the `context` of its answers.
+    /// The node's vector clock: the writes that it has seen, in the format of a reply's `context`.
     pub clock: String,
     /// The Lamport clock, which is the revision of causal mode.
     pub lamport: u64,
     /// The number of existing keys.
     pub keys: u64,
-    /// The number of keys with siblings that a client has to resolve.
+    /// The number of keys with siblings (concurrent values) that a client has to resolve.
     pub conflicts: u64,
     /// The number of writes that are kept because a member has not acknowledged them yet.
     pub log_writes: u64,
-    /// The size of these writes, in bytes.
+    /// The size of the writes that `log_writes` counts, in bytes.
     pub log_bytes: u64,
-    /// The number of writes that wait for others that they depend on.
+    /// The number of received writes that wait for earlier writes on which they depend.
     pub waiting: u64,
     /// The peer whose state is being transferred to this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub syncing: Option<NodeName>,
 }
 
-/// The state of a peer, as seen by this node.
+/// Whether a peer is connected and caught up, as seen by this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PeerState {
@@ -399,7 +408,7 @@ pub enum PeerState {
 }
 
 impl PeerState {
-    /// The state as the protocol spells it.
+    /// Returns the state's name in the client protocol, such as `up`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Up => "up",
@@ -412,7 +421,7 @@ impl PeerState {
 /// The members of the cluster, in the order of their names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Members {
-    /// This node included.
+    /// All members, including this node.
     pub members: Vec<MemberStatus>,
 }
 
@@ -421,32 +430,32 @@ pub struct Members {
 pub struct MemberStatus {
     pub id: NodeId,
     pub name: NodeName,
-    /// Where its peers reach it, `host:port`.
+    /// The address at which peers reach the member, as `host:port`.
     pub address: String,
     /// `leader`, `follower`, `learner` or `observer`; `none` in a broadcast cluster.
     pub role: String,
     pub state: PeerState,
-    /// Its public key. Nodes of version 0.1 have no keys.
+    /// The member's public key. Nodes of version 0.1 have no keys.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub key: String,
-    /// Its next key, during a rotation.
+    /// The member's next public key, during a key rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_key: Option<String>,
 }
 
-/// The answer of `health`.
+/// The reply to the `health` operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
     /// Whether the check passed.
     pub ok: bool,
     /// A human-readable reason.
     pub reason: String,
-    /// Time since a backup was last stored; `None` if there was none.
+    /// The time since a backup was last stored; `None` if there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup_age_ms: Option<u64>,
 }
 
-/// The answer of `live` and `ready`.
+/// The reply to the `live` and `ready` operations.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Check {
     /// Whether the check passed.
