@@ -1,4 +1,4 @@
-//! The settings of a node's core.
+//! The settings of a node's core: the deterministic protocols, without their I/O.
 
 use std::time::Duration;
 
@@ -8,121 +8,125 @@ use crate::identity::{NodeId, NodeName, PublicKey};
 use crate::modes::Mode;
 use crate::sizes::LOG_KEPT_BYTES;
 
-/// The part of a daemon's flags that its core needs.
+/// The settings that a node's core needs, taken from the daemon's flags.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The node's id: of its data directory, or a fresh one.
+    /// The node's id, read from its data directory or newly generated.
     pub node: NodeId,
     pub name: NodeName,
-    /// The key that it starts with. Once it is a member, its entry says which one it uses.
+    /// The public key that the node starts with. Once it is a member, the key in its membership
+    /// record counts instead.
     pub key: PublicKey,
-    /// Where its peers reach it, `host:port`.
+    /// The address at which peers reach the node, as `host:port`.
     pub address: String,
-    /// How often peers hear from this node, at least.
+    /// The longest interval between two messages from this node to a peer.
     pub heartbeat_interval: Duration,
     /// A peer that is silent for this long counts as dead.
     pub election_timeout: Duration,
     /// The default mode of a cluster that this node creates.
     pub mode: Mode,
-    /// Who votes.
+    /// How many members vote, and when an absent voter is replaced.
     pub seating: Seating,
-    /// Applied entries between two snapshots.
+    /// The number of applied entries between two snapshots.
     pub snapshot_every: u64,
     /// How much of the log is kept after a snapshot, in bytes: a member that was away briefly gets
     /// these entries instead of the whole state.
     pub log_kept_bytes: usize,
-    /// Memory for writes in causal mode that some members lack, in bytes. A member further behind
-    /// gets a state transfer.
+    /// The memory, in bytes, for causal writes that some members have not received. A member that
+    /// falls further behind gets a state transfer instead.
     pub causal_log_bytes: usize,
     /// Raft mode's limits for history, quota and log.
     pub keeping: Keeping,
-    /// Seeds the random numbers; different at each start.
+    /// The seed of the node's random numbers. It must differ at each start.
     pub seed: u64,
-    /// Whether the node is traced: then it observes more than logs need.
+    /// Whether the node also emits the detailed events that only trace validation needs.
     pub is_traced: bool,
 }
 
-/// How many members vote, and for how long.
+/// How many members vote, and when an absent voter is replaced.
 #[derive(Debug, Clone, Copy)]
 pub struct Seating {
     /// The number of voters in a cluster that this node creates.
     pub seats: usize,
-    /// While this node leads, a voter that is away for this long loses its seat to an observer.
+    /// While this node leads, it replaces a voter that has been away for this long by an observer.
     pub seat_after: Duration,
 }
 
 impl Seating {
-    /// Every member votes.
+    /// The setting with which every member votes, and no voter is ever replaced.
     pub const ALL: Self = Self { seats: 64, seat_after: Duration::MAX };
 }
 
-/// The settings for zones, for members that leave, and for memory. Programs build [`Config`]
-/// themselves, so it can't gain fields.
+/// Further settings: for zones, for members that leave, and for memory. They are separate because
+/// other programs construct [`Config`], so a new field there would break them.
 #[derive(Debug, Clone, Default)]
 #[doc(hidden)]
 pub struct Policy {
     pub profile: Profile,
-    /// While this node leads, a voter that has stopped cleanly, or flaps, loses its seat after this
-    /// time.
+    /// While this node leads, it replaces a voter after this time if the voter has stopped cleanly,
+    /// or keeps disconnecting.
     pub seat_after_stop: Option<Duration>,
-    /// The memory that the process may use. Half of what the state leaves may hold the log for
-    /// members that are catching up.
+    /// The memory that the process may use, in bytes. Half of what the state leaves free may hold
+    /// log entries for members that are catching up.
     pub memory_bytes: u64,
 }
 
-/// The settings of a member that the cluster records, from version 3 on.
+/// The settings of a member that are recorded in the cluster's configuration, from version 3 on.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct Profile {
     pub zone: Option<String>,
-    /// Unless it votes, it is removed after it has been down for this long; `u64::MAX` is never.
+    /// While the member is not a voter, it is removed after it has been down for this long.
+    /// `u64::MAX` means never.
     pub forget_after_ms: Option<u64>,
-    /// Recorded from version 4 on, and encoded beside the profile.
+    /// The member's voting settings. They are recorded only from version 4 on, so they are encoded
+    /// separately.
     #[serde(skip)]
     pub voting: VotingSettings,
 }
 
-/// The settings of a member that concern votes.
+/// The settings of a member that affect which members vote.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct VotingSettings {
-    /// Whether it has declared that it should not vote.
+    /// Whether the member has declared itself an observer, which should not vote.
     pub is_observer: bool,
-    /// Its `--seat-after`, if that is given. The record serves only to compare the members.
+    /// The member's `--seat-after`, if set. It is recorded only to compare the members' settings.
     pub seat_after_ms: Option<u64>,
 }
 
-/// How much history is kept, and the quota for all data.
+/// Raft mode's limits for the history, the log, and the total size of the data.
 #[derive(Debug, Clone)]
 pub struct Keeping {
-    /// Older changes are forgotten.
+    /// Changes older than this are compacted from the history.
     pub age: Duration,
-    /// The most changes that are kept.
+    /// The maximum number of changes in the history.
     pub events: u64,
-    /// The most bytes that these changes may take.
+    /// The maximum size of the history, in bytes.
     pub bytes: u64,
     /// The most bytes for keys and history together; above it, writes are refused. `None` means no
     /// limit.
     pub quota_bytes: Option<u64>,
     /// The most bytes that the log takes before a snapshot shortens it, however large the state is.
     pub log_bytes: u64,
-    /// How much of it stays in memory once all members have it, in bytes.
+    /// How many bytes of the log stay in memory after all members have received them.
     pub log_memory_bytes: usize,
 }
 
 impl Keeping {
-    /// As `age`, it stands for one hour, and for 30 days from cluster version 3 on. Its nanosecond
-    /// distinguishes it from an hour that was configured.
+    /// A special value for `age` that means one hour, or 30 days from cluster version 3 on. The
+    /// extra nanosecond distinguishes it from an explicitly configured hour.
     #[doc(hidden)]
     pub const AGE_BY_VERSION: Duration = Duration::new(3_600, 1);
 
-    /// The age that applies in a cluster at this version.
+    /// The maximum age of the history in a cluster at `version`.
     pub(crate) fn age_at(&self, version: u32) -> Duration {
         let is_longer = self.age == Self::AGE_BY_VERSION && version >= 3;
         if is_longer { Duration::from_secs(30 * 24 * 3_600) } else { self.age }
     }
 
-    /// Fits the limits to a disk of this size, which has to hold the log and two snapshots.
+    /// Lowers the limits to suit a disk of `disk_bytes`, which has to hold the log and two
+    /// snapshots.
     #[must_use]
     pub fn on(self, disk_bytes: u64) -> Self {
         Self {
@@ -135,7 +139,8 @@ impl Keeping {
 }
 
 impl Default for Keeping {
-    /// One hour, and at most 250,000 changes in 256 MiB: half a minute of writes at full speed.
+    /// Keeps one hour of history, but at most 250,000 changes and 256 MiB. That is half a minute of
+    /// writes at full speed.
     fn default() -> Self {
         Self {
             age: Duration::from_secs(3_600),

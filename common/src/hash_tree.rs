@@ -18,57 +18,60 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::key::Key;
 use crate::kv::bytes_shared;
 
-/// Branches in a tree, and leaves in a branch: each can be named by a byte.
+/// The number of branches in a tree, and of leaves in a branch, so that a position fits into a
+/// byte.
 const FANOUT: usize = 256;
 
 /// The size of a [`BucketSet`], in bytes: one bit for each bucket.
 const SET_BYTES: usize = FANOUT * FANOUT / 8;
 
-/// One of 65,536 parts of the keys, all of about the same size.
+/// One of the 65,536 groups of about equal size into which keys are divided by their hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Bucket(pub u16);
 
 impl Bucket {
-    /// The bucket of a key; the same on all nodes.
+    /// Returns the bucket of a key, which is the same on all nodes.
     pub fn of(key: &Key) -> Self {
         Self::at_hash(xxh3_64(key.as_str().as_bytes()))
     }
 
-    /// The bucket of a key with this hash.
+    /// The bucket of a key whose xxh3 hash is `hash`.
     pub(super) fn at_hash(hash: u64) -> Self {
         let [high, low, ..] = hash.to_be_bytes();
         Self::at(high, low)
     }
 
-    /// The bucket of a leaf of a branch.
+    /// Returns the bucket that the given leaf of the given branch covers.
     pub fn at(branch: u8, leaf: u8) -> Self {
         Self(u16::from_be_bytes([branch, leaf]))
     }
 
-    /// The number of its branch.
+    /// Returns the position of the bucket's branch in the tree.
     pub fn branch(self) -> u8 {
         self.0.to_be_bytes()[0]
     }
 
-    /// The number of its leaf within the branch.
+    /// Returns the position of the bucket's leaf within its branch.
     pub fn leaf(self) -> u8 {
         self.0.to_be_bytes()[1]
     }
 }
 
-/// The hashes of a store, by bucket. A clone shares all unchanged data, and takes a step for each
-/// branch.
+/// A Merkle tree over a store's entries, with one leaf per bucket. Cloning copies only the 256
+/// branch headers, and shares the leaves.
 ///
-/// Invariant: each branch has a leaf that is not zero, and the list ends with a branch. So trees
-/// over equal entries are `==`.
+/// Invariant: each stored branch has a non-zero leaf, and `branches` does not end with `None`. So
+/// trees over equal entries are `==`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HashTree {
-    /// By position.
+    /// The branches by position; `None` for a branch whose leaves are all zero.
     branches: Vec<Option<HashTreeBranch>>,
 }
 
-/// Invariants: `hash` is the sum of its leaves' hashes, `filled` the number of leaves that are not
-/// zero.
+/// The 256 leaves of one branch of the hash tree.
+///
+/// Invariants: `hash` is the sum of the leaves' hashes, each hashed with its position. `filled` is
+/// the number of non-zero leaves.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct HashTreeBranch {
     leaves: Arc<[u64; FANOUT]>,
@@ -77,7 +80,7 @@ struct HashTreeBranch {
 }
 
 impl HashTree {
-    /// Adds the hash of an entry to its bucket. The negative of the hash takes it out again.
+    /// Adds an entry's hash to its bucket. To remove the entry, add `hash.wrapping_neg()`.
     pub fn add(&mut self, bucket: Bucket, hash: u64) {
         let position = usize::from(bucket.branch());
         if self.branches.len() <= position {
@@ -96,7 +99,7 @@ impl HashTree {
         (0..=u8::MAX).zip(&self.branches).filter_map(|(at, branch)| Some((at, branch.as_ref()?)))
     }
 
-    /// The hashes of the 256 branches; zero for an empty branch.
+    /// Returns the hashes of the 256 branches; zero for an empty branch.
     pub fn tops(&self) -> Vec<u64> {
         let mut tops = vec![0; FANOUT];
         for (position, top) in self.filled() {
@@ -105,7 +108,7 @@ impl HashTree {
         tops
     }
 
-    /// The hashes of the 256 leaves of a branch; `None` if it is empty.
+    /// Returns the hashes of the 256 leaves of a branch; `None` if the branch is empty.
     pub fn leaves(&self, branch: u8) -> Option<Arc<[u64; FANOUT]>> {
         self.branches.get(usize::from(branch))?.as_ref().map(|branch| Arc::clone(&branch.leaves))
     }
@@ -116,20 +119,21 @@ impl HashTree {
         branch.map_or(0, |branch| branch.leaves[usize::from(bucket.leaf())])
     }
 
-    /// The branches whose hash differs from `theirs`, in order. Missing ones count as zero.
+    /// Returns, in order, the branches whose hash differs from a peer's hashes `theirs`. Hashes
+    /// that `theirs` lacks count as zero.
     pub fn differing_tops(&self, theirs: &[u64]) -> Vec<u8> {
         differing(&self.tops(), theirs)
     }
 
-    /// The buckets of a branch whose hash differs from `theirs`, in order. Missing ones count as
-    /// zero, so an empty slice stands for an empty branch.
+    /// Returns, in order, the buckets of `branch` whose hash differs from a peer's hashes `theirs`.
+    /// Hashes that `theirs` lacks count as zero, so an empty slice stands for an empty branch.
     pub fn differing_leaves(&self, branch: u8, theirs: &[u64]) -> Vec<Bucket> {
         let ours = self.leaves(branch).unwrap_or_else(|| Arc::new([0; FANOUT]));
         differing(&ours[..], theirs).into_iter().map(|leaf| Bucket::at(branch, leaf)).collect()
     }
 
-    /// Equal for equal trees; for others, equal only with a probability of about 2^-64. Zero for an
-    /// empty tree.
+    /// Returns the hash of the whole tree; zero if it is empty. Different trees have the same hash
+    /// only with a probability of about 2^-64.
     pub fn root(&self) -> u64 {
         self.filled().fold(0, |sum, (position, top)| sum.wrapping_add(hash_at(position, top.hash)))
     }
@@ -154,7 +158,7 @@ impl HashTreeBranch {
     }
 }
 
-/// What a leaf adds to its branch, or a branch to the root. Empty ones add nothing.
+/// Hashes a leaf or branch with its position, for its parent's sum. An empty one contributes zero.
 fn hash_at(position: u8, hash: u64) -> u64 {
     if hash == 0 { 0 } else { xxh3_64_with_seed(&hash.to_le_bytes(), u64::from(position)) }
 }
@@ -179,7 +183,7 @@ impl Default for BucketSet {
 }
 
 impl BucketSet {
-    /// Puts a bucket into the set.
+    /// Adds a bucket to the set.
     pub fn insert(&mut self, bucket: Bucket) {
         let (byte, bit) = bit_of(bucket);
         if let Some(byte) = Arc::make_mut(&mut self.bits).get_mut(byte) {
@@ -193,18 +197,18 @@ impl BucketSet {
         self.bits.get(byte).is_some_and(|byte| byte & bit != 0)
     }
 
-    /// Whether no bucket is in the set.
+    /// Whether the set contains no buckets.
     pub fn is_empty(&self) -> bool {
         self.bits.iter().all(|byte| *byte == 0)
     }
 
-    /// Whether it has exactly one bit for each bucket, as every correct node sends it.
+    /// Whether the set has exactly one bit for each bucket. A set from a faulty peer may not.
     pub fn is_plausible(&self) -> bool {
         self.bits.len() == SET_BYTES
     }
 }
 
-/// The byte and the bit for a bucket.
+/// The index of a bucket's byte in a [`BucketSet`], and the mask of its bit.
 fn bit_of(bucket: Bucket) -> (usize, u8) {
     (usize::from(bucket.0 / 8), 1 << (bucket.0 % 8))
 }
@@ -299,7 +303,7 @@ mod tests {
         }
     }
 
-    /// Exchanged entries are a change: between two leaves of a branch, or two branches of a tree.
+    /// Moving an entry to another leaf or another branch changes the root.
     #[test]
     fn a_hash_counts_where_it_is() {
         let roots = [(0, 0), (0, 1), (1, 0), (1, 1)].map(|(branch, leaf)| {

@@ -1,4 +1,4 @@
-//! What clients did and saw in one run, for the checkers.
+//! A record of what clients requested and observed in one test run, for the consistency checkers.
 //!
 //! Times are since the start of the run, by the simulator's virtual clock or a monotonic one. An
 //! operation that took effect did so at one moment between its invocation and its return. One with
@@ -13,19 +13,19 @@ pub struct Operation {
     pub client: usize,
     pub key: String,
     pub action: Action,
-    /// At or shortly before the true time.
+    /// When the client sent the request: the true time, or shortly before it.
     pub invoked: Duration,
     pub outcome: Outcome,
 }
 
-/// What is asked of a key.
+/// What a client's operation does with its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     Put(String),
     Get,
     Delete,
-    /// Compare and swap: stores `to` if the key holds `from`. If not, it has failed; it is not a
-    /// read, since it reveals little of what it found.
+    /// Compare and swap: stores `to` if the key holds `from`, and fails otherwise. A failed swap
+    /// does not count as a read, since it reveals little about the value that it found.
     Swap {
         from: String,
         to: String,
@@ -33,7 +33,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// The value that it stores, if any.
+    /// Returns the value that the action stores; `None` for a get or a delete.
     pub fn value(&self) -> Option<&str> {
         match self {
             Self::Put(value) | Self::Swap { to: value, .. } => Some(value),
@@ -42,7 +42,7 @@ impl Action {
     }
 }
 
-/// What came of an operation, as far as its client knows.
+/// The result of an operation, as far as its client knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
     /// The operation took effect.
@@ -56,22 +56,22 @@ pub enum Outcome {
 /// The reply that a client got.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
-    /// At or shortly after the true time.
+    /// When the client received the reply: the true time, or shortly after it.
     pub returned: Duration,
     pub observed: Observed,
-    /// Of the write, for a put and a delete that removed something; `mod_revision` for a get that
-    /// found the key.
+    /// The revision of the write, for a put or for a delete that removed something. For a get that
+    /// found the key, the key's `mod_revision`.
     pub revision: Option<u64>,
 }
 
-/// What an operation saw of its key.
+/// What a successful operation revealed about its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Observed {
-    /// By a put or a swap: they return no value.
+    /// A put or a swap has succeeded. Neither returns a value.
     Stored,
-    /// By a get; `None` if the key did not exist.
+    /// A get returned this value; `None` if the key did not exist.
     Got(Option<String>),
-    /// By a delete.
+    /// A delete has succeeded, and reported whether the key existed.
     Deleted { existed: bool },
 }
 
@@ -84,12 +84,12 @@ impl Operation {
         }
     }
 
-    /// When the client got its answer; the maximum if it never did.
+    /// Returns when the client got its reply; `Duration::MAX` if it never did.
     pub fn returned(&self) -> Duration {
         self.answer().map_or(Duration::MAX, |answer| answer.returned)
     }
 
-    /// The value that a get returned.
+    /// Returns the value that a successful get found; `None` in all other cases.
     pub fn value_seen(&self) -> Option<&str> {
         match &self.answer()?.observed {
             Observed::Got(value) => value.as_deref(),
@@ -108,7 +108,8 @@ pub struct History {
     values: BTreeSet<(String, String)>,
 }
 
-/// An operation that has begun. If it is dropped, the outcome is unknown.
+/// A handle for an operation that has begun. Unless it is passed to [`History::finish`], the
+/// operation's outcome stays unknown.
 #[derive(Debug)]
 pub struct Ticket(usize);
 
@@ -145,12 +146,12 @@ impl History {
         operation.outcome = outcome;
     }
 
-    /// All operations.
+    /// Returns all operations, in the order in which they were invoked.
     pub fn operations(&self) -> &[Operation] {
         &self.operations
     }
 
-    /// The operations of each key.
+    /// Returns the operations, grouped by key.
     pub fn by_key(&self) -> BTreeMap<&str, Vec<&Operation>> {
         let mut keys: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
         for operation in &self.operations {

@@ -5,15 +5,15 @@ use proptest::test_runner::Config;
 
 const PARTS: u32 = 10;
 
-/// The seeds to play of a test that has `count` in all.
+/// The seeds to run now, for a test whose full run has the seeds 1 to `count`.
 pub(crate) fn seeds(count: u32) -> Vec<u64> {
     let requested = number("TEST_SEEDS");
     let part = number("TEST_PART").filter(|_| requested.is_none());
-    let is_played = |seed: &u32| part.is_none_or(|it| seed % PARTS == it % PARTS);
+    let is_played = |seed: &u32| part.is_none_or(|part| seed % PARTS == part % PARTS);
     (1..=requested.unwrap_or(count)).filter(is_played).map(u64::from).collect()
 }
 
-/// The settings of a property test that has `count` cases in all.
+/// The proptest settings for a test whose full run has `count` cases.
 pub(crate) fn cases(count: u32) -> Config {
     Config::with_cases(if number("TEST_PART").is_some() { count.div_ceil(PARTS) } else { count })
 }

@@ -1,19 +1,19 @@
-//! Counts the rows and changes that the code of a test looks at, so that growth is tested without
-//! a clock.
+//! Counts the rows and changes that code visits in a test, so that tests can check how work grows
+//! without measuring time.
 
 use std::cell::Cell;
 
 thread_local! {
-    static LOOKS: Cell<usize> = const { Cell::new(0) };
+    static VISITED: Cell<usize> = const { Cell::new(0) };
 }
 
-pub(crate) fn add(looks: usize) {
-    LOOKS.set(LOOKS.get() + looks);
+pub(crate) fn add(count: usize) {
+    VISITED.set(VISITED.get() + count);
 }
 
-/// The number of looks that `work` takes.
+/// Runs `work`, and returns the number of rows and changes that it visited on this thread.
 pub(crate) fn of(work: impl FnOnce()) -> usize {
-    let before = LOOKS.get();
+    let before = VISITED.get();
     work();
-    LOOKS.get() - before
+    VISITED.get() - before
 }

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The modules of each row of the table, the top first.
+/// Parses the table of layers in a crate's documentation: the modules of each row, the top row
+/// first.
 fn rows(page: &str) -> Vec<Vec<&str>> {
     let (_, table) = page.split_once("//! ```text\n").expect("there is a table");
     let (table, _) = table.split_once("//! ```\n").expect("it ends");
@@ -27,7 +28,8 @@ fn files(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The modules that a file imports from, or names by their path; not for its tests.
+/// The modules below `parent` that a file's code imports or names by path. Its test module is
+/// skipped.
 fn imports<'a>(text: &'a str, parent: &'a str) -> impl Iterator<Item = &'a str> {
     let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or(text);
     let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
@@ -88,12 +90,14 @@ fn assert_imports_point_down(folder: &str, top: &str, imports_min: usize) {
     assert!(checked > imports_min, "only {checked} imports were found");
 }
 
-/// Fails if modules directly below `folder`, whose path in its crate is `parent`, form a circle.
+/// Fails if the modules directly below `folder` import each other in a cycle. `parent` is the
+/// folder's module path, such as `crate::cli::`.
 fn assert_no_circle(folder: &str, parent: &str) {
     assert_no_circle_among(6, folder, parent);
 }
 
-/// Like [`assert_no_circle`], for a folder that is known to have at least `arrows_min` imports.
+/// Like [`assert_no_circle`]. Also fails if it finds fewer than `arrows_min` imports, which would
+/// mean that the parsing is broken.
 fn assert_no_circle_among(arrows_min: usize, folder: &str, parent: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
     let mut all = Vec::new();
@@ -103,11 +107,12 @@ fn assert_no_circle_among(arrows_min: usize, folder: &str, parent: &str) {
         let name = file.strip_prefix(&root).expect("it is below").to_string_lossy();
         let module = name.split(['/', '.']).next().unwrap_or_default();
         let text = fs::read_to_string(&file).expect("a source");
-        let others = imports(&text, parent).filter(|it| *it != module && !name.contains("tests"));
+        let others =
+            imports(&text, parent).filter(|import| *import != module && !name.contains("tests"));
         arrows.extend(others.map(|import| (module.to_owned(), import.to_owned())));
     }
     assert!(arrows.len() >= arrows_min, "only {arrows:?} were found in {folder}");
-    // An arrow to a module that imports nothing is part of no circle.
+    // Repeatedly drop the imports of modules that import nothing. Only cycles keep imports alive.
     for _ in 0..arrows.len() {
         let importers: BTreeSet<_> = arrows.iter().map(|(from, _)| from.clone()).collect();
         arrows.retain(|(_, to)| importers.contains(to));
@@ -136,7 +141,7 @@ fn no_commands_of_the_cli_import_one_another() {
     }
 }
 
-/// MiniJinja promises no stability for `machinery`, so an upgrade must have few files to repair.
+/// MiniJinja's `machinery` is unstable. Confining it to one folder keeps upgrades easy to repair.
 #[test]
 fn only_the_template_compiler_uses_the_machinery_of_minijinja() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../distdbctl/src");

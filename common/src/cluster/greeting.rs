@@ -1,4 +1,5 @@
-//! What members add to their hellos. Nodes of version 0.2.0 ignore the added fields.
+//! The optional fields that members add to the hello, the first frame of a peer connection. Nodes
+//! of version 0.2.0 ignore them.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,7 +7,7 @@ use crate::cluster::generation::Generation;
 use crate::cluster::hello::Hello;
 use crate::config::Keeping;
 
-/// A number that a daemon draws at its start. It distinguishes two processes of the same member.
+/// A random number that a daemon picks at startup, to distinguish two processes of the same member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 #[doc(hidden)]
@@ -16,11 +17,11 @@ pub struct DaemonIncarnationId(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct StorageLimits {
-    /// The member's `--history-size`, fitted to its disk.
+    /// The member's `--history-size`, lowered if its disk is too small for that.
     pub history_bytes: u64,
     /// The member's `--history-events`.
     pub history_events: u64,
-    /// The member's `--quota`, fitted to its disk; `None` means no limit.
+    /// The member's `--quota`, lowered if its disk is too small for that; `None` means no limit.
     pub quota_bytes: Option<u64>,
 }
 
@@ -34,24 +35,26 @@ impl From<&Keeping> for StorageLimits {
     }
 }
 
-/// A hello with its optional fields. A node ignores the fields that it does not know.
+/// A peer's [`Hello`] with the optional fields that later versions added. A node ignores the fields
+/// that it does not know.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Greeting {
     #[serde(flatten)]
     pub hello: Hello,
-    /// The generation of the sender's log.
+    /// The generation of the sender's log, which shows whether the sender predates a recovery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<Generation>,
-    /// Whether a report should have only the receiver's
-    /// [`Knowledge`](crate::cluster::survey::Knowledge).
+    /// Whether the sender wants only the receiver's
+    /// [`Knowledge`](crate::cluster::survey::Knowledge), instead of a full report.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub asks_knowledge: bool,
-    /// The sender's process; `None` before version 0.4.0.
+    /// Identifies the sender's process; `None` before version 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[doc(hidden)]
     pub process: Option<DaemonIncarnationId>,
-    /// Whether the sender only reports that it stays out, because it has a twin.
+    /// Whether the sender connects only to report that it stays out of the cluster, because another
+    /// process runs with the same identity.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub is_excluded: bool,
@@ -67,7 +70,7 @@ pub struct Greeting {
 }
 
 impl Greeting {
-    /// A plain hello.
+    /// Creates a greeting without any optional fields.
     pub fn of(hello: Hello) -> Self {
         Self {
             hello,
@@ -80,7 +83,8 @@ impl Greeting {
         }
     }
 
-    /// Whether its sender is from before a recovery, for a node that has never heard of it.
+    /// Whether the sender's log is from before a recovery that a node of the generation `ours` has
+    /// gone through. This recognizes a former member that the node has never heard of.
     pub fn is_left_behind_by(&self, ours: Option<Generation>) -> bool {
         ours.zip(self.generation).is_some_and(|(ours, theirs)| ours.has_left_behind(theirs))
     }
