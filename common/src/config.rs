@@ -57,8 +57,8 @@ impl Seating {
     pub const ALL: Self = Self { seats: 64, seat_after: Duration::MAX };
 }
 
-/// Further settings: for zones, for members that leave, and for memory. They are separate because
-/// other programs construct [`Config`], so a new field there would break them.
+/// The settings for zones, for members that leave, and for memory. They are not in [`Config`],
+/// because a new field would break the programs that construct it.
 #[derive(Debug, Clone, Default)]
 #[doc(hidden)]
 pub struct Policy {
@@ -66,8 +66,8 @@ pub struct Policy {
     /// While this node leads, it replaces a voter after this time if the voter has stopped cleanly,
     /// or keeps disconnecting.
     pub seat_after_stop: Option<Duration>,
-    /// The memory that the process may use, in bytes. Half of what the state leaves free may hold
-    /// log entries for members that are catching up.
+    /// The memory that the process may use, in bytes. Of the part that the state does not need,
+    /// half may hold log entries for members that are catching up.
     pub memory_bytes: u64,
 }
 

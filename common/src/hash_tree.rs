@@ -57,7 +57,7 @@ impl Bucket {
     }
 }
 
-/// A Merkle tree over a store's entries, with one leaf per bucket. Cloning copies only the 256
+/// A Merkle tree over a store's entries, with one leaf per bucket. A clone copies at most 256
 /// branch headers, and shares the leaves.
 ///
 /// Invariant: each stored branch has a non-zero leaf, and `branches` does not end with `None`. So

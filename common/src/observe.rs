@@ -55,8 +55,7 @@ pub enum Event {
     },
     /// Broadcast: a gap in a peer's sequence numbers shows that some of its writes were lost.
     Miss { from: NodeId, writes: u64 },
-    /// Broadcast: this node requests the next chunk of state from its donor, the peer it syncs
-    /// from.
+    /// Broadcast: this node requests the next chunk of `donor`'s state.
     RequestSync { donor: NodeId, session: u64, chunk: u64 },
     /// Broadcast: this node sent a chunk of its state to a peer that syncs from it.
     ServeSync {
@@ -67,7 +66,7 @@ pub enum Event {
         entries: usize,
         done: bool,
     },
-    /// Broadcast: this node merged a chunk of state from its donor, the peer it syncs from.
+    /// Broadcast: this node has merged a chunk of `donor`'s state into its own.
     MergeChunk {
         donor: NodeId,
         session: u64,
@@ -89,12 +88,13 @@ pub enum Event {
         /// The number of keys that the node holds.
         keys: u64,
     },
-    /// Broadcast: a repair has merged the states of some connected peers into this node's again.
+    /// Broadcast: a repair has ended. It merged the states of some connected peers into this node's
+    /// state.
     Repair {
         /// The number of keys that changed.
         changed: u64,
     },
-    /// A member has joined, or has changed its address.
+    /// This node has learned of a new member, or of a change to a member, such as its address.
     Member { id: NodeId, name: NodeName, address: String },
     /// Raft: the node starts a pre-vote, to ask whether it could win an election.
     BecomePreCandidate { term: u64 },
@@ -104,7 +104,7 @@ pub enum Event {
         /// The candidate's last log entry.
         last: EntryId,
     },
-    /// Raft: the node has answered a candidate's request for its vote.
+    /// Raft: the node has decided on a candidate's request for a vote or a pre-vote.
     HandleRequestVote {
         from: NodeId,
         /// The term of this node, the voter.
@@ -148,14 +148,15 @@ pub enum Event {
         entries: usize,
         /// The leader's commit index.
         commit: u64,
-        /// The number of the leader's latest round of confirming its leadership for reads.
+        /// The number of the leader's latest read round, in which a majority confirms its
+        /// leadership.
         round: u64,
         outcome: Match,
     },
     /// Raft: a leader sent entries that contradict committed ones. The log was not changed.
     Contradiction {
         from: NodeId,
-        /// The index of the entry that precedes the contradicting entries.
+        /// The index of the entry that precedes all entries in the leader's message.
         index: u64,
     },
     /// Raft: a follower has reported how much of the log it has.
@@ -166,7 +167,8 @@ pub enum Event {
         round: u64,
         /// Whether the follower accepted the entries. A rejection is emitted only for traces.
         ok: bool,
-        /// The follower's last matching index; if not `ok`, the index after which it lacks entries.
+        /// If `ok`, the last index at which the follower's log matches the leader's. Otherwise, the
+        /// index after which the rejected entries were to be appended.
         index: u64,
     },
     /// Raft: the commit index has grown.
@@ -218,8 +220,8 @@ pub enum Event {
         /// The log index at which the difference was noticed.
         index: u64,
     },
-    /// Raft: the leader transfers leadership, because its disk takes `ms` to store an entry, while
-    /// a majority needs only `majority_ms`.
+    /// Raft: the leader transfers leadership because its disk is slow. It takes `ms` to store an
+    /// entry, while a majority needs only `majority_ms`.
     SlowDisk { ms: u64, majority_ms: u64 },
     /// Raft: a member has lost entries that it had acknowledged in this term.
     FellBack { member: NodeId, acknowledged: u64 },

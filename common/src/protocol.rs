@@ -156,7 +156,8 @@ pub struct Change {
 }
 
 /// What one or more steps ask the driver to do: save records, send messages, answer clients and run
-/// tasks. Only the early effects are available before [`Effects::commit`].
+/// tasks. The driver gets them from [`Effects::commit`], except those that need not wait for the
+/// disk ([`Effects::take_early`]).
 #[derive(Debug)]
 pub struct Effects<P: Protocol> {
     records: Vec<P::Record>,
@@ -225,8 +226,8 @@ impl<P: Protocol> Effects<P> {
         self.early.messages.push(Envelope { to, message });
     }
 
-    /// Runs `add`. The effects that it adds wait only until the state that `needs` names is
-    /// durable.
+    /// Runs `add`, and lets the effects that it adds wait for only one part of the state to be
+    /// durable: `needs`.
     pub(crate) fn needing<T>(
         &mut self,
         needs: DurabilityRequirement,
@@ -238,8 +239,8 @@ impl<P: Protocol> Effects<P> {
         result
     }
 
-    /// Releases all events so far, in order. A sync has just ended, so this includes those that
-    /// report it.
+    /// Lets all events so far leave before the commit, even those that report a disk sync. Call
+    /// this only when a sync has just ended.
     pub(crate) fn release_durable_events(&mut self) {
         self.early.events.append(&mut self.events);
     }

@@ -94,7 +94,7 @@ type Effects = protocol::Effects<RaftMode>;
 /// The pause between two steps that each free a part of the compacted history.
 const SWEEP_PAUSE: Duration = Duration::from_millis(2);
 
-/// How often a node repeats `Command::Holds`, which a failing leader may lose.
+/// How often a node repeats its report on a mode change, since a failing leader may lose it.
 const HOLDS_REPORT_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The raft mode of one node: it serves client requests from a state that Raft replicates.
@@ -108,13 +108,14 @@ pub struct RaftMode {
     known_leader: (u64, Option<NodeId>),
     /// When this node last reported whether it holds keys of a prefix that is changing its mode.
     holds_reported_at: Option<Time>,
-    /// The last connection to exhaust the budget for `keep_value` copies. It is routed last.
+    /// The last connection whose `keep_value` writes have used up the budget for copying values.
+    /// Its requests are routed last, so that it can't starve the others.
     last_copier: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum RaftModeTimer {
-    /// Fires at each heartbeat, to propose maintenance and retry waiting requests.
+    /// Fires each heartbeat interval while the node leads or has something to retry.
     Maintenance,
     /// Triggers a flush, which frees more of the compacted history.
     Sweep,
@@ -340,8 +341,9 @@ impl RaftMode {
         self.as_leader(effects).on_newcomer(newcomer)
     }
 
-    /// Returns the open mode change, if this node has yet to agree to it and a report is due. The
-    /// change's commit is on disk by then, so writes to its keys are refused even after a restart.
+    /// Returns the open mode change, if this node must now report whether it holds affected keys.
+    /// It does so only once the change's commit is on disk, so that the node refuses writes to
+    /// those keys even after a restart.
     pub fn change_to_answer(&self) -> Option<&ModeChange> {
         let node = self.replica.config().node;
         let is_due = |at| self.replica.now().since(at) >= HOLDS_REPORT_INTERVAL;
@@ -450,7 +452,7 @@ impl RaftMode {
         self.replica.with_raft(effects, |raft, inner| raft.expel(now, node, inner));
     }
 
-    /// Times out the connection's read or lock claim with the id `name`. Returns false if none.
+    /// Cancels the read or lock claim with the client's id `name`. Returns whether it exists.
     pub(crate) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
         self.clients.cancel(now, connection, name)
     }
@@ -465,7 +467,7 @@ impl RaftMode {
             Message::Raft(message) => {
                 self.step_raft(now, Input::Message { from, message }, effects);
             }
-            // Accept answers even after this node's removal, which its client may have requested.
+            // Accept answers even if this node was removed: one may confirm that very removal.
             Message::Answer { ask, outcome } => {
                 if let Answered::ReadAt(index) | Answered::LeaseTimes(index, _) = outcome {
                     self.replica.raft_mut().expect_commit(index);
@@ -645,8 +647,8 @@ impl RaftMode {
         self.dispatch(now, effects);
     }
 
-    /// Routes the waiting requests, if there is a leader. Writes beyond this batch's log space
-    /// wait.
+    /// Routes the waiting requests, if there is a leader. A write that does not fit into this
+    /// batch's log space waits for the next batch.
     fn dispatch(&mut self, now: Time, effects: &mut Effects) {
         if self.raft().leader().is_none() {
             return;
@@ -680,7 +682,8 @@ impl RaftMode {
         self.leadership.step_context(&mut self.replica, &mut self.clients, effects)
     }
 
-    /// Adds the Raft state to the trace, if the number of events has grown beyond `before`.
+    /// Adds the Raft state to the trace, if the step has emitted events. `before` is the number of
+    /// events at its start.
     fn trace_state(&self, before: usize, effects: &mut Effects) {
         if self.replica.config().is_traced && effects.observed() > before {
             effects.observe(self.replica.raft().observed_state());

@@ -45,8 +45,8 @@ pub struct Greeting {
     /// The generation of the sender's log, which shows whether the sender predates a recovery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<Generation>,
-    /// Whether the sender wants only the receiver's
-    /// [`Knowledge`](crate::cluster::survey::Knowledge), instead of a full report.
+    /// In a request for a report: whether the sender wants only the receiver's
+    /// [`Knowledge`](crate::cluster::survey::Knowledge).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub asks_knowledge: bool,
     /// Identifies the sender's process; `None` before version 0.4.0.
@@ -83,8 +83,8 @@ impl Greeting {
         }
     }
 
-    /// Whether the sender's log is from before a recovery that a node of the generation `ours` has
-    /// gone through. This recognizes a former member that the node has never heard of.
+    /// Whether a recovery has left the sender behind, judged by this node's generation `ours`. The
+    /// answer is reliable only for a sender that this node has never heard of.
     pub fn is_left_behind_by(&self, ours: Option<Generation>) -> bool {
         ours.zip(self.generation).is_some_and(|(ours, theirs)| ours.has_left_behind(theirs))
     }

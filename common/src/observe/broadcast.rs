@@ -22,8 +22,8 @@ pub enum BroadcastEvent {
         /// A hash of the set of peers to which the sender is connected.
         mesh: u64,
     },
-    /// Some writes of a peer will not arrive. That is harmless, because this node does not serve
-    /// yet, and must get them from the peer that it syncs from.
+    /// Some writes of a peer will not arrive. That is harmless: this node does not serve yet, and
+    /// the state that it copies first must contain them.
     Skip {
         from: NodeId,
         /// The number of skipped writes.
@@ -52,7 +52,8 @@ pub enum BroadcastEvent {
     },
     /// The node dropped its tombstones up to the Lamport clock value `through`.
     DropTombstones { through: u64 },
-    /// The next `ServeSync` event sends a chunk of an incremental repair, with these keys.
+    /// Lists the keys that the next `ServeSync` event sends, if that is part of an incremental
+    /// repair.
     SelectRepairKeys {
         /// The keys of the chunk's entries. A chunk of hashes has none.
         keys: Vec<Key>,

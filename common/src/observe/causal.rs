@@ -84,8 +84,8 @@ impl From<CausalDetail> for Event {
 }
 
 impl CausalEvent {
-    /// Whether the driver may have to react, because the node's readiness or a suspicion has
-    /// changed.
+    /// Whether the event reports a change that the daemon or simulator may have to react to: of the
+    /// node's readiness, or of which peers are suspected to have failed.
     pub(super) fn is_news(&self) -> bool {
         match self {
             Self::EndStateSync { .. }

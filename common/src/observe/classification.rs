@@ -3,7 +3,8 @@
 use crate::observe::Event;
 
 impl Event {
-    /// Returns the number of the event's mode in traces: 1 for broadcast, 2 for causal, 3 for raft.
+    /// Returns the event's `lab` number in traces: 1 for broadcast mode and for the start, link and
+    /// member events that all modes share, 2 for causal mode, and 3 for the rest.
     pub fn lab(&self) -> u32 {
         let is_of_broadcast = matches!(
             self,
@@ -31,8 +32,8 @@ impl Event {
         }
     }
 
-    /// Whether the driver may have to react, because a member, a link, a role or the node's
-    /// readiness has changed.
+    /// Whether the event reports a change that the daemon or simulator may have to react to: of a
+    /// member, a link, a role or the node's readiness.
     pub fn is_news(&self) -> bool {
         match self {
             Self::Causal(event) => event.is_news(),

@@ -39,7 +39,8 @@ pub enum RaftEvent {
         entries: Vec<Held>,
         /// The leader's commit index.
         commit: u64,
-        /// The number of the leader's latest round of confirming its leadership for reads.
+        /// The number of the leader's latest read round, in which a majority confirms its
+        /// leadership.
         round: u64,
     },
     /// The node answers a leader's entries.
@@ -50,7 +51,8 @@ pub enum RaftEvent {
         round: u64,
         /// Whether this node accepted the leader's entries.
         ok: bool,
-        /// The last matching index; if not `ok`, the index after which this node lacks entries.
+        /// If `ok`, the last index at which this node's log matches the leader's. Otherwise, the
+        /// index after which the rejected entries were to be appended.
         index: u64,
     },
     /// A disk sync has completed. The fields show the term, vote and log as of the sync's start.
@@ -114,7 +116,7 @@ impl Event {
     }
 }
 
-/// A log entry's summary for a trace, in which a digest stands for the content.
+/// A log entry's summary for a trace. Different entries are told apart by their digests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Held {
     pub term: u64,

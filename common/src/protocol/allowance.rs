@@ -55,7 +55,7 @@ impl<P: Protocol> Effects<P> {
         self.bytes_left()
     }
 
-    /// Whether [`Self::may_add`] has refused a write in this batch.
+    /// Whether a write has to wait for the next batch, because [`Self::may_add`] has refused it.
     pub fn lacks_space(&self) -> bool {
         self.allowance.lacked > 0
     }

@@ -62,8 +62,7 @@ pub(crate) enum AwaitedSyncGroup {
 }
 
 impl AwaitedSyncGroup {
-    /// The sync that an effect must wait for, if it reveals this node's identity or its list of
-    /// members.
+    /// Returns the sync that makes this node's identity and its list of members durable.
     pub(crate) fn of(membership: &Membership) -> Self {
         match (membership.is_unsaved(), membership.is_syncing()) {
             (true, _) => Self::Next,
@@ -109,8 +108,8 @@ impl<P: Protocol> Default for EffectsAwaitingSync<P> {
 }
 
 impl<P: Protocol> EffectsAwaitingSync<P> {
-    /// Queues each effect for the sync that `wait` names for it, and returns all effects that may
-    /// be delivered now.
+    /// Holds back each effect until the sync that `wait` returns for it. Returns all effects that
+    /// may be delivered now.
     pub(crate) fn pass(
         &mut self,
         effects: Effects<P>,

@@ -12,8 +12,8 @@ use crate::protocol::{Group, RequestId};
 use crate::storage::FreeSpace;
 use crate::storage::snapshot::Kind;
 
-/// An event that the driver feeds to a protocol's `step`. `M` is the protocol's type of message,
-/// and `S` its type of snapshot.
+/// An event that the driver (the daemon or the simulator) passes to a protocol's `step`. `M` is the
+/// protocol's message type, and `S` its snapshot type.
 #[expect(clippy::large_enum_variant, reason = "requests and messages are what most inputs are")]
 #[derive(Debug, Clone)]
 pub enum Input<M, S> {
@@ -34,7 +34,7 @@ pub enum Input<M, S> {
     Request { id: RequestId, call: Call },
     /// The client of this request has given up or disconnected, so nobody reads its answers.
     Abandoned(RequestId),
-    /// The sync of this group of records has completed, so they are durable.
+    /// This group of log records has been synced to the disk.
     Durable(Group),
     /// The free space on the disk has changed, or was measured again.
     Disk(FreeSpace),
@@ -61,12 +61,12 @@ pub enum Input<M, S> {
     Newcomer(Box<Hello>, Option<Ticket>),
     /// A new key pair of this node has been generated and stored. This is its public key.
     KeyMade(PublicKey),
-    /// The answer to this node's request to join. Only a refusal is accepted from a non-member.
+    /// The answer to this node's request to join. The driver must check its sender: only a refusal
+    /// may come from a non-member.
     Reception(Reception),
     /// A member reports that this node was removed from the cluster.
     Removed,
-    /// The result of checking that `node` answers at the address that it gave. An error has the
-    /// reason.
+    /// The result of checking that `node` answers at the address that it gave.
     Verified { node: NodeId, outcome: Result<(), String> },
     /// The node is about to stop, so it should transfer its leadership and take no more requests.
     Retire,
@@ -78,7 +78,7 @@ pub enum Input<M, S> {
     #[doc(hidden)]
     Forming(Step),
     /// The node will stop soon, but still serves. It notifies its peers, and answers the clients
-    /// that wait for `stopping`.
+    /// that wait for the condition `stopping`.
     #[doc(hidden)]
     AnnounceStop,
     /// The node advertises this address from now on. Its existing links stay open.
@@ -91,7 +91,7 @@ pub enum Input<M, S> {
     /// the outcome in the state.
     #[doc(hidden)]
     Enrol(Box<AgentEnrolRequest>),
-    /// An agent has connected or disconnected. `index` is that of the log entry that enrolled it.
+    /// The agent that the log entry at `index` enrolled has connected or disconnected.
     #[doc(hidden)]
     AgentLink { index: u64, is_up: bool },
     /// Nothing listens at this member's address, so the member can't be serving any agents.

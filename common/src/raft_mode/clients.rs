@@ -10,10 +10,12 @@
 //!
 //! The `pending` module keeps each connection's writes in order along these paths.
 //!
-//! If the leader is lost, a request is retried if it was certainly not executed, or if it has a
-//! request id. Others fail with an unknown outcome. No request is answered later than its deadline.
+//! If the leader is lost, a request is retried if it was certainly not executed, or is safe to
+//! repeat: a read, or a write with a request id. Others fail with an unknown outcome. A request
+//! fails at its deadline; a waiting lock claim is first withdrawn, which takes a little longer.
 
 mod forwarding;
+mod lock_replies;
 mod lock_waiters;
 mod outdated_rules;
 mod pending;
@@ -27,7 +29,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use crate::identity::NodeId;
-use crate::key::Key;
 use crate::kv::lock::GrantEvent;
 use crate::kv::outcome::{Outcome, Refused};
 use crate::kv::session;
@@ -35,7 +36,7 @@ use crate::ops::Id;
 use crate::ops::cluster::Transferred;
 use crate::ops::etcd_auth::EtcdUser;
 use crate::ops::failure::{Applied, ErrorCode, Failure};
-use crate::ops::reply::{Claimed, Reply, Served, Unlocked};
+use crate::ops::reply::{Reply, Served, Unlocked};
 use crate::ops::request::Call;
 use crate::protocol::{ReplyFacts, RequestId};
 use crate::raft::ApplyStatus;
@@ -57,9 +58,9 @@ use crate::raft_mode::request_action::{LeaderRequestWork, ReadFreshness, Request
 use crate::raft_mode::responder::RaftResponder;
 use crate::time::Time;
 
-/// The unanswered requests of this node's clients. It only reads the replica.
+/// The unanswered requests of this node's clients. This type never modifies the replica.
 ///
-/// Invariant: a request is answered exactly once, when it is removed from all four tables.
+/// Invariant: a request is answered at most once, because it is first removed from `requests`.
 #[derive(Debug)]
 pub(super) struct ClientRequests {
     requests: PendingRequests,
@@ -110,7 +111,8 @@ impl ClientRequests {
         replica.check_version(&call.request)?;
         let timeout = call.timeout.unwrap_or(timeout::default_for(&call.request));
         let lock = lock_waiters::claim_of(&call.request);
-        // Cap the timeout, since request ids are forgotten later. Claims are safe to repeat anyway.
+        // The cluster forgets a request id after `REMEMBERED`, so a later retry could apply the
+        // write twice. A lock claim needs no such limit, because repeating it is harmless.
         let is_remembered = call.tag.is_some() && lock.is_none();
         let timeout = if is_remembered { timeout.min(session::REMEMBERED) } else { timeout };
         let name = call.id.clone();
@@ -148,8 +150,9 @@ impl ClientRequests {
         Ok(!matches!(freshness, ReadFreshness::Session(_)))
     }
 
-    /// Forwards a request to the leader, or lets it wait. If this node leads, returns the work to
-    /// do instead. With `holds_writes`, this leader lets all writes wait, except renewals.
+    /// Forwards a request to the leader, or queues it if it can't be sent yet. If this node is the
+    /// leader, returns the work for the caller to execute. `holds_writes` means that this leader is
+    /// busy, and accepts no writes except renewals.
     pub(super) fn route(
         &mut self,
         id: RequestId,
@@ -242,7 +245,8 @@ impl ClientRequests {
         self.requests.wake();
     }
 
-    /// The bytes that routing the request would add to this leader's log; 0 if it is held back.
+    /// The bytes that the request would add to this leader's log. Returns 0 if it is not a write,
+    /// or has to wait because of `holds_writes`.
     pub(super) fn log_bytes(&self, id: RequestId, holds_writes: bool, replica: &Replica) -> usize {
         let pending =
             self.requests.get(id).filter(|write| !holds_writes || write.may_overtake(replica));
@@ -280,7 +284,7 @@ impl ClientRequests {
         self.forwarding.awaited()
     }
 
-    /// Passes the answer to the forwarded message number `ask` on to each request in that message.
+    /// Handles the leader's answer to message number `ask`, for each request in that message.
     pub(super) fn on_answer(&mut self, ask: u64, outcome: &Answered, out: &mut RaftResponder<'_>) {
         for id in self.forwarding.on_answer(ask) {
             self.on_outcome(id, outcome.clone(), out);
@@ -332,9 +336,11 @@ impl ClientRequests {
         }
     }
 
-    /// Queues a request again that a former leader has returned without executing it.
+    /// Queues a request for another attempt, because the node that got it no longer leads and has
+    /// not executed it.
     fn on_passed_back(&mut self, id: RequestId, replica: &Replica) {
-        // A term has only one leader, so retry at once only if this node is in another term by now.
+        // The request's term will have no other leader. So retry at once only if this node has
+        // moved on to another term.
         if self.requests.retry(id) != Some(replica.raft().term()) {
             self.requests.wake();
         }
@@ -355,7 +361,7 @@ impl ClientRequests {
         }
     }
 
-    /// Queues the requests again that went to leaders before `term`, if repeating them is harmless.
+    /// Retries the requests that were forwarded to leaders before `term`, if that is harmless.
     pub(super) fn on_new_leader(&mut self, term: u64) {
         let is_repeatable =
             |id: &RequestId| self.requests.get(*id).is_none_or(|sent| sent.action.is_repeatable());
@@ -395,7 +401,9 @@ impl ClientRequests {
         }
     }
 
-    /// While this node lags, polls the leader for waiting lock claims, or fails those that hang.
+    /// Keeps lock requests from hanging while this node lacks committed entries. It asks the leader
+    /// about the waiting claims. If this node can't apply entries at all, the reads that wait for a
+    /// lock's next holder fail.
     pub(super) fn on_lag(&mut self, now: Time, out: &mut RaftResponder<'_>) {
         let raft = out.replica().raft();
         if let Some(leader) = raft.leader().filter(|leader| raft.sends_reports(*leader)) {
@@ -406,7 +414,8 @@ impl ClientRequests {
                 }
             }
         } else if raft.leader().is_some() && raft.applying() == ApplyStatus::Stuck {
-            // A leader before version 3 can't be asked. Fail, so that the client repeats its claim.
+            // This leader can't be polled: it is too old or not connected. Fail the claims, so that
+            // their clients repeat them and learn of a grant that way.
             for (_, id) in self.grants.take_due(now) {
                 self.fail_attempt(id, out.replica().cannot_apply(), out);
             }
@@ -418,26 +427,13 @@ impl ClientRequests {
         }
     }
 
-    /// Answers the waiters of a lock claim that the leader reports as granted or ended.
-    pub(super) fn on_claim_decided(
-        &mut self,
-        token: u64,
-        is_granted: bool,
-        revision: u64,
-        out: &mut RaftResponder<'_>,
-    ) {
-        for id in self.grants.of(token) {
-            self.requests.on_applied(id, revision);
-            self.decide(id, token, is_granted, out);
-        }
-    }
-
     pub(super) fn deadline(&self) -> Option<Time> {
         self.requests.deadline()
     }
 
-    /// Fails the requests whose deadline has passed. At a waiting lock claim, it stops and returns
-    /// true: the caller must route the write that withdraws the claim, and then call this again.
+    /// Fails the requests whose deadline has passed. Returns true if it has stopped early at a
+    /// waiting lock claim, which must be withdrawn through the log. The caller must then route that
+    /// write, and call this again.
     pub(super) fn expire(&mut self, now: Time, out: &mut RaftResponder<'_>) -> bool {
         while let Some(id) = self.requests.next_late(now) {
             if let Some(token) = self.requests.withdraw(now, id) {
@@ -453,7 +449,7 @@ impl ClientRequests {
         false
     }
 
-    /// Times out the connection's read or lock claim with the id `name`. Returns false if none.
+    /// Cancels the read or lock claim with the client's id `name`. Returns whether it exists.
     pub(super) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
         self.requests.cancel(now, connection, name)
     }
@@ -473,7 +469,7 @@ impl ClientRequests {
         }
     }
 
-    /// Finishes a write that was applied. A claim to a busy lock goes on waiting instead.
+    /// Answers a write that the leader has applied. A claim to a busy lock keeps waiting instead.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others need nothing but a reply")]
     pub(super) fn complete(
         &mut self,
@@ -483,7 +479,8 @@ impl ClientRequests {
         out: &mut RaftResponder<'_>,
     ) {
         match outcome {
-            // `late` delays the reply until the commit index is on disk, to survive a restart.
+            // `late` delays the reply until the commit index is on disk, so that this node still
+            // knows the change after a restart.
             Outcome::ModeSet => self.read_back(id, StateQuery::ModesSet(None), &mut out.late()),
             Outcome::RulesSet => self.read_back(id, StateQuery::RulesSet, &mut out.late()),
             Outcome::ModeAwaited { change } => {
@@ -511,7 +508,7 @@ impl ClientRequests {
             }
             other => match other.into_reply(duplicate) {
                 Some(reply) => self.succeed(id, reply, out),
-                // The outcome has no reply. A correct leader never sends one like that to a client.
+                // Only a faulty leader answers a client's write with such an outcome.
                 None => self.fail(id, leader_lost(), out),
             },
         }
@@ -540,7 +537,8 @@ impl ClientRequests {
         }
     }
 
-    /// Executes a read for which the state is fresh enough, unless it also waits for an event.
+    /// Executes a read for which the state is fresh enough. A read that awaits a lock's next
+    /// holder, or the decision of a mode change, may keep waiting.
     fn read_now(&mut self, id: RequestId, out: &mut RaftResponder<'_>) {
         let replica = out.replica();
         let Some(PendingRequest { action: RequestDispatch::Read(query), .. }) =
@@ -567,7 +565,8 @@ impl ClientRequests {
         }
     }
 
-    /// Serves a stale or session read from this node's state, without contacting the leader.
+    /// Serves a stale or session read from this node's state, without contacting the leader. The
+    /// state has only committed entries, so the reply need not wait for the disk.
     fn read_local(
         &mut self,
         id: RequestId,
@@ -601,52 +600,8 @@ impl ClientRequests {
         }
     }
 
-    fn on_claimed(
-        &mut self,
-        id: RequestId,
-        token: u64,
-        is_granted: bool,
-        out: &mut RaftResponder<'_>,
-    ) {
-        if is_granted {
-            self.decide(id, token, true, out);
-        } else if let Some(name) = self.requests.await_grant(out.replica().now(), id, token) {
-            self.grants.wait(id, token);
-            self.check_claim(id, &name, token, out);
-        }
-    }
-
-    fn check_claim(&mut self, id: RequestId, name: &Key, token: u64, out: &mut RaftResponder<'_>) {
-        if let Some(is_granted) = lock_waiters::is_granted(out.replica().state(), name, token) {
-            self.decide(id, token, is_granted, out);
-        }
-    }
-
-    /// Answers a waiting lock claim: with its token if it was granted, else with `LeaseLost`.
-    fn decide(&mut self, id: RequestId, token: u64, is_granted: bool, out: &mut RaftResponder<'_>) {
-        if !is_granted {
-            let message =
-                "the claim ended while waiting for the lock: its lease ended, or it was released";
-            self.fail(id, Failure::new(ErrorCode::LeaseLost, message), out);
-        } else if let Some(&(_, lease)) =
-            self.requests.get(id).and_then(|claim| claim.lock.as_ref())
-        {
-            self.succeed(id, Reply::Claimed(Claimed { token, lease }), out);
-        }
-    }
-
-    /// Answers an applied unlock. If it only withdrew a timed-out claim, the client gets `Busy`.
-    fn on_unlocked(&mut self, id: RequestId, reply: Reply, out: &mut RaftResponder<'_>) {
-        if self.requests.get(id).is_some_and(|pending| pending.is_withdrawn) {
-            let message = "gave up waiting for the lock, and left its queue";
-            let failure = Failure::new(ErrorCode::Busy, message);
-            self.fail(id, Failure { applied: Some(Applied::No), ..failure }, out);
-        } else {
-            self.succeed(id, reply, out);
-        }
-    }
-
-    /// Fails a request, with an unknown outcome if an earlier attempt may have taken effect.
+    /// Fails a request whose current attempt was refused. The outcome is reported as unknown if an
+    /// earlier attempt, through another leader, may have taken effect.
     pub(super) fn fail_attempt(
         &mut self,
         id: RequestId,

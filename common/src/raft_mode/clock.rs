@@ -21,8 +21,8 @@ use crate::time::{Time, millis};
 /// so that leases end on time even with slow disks.
 const STALL_MIN: Duration = Duration::from_secs(2);
 
-/// A stall lasts at least this many heartbeat intervals, since an idle leader runs only once in
-/// each.
+/// A pause counts as a stall only after this many heartbeat intervals, because an idle leader takes
+/// just one step per interval.
 const STALL_HEARTBEATS_MIN: u32 = 3;
 
 /// Tracks a node's running time (monotonic time without stalls) and its wall clock, and derives the
@@ -35,8 +35,7 @@ pub(super) struct LogClock {
     wall: Option<(Time, u64)>,
     /// The total time that this node has been stalled, up to `now`.
     stalled: Duration,
-    /// When this node began to wait for progress; `None` if it neither leads nor has entries to
-    /// apply.
+    /// When this node began to wait for progress; `None` if it expects none, or has just made some.
     waiting_since: Option<Time>,
     /// For a leader: the running time at its election, and the log's clock at that moment.
     leadership_start: (Time, u64),
@@ -93,9 +92,9 @@ impl LogClock {
     /// Records a contact with the leader of `term`. If the contact ends an outage (a period without
     /// a leader), returns the outage's length in running time.
     ///
-    /// A gap is an outage if the term has changed, unless it is as short as a leadership transfer.
-    /// A gap above the election timeout is one even in the same term, because a node that was
-    /// frozen receives the old heartbeats of a leader that is gone.
+    /// A gap between two contacts is an outage if the term has changed. So is a gap above the
+    /// election timeout, because a node that was frozen may hear old heartbeats of a leader that is
+    /// gone. Gaps of up to two heartbeat intervals, as in a leadership transfer, never count.
     pub(super) fn on_contact(&mut self, at: Time, term: u64, config: &Config) -> Option<Duration> {
         let (before, running_before, term_before) = self.contact.unwrap_or_default();
         let running = self.running_time_at(at).max(running_before);

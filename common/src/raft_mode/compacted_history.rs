@@ -5,7 +5,8 @@
 //! state, its quota and its snapshots don't depend on local readers. New reads never see the
 //! clones.
 //!
-//! A reader may fall behind by later changes of half of `--history-size`, within the limits below.
+//! A reader loses its history once the changes after the compaction exceed half of
+//! `--history-size`, or when it reaches one of the limits below.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -110,8 +111,7 @@ impl HistoryRetention {
             {
                 break;
             }
-            // If nothing was freed since the clone, it shares nearly all its memory and needs no
-            // job.
+            // A clone is cheap to drop here if no history was freed since it was made.
             garbage.extend(self.all.pop_front().filter(|_| bytes > 0));
         }
         if !garbage.is_empty() {

@@ -126,8 +126,8 @@ pub(super) fn holds_writes(replica: &Replica) -> bool {
     replica.has_copy_backlog() || holds_all_writes(replica.raft())
 }
 
-/// Whether a leader holds back new writes of any size, because it is transferring leadership, is
-/// about to stop, or has too much waiting for its disk.
+/// Whether a leader holds back even the writes that copy no values: it is transferring leadership,
+/// is about to stop, or has too much waiting for its disk.
 pub(super) fn holds_all_writes(raft: &Raft) -> bool {
     raft.is_transferring() || raft.is_retiring() || raft.is_backlog_full()
 }
@@ -284,9 +284,9 @@ impl LeaderStepContext<'_> {
         self.parts.leases.poll(&mut RaftResponder::early(self.replica, self.effects));
         let Some(command) = self.parts.leases.due(self.replica) else { return };
         let mut proposed = self.propose_own(&command, MAINTENANCE_BYTES / 2);
-        // The disk has no space to list the expired leases, so one short entry moves all leases to
-        // the log's clock. Do that only if all are expired: a live one could not be renewed on a
-        // full disk.
+        // If the disk has no space to list the expired leases, one short entry can turn all leases
+        // into logged ones, which expire by the log's clock. A live lease could then not be renewed
+        // on the full disk, so all must have expired.
         if proposed.is_none() && self.parts.leases.are_all_due(self.replica) {
             proposed = self.propose_own(&Command::LogLeases, 0);
         }

@@ -46,9 +46,9 @@ impl LeaseRenewalTimes {
         }
     }
 
-    /// Counts the unlogged leases that the applied command changed as just renewed, and forgets the
-    /// others that it changed. For a grant, this covers any renewal that reached this node before
-    /// the entry.
+    /// Updates the leases that the applied command has changed: an unlogged lease counts as just
+    /// renewed, and any other is forgotten. This also covers a renewal that reached this node
+    /// before the lease's grant did.
     pub(super) fn on_applied(&mut self, now: Time, leases: &Leases) {
         for lease in leases.changed() {
             if leases.unlogged(lease).is_some() {
@@ -64,8 +64,8 @@ impl LeaseRenewalTimes {
         now.since(self.renewed.get(&lease).copied().or(self.all_renewed).unwrap_or(now))
     }
 
-    /// Handles a leader's poll. Returns the leases' ages in milliseconds (none for `Remember`), or
-    /// `None` if this node must not answer. Spec: Remember, Recall.
+    /// Handles a leader's poll. Returns the leases' ages in milliseconds for `Recall`, an empty
+    /// list for `Remember`, and `None` if this node must not answer. Spec: Remember, Recall.
     pub(super) fn on_poll(
         &mut self,
         now: Time,

@@ -187,8 +187,7 @@ impl From<raft::message::Message> for Message {
 }
 
 impl Message {
-    /// Whether the message's term, if it has one, is not implausibly far ahead of the receiver's
-    /// `term`.
+    /// Returns false if the message's term is implausibly far ahead of the receiver's `term`.
     pub fn is_believable(&self, term: Term) -> bool {
         match self {
             Self::Raft(message) => message.is_believable(term),

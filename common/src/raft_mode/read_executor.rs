@@ -141,7 +141,7 @@ impl ReadExecutor {
         self.pages.expect(now, rest);
     }
 
-    /// Whether a running read, or the next page of a list, may need one of `revisions`.
+    /// Whether an unanswered read, or the next page of a list, may need one of `revisions`.
     pub(super) fn continues_within(&self, revisions: &Range<u64>) -> bool {
         self.pages.expects(revisions.clone())
             || self.readers().any(|reader| revisions.contains(&reader.revision))

@@ -43,7 +43,7 @@ pub(crate) fn refused(why: Refused) -> Failure {
     match why {
         Refused::HasKeys => has_keys("the cluster"),
         Refused::OtherMode(mode) => {
-            // This node routed the request by an outdated mode table, so a retry will work.
+            // This node routed the request by an outdated mode table, so the client should retry.
             let message = format!("the key has just changed to {} mode", mode.as_str());
             Failure::new(ErrorCode::NotReady, message).retry_after_ms(RETRY_AFTER_MS)
         }

@@ -7,7 +7,7 @@ use crate::ops::request::Request;
 use crate::raft_mode::replica::Replica;
 use crate::sizes::{ENTRY_BYTES_MAX, UNCOMMITTED_BYTES_MAX, UNSYNCED_BYTES_MAX};
 
-/// A longer command can't be a renewal, and is not decoded to find out. A renewal holds little more
+/// A longer command is not decoded, and so never treated as a renewal. A renewal holds little more
 /// than the names of a user and a node.
 pub(super) const RENEWAL_BYTES_MAX: usize = 1_024;
 

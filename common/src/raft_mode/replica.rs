@@ -61,8 +61,8 @@ pub(super) struct Replica {
     retention: HistoryRetention,
     /// The number of changes added to the history inline since the last `sweep`.
     changes: usize,
-    /// The last entry of this leader that copies values (`keep_value`), and the estimated bytes
-    /// that the entries up to it will copy.
+    /// For this leader's `keep_value` writes, which copy a stored value: the index of the last one,
+    /// and the estimated bytes that they will copy.
     copying: (Index, u64),
     /// The revisions of the latest `mode_set`s that changed nothing. This is not an `Outcome`
     /// variant, because outcomes are stored and sent, so a new variant would need a finalized
@@ -125,8 +125,8 @@ impl Replica {
         &self.state
     }
 
-    /// Returns a state that still has `revision` for a resumed watch or list, or else the current
-    /// one.
+    /// Returns a state that can serve a watch or list that resumes at `revision`. Falls back to the
+    /// current state if no compacted history is kept for that revision.
     pub(super) fn state_with(&self, revision: u64) -> &State {
         self.retention.with(revision).unwrap_or(&self.state)
     }
@@ -150,7 +150,7 @@ impl Replica {
         self.jobs.cost_max()
     }
 
-    /// Adds the values that a newly proposed request will copy (`keep_value`) to the copy budget.
+    /// Counts the bytes that a newly proposed request will copy with `keep_value`.
     pub(super) fn on_proposed(&mut self, index: Index, request: &Request) {
         // An unapplied entry may first replace the value by a longer one.
         let coming = self.raft.unapplied_bytes().min(RAFT_VALUE_BYTES_MAX as u64);
@@ -208,8 +208,8 @@ impl Replica {
         self.renewals.begin_step(self.running_time());
     }
 
-    /// Records at the end of a batch whether there is a leader, since leases age only while there
-    /// is.
+    /// Records the last contact with a leader, at the end of each batch. Leases age only while
+    /// there is a leader and this node is not stalled.
     pub(super) fn note_contact(&mut self, now: Time) {
         self.clock.end_batch(now, self.raft.unapplied_bytes() > 0, self.raft.leads());
         let own = self.raft.leads().then_some(Duration::ZERO);
@@ -239,7 +239,7 @@ impl Replica {
         limits.quota_bytes.map_or(u64::MAX, left_of).min(limits.history_bytes)
     }
 
-    /// The timestamp for a read on any node. It estimates the log's clock since the last entry.
+    /// The timestamp for a read on any node, with an estimate of the log's clock at this moment.
     pub(super) fn read_stamp(&self) -> Stamp {
         Stamp { log_ms: self.state.log_ms.saturating_add(self.clock.led_ms()), ..self.stamp() }
     }
@@ -257,8 +257,8 @@ impl Replica {
         self.renewals.on_poll(self.running_time(), poll, &self.raft, &self.state.leases)
     }
 
-    /// Updates the clock and the leases' renewal times after an entry was applied, except at
-    /// startup.
+    /// Updates the clock and the leases' renewal times after an entry was applied. Not called for
+    /// the entries that are replayed at startup.
     fn note_applied(&mut self, index: Index, payload: &Payload) {
         self.clock.on_progress();
         if payload.command().is_some() {
@@ -598,8 +598,9 @@ impl Replica {
         if request.is_write() { Ok(()) } else { request.check_version(self.raft.version().max(1)) }
     }
 
-    /// Whether `request` keeps its etcd user. Before cluster version 3, no entry may name one, so
-    /// writes drop it. A write that needs version 3 keeps it, since the leader refuses that write.
+    /// Whether `request` may keep its etcd user. Before cluster version 3, no entry may name one,
+    /// so a write drops it. The exception is a write that needs version 3, which the leader
+    /// refuses.
     pub(super) fn has_users(&self, request: &Request) -> bool {
         self.raft.version() >= 3
             || self.state.accounts.is_enabled()
@@ -650,8 +651,7 @@ impl Replica {
             let entry = log.get(Index(index))?;
             entry.payload.command().map(|(stamp, _)| stamp.log_ms)
         });
-        // The estimate in `read_stamp` starts at the last applied entry, so a later entry overrides
-        // it.
+        // `read_stamp` estimates from the last applied entry, so prefer a later entry's stamp.
         stamps.max().map_or(self.read_stamp().log_ms, |last| last.max(self.state.log_ms))
     }
 }

@@ -113,7 +113,7 @@ impl RaftMode {
         }
     }
 
-    /// The timestamp for a read on this node. It estimates the log's clock since the last entry.
+    /// The timestamp for a read on this node, with an estimate of the log's clock at this moment.
     pub(crate) fn read_stamp(&self) -> Stamp {
         self.replica.read_stamp()
     }

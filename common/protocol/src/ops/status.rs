@@ -28,7 +28,7 @@ pub struct Hello {
     pub peer: Option<PeerCredentials>,
 }
 
-/// The size limits that a node enforces on its clients' requests.
+/// The limits that a node enforces on its clients' requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
     /// The maximum length of a line, in bytes.

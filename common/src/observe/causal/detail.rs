@@ -64,8 +64,8 @@ pub enum CausalDetail {
         /// For each writer, its newest write that has been removed from the log.
         behind: Vec<Dot>,
     },
-    /// A state transfer has begun: the donor has announced its state, and this node has copied its
-    /// own state to merge the donor's chunks into.
+    /// A state transfer from `donor` has begun. This node has made a copy of its own state, into
+    /// which it will merge the donor's chunks.
     StageState {
         donor: NodeId,
         session: u64,
@@ -146,7 +146,7 @@ pub enum Basis {
     Context,
     /// The version that holds this node's share of a counter.
     Share,
-    /// A subset of the versions that was chosen in another way.
+    /// The versions that the operation has selected itself, such as the equal elements of a set.
     Some,
 }
 

@@ -185,8 +185,7 @@ impl PendingRequests {
         self.all.next_late(now)
     }
 
-    /// Whether the caller should call [`Self::take_waiting`], since a request may have become
-    /// ready.
+    /// Whether a waiting request may have become ready to be routed.
     pub(super) fn needs_routing(&self) -> bool {
         self.needs_routing
     }
@@ -217,8 +216,8 @@ impl PendingRequests {
         write.is_none_or(|(_, pending)| pending.leader_term == Some(term))
     }
 
-    /// Records whether a write overtakes earlier ones. If so, the connection's next write is
-    /// ordered after the write before this one.
+    /// Marks a renewal that `overtakes` earlier writes of its connection. Later writes must still
+    /// wait for those earlier writes.
     pub(super) fn note_order(&mut self, id: RequestId, overtakes: bool) {
         if overtakes {
             self.change(id, |pending| pending.has_overtaken = true);
@@ -253,7 +252,7 @@ impl PendingRequests {
         self.change(id, |pending| pending.index = Some(index));
     }
 
-    /// Attaches the leader's remaining milliseconds of each lease to a read that shows leases.
+    /// Stores, for a read of leases, how many milliseconds each lease has left at the leader.
     pub(super) fn on_lease_times(&mut self, id: RequestId, times: Vec<(LeaseId, u64)>) {
         self.change(id, |pending| {
             if let RequestDispatch::Read(StateQuery::Client(request)) = &pending.action {
@@ -302,8 +301,9 @@ impl PendingRequests {
         Some(token)
     }
 
-    /// Brings forward the deadline of the connection's read or lock claim with the id `name`.
-    /// Returns false if there is no such request.
+    /// Cancels the read or lock claim with the client's id `name`, by letting it time out now. A
+    /// claim that a leader may be applying first gets time to be withdrawn. Returns whether the
+    /// request exists.
     pub(super) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
         let all = &mut self.all;
         let waits = |pending: &PendingRequest| {

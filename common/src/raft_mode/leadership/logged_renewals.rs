@@ -38,8 +38,8 @@ impl UnappliedRenewals {
         self.0.insert(lease, UnappliedRenewal { index, command, log_ms });
     }
 
-    /// Returns the commands that repeat the renewals which have waited for half of their TTL. Skips
-    /// those that `has_space` rejects.
+    /// Returns a command to propose again for each renewal that has waited for half of its lease's
+    /// TTL. Skips the commands that `has_space` rejects.
     pub(super) fn due(
         &mut self,
         replica: &Replica,

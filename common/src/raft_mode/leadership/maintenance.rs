@@ -17,10 +17,10 @@ use crate::time::{Time, millis};
 /// also waits this long before its first tick.
 const TICK: Duration = Duration::from_millis(250);
 
-/// While logged leases exist, the leader proposes a tick if no entry has carried the time for a
-/// while: the time until the first lease expires, divided by `TICKS_TO_END`, within these bounds. A
-/// restart of all members sets the clock back by that gap. A failover does not, because the
-/// followers time the gap.
+/// The bounds for how long the log may go without a timestamp while logged leases exist. Within
+/// them, the gap is the time until the first lease expires, divided by `TICKS_TO_END`. A restart of
+/// all members sets the log's clock back by that gap. A failover does not, because the followers
+/// time the gap.
 const CLOCK_GAP_MIN: Duration = Duration::from_secs(2);
 const CLOCK_GAP_MAX: Duration = Duration::from_secs(10);
 const TICKS_TO_END: u32 = 100;
@@ -118,8 +118,8 @@ pub(super) fn is_urgent(replica: &Replica) -> bool {
     excess > EXCESS_CHANGES || is_history_long(replica) || are_answers_large(replica)
 }
 
-/// Whether the replies remembered for request ids should drop their values: they exceed their share
-/// of the quota, or keep a nearly full quota from admitting writes.
+/// Whether the replies that are remembered for request ids take so much of the quota that their
+/// values should be dropped.
 fn are_answers_large(replica: &Replica) -> bool {
     let Some(quota) = replica.config().keeping.quota_bytes else { return false };
     let sessions = &replica.state().sessions;

@@ -231,7 +231,7 @@ fn check_progress(
 }
 
 /// Returns why a reachable voter would not help to commit writes, as a phrase such as "is stalled".
-/// Returns `None` if the voter is healthy, and has stored the `trial` entry if there is one.
+/// A voter that is merely slow is reported only if it has not stored the `trial` entry.
 pub(super) fn voter_obstacle(
     raft: &Raft,
     now: Time,

@@ -12,8 +12,8 @@ use crate::raft_mode::responder::LeaderRequestOrigin;
 use crate::term::Index;
 use crate::time::Time;
 
-/// How long the new voters have to store the trial entry, in addition to twice their last sync
-/// time. It is shorter than a client's default timeout.
+/// How long the new voters have to store the trial entry, on top of twice the slowest voter's last
+/// sync time. A client waits longer than this by default.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The most voter changes that may wait. Operators make them one at a time, so few ever do.

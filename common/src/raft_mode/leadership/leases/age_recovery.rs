@@ -99,9 +99,8 @@ impl LeaseAgeRecovery {
         }
     }
 
-    /// Sets a lease's deadline from the voters' lowest `age` and this node's own. An existing
-    /// deadline stays: it comes from a renewal in this term, which is newer than any under a former
-    /// leader.
+    /// Sets a lease's deadline from the lowest age that the voters or this node know. A deadline
+    /// that was set in this term stays, because it is newer than any renewal under a former leader.
     fn conclude(
         &self,
         id: LeaseId,
