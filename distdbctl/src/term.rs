@@ -1,5 +1,5 @@
-//! What a user types and sees: the flags that commands share, the client that they configure,
-//! Ctrl-C, output, errors and exit codes.
+//! The interface to the user: shared flags, the client that they configure, Ctrl-C, output, errors
+//! and exit codes.
 
 pub(crate) mod answer;
 pub(crate) mod arguments;

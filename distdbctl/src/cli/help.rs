@@ -22,14 +22,14 @@ pub(crate) fn help(
     let text = if help.is_short {
         output::terminal().blocks(&pages::short(&help.topic))
     } else if let Some(topic) = help.topic.first() {
-        output::terminal().page(&pages::page(topic).ok_or_else(|| unknown(topic))?)
+        output::terminal().page(&pages::page(topic).ok_or_else(|| unknown_topic_error(topic))?)
     } else {
         output::terminal().page(&pages::index())
     };
     output.styled(&text).map(|()| CliExitCode::DONE)
 }
 
-fn unknown(topic: &str) -> CliError {
+fn unknown_topic_error(topic: &str) -> CliError {
     let hint = match pages::guide_to(topic) {
         Some(guide) => format!("distdbctl help {guide} mentions it"),
         None => "distdbctl help lists all commands and guides".to_owned(),
@@ -37,9 +37,10 @@ fn unknown(topic: &str) -> CliError {
     CliError::usage(format!("there is no help on {topic:?}")).with_hint(hint)
 }
 
-/// The short help, for a command line without any word. That is a mistake in a script.
+/// Prints the short help when `distdbctl` is run without arguments. The exit code is that of a
+/// usage error, because in a script this is a mistake.
 pub(crate) fn overview() -> CliExitCode {
-    output::complain(&pages::overview());
+    output::print_help_on_stderr(&pages::overview());
     CliExitCode::USAGE
 }
 

@@ -7,27 +7,27 @@ use serde::Serialize;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 
-/// A table cell, or a dash if there is no value.
+/// Formats a table cell, with a dash for a missing value.
 pub(crate) fn or_dash(cell: Option<impl ToString>) -> String {
     cell.map_or("-".to_owned(), |cell| cell.to_string())
 }
 
-/// An answer. As JSON it is an object, as serde has it; as text it is what each type says.
+/// The result of a command, which can be printed as text or as JSON.
 pub(crate) trait PrintableAnswer: JsonSerializable {
-    /// For people, and for scripts.
+    /// Returns the text form, which is used both on terminals and in pipes.
     fn text(&self) -> Result<TextOutput, CliError>;
 
-    /// An object, or several, a line each.
+    /// Appends the JSON form to `lines`, with one object per line.
     fn json(&self, lines: &mut Vec<u8>) {
         self.object(lines);
     }
 
-    /// A note that accompanies text output.
+    /// Returns a note for stderr that accompanies text output.
     fn note(&self, _is_verbose: bool) -> Option<String> {
         None
     }
 
-    /// A warning that is printed in any format, also in a batch.
+    /// Returns a warning that is printed with every output format, and also in a batch.
     fn warning(&self) -> Option<&str> {
         None
     }
@@ -37,9 +37,9 @@ pub(crate) trait PrintableAnswer: JsonSerializable {
     }
 }
 
-/// What serde can write.
+/// A dyn-compatible stand-in for [`Serialize`].
 pub(crate) trait JsonSerializable {
-    /// Appends it as a line of JSON.
+    /// Appends the value to `lines` as one line of JSON.
     fn object(&self, lines: &mut Vec<u8>);
 }
 
@@ -50,24 +50,26 @@ impl<T: Serialize> JsonSerializable for T {
     }
 }
 
-/// Text, before it is laid out. A batch has one line for all of it, and omits nothing.
+/// The text form of a result, before it is laid out. A batch prints all of it on one line,
+/// including the parts that other output omits.
 #[derive(Debug, Clone)]
 pub(crate) enum TextOutput {
-    /// Lines of ours, as they are.
+    /// Text that `distdbctl` has composed, printed without wrapping.
     Plain(String),
     /// Sentences, which are wrapped on a terminal.
     Prose(String),
     /// Lines that only `-v` shows.
     Extra(String),
-    /// Bytes that somebody has stored, as they are.
+    /// A stored value, as raw bytes.
     Value(Vec<u8>),
-    /// The value before a write, if there was one, in place of what other writes print.
+    /// A write's usual text, and the key's previous value, if any. Only a batch prints the text.
     Previous(String, Option<Vec<u8>>),
-    /// Elements, a line each; where bytes count, the value that they make up.
+    /// The elements of a set, printed one per line; and the set's whole value, for output of exact
+    /// bytes.
     Set(Vec<Vec<u8>>, Vec<u8>),
-    /// Lines of cells, in which is escaped what would end them.
+    /// Lines of cells without a header. Characters that would end a cell or a line are escaped.
     Cells(Vec<Vec<Vec<u8>>>),
-    /// Rows below the names of their columns.
+    /// A table: the names of its columns, and its rows.
     Table(&'static [&'static str], Vec<Vec<String>>),
 }
 
@@ -90,7 +92,8 @@ impl TextOutput {
     }
 }
 
-/// The bytes that a node sends as text or as base64, if any.
+/// Decodes a value that a node sends either as text or as base64. Returns `None` if both are
+/// absent.
 pub(crate) fn value(
     text: &Option<TextBytes>,
     base64: &Option<Base64Bytes>,
@@ -99,7 +102,7 @@ pub(crate) fn value(
     Ok(value.map(|value| value.as_bytes().to_vec()))
 }
 
-/// The value of an item.
+/// Returns the value of an item; it is empty if the item has none.
 pub(crate) fn of(item: &Item) -> Result<Vec<u8>, CliError> {
     value(&item.value, &item.value_b64).map(Option::unwrap_or_default)
 }
@@ -121,7 +124,7 @@ impl<R: Serialize> CommandOutput<R> {
         Self::each(text, vec![reply])
     }
 
-    /// As JSON, each has a line.
+    /// Creates the output for several replies. As JSON, each is printed on its own line.
     pub(crate) fn each(text: TextOutput, replies: Vec<R>) -> Self {
         Self { replies, text, exit: CliExitCode::DONE, warning: None }
     }
@@ -130,12 +133,12 @@ impl<R: Serialize> CommandOutput<R> {
         Self { warning, ..self }
     }
 
-    /// Exits with [`CliExitCode::FOUND_SOMETHING`] unless `is_ok`.
+    /// Sets the exit code to [`CliExitCode::FOUND_SOMETHING`] unless `is_ok`.
     pub(crate) fn fail_unless(self, is_ok: bool) -> Self {
         self.or(is_ok, CliExitCode::FOUND_SOMETHING)
     }
 
-    /// Exits with `exit` unless `is_ok`.
+    /// Sets the exit code to `exit` unless `is_ok`.
     pub(crate) fn or(self, is_ok: bool, exit: CliExitCode) -> Self {
         Self { exit: if is_ok { self.exit } else { exit }, ..self }
     }

@@ -9,7 +9,7 @@ use distdb_input::duration;
 
 use crate::term::error::CliError;
 
-/// The host in a URL or in HOST:PORT.
+/// Extracts the host from a URL or from HOST:PORT.
 pub(crate) fn host_of(endpoint: &str) -> &str {
     let address = endpoint.split_once("://").map_or(endpoint, |(_, rest)| rest).trim();
     let host = match address.strip_prefix('[') {
@@ -19,12 +19,12 @@ pub(crate) fn host_of(endpoint: &str) -> &str {
     host.unwrap_or_default()
 }
 
-/// A key of the command line.
+/// Parses and validates a command-line argument as a key.
 pub(crate) fn key(text: &OsStr) -> Result<Key, CliError> {
     Ok(Key::try_from(utf8(text)?).map_err(|error| key_failure(&error))?)
 }
 
-/// A prefix of the command line.
+/// Parses and validates a command-line argument as a key prefix.
 pub(crate) fn prefix(text: &OsStr) -> Result<String, CliError> {
     let text = utf8(text)?;
     check_prefix(text).map_err(|error| key_failure(&error))?;
@@ -45,11 +45,11 @@ pub(crate) fn key_failure(error: &KeyError) -> Failure {
     }
 }
 
-/// Nobody waits longer than that; and clocks can be added to it.
+/// The longest accepted duration. The limit keeps additions to a clock from overflowing.
 const DURATION_MAX: Duration = Duration::from_secs(366 * 24 * 3_600);
 
 pub(crate) fn duration_or_zero(text: &str) -> Result<Duration, String> {
-    let duration = Some(duration::read(text)?).filter(|it| *it <= DURATION_MAX);
+    let duration = Some(duration::read(text)?).filter(|duration| *duration <= DURATION_MAX);
     duration.ok_or_else(|| duration::refusal(text, "must be at most one year"))
 }
 
@@ -59,10 +59,11 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     if is_enough { Ok(duration) } else { Err("must be at least 1ms".to_owned()) }
 }
 
-/// Shorter than an answer may take on a busy machine, a lease would be lost for nothing.
+/// The shortest accepted TTL. A shorter lease could expire merely because a busy machine answers
+/// slowly.
 const TTL_MIN: Duration = Duration::from_secs(1);
 
-/// How long a lease lasts.
+/// Parses the TTL of a lease.
 pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
     let ttl = duration_or_zero(text)?;
     if ttl >= TTL_MIN { Ok(ttl) } else { Err("must be at least 1s".to_owned()) }

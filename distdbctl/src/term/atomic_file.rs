@@ -17,25 +17,27 @@ use crate::term::atomic_file::destination::{WriteDestinationKind, directory_of};
 use crate::term::atomic_file::permissions::{FileOwner, FilePermissions, copy_attributes};
 use crate::term::error::{CliError, LocalErrorCode};
 
-/// The ending of a file that is being written.
+/// The suffix of the temporary file, while it is being written.
 pub(crate) const UNFINISHED: &str = ".unfinished";
 
-/// How many bytes are written between two syncs. One long sync would delay those of a node on the
-/// same disk.
+/// How many bytes are written between two syncs. One large sync at the end would delay the syncs of
+/// a node on the same disk.
 pub(crate) const SYNC_BYTES: usize = 4 * 1024 * 1024;
 
-/// The endings of systemd's units.
-const UNITS: &str = "automount device mount path service slice socket swap target timer";
+/// The file extensions of systemd units.
+const UNIT_EXTENSIONS: &str = "automount device mount path service slice socket swap target timer";
 
-/// A file that is being written. It is removed if this is dropped before [`Self::finish`].
+/// A file that is written under a temporary name, and renamed by [`Self::finish`]. Dropping it
+/// before that removes the temporary file.
 #[derive(Debug)]
 pub(crate) struct AtomicFile {
     pub(crate) path: PathBuf,
-    /// `None` for a pipe, a device or an open descriptor, which is written directly.
+    /// The path of the temporary file; `None` for a pipe, a device or an open descriptor, which is
+    /// written directly.
     pub(crate) unfinished: Option<PathBuf>,
     file: File,
-    unsynced: usize,
-    /// Holds the unfinished file, if that needs its final name.
+    unsynced_bytes: usize,
+    /// The hidden directory that holds the temporary file, if [`Self::end_name_in`] needed one.
     folder: Option<TempDir>,
 }
 
@@ -48,7 +50,8 @@ impl AtomicFile {
     pub(crate) fn begin_as(prefix: &str, path: &Path) -> Result<Self, CliError> {
         let mut path = path.to_owned();
         let mut unfinished = None;
-        // A descriptor shares its offset with its copy, and a socket can't be opened by name.
+        // Duplicate stdout and stderr instead of opening their paths: a duplicate shares the file
+        // offset, and a socket can't be opened by name.
         let copy = |fd: BorrowedFd<'_>| fd.try_clone_to_owned().map(File::from);
         let file = WriteDestinationKind::of(&path).and_then(|destination| match destination {
             WriteDestinationKind::File(real) => {
@@ -68,21 +71,21 @@ impl AtomicFile {
             Some(_) => uncreatable(&path, &error),
             None => unwritable(&path, &error),
         })?;
-        Ok(Self { path, unfinished, file, unsynced: 0, folder: None })
+        Ok(Self { path, unfinished, file, unsynced_bytes: 0, folder: None })
     }
 
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), CliError> {
-        self.unsynced += bytes.len();
+        self.unsynced_bytes += bytes.len();
         let mut written = self.file.write_all(bytes);
-        if self.unfinished.is_some() && self.unsynced >= SYNC_BYTES {
+        if self.unfinished.is_some() && self.unsynced_bytes >= SYNC_BYTES {
             written = written.and_then(|()| self.file.sync_data());
-            self.unsynced = 0;
+            self.unsynced_bytes = 0;
         }
         written.map_err(|error| unwritable(&self.path, &error))
     }
 
-    /// Gives it the owner, the mode and the ACL of the file that it replaces, except for what is
-    /// `wanted` instead. If there is no such file, it gets `mode`.
+    /// Gives the new file the owner, mode and ACL of the file that it replaces, except where
+    /// `wanted` overrides them. If there is no old file, the default mode is `mode`.
     pub(crate) fn keep_rights(&self, wanted: FilePermissions, mode: u32) -> Result<(), CliError> {
         if self.unfinished.is_none() {
             return Ok(());
@@ -97,21 +100,23 @@ impl AtomicFile {
         owner.give(&self.file).map_err(|error| failed(what, error))?;
         if old.is_some() {
             copy_attributes(&self.path, &self.file)
-                .map_err(|it| failed("ACL can't be kept", it))?;
+                .map_err(|error| failed("ACL can't be kept", error))?;
         }
         let mode = wanted.mode.or(old.map(|old| old.mode())).or(Some(mode));
         let set = FilePermissions { mode, ..FilePermissions::default() }.give(&self.file);
         set.map_err(|error| failed("mode can't be set", error))
     }
 
-    /// Gives the unfinished file a hidden name that ends in `name`, for programs that tell its
-    /// format by that. It stays in its directory, where they look for the files that it includes.
-    /// The whole name of a systemd unit has a meaning, so that gets a hidden folder instead.
+    /// Renames the temporary file to a hidden name that ends in `name`, for checkers that detect
+    /// the format from the file name. Returns the new path.
+    ///
+    /// The file stays in its directory, so that relative includes work. A systemd unit needs its
+    /// exact name, so it is moved into a hidden subdirectory instead.
     pub(crate) fn end_name_in(&mut self, name: &OsStr) -> Result<&Path, CliError> {
         let old = self.unfinished.as_mut();
         let old = old.ok_or_else(|| unwritable(&self.path, &"it is not a regular file"))?;
         let ending = Path::new(name).extension().unwrap_or_default();
-        let new = if UNITS.split(' ').any(|it| ending == it) {
+        let new = if UNIT_EXTENSIONS.split(' ').any(|extension| ending == extension) {
             let folder = folder_for_unit(directory_of(old), name);
             let folder = folder.map_err(|error| unwritable(&self.path, &error))?;
             self.folder.insert(folder).path().join(name)
@@ -125,14 +130,14 @@ impl AtomicFile {
         Ok(old)
     }
 
-    /// Makes it durable, and gives it its name.
+    /// Syncs the file to disk, and renames it to its final name.
     pub(crate) fn finish(self) -> Result<(), CliError> {
         self.rename().map_err(|error| unwritable(&self.path, &error))
     }
 
-    /// Like [`Self::finish`], but a file that is a mount point, as in a container, is overwritten:
-    /// it can't be replaced. That is not atomic, so it is only for a content that can be made
-    /// again.
+    /// Like [`Self::finish`], but overwrites the target in place if it is a mount point, as in a
+    /// container, where a rename fails. That is not atomic, so use this only for content that can
+    /// be generated again.
     pub(crate) fn finish_or_overwrite(self, wanted: FilePermissions) -> Result<(), CliError> {
         let finished = match (self.rename(), &self.unfinished) {
             (Err(error), Some(unfinished)) if error.kind() == ErrorKind::ResourceBusy => {
@@ -153,18 +158,19 @@ impl AtomicFile {
 
 impl Drop for AtomicFile {
     fn drop(&mut self) {
-        // It is not there any more if it was finished.
+        // Ignore errors: after `finish`, the temporary file no longer exists.
         let _ = self.unfinished.as_ref().map(fs::remove_file);
     }
 }
 
-/// A hidden folder with links to the other units of the directory, and to their drop-ins.
+/// Creates a hidden subdirectory with symbolic links to the other systemd units in `directory` and
+/// to their drop-ins, so that a checker finds them beside the new unit.
 fn folder_for_unit(directory: &Path, name: &OsStr) -> io::Result<TempDir> {
     let folder = tempfile::Builder::new().prefix(".distdb-").tempdir_in(directory)?;
-    // If we may not list the directory, neither may the checker.
+    // Ignore an unreadable directory: the checker could not list it either.
     for entry in fs::read_dir(directory).into_iter().flatten() {
         let other = entry?.file_name();
-        let is_type = |part: &str| UNITS.split(' ').any(|it| it == part);
+        let is_type = |part: &str| UNIT_EXTENSIONS.split(' ').any(|extension| extension == part);
         if other == name || !other.to_string_lossy().rsplit('.').take(2).any(is_type) {
             continue;
         }
@@ -172,7 +178,7 @@ fn folder_for_unit(directory: &Path, name: &OsStr) -> io::Result<TempDir> {
             symlink(Path::new("..").join(&other), folder.path().join(&other))?;
             continue;
         };
-        // systemd would ignore a link to their directory.
+        // Link each drop-in separately, because systemd ignores a link to their directory.
         fs::create_dir(folder.path().join(&other))?;
         for drop_in in drop_ins {
             let path = Path::new(&other).join(drop_in?.file_name());
@@ -182,7 +188,8 @@ fn folder_for_unit(directory: &Path, name: &OsStr) -> io::Result<TempDir> {
     Ok(folder)
 }
 
-/// The file is cut only at the end, so that a reader never finds it empty.
+/// Copies `from` over `to` in place. It truncates only at the end, so that a reader never finds the
+/// file empty.
 fn overwrite(from: &Path, to: &Path, wanted: FilePermissions) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).open(to)?;
     wanted.give(&file)?;
@@ -191,10 +198,10 @@ fn overwrite(from: &Path, to: &Path, wanted: FilePermissions) -> io::Result<()> 
     file.sync_all()
 }
 
-/// Makes the name of a file durable.
+/// Makes the directory entry of `path` durable, by syncing its directory.
 pub(crate) fn sync_name(path: &Path) -> io::Result<()> {
     match File::open(directory_of(path)) {
-        // A directory that we may only write to can't be opened.
+        // A directory without read permission can't be opened, so sync the whole file system.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             Ok(rustix::fs::syncfs(File::open(path)?)?)
         }
@@ -202,8 +209,8 @@ pub(crate) fn sync_name(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The error for a temporary file that can't be created beside `path`. It names the directory,
-/// because `path` itself may well be writable, as a mount point in a read-only root is.
+/// Builds the error for a temporary file that can't be created beside `path`. It names the
+/// directory, because `path` itself may be writable, like a mount point in a read-only root.
 fn uncreatable(path: &Path, error: &io::Error) -> CliError {
     if !matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem) {
         return unwritable(path, error);

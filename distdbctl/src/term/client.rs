@@ -1,9 +1,9 @@
 //! Sends requests to nodes, through the blocking driver of `distdb-client`.
 //!
-//! A command has one client. It talks to the named node; with several, it moves to the next when
-//! one fails. Simple requests use [`CliNodeClient::call`], which retries if that is safe. Long-running
-//! commands drive a state machine of `common::client` with [`CliNodeClient::turn`], or send and receive
-//! themselves.
+//! A command has one client. It talks to the named node; if several are named, it fails over to the
+//! next. Simple requests use [`CliNodeClient::call`], which retries if that is safe. Long-running
+//! commands drive a state machine of `common::client` with [`CliNodeClient::turn`], or send and
+//! receive lines themselves.
 
 pub(crate) mod clock_warning;
 pub(crate) mod connection;
@@ -38,14 +38,16 @@ use crate::term::flags::GlobalFlags;
 
 pub(crate) use distdb_client::raw::Deadline;
 
-/// What a client is for.
+/// How a client is used, which determines its retries and its handling of Ctrl-C.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ClientPurpose {
-    /// One command, which Ctrl-C ends.
+    /// A short command. The client catches Ctrl-C once it sends a write, to report the
+    /// interruption.
     Command,
     /// Part of a command that handles signals itself.
     Part,
-    /// Like `Part`, but long-running: it waits out transient errors, and may repeat any request.
+    /// Like `Part`, but long-running: the client waits out transient errors, and may repeat any
+    /// request.
     Lasting,
 }
 
@@ -58,7 +60,7 @@ pub(crate) struct CliNodeClient {
 }
 
 impl CliNodeClient {
-    /// For the one node that the command line and environment name.
+    /// Creates a client for the single node that the command line or the environment selects.
     pub(crate) fn new(globals: &GlobalFlags) -> Result<Self, CliError> {
         let path = globals.session.as_ref().filter(|path| !path.is_empty());
         let session = path.map(|path| SessionFile::new(path.into()));
@@ -69,17 +71,18 @@ impl CliNodeClient {
         })
     }
 
-    /// For a long-running command, which may use any of the named nodes.
+    /// Creates a client for a long-running command, which may fail over among the named nodes.
     pub(crate) fn lasting(globals: &GlobalFlags) -> Result<Self, CliError> {
         Ok(Self::of(globals.clone(), ClientPurpose::Lasting, or_later(sockets::several(globals))?))
     }
 
-    /// A client for a request that any node on this machine can answer, if none is named.
+    /// Creates a client for the named nodes or, if none is named, for all nodes on this machine.
     pub(crate) fn of_any(globals: &GlobalFlags) -> Result<Self, CliError> {
         Ok(Self::among(globals, sockets::named_or_all(globals)?, globals.timeout))
     }
 
-    /// A client for these nodes. It prints nothing: a screen or a prompt would be garbled.
+    /// Creates a client that fails over among `sockets`. It prints no notes, which would garble a
+    /// full-screen display or a prompt.
     pub(crate) fn among(globals: &GlobalFlags, sockets: Vec<PathBuf>, timeout: Duration) -> Self {
         Self::of(
             GlobalFlags { timeout, quiet: true, ..globals.clone() },
@@ -88,13 +91,14 @@ impl CliNodeClient {
         )
     }
 
-    /// For the node at `path`.
+    /// Creates a quiet client for the node with the socket `path`.
     pub(crate) fn at(globals: &GlobalFlags, path: &Path, timeout: Duration) -> Self {
         let globals = GlobalFlags { timeout, quiet: true, ..globals.clone() };
         Self::of(globals, ClientPurpose::Part, vec![path.to_owned()])
     }
 
-    /// A second connection of this client, which starts with its current node.
+    /// Creates a client with the same settings and its own connection, starting at the current
+    /// node.
     pub(crate) fn another(&self) -> Self {
         let globals = Arc::clone(&self.globals);
         let session = self.session.clone();
@@ -121,7 +125,7 @@ impl CliNodeClient {
         self.link.policy()
     }
 
-    /// The index of the socket in use.
+    /// Returns the index of the current node in the client's list of sockets.
     pub(crate) fn node(&self) -> usize {
         self.link.node()
     }
@@ -141,7 +145,7 @@ impl CliNodeClient {
         self.policy().may_pass(&error.clone().into(), patience)
     }
 
-    /// How long a long-running command pauses after a transient error.
+    /// Returns how long a long-running command should back off after a transient error.
     pub(crate) fn pause_after(&self, error: &CliError) -> Duration {
         self.policy().pause_after(Clock::Monotonic.now(), &error.clone().into())
     }
@@ -151,7 +155,7 @@ impl CliNodeClient {
         result(&self.call_raw(request, None)?)
     }
 
-    /// Requests page after page.
+    /// Sends a paginated request, and passes each page to `take` until the last.
     pub(crate) fn pages<R: DeserializeOwned>(
         &mut self,
         mut request: Request,
@@ -167,7 +171,8 @@ impl CliNodeClient {
         }
     }
 
-    /// The raw reply to a request. With `once`, it is executed at most once, across all clients.
+    /// Like [`Self::call`], but returns the undecoded reply. With the idempotency key `once`, the
+    /// request is executed at most once, even across clients.
     pub(crate) fn call_raw(
         &mut self,
         request: &Request,
@@ -183,7 +188,7 @@ impl CliNodeClient {
             let seen = outcome.as_ref().map_or_else(Seen::by, |(_, line)| Seen::of(line));
             let seen = seen.map_err(CliError::from);
             let noted = seen.and_then(|seen| file.add(&seen.with_cluster_of(&before)));
-            noted.map_err(|error| unnoted(error, request))?;
+            noted.map_err(|error| session_update_error(error, request))?;
         }
         if clock_warning::names_time(request) {
             clock_warning::warn_once(self);
@@ -202,7 +207,8 @@ impl CliNodeClient {
         Ok(Some((file, seen)))
     }
 
-    /// Sends a request without a session, until `deadline`.
+    /// Like [`Self::call`], but ignores the session, retries until `deadline`, and returns the
+    /// reply with its header.
     pub(crate) fn call_until<R: DeserializeOwned>(
         &mut self,
         request: &Request,
@@ -221,15 +227,15 @@ impl CliNodeClient {
         Ok(self.link.ask_once(&call, deadline)?)
     }
 
-    /// Sends requests that are in flight together, without retrying. The replies are in their
-    /// order.
+    /// Pipelines the requests without retrying, and returns their replies in the same order.
     pub(crate) fn call_all(&mut self, requests: &[Request]) -> Result<Vec<Vec<u8>>, CliError> {
         let timeout = Some(self.timeout());
-        let calls = requests.iter().map(|it| Call { timeout, ..Call::new(it.clone()) });
+        let calls = requests.iter().map(|request| Call { timeout, ..Call::new(request.clone()) });
         Ok(self.link.ask_all(calls.collect())?)
     }
 
-    /// The reply to a pipelined request. `before_waiting` is called unless it has come.
+    /// Returns the reply to the pipelined request `id`. Calls `before_waiting` first if the reply
+    /// has not arrived yet.
     pub(crate) fn answer(
         &mut self,
         id: u64,
@@ -242,7 +248,8 @@ impl CliNodeClient {
         Ok(self.link.answer(id)?)
     }
 
-    /// Runs a machine until its next event; `None` if there is none `until` then.
+    /// Drives a client state machine until its next event. Returns `None` if `until` is reached
+    /// first.
     pub(crate) fn next_event<M: Machine>(
         &mut self,
         machine: &mut M,
@@ -251,7 +258,8 @@ impl CliNodeClient {
         Ok(self.link.next_event(machine, until)?)
     }
 
-    /// Lets a machine do all that it can without waiting. Returns its next event.
+    /// Drives a client state machine as far as possible without waiting. Returns its next event, if
+    /// any.
     pub(crate) fn turn<M: Machine>(
         &mut self,
         machine: &mut M,
@@ -260,7 +268,7 @@ impl CliNodeClient {
         Ok(self.link.turn(machine, clock)?)
     }
 
-    /// Connects, unless it is connected.
+    /// Returns the current connection, and opens one first if there is none.
     pub(crate) fn connect(
         &mut self,
         awaits: Awaits,
@@ -269,12 +277,12 @@ impl CliNodeClient {
         Ok(self.link.connect(awaits, deadline)?)
     }
 
-    /// Sends a question whose answer is fetched later.
+    /// Sends a request without waiting for its reply.
     pub(crate) fn send(&mut self, call: &Call, deadline: Deadline) -> Result<(), CliError> {
         Ok(self.link.send(call, deadline)?)
     }
 
-    /// Sends a line as it is.
+    /// Sends an already encoded request. `may_change` says whether it may be a write.
     pub(crate) fn send_line(
         &mut self,
         line: &[u8],
@@ -284,28 +292,28 @@ impl CliNodeClient {
         Ok(self.link.send_line(line, may_change, deadline)?)
     }
 
-    /// The answer to what was sent, as it comes.
+    /// Waits for the next line from the node, and returns it undecoded.
     pub(crate) fn receive(&mut self, deadline: Deadline) -> Result<Vec<u8>, CliError> {
         Ok(self.link.receive(deadline)?)
     }
 
-    /// The next line, if it is there.
+    /// Returns the next line from the node if one has arrived, without waiting.
     pub(crate) fn receive_ready(&mut self) -> Result<Option<Vec<u8>>, CliError> {
         Ok(self.link.receive_ready()?)
     }
 
-    /// Readable once something has come.
+    /// Returns the connection's descriptor for polling; `None` while disconnected.
     pub(crate) fn as_fd(&self) -> Option<BorrowedFd<'_>> {
         self.link.as_fd()
     }
 
-    /// Gives the connection up. The next one is to another node, if there is one.
+    /// Closes the connection. The next request connects to another node, if there is one.
     pub(crate) fn leave(&mut self) {
         self.link.leave();
     }
 }
 
-/// A missing socket is not an error yet: it may still appear.
+/// Turns "no daemon" into an empty list of sockets, because a socket may appear before the timeout.
 fn or_later(found: Result<Vec<PathBuf>, CliError>) -> Result<Vec<PathBuf>, CliError> {
     match found {
         Err(error) if error.code == CliErrorCode::Own(LocalErrorCode::NoDaemon) => Ok(Vec::new()),
@@ -313,8 +321,8 @@ fn or_later(found: Result<Vec<PathBuf>, CliError>) -> Result<Vec<PathBuf>, CliEr
     }
 }
 
-/// Sends a request to all nodes before reading any reply, so that several silent ones cost one
-/// timeout.
+/// Sends a request to all nodes before reading any reply, so that several unresponsive nodes cost
+/// only one timeout.
 pub(crate) fn call_each<R: DeserializeOwned>(
     globals: &GlobalFlags,
     sockets: &[PathBuf],
@@ -331,8 +339,8 @@ pub(crate) fn call_each<R: DeserializeOwned>(
     in_flight.into_iter().map(|client| result(&client?.receive(deadline)?)).collect()
 }
 
-/// The request was answered, but the session file could not be updated.
-fn unnoted(error: CliError, request: &Request) -> CliError {
+/// Builds the error for a request that was answered, but whose session file could not be updated.
+fn session_update_error(error: CliError, request: &Request) -> CliError {
     let message = format!("the node answered, but {error}");
     let applied = request.may_change().then_some(Applied::Yes);
     CliError { message, applied, ..error }

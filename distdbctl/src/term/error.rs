@@ -11,12 +11,12 @@ use serde::Serialize;
 
 use crate::term::exit::CliExitCode;
 
-/// A command that failed. As JSON it is an error object like a node's.
+/// The error of a failed command. As JSON, it has the same form as a node's error object.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
 #[error("{message}")]
 pub(crate) struct CliError {
     pub(crate) code: CliErrorCode,
-    /// Whether a write took effect.
+    /// For a write: whether it took effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) applied: Option<Applied>,
     /// For a write with too few acknowledgements: the nodes that have it.
@@ -30,16 +30,16 @@ pub(crate) struct CliError {
     pub(crate) revision: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) floor: Option<NonZeroU64>,
-    /// One line for people.
+    /// A one-line description for the user.
     pub(crate) message: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) retry_after_ms: Option<u64>,
-    /// What to do about it.
+    /// Advice on what the user can do about the error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hint: Option<Box<str>>,
 }
 
-/// A node's reason, or the client's own.
+/// The code of an error: either reported by a node, or detected by `distdbctl` itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub(crate) enum CliErrorCode {
@@ -51,7 +51,7 @@ impl fmt::Display for CliErrorCode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Node(code) => f.write_str(code.as_str()),
-            // All of these are spelled by serde, and lines of text rarely have one.
+            // Reuse the names that serde generates; text output rarely needs them.
             Self::Own(code) => code.serialize(f),
         }
     }
@@ -63,38 +63,38 @@ impl fmt::Display for CliErrorCode {
 pub(crate) enum LocalErrorCode {
     /// The command line is invalid.
     Usage,
-    /// No daemon answers at the socket; one may later.
+    /// No daemon answers at the socket yet; one may still start.
     NoDaemon,
-    /// Other nodes exist, but there is no trace of the named one.
+    /// Other nodes exist, but the named one has no directory.
     #[serde(rename = "no_daemon")]
     UnknownNode,
-    /// The command does not say which daemon it is for; waiting would not help.
+    /// The daemon can't be determined or reached, and waiting would not help.
     #[serde(rename = "no_daemon")]
     Ambiguous,
     /// The connection ended before the answer came.
     Disconnected,
-    /// What `wait` waited for did not come.
+    /// The awaited condition was not met before the timeout.
     #[serde(rename = "timeout")]
     WaitedInVain,
     /// Standard input or a file can't be read.
     Input,
     /// Standard output or a file can't be written.
     Output,
-    /// A backup is damaged or cut off.
+    /// A backup is damaged or truncated.
     Damaged,
     /// The rollout that `wait` waited for is halted.
     Halted,
-    /// Stdout was closed. Silent, unless a write may have been applied.
+    /// Stdout was closed. No message is printed, unless a write may have been applied.
     ClosedPipe,
-    /// The node says something that this client does not understand.
+    /// The node sent a reply that this client does not understand.
     Protocol,
-    /// A path can't be used.
+    /// The environment is unusable, for example because of a wrong path or a resource limit.
     Configuration,
-    /// Ctrl-C came first.
+    /// Ctrl-C interrupted the command.
     Interrupted,
-    /// The program of `watch` is there, but can't be run.
+    /// The user's program, such as that of `watch`, exists but can't be executed.
     CannotRun,
-    /// The program of `watch` is not there.
+    /// The user's program, such as that of `watch`, was not found.
     CommandNotFound,
 }
 
@@ -119,13 +119,13 @@ impl CliError {
         Self::new(LocalErrorCode::Usage, message)
     }
 
-    /// The system refuses a descriptor.
+    /// Builds the error for a failure to create a file descriptor for `what`, such as a pipe.
     pub(crate) fn broken(errno: nix::Error, what: &str) -> Self {
         let message = format!("can't set up {what}: {}", errno.desc());
         Self::new(LocalErrorCode::Configuration, message).with_hint("raise ulimit -n")
     }
 
-    /// Whether it says that the lease of the request has ended.
+    /// Whether this error, from a request on a lease, means that the lease has ended.
     pub(crate) fn is_lease_over(&self) -> bool {
         matches!(self.code, CliErrorCode::Node(ErrorCode::LeaseLost | ErrorCode::NotFound))
     }
@@ -136,7 +136,8 @@ impl CliError {
         self
     }
 
-    /// Adds the variables behind the flags and paths that the client's own message mentions.
+    /// If a local error mentions a flag or path that came from an environment variable, appends the
+    /// variable's name to the message.
     #[must_use]
     pub(crate) fn naming(mut self, variables: &Variables) -> Self {
         use LocalErrorCode::{
@@ -163,13 +164,14 @@ impl CliError {
         matches!(self.applied, Some(Applied::Yes | Applied::Unknown))
     }
 
-    /// The warning for the user if the outcome is unknown. No message says it by itself.
+    /// Returns the warning to print if a write's outcome is unknown. Error messages don't include
+    /// it.
     pub(crate) fn warning(&self) -> Option<&'static str> {
         (self.applied == Some(Applied::Unknown))
             .then_some("it may have been applied; check before repeating")
     }
 
-    /// The error as it is printed: its hint starts with the warning, if there is one.
+    /// Returns the error as it is printed, with [`Self::warning`] at the start of its hint.
     pub(crate) fn with_warning(&self) -> Self {
         let parts: Vec<_> = self.warning().into_iter().chain(self.hint.as_deref()).collect();
         Self { hint: (!parts.is_empty()).then(|| parts.join("; ").into()), ..self.clone() }
@@ -214,7 +216,7 @@ impl From<Failure> for CliError {
     }
 }
 
-/// The errors of the client library, by their codes here.
+/// Maps the error kinds of the client library to local error codes, and back.
 const KINDS: [(ErrorKind, LocalErrorCode); 7] = [
     (ErrorKind::NoDaemon, LocalErrorCode::NoDaemon),
     (ErrorKind::UnknownNode, LocalErrorCode::UnknownNode),
@@ -235,7 +237,8 @@ impl From<Error> for CliError {
     }
 }
 
-/// What the library has no kind for becomes one that is never retried.
+/// A local error code without a counterpart in the library becomes `Configuration`, which is never
+/// retried.
 impl From<CliError> for Error {
     fn from(error: CliError) -> Self {
         let CliError {

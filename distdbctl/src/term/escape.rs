@@ -4,11 +4,11 @@
 //! not valid UTF-8 becomes `\xNN`. All other bytes are unchanged. The encoding is unambiguous, so
 //! different values never look alike.
 //!
-//! On its way to a terminal, all output is also made [`visible`].
+//! All output to a terminal also passes through [`visible`], which escapes control characters.
 
 use std::borrow::Cow;
 
-/// Appends `bytes` to `line` as a cell.
+/// Appends `bytes` to `line`, escaped for use as one cell.
 pub(crate) fn escape(bytes: &[u8], line: &mut Vec<u8>) {
     for chunk in bytes.utf8_chunks() {
         for byte in chunk.valid().bytes() {
@@ -26,16 +26,17 @@ pub(crate) fn escape(bytes: &[u8], line: &mut Vec<u8>) {
     }
 }
 
-/// Whether a character could steer a terminal, or change the order in which a line is read: the
-/// controls of ASCII and Latin-1, those of bidirectional text (Unicode UAX #9), and line breaks.
+/// Whether a character could control a terminal, or change the order in which a line is displayed.
+/// These are the control characters of ASCII and Latin-1, the bidirectional controls (Unicode UAX
+/// #9), and line breaks.
 pub(crate) fn is_unsafe(sign: char) -> bool {
     sign.is_control()
         || matches!(sign, '\u{61c}' | '\u{200e}' | '\u{200f}')
         || matches!(sign, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-/// Text for a terminal: only tabs and newlines stay control characters. Those that JSON may have
-/// unescaped become `\uNNNN`, so JSON keeps its meaning.
+/// Makes text safe for a terminal by escaping all control characters except tab and newline. Those
+/// that may appear unescaped in JSON become `\uNNNN`, so JSON output keeps its meaning.
 pub(crate) fn visible(bytes: &[u8]) -> Cow<'_, str> {
     let must_go = |sign| is_unsafe(sign) && sign != '\t' && sign != '\n';
     if let Some(text) = str::from_utf8(bytes).ok().filter(|text| !text.contains(must_go)) {
@@ -68,7 +69,7 @@ mod tests {
         String::from_utf8(line).expect("what is not UTF-8 is escaped")
     }
 
-    /// What a script would do; here, because nothing else needs it.
+    /// Reverses [`escape`], as a script would.
     fn unescaped(cell: &str) -> Vec<u8> {
         let mut bytes = Vec::new();
         let mut rest = cell.as_bytes();
@@ -120,7 +121,7 @@ mod tests {
             prop_assert_eq!(serde_json::from_str::<String>(&shown).unwrap(), text);
         }
 
-        /// C6: a value with newlines and tabs is told apart from several values.
+        /// C6: a value with newlines and tabs can be distinguished from several values.
         #[test]
         fn escaping_is_reversible_and_leaves_one_cell(bytes: Vec<u8>) {
             let cell = escaped(&bytes);

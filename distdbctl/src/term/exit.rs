@@ -5,11 +5,11 @@ use std::process::{ExitCode, ExitStatus};
 
 use common::ops::failure::{Applied, ErrorCode};
 
-/// What a script sees of a command.
+/// The exit code of `distdbctl`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CliExitCode(u8);
 
-/// The rows of the table, and their meanings for people.
+/// Defines a constant for each exit code, and the table from which the manual's list is generated.
 macro_rules! exits {
     ($($name:ident = $code:literal, $meaning:literal;)*) => {
         impl CliExitCode {
@@ -49,10 +49,10 @@ exits! {
 }
 
 impl CliExitCode {
-    /// The row of a failure that a node reports.
+    /// Returns the exit code for an error that a node reports.
     ///
-    /// A node that says "try later" of a write that may have been applied contradicts the rows
-    /// 69 and 75, which promise that it was not; such a write's outcome is unknown.
+    /// The codes 69 and 75 promise that a write was not applied. So if the write may have been
+    /// applied, they are replaced by 74, "outcome unknown".
     pub(crate) fn of(code: ErrorCode, applied: Option<Applied>) -> Self {
         let may_be_applied = match applied {
             None | Some(Applied::No) => false,
@@ -91,12 +91,13 @@ impl CliExitCode {
         }
     }
 
-    /// The code that a shell reports for a process that was killed.
+    /// Returns the code that a shell reports for a process killed by `signal`.
     pub(crate) fn of_signal(signal: i32) -> Self {
         Self::of_code(Some(128 + signal))
     }
 
-    /// The code that another process of ours has ended with.
+    /// Converts the exit code of another process. A missing or invalid one becomes
+    /// [`Self::BROKEN`].
     pub(crate) fn of_code(code: Option<i32>) -> Self {
         Self(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(Self::BROKEN.0))
     }
@@ -105,7 +106,8 @@ impl CliExitCode {
         self.0
     }
 
-    /// As `env(1)` would end: with the child's code, or 128 and the signal that killed it.
+    /// Converts a child's status as `env(1)` does: its exit code, or 128 plus the signal that
+    /// killed it.
     pub(crate) fn of_child(status: ExitStatus) -> Self {
         Self::of_code(status.code().or(status.signal().map(|signal| 128 + signal)))
     }
@@ -121,7 +123,7 @@ impl From<CliExitCode> for ExitCode {
 mod tests {
     use super::*;
 
-    /// The list is closed, so each code can be written down here with its row of the contract.
+    /// The set of error codes is closed, so this lists each with the exit code promised for it.
     #[test]
     fn each_error_code_has_the_exit_code_it_was_promised() {
         let no = Some(Applied::No);
@@ -171,7 +173,7 @@ mod tests {
         }
     }
 
-    /// C13: neither a code nor a signal gets lost.
+    /// C13: both a child's exit code and the signal that killed it are passed on.
     #[test]
     fn a_child_ends_as_env_would() {
         for (raw, exit) in [(0, 0), (7 << 8, 7), (255 << 8, 255), (9, 137), (15, 143)] {
@@ -182,7 +184,8 @@ mod tests {
     /// C16: the manual does not drift from the table.
     #[test]
     fn generated_exit_codes_are_up_to_date() {
-        let rows: String = TABLE.iter().map(|(code, it)| format!("| {code} | {it} |\n")).collect();
+        let rows: String =
+            TABLE.iter().map(|(code, meaning)| format!("| {code} | {meaning} |\n")).collect();
         let head = "<!-- `make manual` writes this from distdbctl/src/term/exit.rs. -->";
         let page = format!("{head}\n\n| code | meaning |\n|---|---|\n{rows}");
         expect_test::expect_file!["../../manual/generated/exit-codes.md"].assert_eq(&page);

@@ -1,4 +1,4 @@
-//! The flags that all commands or all reads have.
+//! The flags that are shared by all commands, or by all commands that read.
 
 use std::ffi::OsString;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::term::arguments::duration;
 use crate::term::ssh_logins::SshLogins;
 
-// How fresh a read is to be. Without a word, as fresh as the keys' mode has it.
+// The consistency of a read. Without a flag, the default of the keys' mode applies.
 #[derive(Debug, Clone, Copy, Default, ClapArgs)]
 pub(crate) struct FreshnessFlags {
     /// The consistency of the read
@@ -30,7 +30,7 @@ impl FreshnessFlags {
 }
 
 words! {
-    /// What `--read` takes.
+    /// The values of `--read`.
     ReadLevel: Read {
         /// The latest state; the default in raft mode
         Linearizable,
@@ -98,7 +98,7 @@ pub(crate) struct GlobalFlags {
     pub(crate) verbose: bool,
 }
 
-/// What stdout looks like.
+/// The values of `--output`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub(crate) enum OutputFormat {
     /// Text, with tabs between columns

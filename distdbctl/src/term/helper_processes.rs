@@ -1,5 +1,5 @@
 //! The child processes that `distdbctl` starts for its own work, such as ssh and health checks.
-//! When `exec --restart` stops its command, it must tell these from the command's orphans.
+//! When `exec --restart` stops its command, it must distinguish these from the command's orphans.
 
 use std::io;
 use std::process::{Child, Command};
@@ -12,20 +12,21 @@ static HELPERS: Mutex<Vec<Pid>> = Mutex::new(Vec::new());
 
 /// Spawns `command`, and records it as a helper.
 pub(crate) fn spawn(command: &mut Command) -> io::Result<Child> {
-    // The lock is held during the spawn, so that nobody sees the process before its record.
+    // Hold the lock during the spawn, so that no other thread sees the process before it is
+    // recorded.
     let mut helpers = existing();
     let child = command.spawn()?;
     helpers.push(pid_of(&child));
     Ok(child)
 }
 
-/// The pids of the helpers that have not been reaped.
+/// Returns the pids of the helper processes that have not been reaped.
 pub(crate) fn pids() -> Vec<Pid> {
     existing().clone()
 }
 
-/// Kills a helper, unless it has ended. It may have been reaped together with orphans, and its pid
-/// may then belong to another process.
+/// Kills a helper process unless it has exited. One that has exited may have been reaped with the
+/// command's orphans, and its pid may then belong to another process.
 pub(crate) fn kill_if_running(helper: &mut Child) {
     if matches!(helper.try_wait(), Ok(None)) {
         let _ = helper.kill();

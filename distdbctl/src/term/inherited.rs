@@ -1,4 +1,4 @@
-//! The file descriptors beyond stdin, stdout and stderr that our caller has left open.
+//! The file descriptors above stderr that `distdbctl` has inherited from its parent.
 //!
 //! They are meant for the user's command, as with `<(...)`, `make -j` or socket activation. No
 //! other process may keep a copy, because that would hold a pipe open or a file locked.
@@ -15,7 +15,7 @@ pub(crate) const CLOSING_HELPER: &str = "__close";
 /// The descriptors that are still open for the user's command. `None` before [`keep_for_command`].
 static KEPT: Mutex<Option<Vec<RawFd>>> = Mutex::new(None);
 
-/// Records the descriptors that are open now as the caller's. Call it before opening any.
+/// Records the currently open descriptors as inherited. Call it before opening any others.
 pub(crate) fn keep_for_command() {
     *kept() = Some(open_descriptors());
 }
@@ -40,7 +40,7 @@ pub(crate) fn close_all() {
 pub(crate) fn command_without_kept(program: &str) -> Command {
     let path = env::var_os("PATH").unwrap_or_else(|| "/bin:/usr/bin".into());
     let is_installed = env::split_paths(&path).any(|directory| directory.join(program).is_file());
-    // A missing program is left to the caller, whose spawn then fails with the usual error.
+    // Skip the helper for a missing program, so that the caller's spawn fails with the usual error.
     if kept().is_none() || !is_installed {
         return Command::new(program);
     }
@@ -53,12 +53,12 @@ fn kept() -> MutexGuard<'static, Option<Vec<RawFd>>> {
     KEPT.lock().expect("no holder panics")
 }
 
-/// The numbers of the open descriptors beyond stderr.
+/// Returns the numbers of the open descriptors above stderr.
 pub(crate) fn open_descriptors() -> Vec<RawFd> {
     let entries = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
     let numbers = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     let mut numbers: Vec<RawFd> = numbers.filter(|number| *number > 2).collect();
-    // The listing includes its own descriptor, which is closed by now.
+    // Drop the descriptor that was used to read the directory, which is closed by now.
     numbers.retain(|number| fs::symlink_metadata(format!("/proc/self/fd/{number}")).is_ok());
     numbers
 }

@@ -1,4 +1,4 @@
-//! Ctrl-C in a command that waits for a node.
+//! Handles Ctrl-C in a command that waits for a node.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -9,7 +9,7 @@ use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::{SigSet, Signal, raise};
 use nix::sys::signalfd::SignalFd;
 
-/// Blocks the signal. The descriptor becomes readable when it arrives.
+/// Blocks SIGINT, and returns a descriptor that becomes readable when the signal arrives.
 pub(crate) fn catch() -> io::Result<OwnedFd> {
     interrupt().thread_block()?;
     Ok(SignalFd::new(&interrupt())?.into())
@@ -34,10 +34,10 @@ fn interrupt() -> SigSet {
     signals
 }
 
-/// Ends by the signal that was caught before, so that whoever started us sees just that: a loop of
-/// a shell stops at Ctrl-C only if the command in it dies of the signal.
+/// Terminates the process with SIGINT after that signal was caught. A shell stops a loop on Ctrl-C
+/// only if the command in it dies of the signal.
 pub(crate) fn die() {
-    // Where the signal is ignored we live on, and end with the exit code for it.
+    // If SIGINT is ignored, this function returns, and the caller exits with code 130.
     let _ = interrupt().thread_unblock();
     let _ = raise(Signal::SIGINT);
 }

@@ -17,7 +17,7 @@ pub(crate) struct ManualPage {
 }
 
 impl ManualPage {
-    /// What `distdbctl help` calls it.
+    /// Returns the page's name in `distdbctl help`, without a prefix such as `distdb-`.
     pub(crate) fn topic(&self) -> &str {
         topic(&self.name)
     }

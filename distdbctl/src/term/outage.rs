@@ -6,16 +6,18 @@ use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// A period in which a long-running command has no working node.
+/// Reports the periods in which a long-running command has no working node.
 #[derive(Debug, Default)]
 pub(crate) struct OutageReporter {
-    /// When it began, and whether "still waiting" was printed.
+    /// When the current outage began, and whether "still waiting" was printed; `None` outside an
+    /// outage.
     lost: Option<(Instant, bool)>,
 }
 
 impl OutageReporter {
-    /// Reports a transient error when it begins, and again after `--timeout`. If the user gave
-    /// `--timeout`, it fails then instead. `then` completes "waiting ...".
+    /// Reports a transient error at the start of an outage, and once more after the timeout. If the
+    /// user gave `--timeout` explicitly, it returns the error then instead. `then` completes the
+    /// message "waiting ...".
     pub(crate) fn tolerate(
         &mut self,
         error: CliError,

@@ -1,6 +1,6 @@
-//! The only place that prints. stdout has data and nothing else; messages go to stderr, one line
-//! each. Whatever reaches a terminal is made [`visible`] here, because anybody may have written a
-//! key or a value. Pipes and files get the bytes unchanged.
+//! The only module that prints. Stdout carries only data; messages go to stderr, one line each.
+//! Output to a terminal is escaped with [`visible`], because keys and values are untrusted. Pipes
+//! and files get the bytes unchanged.
 
 use std::borrow::Cow;
 use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
@@ -17,7 +17,7 @@ use crate::term::manual::markdown::MarkdownBlock;
 use crate::term::manual::render::TerminalLayout;
 use crate::term::table::{self, Table};
 
-/// What is written at once.
+/// The size of the buffer for stdout.
 const WRITE_BYTES: usize = 64 * 1024;
 
 /// A command's stdout and stderr.
@@ -31,7 +31,7 @@ pub(crate) struct CliOutputStreams {
     stdout: BufWriter<Stdout>,
 }
 
-/// How messages on stderr are printed.
+/// The settings for messages on stderr, which can be passed to another thread or process.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct StderrMessageStyle {
     format: OutputFormat,
@@ -39,7 +39,8 @@ pub(crate) struct StderrMessageStyle {
 }
 
 impl CliOutputStreams {
-    /// The output of a helper process or thread, in the style of the command that started it.
+    /// Creates the output of a helper process or thread, with the settings of the command that
+    /// started it.
     pub(crate) fn with_style(style: StderrMessageStyle) -> Self {
         let StderrMessageStyle { format, is_quiet } = style;
         Self::new(&GlobalFlags { output: format, quiet: is_quiet, ..GlobalFlags::default() })
@@ -60,7 +61,8 @@ impl CliOutputStreams {
         }
     }
 
-    /// From now on, cells have no control characters even in a pipe: a shell drops zero bytes.
+    /// Escapes control characters in cells from now on, even in a pipe, because a shell drops NUL
+    /// bytes.
     pub(crate) fn escape_controls(&mut self) {
         self.escapes_controls = true;
     }
@@ -77,7 +79,7 @@ impl CliOutputStreams {
         self.is_verbose
     }
 
-    /// Whether somebody looks at stderr who may be shown how far things are.
+    /// Whether to show progress, because stderr is a capable terminal and `--quiet` is not set.
     pub(crate) fn has_spectator(&self) -> bool {
         !self.is_quiet && !is_dumb() && io::stderr().is_terminal()
     }
@@ -86,12 +88,12 @@ impl CliOutputStreams {
         self.is_terminal
     }
 
-    /// Whether stdout is text on a terminal.
+    /// Whether the output format is text, and stdout is a terminal.
     pub(crate) fn is_for_people(&self) -> bool {
         self.format == OutputFormat::Text && self.is_terminal
     }
 
-    /// Bytes as they are, unless a terminal would obey them.
+    /// Writes bytes to stdout: unchanged, except that control characters are escaped on a terminal.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) -> Result<(), CliError> {
         if self.is_terminal {
             return self.styled(&visible(bytes));
@@ -99,24 +101,25 @@ impl CliOutputStreams {
         self.stdout.write_all(bytes).map_err(|error| unwritable(&error))
     }
 
-    /// Text with our own escape sequences. Any other text in it must be [`visible`] already.
+    /// Writes text with our own escape sequences to stdout. Untrusted parts must have passed
+    /// through [`visible`] already.
     pub(crate) fn styled(&mut self, text: &str) -> Result<(), CliError> {
         self.stdout.write_all(text.as_bytes()).map_err(|error| unwritable(&error))
     }
 
-    /// Like `bytes`, and a newline.
+    /// Like [`Self::bytes`], followed by a newline.
     pub(crate) fn line(&mut self, bytes: &[u8]) -> Result<(), CliError> {
         self.bytes(bytes)?;
         self.bytes(b"\n")
     }
 
-    /// A JSON object.
+    /// Writes `object` to stdout as one line of JSON.
     pub(crate) fn json(&mut self, object: &impl Serialize) -> Result<(), CliError> {
         let line = serde_json::to_vec(object).expect("strings and numbers serialize");
         self.line(&line)
     }
 
-    /// A line of cells, escaped unless bytes are wanted as they are.
+    /// Writes one line of tab-separated cells. They are escaped, except with `--output raw`.
     pub(crate) fn cells(&mut self, cells: &[impl AsRef<[u8]>]) -> Result<(), CliError> {
         let mut line = Vec::new();
         for (at, cell) in cells.iter().map(AsRef::as_ref).enumerate() {
@@ -172,12 +175,15 @@ impl CliOutputStreams {
             }
             TextOutput::Value(value) | TextOutput::Previous(_, Some(value)) => self.line(&value)?,
             TextOutput::Set(elements, _) => {
-                for it in &elements {
-                    self.cells(&[it])?;
+                for element in &elements {
+                    self.cells(&[element])?;
                 }
             }
             TextOutput::Cells(lines) if self.is_for_people() => {
-                let rows: Vec<_> = lines.iter().map(|it| it.iter().map(shown).collect()).collect();
+                let rows: Vec<_> = lines
+                    .iter()
+                    .map(|cells| cells.iter().map(escaped_for_terminal).collect())
+                    .collect();
                 self.bytes(table::aligned(&rows).as_bytes())?;
             }
             TextOutput::Cells(lines) => {
@@ -190,11 +196,12 @@ impl CliOutputStreams {
         Ok(answer.exit())
     }
 
-    /// Aligned on a terminal, else lines of cells, the first of which names them.
+    /// Prints a table: aligned on a terminal, otherwise as tab-separated lines below a header line.
     fn table(&mut self, header: &[&str], rows: &[Vec<String>]) -> Result<(), CliError> {
         if self.is_for_people() {
             let width = terminal_size::terminal_size().map(|(width, _)| width.0);
-            let rows: Vec<_> = rows.iter().map(|row| row.iter().map(shown).collect()).collect();
+            let rows: Vec<_> =
+                rows.iter().map(|row| row.iter().map(escaped_for_terminal).collect()).collect();
             let layout = Table { header, rows: &rows }.layout(width, self.is_verbose);
             self.bytes(layout.text.as_bytes())?;
             if layout.omits_content {
@@ -207,50 +214,48 @@ impl CliOutputStreams {
         rows.iter().try_for_each(|row| self.cells(row))
     }
 
-    /// Lets readers have what was printed.
+    /// Flushes the buffer of stdout.
     pub(crate) fn flush(&mut self) -> Result<(), CliError> {
         self.stdout.flush().map_err(|error| unwritable(&error))
     }
 
-    /// A message that does not change how the command ends.
+    /// Prints a message on stderr, unless `--quiet` is set. It does not affect the exit code.
     pub(crate) fn note(&self, message: &str) {
         if !self.is_quiet {
             print_message(message);
         }
     }
 
-    /// Why the command failed.
+    /// Prints the error of a failed command, and returns its exit code.
     pub(crate) fn fail(&mut self, error: &CliError) -> CliExitCode {
-        // What was found before the failure is still data; if it can't be printed, one reason
-        // is enough.
+        // Flush the output from before the failure. If that fails too, report only the first error.
         let _ = self.flush();
         print_error(&error.with_warning(), self.is_json(), self.is_quiet);
         error.exit()
     }
 }
 
-/// A cell as a terminal gets it. Escapes widen the text, so they come before the layout.
-fn shown(cell: impl AsRef<[u8]>) -> String {
+/// Escapes a cell for a terminal. Do this before the layout, because escapes widen the text.
+fn escaped_for_terminal(cell: impl AsRef<[u8]>) -> String {
     let mut escaped = Vec::new();
     escape(cell.as_ref(), &mut escaped);
     visible(&escaped).into_owned()
 }
 
-/// How help is laid out.
+/// Returns the layout for help and wrapped text: the terminal's width, and whether to use bold.
 pub(crate) fn terminal() -> TerminalLayout {
-    let is_plain = std::env::var_os("NO_COLOR").is_some_and(|it| !it.is_empty()) || is_dumb();
+    let is_plain = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty()) || is_dumb();
     let width = terminal_size::terminal_size().map(|(width, _)| width.0.into());
     let width = width.or_else(|| std::env::var("COLUMNS").ok()?.parse().ok()).unwrap_or(80);
     TerminalLayout { width, is_styled: !is_plain && io::stdout().is_terminal() }
 }
 
-/// Whether the terminal can only print lines.
+/// Whether the terminal supports no escape sequences, because `TERM` is unset or `dumb`.
 pub(crate) fn is_dumb() -> bool {
     std::env::var_os("TERM").is_none_or(|term| term == "dumb")
 }
 
-/// Prints help on stderr.
-pub(crate) fn complain(help: &[MarkdownBlock]) {
+pub(crate) fn print_help_on_stderr(help: &[MarkdownBlock]) {
     let mut terminal = terminal();
     terminal.is_styled &= io::stderr().is_terminal();
     write_styled_line(terminal.blocks(help).trim_end());
@@ -273,7 +278,7 @@ pub(crate) fn print_error(error: &CliError, is_json: bool, is_quiet: bool) {
     print_message(&parts.into_iter().flatten().collect::<Vec<_>>().join("; "));
 }
 
-/// Who has a write that not all have who should.
+/// Lists the nodes that acknowledged a write which got too few acknowledgements.
 fn acknowledged(nodes: &[NodeName]) -> String {
     let nodes: Vec<_> = nodes.iter().map(NodeName::as_str).collect();
     if nodes.is_empty() {
@@ -284,7 +289,7 @@ fn acknowledged(nodes: &[NodeName]) -> String {
 
 fn print_message(message: &str) {
     let message = for_stderr(message);
-    // Control characters of a key or a path must not break the line.
+    // Replace control characters, so that a key or a path can't break the message into lines.
     let line: String = message.chars().map(|c| if c.is_control() { ' ' } else { c }).collect();
     write_line(&format!("distdbctl: {line}"));
 }
@@ -301,7 +306,7 @@ fn write_styled_line(line: &str) {
     distdb_process::stderr::write(format!("{line}\n"));
 }
 
-/// From now on, a blocked stderr does not stop the command.
+/// From now on, drops messages instead of waiting when stderr is blocked.
 pub(crate) fn never_block() {
     let report =
         |lines| print_message(&format!("dropped {lines} messages, because stderr was blocked"));

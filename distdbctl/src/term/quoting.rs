@@ -1,16 +1,18 @@
-//! Words of a suggested command, quoted so that a shell reads them back unchanged.
+//! Quotes the words of a suggested command, so that a shell reads them back unchanged.
 //!
-//! `shell_words::quote` takes only UTF-8, and leaves `~`, `!` and braces to the shell.
+//! `shell_words::quote` is not enough: it takes only UTF-8, and leaves `~`, `!` and braces
+//! unquoted.
 
 use std::ffi::OsStr;
 
 use crate::term::escape::is_unsafe;
 
-/// The word as it is, in single quotes, or in `$'...'` if a message could not show it.
+/// Quotes a word for a shell if necessary: in single quotes, or in `$'...'` if it has control
+/// characters or invalid UTF-8.
 pub(crate) fn quoted(word: &OsStr) -> String {
     let is_plain = |sign: char| sign.is_alphanumeric() || "_@%+=:,./-".contains(sign);
     match word.to_str().filter(|text| !text.contains(is_unsafe)) {
-        // To zsh, `=ls` is the path of ls.
+        // A leading `=` needs quotes, because zsh expands `=ls` to the path of ls.
         Some(text) if !text.is_empty() && !text.starts_with('=') && text.chars().all(is_plain) => {
             text.to_owned()
         }

@@ -8,20 +8,22 @@ use distdb_client::raw::Connection;
 
 use crate::term::helper_processes;
 
-/// The processes of `ssh` of one command.
+/// The state of the `ssh` processes that one command has started for `--host`.
 #[derive(Debug, Default)]
 pub(crate) struct SshLogins(Mutex<SshLoginsState>);
 
 #[derive(Debug, Default)]
 pub(crate) struct SshLoginsState {
-    /// The processes that were not waited for yet.
+    /// The `ssh` processes of closed connections that have not been reaped yet.
     pub(crate) ended: Vec<Child>,
-    /// A login that goes on between attempts, and since when. Locks and watches reconnect in
-    /// attempts that are shorter than a login.
+    /// An unfinished login and its start time. It is kept for the next attempt to connect, because
+    /// locks and watches use attempts that are shorter than a login.
     pub(crate) pending: Option<(Connection, Child, Instant)>,
-    /// If `ssh` has worked before, its failure is an outage, and no mistake.
+    /// Whether `ssh` has connected before. A later failure is then an outage, not a configuration
+    /// error.
     pub(crate) has_worked: bool,
-    /// How many connections have fallen silent. After one, the others are suspect, and so are logins.
+    /// How many connections have hung. After the first, the other connections and new logins are
+    /// not trusted to finish either.
     pub(crate) hangs: u32,
 }
 
@@ -30,7 +32,7 @@ impl SshLogins {
         self.0.lock().expect("no holder panics")
     }
 
-    /// Ends a login that nobody waits for: it would keep stderr open.
+    /// Kills the unfinished login, if there is one, because it would keep stderr open.
     pub(crate) fn give_up(&self) {
         if let Some((_, mut ssh, _)) = self.lock().pending.take() {
             helper_processes::kill_if_running(&mut ssh);

@@ -1,9 +1,9 @@
 //! Small files that outlive a command. Each is one line of JSON, and is replaced atomically under
 //! its own file lock.
 //!
-//! A lock belongs to the opened file, which may have been replaced by the time we get the lock;
-//! then we start over. A replacement is locked before it is renamed into place, so no other process
-//! can get in between.
+//! A lock belongs to the opened file, which may have been replaced by the time the lock is granted;
+//! locking then starts over. A replacement is locked before it is renamed into place, so no other
+//! process can get in between.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::term::atomic_file::permissions::copy_attributes;
 use crate::term::error::{CliError, LocalErrorCode};
 
-/// Far more than a valid file needs.
+/// The size limit for reading a state file; far more than a valid one needs.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The version of the files' format.
@@ -29,17 +29,17 @@ const VERSION: u32 = 1;
 /// The pause between attempts to lock; longer than the lock is usually held.
 const LOCK_PAUSE: Duration = Duration::from_millis(1);
 
-/// A file by its name.
+/// The path of a state file, such as a session or a cursor, and its names in error messages.
 #[derive(Debug, Clone)]
 pub(crate) struct StateFile {
     pub(crate) path: PathBuf,
-    /// The kind of file, for messages.
+    /// The kind of file, as in the message "can't read session file".
     pub(crate) name: &'static str,
     /// Completes the message "is not a usable ...".
     pub(crate) purpose: &'static str,
 }
 
-/// The file's one line.
+/// The JSON line in a state file: the format's version, and the state's own fields.
 #[derive(Serialize, Deserialize)]
 #[serde(expecting = "struct Line")] // Keeps the released message for a foreign file.
 struct StateFileLine<T> {
@@ -49,7 +49,7 @@ struct StateFileLine<T> {
 }
 
 impl StateFile {
-    /// Opens the file itself, whatever it is, without waiting for the other end of a pipe.
+    /// Opens the path without blocking, even if it is a named pipe.
     pub(crate) fn open(&self, create: bool) -> io::Result<File> {
         let mut options = OpenOptions::new();
         options.read(true).write(create).create(create).truncate(false);
@@ -74,7 +74,7 @@ impl StateFile {
         }
     }
 
-    /// Whether the name still belongs to this file.
+    /// Whether the path still refers to the open `file`, which another process may have replaced.
     fn is_still(&self, file: &File) -> bool {
         let identity = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
         let ours = file.metadata();
@@ -82,7 +82,7 @@ impl StateFile {
         ours.is_ok_and(|ours| named.is_ok_and(|named| identity(ours) == identity(named)))
     }
 
-    /// The content; `None` if the file is empty.
+    /// Parses the content of `file`; `None` if it is empty.
     pub(crate) fn read<T: DeserializeOwned>(&self, file: &File) -> Result<Option<T>, CliError> {
         let is_file = file.metadata().map_err(|error| self.unreadable(&error))?.is_file();
         if !is_file {
@@ -108,7 +108,8 @@ impl StateFile {
         Ok(Some(line.state))
     }
 
-    /// Replaces `old`, which we have locked, with a new locked file. Follows symbolic links.
+    /// Replaces the locked file `old` with one that holds `state`, and returns the new file, also
+    /// locked. Follows symbolic links. With `is_synced`, the change is made durable.
     pub(crate) fn replace(
         &self,
         old: &File,
@@ -117,8 +118,9 @@ impl StateFile {
     ) -> io::Result<File> {
         let path = fs::canonicalize(&self.path)?;
         let mut name = path.file_name().unwrap_or_default().to_owned();
-        // Nobody else writes beside a cursor, and a fixed name leaves at most one stale file. A
-        // session may be in /tmp, where others could take a name that they can guess.
+        // A cursor (the synced kind) has one writer, so a fixed temporary name is safe, and leaves
+        // at most one stale file. A session may be in /tmp, where another user could take a
+        // predictable name.
         let suffix =
             if is_synced { "new".into() } else { format!("{:016x}", rand::random::<u64>()) };
         name.push(format!(".{suffix}"));
@@ -135,7 +137,8 @@ impl StateFile {
             let before = old.metadata()?;
             copy_attributes(&path, &file)?;
             file.set_permissions(before.permissions())?;
-            // Only root can give files away; of others they are their own already.
+            // Ignore a failure: only root can change the owner, and other users normally own the
+            // file already.
             let _ = fchown(&file, Some(before.uid()), Some(before.gid()));
             if is_synced {
                 file.sync_all()?;

@@ -1,13 +1,14 @@
-//! The one style of tables on a terminal: aligned columns, two spaces apart, without borders.
+//! Lays out tables for a terminal: aligned columns, two spaces apart, without borders.
 
 use textwrap::core::display_width;
 
 const GAP: u16 = 2;
 
-/// A longer cell shifts the rest of its own row, rather than that of all rows.
+/// The widest cell that affects its column's width. A wider one shifts only the rest of its own
+/// row.
 const COLUMN_WIDTH_MAX: usize = 64;
 
-/// A line for each row. Rows may differ in length.
+/// Formats the rows with aligned columns, one line each. Rows may have different numbers of cells.
 pub(crate) fn aligned(rows: &[Vec<String>]) -> String {
     let mut widths = vec![0; rows.iter().map(Vec::len).max().unwrap_or(0)];
     for (_, padded) in rows.iter().filter_map(|row| row.split_last()) {
@@ -54,7 +55,7 @@ const MINOR_COLUMNS: [&str; 22] = [
     "first_revision",
 ];
 
-/// Rows below the names of their columns.
+/// A table's column names and rows.
 pub(super) struct Table<'a> {
     pub(super) header: &'a [&'a str],
     pub(super) rows: &'a [Vec<String>],
@@ -63,14 +64,14 @@ pub(super) struct Table<'a> {
 /// A table's text for a terminal.
 pub(super) struct TableLayout {
     pub(super) text: String,
-    /// Whether a column with any content was left out.
+    /// Whether a non-empty column was omitted to fit the terminal.
     pub(super) omits_content: bool,
 }
 
 impl Table<'_> {
-    /// Lays the table out for a terminal of `width`. A table that is too wide keeps a line for each
-    /// row, and omits minor columns. If it has a single row, or if `needs_all_columns`, each row
-    /// becomes a block with a line for each column instead.
+    /// Lays out the table for a terminal of `width`. If it is too wide, the [`MINOR_COLUMNS`] that
+    /// don't fit are omitted. If it is too wide and has a single row, or with `needs_all_columns`,
+    /// each row becomes a block with one line per column instead.
     pub(super) fn layout(&self, width: Option<u16>, needs_all_columns: bool) -> TableLayout {
         let all: Vec<_> = (0..self.header.len()).collect();
         let Some(width) = width.filter(|width| !self.fits(&all, *width)) else {
@@ -85,7 +86,7 @@ impl Table<'_> {
         TableLayout { text: self.text_of(&shown), omits_content: all.iter().any(is_lost) }
     }
 
-    /// The indexes of the essential columns, and of as many minor ones as fit beside them.
+    /// Returns the indexes of the essential columns, and of as many [`MINOR_COLUMNS`] as also fit.
     fn columns_within(&self, width: u16) -> Vec<usize> {
         let rank_of = |column: usize| {
             MINOR_COLUMNS.iter().position(|name| column > 0 && *name == self.header[column])
@@ -121,7 +122,8 @@ impl Table<'_> {
         aligned(&lines)
     }
 
-    /// A line for each cell of `row`, after its column's name. Long cells are wrapped.
+    /// Formats `row` as a block with one line per cell, after its column's name. Long cells are
+    /// wrapped.
     fn block(&self, row: &[String], width: u16) -> String {
         let lines = self.header.iter().zip(row).map(|(name, cell)| [*name, cell.as_str()]);
         let mut block = comfy_table::Table::new();

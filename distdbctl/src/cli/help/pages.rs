@@ -13,7 +13,8 @@ macro_rules! files {
     ($($name:literal),*) => { [$(include_str!(concat!("../../../manual/", $name, ".md"))),*] };
 }
 
-/// Each file is a page, with the title `# NAME(SECTION): SUMMARY`.
+/// The pages about topics other than commands. Each file starts with the title
+/// `# NAME(SECTION): SUMMARY`.
 const TOPICS: [&str; 33] = files![
     "tutorial",
     "distdb",
@@ -50,7 +51,8 @@ const TOPICS: [&str; 33] = files![
     "etcdctl"
 ];
 
-/// Each file is a group of commands, with a section `## COMMAND` for each.
+/// The pages about commands. Each file covers a group of commands, with a section `## COMMAND` for
+/// each.
 const GROUPS: [&str; 8] = files![
     "commands/keys",
     "commands/watch",
@@ -62,33 +64,33 @@ const GROUPS: [&str; 8] = files![
     "commands/help"
 ];
 
-/// The commands that the short help shows.
-const EVERYDAY: [&str; 17] = [
+/// The common commands, which `distdbctl -h` lists.
+const COMMON_COMMANDS: [&str; 17] = [
     "put", "get", "delete", "list", "watch", "wait", "lock", "once", "queue", "register", "render",
     "status", "explain", "member", "apply", "exec", "backup",
 ];
 
-/// How many of the [`EVERYDAY`] commands fit on a screen of 24 lines.
-const ON_ONE_SCREEN: usize = 14;
+/// How many of the [`COMMON_COMMANDS`] fit on a screen of 24 lines.
+const COMMANDS_PER_SCREEN: usize = 14;
 
 /// The sections of distdbctl(1) that `--help` leaves out, so that its lists are easy to find.
 const SECTIONS_NOT_IN_INDEX: [&str; 5] =
     ["Choosing a node", "Values", "Times", "Running as a service", "See also"];
 
-/// All pages: the topics, then the commands.
+/// Returns all pages of the manual: first the topics, then the commands.
 pub(crate) fn pages() -> Vec<ManualPage> {
     let root = definition();
     let topics = TOPICS.iter().map(|file| {
         let (name, section, summary, text) = title(file);
-        let mut blocks = markdown::parse(text, &|part| included(&root, part));
+        let mut blocks = markdown::parse(text, &|part| included_blocks(&root, part));
         blocks.extend(see_also(text));
         ManualPage { name: name.to_owned(), section, summary: summary.to_owned(), blocks }
     });
     let commands = GROUPS.iter().flat_map(|file| group(&root, file).1);
-    topics.chain(commands.map(|(command, text)| of_command(command, text))).collect()
+    topics.chain(commands.map(|(command, text)| command_page(command, text))).collect()
 }
 
-/// What `distdbctl --help` shows: the commands, guides, global flags and exit codes.
+/// Returns the page that `distdbctl --help` shows: commands, guides, global flags and exit codes.
 pub(crate) fn index() -> ManualPage {
     let mut index = page("distdbctl").expect("distdbctl has a page");
     let mut is_shown = true;
@@ -105,7 +107,8 @@ pub(crate) fn index() -> ManualPage {
     index
 }
 
-/// The page about a topic or a command, by any of its names, or by a task that it describes.
+/// Finds the page for `word`, which is the name of a topic or a command, an alias, or a task such
+/// as "rotate".
 pub(crate) fn page(word: &str) -> Option<ManualPage> {
     let root = definition();
     let word = match word.split_once('(').map_or(word, |(name, _section)| name) {
@@ -130,7 +133,8 @@ pub(crate) fn page(word: &str) -> Option<ManualPage> {
         "exit-codes" => "scripts",
         code if code.parse::<u8>().is_ok() => "scripts",
         "consul" => translation::TOPIC,
-        // It is also a command of other tools, but it has a page here.
+        // Other tools have a `restore` command too, but our own page takes precedence over the page
+        // that translates their commands.
         "restore" => "restore",
         name if translation::is_known(name) && root.find_subcommand(name).is_none() => {
             translation::TOPIC
@@ -141,7 +145,8 @@ pub(crate) fn page(word: &str) -> Option<ManualPage> {
     pages().into_iter().find(|page| page.topic() == word || page.name == word)
 }
 
-/// The topic of the guide that has a word in its summary, or else uses it most often.
+/// Returns the topic whose page best matches `word`: preferably one that has the word in its
+/// summary, and otherwise the one that uses it most often.
 pub(crate) fn guide_to(word: &str) -> Option<String> {
     let uses = |text: &str| {
         let words = text.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
@@ -152,14 +157,14 @@ pub(crate) fn guide_to(word: &str) -> Option<String> {
     Some(page(name)?.topic().to_owned())
 }
 
-/// What `-h` shows after these commands.
+/// Returns the text of `-h` for the subcommand at `path`, such as `["member", "invite"]`.
 pub(crate) fn short(path: &[String]) -> Vec<MarkdownBlock> {
-    short_with(path, &EVERYDAY)
+    short_with(path, &COMMON_COMMANDS)
 }
 
-/// What a command line without any word shows.
+/// Returns the one-screen help that is shown when `distdbctl` is run without arguments.
 pub(crate) fn overview() -> Vec<MarkdownBlock> {
-    short_with(&[], &EVERYDAY[..ON_ONE_SCREEN])
+    short_with(&[], &COMMON_COMMANDS[..COMMANDS_PER_SCREEN])
 }
 
 fn short_with(path: &[String], common: &[&str]) -> Vec<MarkdownBlock> {
@@ -189,7 +194,7 @@ fn definition() -> Command {
     root
 }
 
-/// Name, section, summary and text of a topic.
+/// Splits the file of a topic into its name, man section, summary and text.
 fn title(file: &str) -> (&str, &str, &str, &str) {
     let parts = || {
         let (name, rest) = file.strip_prefix("# ")?.split_once('(')?;
@@ -199,7 +204,8 @@ fn title(file: &str) -> (&str, &str, &str, &str) {
     parts().expect("a topic begins with its title")
 }
 
-/// The topics that a text links to: outside Markdown, a link shows only its words.
+/// Builds a "See also" section from the topics that `text` links to. It is needed because a
+/// terminal or a man page shows only the text of a link, not its target.
 fn see_also(text: &str) -> Vec<MarkdownBlock> {
     let is_linked = |name: &str| text.contains(&format!("]({}.md", topic(name)));
     let linked = TOPICS.into_iter().map(title).filter(|(name, ..)| is_linked(name));
@@ -210,8 +216,9 @@ fn see_also(text: &str) -> Vec<MarkdownBlock> {
     vec![MarkdownBlock::heading("See also"), MarkdownBlock::Paragraph(names.join(", "))]
 }
 
-/// What stands in a page in place of a paragraph that is only a link to `part`.
-fn included(root: &Command, part: &str) -> Option<Vec<MarkdownBlock>> {
+/// Returns the content that replaces a paragraph which consists only of a link to `part`, or `None`
+/// if the link is an ordinary one.
+fn included_blocks(root: &Command, part: &str) -> Option<Vec<MarkdownBlock>> {
     let [file] = match part {
         "generated/exit-codes.md" => files!["generated/exit-codes"],
         "generated/distdbd-flags.md" => files!["generated/distdbd-flags"],
@@ -227,14 +234,15 @@ fn included(root: &Command, part: &str) -> Option<Vec<MarkdownBlock>> {
     Some(markdown::parse(file, &|_| None))
 }
 
-/// A topic's page as one section of another page, whose heading replaces the topic's first heading.
+/// Converts a topic's page into a section of another page: drops its first heading, and demotes the
+/// other headings by one level.
 fn as_section([file]: [&str; 1]) -> Vec<MarkdownBlock> {
     let (.., text) = title(file);
     let blocks = markdown::parse(&text.replace("\n## ", "\n### "), &|_| None);
     blocks.into_iter().skip(1).collect()
 }
 
-/// The title of a group, and its commands with their texts.
+/// Parses a file of [`GROUPS`] into its title, and each command with the text about it.
 fn group<'a>(root: &'a Command, file: &'a str) -> (&'a str, Vec<(&'a Command, &'a str)>) {
     let mut sections = file.split("\n## ");
     let title = sections.next().and_then(|head| head.lines().next()?.strip_prefix("# "));
@@ -253,7 +261,7 @@ fn groups(root: &Command) -> Vec<MarkdownBlock> {
     blocks.collect()
 }
 
-fn of_command(command: &Command, text: &str) -> ManualPage {
+fn command_page(command: &Command, text: &str) -> ManualPage {
     let parse = |text: &str| markdown::parse(&text.replace("\n### ", "\n## "), &|_| None);
     let (description, examples) = text.split_at(text.find("\n### Example").unwrap_or(text.len()));
     let mut blocks = vec![MarkdownBlock::heading("Synopsis"), usage::synopsis(command)];

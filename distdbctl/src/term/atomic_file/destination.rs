@@ -6,18 +6,20 @@ use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 
-/// As many symbolic links as Linux follows.
+/// The maximum number of symbolic links to follow; the same as in Linux.
 const LINKS_MAX: usize = 40;
 
-/// The kinds of targets.
+/// The kind of file that an output path names, which decides how it is written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum WriteDestinationKind {
-    /// A regular file, or none yet. This path is no symbolic link, so that links stay what they are.
+    /// A regular file, or one that does not exist yet. Symbolic links in the path's last component
+    /// are resolved, so that replacing the file preserves them.
     File(PathBuf),
-    /// Our own, by a name such as `/dev/stdout`.
+    /// This process's stdout, named by a path such as `/dev/stdout`.
     Stdout,
     Stderr,
-    /// Another open descriptor. Whoever has opened its file has truncated it, or wants it to stay.
+    /// Another open descriptor, such as `/dev/fd/3`. It is not truncated: whoever opened it has
+    /// either done that or wants to append.
     Descriptor,
     /// A pipe, a device, a socket or a directory.
     Special,
@@ -25,7 +27,8 @@ pub(crate) enum WriteDestinationKind {
 
 impl WriteDestinationKind {
     pub(crate) fn of(path: &Path) -> io::Result<Self> {
-        // A link that the kernel refuses to follow, as a stranger's in /tmp, is refused here, too.
+        // Let the kernel follow the path first, so that a link that it refuses, such as another
+        // user's in /tmp, is refused here too.
         let is_special = match path.metadata() {
             Ok(metadata) => !metadata.is_file(),
             Err(error) if error.kind() == ErrorKind::NotFound => false,
@@ -39,7 +42,7 @@ impl WriteDestinationKind {
             let directory = fs::canonicalize(directory_of(&path))?;
             if directory.starts_with("/proc") && directory.ends_with("fd") {
                 let is_own =
-                    fs::canonicalize("/proc/self").is_ok_and(|it| directory.starts_with(it));
+                    fs::canonicalize("/proc/self").is_ok_and(|own| directory.starts_with(own));
                 return Ok(match path.file_name().and_then(|name| name.to_str()) {
                     Some("1") if is_own => Self::Stdout,
                     Some("2") if is_own => Self::Stderr,

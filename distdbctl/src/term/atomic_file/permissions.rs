@@ -10,13 +10,14 @@ use rustix::io::Errno;
 
 const ACL: &[u8] = b"system.posix_acl_access";
 
-/// These attributes vouch for the old content. The kernel drops or renews them at a write, too.
-const OF_CONTENT: [&[u8]; 3] = [b"security.capability", b"security.ima", b"security.evm"];
+/// Extended attributes that are tied to a file's content, and so are not copied. The kernel also
+/// drops or recomputes them when a file is written.
+const CONTENT_ATTRIBUTES: [&[u8]; 3] = [b"security.capability", b"security.ima", b"security.evm"];
 
 /// Linux's limit for the value of an attribute, and for the list of names.
 const ATTRIBUTE_BYTES_MAX: usize = 64 * 1024;
 
-/// What a file is to have. `None` leaves a part as it is.
+/// The mode and owner that a file should have. A part that is `None` is left unchanged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct FilePermissions {
     pub(crate) mode: Option<u32>,
@@ -30,14 +31,15 @@ pub(crate) struct FileOwner {
 }
 
 impl FilePermissions {
-    /// Whether a file has them.
+    /// Whether the file already has this mode and owner.
     pub(crate) fn hold(self, file: &Metadata) -> bool {
         self.mode.is_none_or(|mode| mode == file.mode() & 0o7777)
             && self.owner.uid.is_none_or(|uid| uid == file.uid())
             && self.owner.gid.is_none_or(|gid| gid == file.gid())
     }
 
-    /// The owner comes first, since a change of it clears the setuid bit.
+    /// Applies the owner and then the mode to `file`, because changing the owner clears the setuid
+    /// bit.
     pub(super) fn give(self, file: &File) -> io::Result<()> {
         self.owner.give(file)?;
         self.mode.map_or(Ok(()), |mode| file.set_permissions(Permissions::from_mode(mode)))
@@ -50,10 +52,11 @@ impl FileOwner {
     }
 }
 
-/// Gives `new` the extended attributes of `old`. Call it before the mode is copied: the group bits
-/// of a file with an ACL are its mask, and would otherwise give access to the owning group.
+/// Copies the extended attributes of `old` to `new`. Call it before copying the mode: in a file
+/// with an ACL, the group bits are the ACL's mask, and without the ACL they would grant access to
+/// the owning group.
 ///
-/// Only a failure with an ACL is an error; the others may need privileges.
+/// Only a failure to copy an ACL is an error, because other attributes may need privileges.
 pub(crate) fn copy_attributes(old: &Path, new: &File) -> io::Result<()> {
     let mut names = vec![0; ATTRIBUTE_BYTES_MAX];
     let mut value = vec![0; ATTRIBUTE_BYTES_MAX];
@@ -62,8 +65,8 @@ pub(crate) fn copy_attributes(old: &Path, new: &File) -> io::Result<()> {
         listed => listed?,
     };
     let names = names[..length].split(|byte| *byte == 0);
-    let names = names.filter(|name| !name.is_empty() && !OF_CONTENT.contains(name));
-    // An ACL comes last, since it may take away the permission to write the others.
+    let names = names.filter(|name| !name.is_empty() && !CONTENT_ATTRIBUTES.contains(name));
+    // Copy the ACL last, because it may remove the permission to write the other attributes.
     let (acls, others): (Vec<_>, Vec<_>) = names.partition(|name| name.starts_with(b"system."));
     let mut copy = |name: &[u8]| {
         let length = getxattr(old, name, &mut value[..])?;
@@ -72,7 +75,7 @@ pub(crate) fn copy_attributes(old: &Path, new: &File) -> io::Result<()> {
     for name in others {
         let _ = copy(name);
     }
-    // The directory's default ACL may have given it one that the old file does not have.
+    // Remove any ACL that the new file has inherited from the directory's default ACL.
     match fremovexattr(new, ACL) {
         Ok(()) | Err(Errno::NODATA | Errno::NOTSUP) => Ok(acls.into_iter().try_for_each(copy)?),
         Err(errno) => Err(errno.into()),
@@ -111,8 +114,8 @@ mod tests {
         }
     }
 
-    /// `u::rw,u:UID:r,g::-,m::r,o::-`, as the kernel stores it: a version, and then tag,
-    /// permissions and id of each entry.
+    /// Encodes the ACL `u::rw,u:UID:r,g::-,m::r,o::-` as the kernel stores it: a version, followed
+    /// by the tag, permissions and id of each entry.
     fn acl(uid: u32) -> Vec<u8> {
         let none = u32::MAX;
         let entries = [(1, 6, none), (2, 4, uid), (4, 0, none), (16, 4, none), (32, 0, none)];

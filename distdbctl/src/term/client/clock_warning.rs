@@ -1,4 +1,5 @@
-//! Warns a user who has given a time, if the times in history can't be trusted.
+//! Warns a user who reads at a given time if the cluster's clock was set back, which makes the
+//! times in history unreliable.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,7 +10,7 @@ use common::ops::status::Status;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::output::CliOutputStreams;
 
-/// One command may read at a time again and again.
+/// Whether the clock was already checked, so that a command with many such reads warns only once.
 static HAS_ASKED: AtomicBool = AtomicBool::new(false);
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others take no time")]
@@ -28,7 +29,7 @@ pub(crate) fn warn_once(client: &mut CliNodeClient) {
     }
     let line = client.call_once(&Call::new(Request::Status), client.deadline());
     let status = line.and_then(|line| decode::result::<Status>(&line));
-    if let Some(set_back) = status.ok().and_then(|it| it.clock_set_back) {
+    if let Some(set_back) = status.ok().and_then(|status| status.clock_set_back) {
         CliOutputStreams::new(&client.globals).note(&format!("warning: {set_back}"));
     }
 }

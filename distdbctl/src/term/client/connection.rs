@@ -1,4 +1,4 @@
-//! The library's connection, with what a command adds to it: `--host`, and hints that name flags.
+//! Wraps the client library's connection, and adds `--host` and error hints that name flags.
 
 mod probe;
 pub(crate) mod remote;
@@ -23,22 +23,22 @@ use crate::term::client::sockets;
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::flags::GlobalFlags;
 
-/// Makes a descriptor that ends each wait once it is readable.
+/// Creates a descriptor that interrupts any wait on a connection once it becomes readable.
 type InterruptFdFactory = fn() -> io::Result<OwnedFd>;
 
 /// A connection to a node, on this machine or through `ssh`.
 #[derive(Debug)]
 pub(crate) struct NodeConnection {
     inner: raw::Connection,
-    /// Called before each write.
+    /// Creates the interrupt descriptor before each request that may write.
     write_interrupter: Option<InterruptFdFactory>,
-    /// Both only with `--host`.
+    /// The `ssh` process and, below, its liveness probe. Both exist only with `--host`.
     ssh: Option<SshProcess>,
     probe: Option<SshLivenessProbe>,
 }
 
 impl NodeConnection {
-    /// Connects, or says why no node can be reached.
+    /// Connects to the node at `path`, or through `ssh` with `--host`.
     pub(crate) fn open(
         globals: &GlobalFlags,
         path: &Path,
@@ -49,15 +49,19 @@ impl NodeConnection {
         } else {
             let path = &locate(globals, path, deadline);
             let stream = raw::open(path, globals.daemon_user.as_deref(), deadline);
-            (raw::Connection::new(stream.map_err(|it| not_open(it, path, globals))?, path), None)
+            (
+                raw::Connection::new(stream.map_err(|error| not_open(error, path, globals))?, path),
+                None,
+            )
         };
         Ok(Self { inner, write_interrupter: None, ssh, probe: None })
     }
 
-    /// Begins or ends the probing of a remote connection. It needs a node that reads further lines.
+    /// Starts or pauses liveness probes on a `--host` connection. Probe only while the node accepts
+    /// further requests on this connection.
     pub(crate) fn set_probing(&mut self, is_active: bool) {
         if is_active && self.ssh.is_some() && self.probe.is_none() {
-            // Without a thread, the request works all the same.
+            // If the thread can't be started, the request still works, only without probes.
             self.probe = SshLivenessProbe::start(self.inner.stream()).ok();
         }
         if let Some(probe) = &self.probe {
@@ -65,7 +69,7 @@ impl NodeConnection {
         }
     }
 
-    /// The underlying socket.
+    /// Returns the underlying socket.
     pub(crate) fn into_stream(self) -> UnixStream {
         self.inner.into_stream()
     }
@@ -75,14 +79,15 @@ impl NodeConnection {
         self.inner.accept_long_lines();
     }
 
-    /// Lets waits be interrupted. If that fails, they only can't report their interruption.
+    /// Makes waits end when the descriptor from `interrupter` becomes readable. A failure to create
+    /// it is ignored: an interruption is then just not reported.
     pub(crate) fn interrupt_by(&mut self, interrupter: InterruptFdFactory) {
         if let Ok(descriptor) = interrupter() {
             self.inner.interrupt_by(descriptor);
         }
     }
 
-    /// Like [`Self::interrupt_by`], but from the first write on.
+    /// Like [`Self::interrupt_by`], but takes effect with the first request that may write.
     pub(super) fn interrupt_writes_by(&mut self, interrupter: InterruptFdFactory) {
         self.write_interrupter = Some(interrupter);
     }
@@ -129,7 +134,7 @@ impl Channel for NodeConnection {
         }
         let is_long = call.request.is_long();
         self.set_probing(is_long);
-        // With an id, the node answers probes meanwhile.
+        // Give a long request an id, so that the node answers probes while the request is open.
         if is_long && self.ssh.is_some() && call.id.is_none() {
             let call = Call { id: Some(Id::Unsigned(0)), ..call.clone() };
             return self.send(&call.to_line(), deadline);
@@ -156,12 +161,13 @@ impl Channel for NodeConnection {
     }
 }
 
-/// A daemon that was started just before us has created its socket within this time.
+/// A daemon that was started just before this command creates its socket within this time.
 const START_MAX: Duration = Duration::from_secs(1);
 const START_POLL: Duration = Duration::from_millis(10);
 
-/// Where the socket is by now. A name without a directory may be that of a daemon that is starting,
-/// so even a command that waits for no daemon gives that a moment.
+/// Returns the socket to connect to: `path`, or the user's private one that takes its place. If a
+/// named node has no directory yet, its daemon may be starting, so this waits up to [`START_MAX`]
+/// for the socket.
 fn locate(globals: &GlobalFlags, path: &Path, deadline: Instant) -> PathBuf {
     static FIRST_ATTEMPT: LazyLock<Instant> = LazyLock::new(Instant::now);
     let has_directory = |socket: &Path| socket.parent().is_some_and(Path::exists);
@@ -169,15 +175,16 @@ fn locate(globals: &GlobalFlags, path: &Path, deadline: Instant) -> PathBuf {
     let is_only_name = globals.node.len() == 1 && sockets::node_of(globals, path).is_some();
     if is_only_name && !has_directory(path) {
         let until = deadline.min(*FIRST_ATTEMPT + START_MAX);
-        let has_socket = || path.exists() || private.as_ref().is_some_and(|it| it.exists());
+        let has_socket = || path.exists() || private.as_ref().is_some_and(|socket| socket.exists());
         while !has_socket() && Instant::now() + START_POLL * 2 < until {
             thread::sleep(START_POLL);
         }
     }
-    private.filter(|it| has_directory(it)).unwrap_or_else(|| path.to_owned())
+    private.filter(|socket| has_directory(socket)).unwrap_or_else(|| path.to_owned())
 }
 
-/// Adds the flags and the other nodes that may have been meant.
+/// Converts a failure to open the socket into an error, with a hint about the flags or other nodes
+/// that the user may have meant.
 fn not_open(error: SocketOpenError, path: &Path, globals: &GlobalFlags) -> CliError {
     match &error {
         SocketOpenError::Other(_) => error.into_error(path).into(),

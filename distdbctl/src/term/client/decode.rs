@@ -1,4 +1,4 @@
-//! Decodes a node's answer line, for commands that send and receive lines themselves.
+//! Decodes a node's reply lines, for commands that send and receive lines themselves.
 
 use common::client::{decode, pages};
 use common::ops::reply::ReplyLine;
@@ -12,22 +12,23 @@ pub(crate) fn reply<R: DeserializeOwned>(line: &[u8]) -> Result<ReplyLine<R>, Cl
     Ok(decode::reply(line)?)
 }
 
-/// The result of such a line.
+/// Parses a successful reply, and returns only its result; a failure becomes an error.
 pub(crate) fn result<R: DeserializeOwned>(line: &[u8]) -> Result<R, CliError> {
     Ok(decode::result(line)?)
 }
 
-/// Advances a request to the page after `line`; `false` if there is none.
+/// Advances a paginated request to the page after the reply `line`. Returns `false` if there is
+/// none.
 pub(crate) fn next_page(request: &mut Request, line: &[u8]) -> Result<bool, CliError> {
     Ok(pages::go_on(request, line)?)
 }
 
-/// A line that has neither a result nor an error, or both.
+/// Returns the error for an inconsistent reply, such as one with neither a result nor an error.
 pub(crate) fn contradictory() -> CliError {
     decode::contradictory().into()
 }
 
-/// A line that is not what the protocol says.
+/// Returns the error for a reply that can't be parsed.
 pub(crate) fn unreadable(error: &serde_json::Error) -> CliError {
     decode::unreadable(error).into()
 }

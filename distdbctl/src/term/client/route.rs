@@ -1,4 +1,5 @@
-//! What a command adds to the library's way of connecting: Ctrl-C, and a note while it waits.
+//! Connects the client library to nodes, and adds Ctrl-C handling and a note while it waits for a
+//! daemon.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::term::flags::GlobalFlags;
 use crate::term::interrupt;
 use crate::term::output::CliOutputStreams;
 
-/// How a command reaches the nodes that its flags name.
+/// Opens connections to the nodes that a command's flags select.
 #[derive(Debug, Clone)]
 pub(crate) struct NodeConnector {
     pub(crate) globals: Arc<GlobalFlags>,

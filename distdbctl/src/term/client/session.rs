@@ -1,4 +1,5 @@
-//! A session file: it records what a shell script has seen, across nodes and concurrent commands.
+//! Session files. One records how much of the cluster's history a shell script has seen, across
+//! nodes and concurrent commands, so that the script never reads older data.
 //!
 //! The file is one line of JSON:
 //!
@@ -7,13 +8,13 @@
 //! ```
 //!
 //! `cluster` identifies the cluster; no request is sent to another one. `context` is what was seen
-//! in causal mode, and `revision` what was seen in raft mode: see [`common::client::session`]. An
-//! answer is merged into the file before it is printed.
+//! in causal mode, and `revision` what was seen in raft mode: see [`common::client::session`]. Each
+//! reply is merged into the file before it is printed.
 //!
 //! # Invariants
 //!
-//! - The file only grows: a merge takes the greater of each entry.
-//! - It is never torn: it is replaced atomically. A reader needs no lock.
+//! - The session only advances: a merge takes the greater value of each entry.
+//! - The file is replaced atomically, so a reader needs no lock.
 //! - Concurrent commands never undo each other's merges (C17): each holds the file's lock from
 //!   reading the file to replacing it.
 //! - No temporary file is left behind, unless a process is killed in the instant between writing

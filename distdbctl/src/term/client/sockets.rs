@@ -1,4 +1,4 @@
-//! Which sockets a command talks to.
+//! Chooses the control sockets that a command connects to.
 //!
 //! The order of precedence is `--socket`, `$DISTDB_SOCKET`, `--node`, `$DISTDB_NODE`, and then the
 //! only socket in the runtime directory. `clap` treats a flag and its variable as one setting, and
@@ -19,7 +19,7 @@ use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::flags::GlobalFlags;
 use crate::term::quoting::quoted;
 
-/// The one socket that the command is for.
+/// Returns the socket for a command that uses a single node. Fails if several are named.
 pub(crate) fn one(globals: &GlobalFlags) -> Result<PathBuf, CliError> {
     let mut sockets = several(globals)?;
     match (sockets.pop(), sockets.is_empty()) {
@@ -30,7 +30,8 @@ pub(crate) fn one(globals: &GlobalFlags) -> Result<PathBuf, CliError> {
     }
 }
 
-/// The sockets that the command is for, one at least.
+/// Returns the sockets that the flags select, or else the only one in the runtime directory. The
+/// list is never empty.
 pub(crate) fn several(globals: &GlobalFlags) -> Result<Vec<PathBuf>, CliError> {
     if let Some(host) = &globals.host {
         return Ok(vec![host.into()]); // The socket is chosen there.
@@ -46,7 +47,7 @@ pub(crate) fn several(globals: &GlobalFlags) -> Result<Vec<PathBuf>, CliError> {
     }
     let path_of = |name: &String| match name.parse::<NodeName>() {
         Ok(name) => Ok(runtime_dir.join(name.as_str()).join(SOCKET)),
-        // An address, or a login.
+        // The name looks like HOST:PORT or USER@HOST, so the user probably meant `--host`.
         Err(error) if name.contains(['@', ':']) => Err(CliError::usage(format!("--node: {error}"))
             .with_hint(elsewhere(arguments::host_of(name)))),
         Err(error) => Err(CliError::usage(format!("--node: {error}"))),
@@ -54,7 +55,7 @@ pub(crate) fn several(globals: &GlobalFlags) -> Result<Vec<PathBuf>, CliError> {
     names.into_iter().map(path_of).collect()
 }
 
-/// The sockets of the nodes that are named; where none is, all in the runtime directory.
+/// Returns the sockets of the named nodes or, if none is named, all in the runtime directory.
 pub(crate) fn named_or_all(globals: &GlobalFlags) -> Result<Vec<PathBuf>, CliError> {
     let is_named = globals.socket.iter().any(|path| !path.is_empty())
         || globals.node.iter().any(|name| !name.is_empty());
@@ -64,7 +65,7 @@ pub(crate) fn named_or_all(globals: &GlobalFlags) -> Result<Vec<PathBuf>, CliErr
     Ok(all(globals)?.into_iter().map(|(_, path)| path).collect())
 }
 
-/// All sockets in the runtime directory, with their nodes' names, in the order of these.
+/// Returns all sockets in the runtime directory with their nodes' names, sorted by name.
 pub(crate) fn all(globals: &GlobalFlags) -> Result<Vec<(NodeName, PathBuf)>, CliError> {
     if globals.host.is_some() {
         return Err(CliError::usage("--host reaches a single node, not all"));
@@ -74,7 +75,7 @@ pub(crate) fn all(globals: &GlobalFlags) -> Result<Vec<(NodeName, PathBuf)>, Cli
     if found.is_empty() { Err(no_socket(&runtime_dir)) } else { Ok(found) }
 }
 
-/// The names of other nodes with a socket beside that of `socket`'s node.
+/// Returns the names of the other nodes in the runtime directory that `socket` is in.
 pub(crate) fn neighbours(socket: &Path) -> Vec<NodeName> {
     let node_dir = socket.parent();
     let Some(runtime_dir) = node_dir.and_then(Path::parent) else { return Vec::new() };
@@ -82,14 +83,15 @@ pub(crate) fn neighbours(socket: &Path) -> Vec<NodeName> {
     others.map(|(name, _)| name).collect()
 }
 
-/// The `--node` that has led to a socket.
+/// Returns the value of `--node` from which `socket` was derived, if any.
 pub(crate) fn node_of<'a>(globals: &'a GlobalFlags, socket: &Path) -> Option<&'a str> {
     let name = socket.parent()?.file_name()?;
     let by_name = globals.socket.iter().all(|path| path.is_empty());
     globals.node.iter().map(String::as_str).find(|node| by_name && name == *node)
 }
 
-/// For a `--node` that the system lacks: where the user's first daemon would create its socket.
+/// For a `--node` that is missing from the system's runtime directory, returns where a daemon
+/// started by this user would create its socket.
 pub(crate) fn private_instead_of(globals: &GlobalFlags, socket: &Path) -> Option<PathBuf> {
     let node = node_of(globals, socket).filter(|_| socket.starts_with(SYSTEM))?;
     let is_given = globals.runtime_dir.as_ref().is_some_and(|dir| !dir.is_empty());
@@ -100,7 +102,7 @@ pub(crate) fn private_instead_of(globals: &GlobalFlags, socket: &Path) -> Option
     Some(own.join(node).join(SOCKET))
 }
 
-/// The hint for a `--node` that may be another machine.
+/// Returns the hint for a `--node` that looks like the name of another machine.
 pub(crate) fn elsewhere(host: &str) -> String {
     let host = quoted(host.as_ref());
     format!("--node selects a node on this machine; for another machine, use --host {host}")
@@ -126,9 +128,9 @@ fn no_socket(runtime_dir: &Path) -> CliError {
     let is_denied = |dir: &Path| {
         dir.join(SOCKET)
             .symlink_metadata()
-            .is_err_and(|it| it.kind() == ErrorKind::PermissionDenied)
+            .is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
     };
-    let nodes = fs::read_dir(runtime_dir).into_iter().flatten().flatten().map(|it| it.path());
+    let nodes = fs::read_dir(runtime_dir).into_iter().flatten().flatten().map(|entry| entry.path());
     if let Some(dir) = nodes.chain([runtime_dir.to_owned()]).find(|dir| is_denied(dir)) {
         let message = format!("permission denied for {}", dir.display());
         let hint = "join the group that owns it (under systemd: distdb), and log in again";
@@ -140,20 +142,22 @@ fn no_socket(runtime_dir: &Path) -> CliError {
     )
 }
 
-/// A user who runs no daemon of their own gets the system's directory.
+/// Returns the directory that holds the nodes' sockets. A user who runs no daemon of their own gets
+/// the system's directory.
 pub(crate) fn runtime_dir(globals: &GlobalFlags) -> Result<PathBuf, CliError> {
     let is_root = geteuid().is_root();
     let own = runtime_dir_of(globals.runtime_dir.clone(), is_root, env::var_os("XDG_RUNTIME_DIR"));
     if is_root || globals.runtime_dir.as_ref().is_some_and(|dir| !dir.is_empty()) {
         return own;
     }
-    // Without a daemon of the system, the user's first one may be about to create its directory.
+    // If the system runs no daemon, use the user's directory even if it is missing: their first
+    // daemon may be about to create it.
     let may_be_own = own.as_ref().is_ok_and(|dir| dir.exists() || !Path::new(SYSTEM).exists());
     if may_be_own || has_private_daemon() { own } else { Ok(SYSTEM.into()) }
 }
 
-/// Whether this user has a default directory of distdbd. Then the system's daemon, which may belong
-/// to another cluster, must not get the requests for a private one that is down.
+/// Whether one of distdbd's default directories exists for this user. If so, requests must not fall
+/// back to the system's daemon while the user's own is down: it may belong to another cluster.
 fn has_private_daemon() -> bool {
     let variable = |name| env::var_os(name).filter(|dir| !dir.is_empty()).map(PathBuf::from);
     let in_home = |home: PathBuf| home.join(".local/state/distdb");
@@ -161,14 +165,16 @@ fn has_private_daemon() -> bool {
         variable("DISTDB_DATA_DIR"),
         variable("XDG_STATE_HOME").map(|state| state.join("distdb")),
         variable("HOME").map(in_home),
-        // Under cron and su, the variables may be missing, or be those of another user.
+        // Also try the account's standard paths: under cron and su, the variables may be missing or
+        // belong to another user.
         User::from_uid(geteuid()).ok().flatten().map(|user| in_home(user.dir)),
         Some(format!("/run/user/{}/distdb", geteuid()).into()),
     ];
     directories.iter().flatten().any(|dir| dir.exists())
 }
 
-/// The first that is there and not empty.
+/// Returns the `given` directory unless it is empty; else the system's for root; else the one below
+/// `of_session` (`XDG_RUNTIME_DIR`).
 fn runtime_dir_of(
     given: Option<OsString>,
     is_root: bool,

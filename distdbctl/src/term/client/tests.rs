@@ -15,18 +15,18 @@ use crate::term::exit::CliExitCode;
 
 const PUT: &str = r#"{"ok":true,"header":{"node":"n"},"result":{"revision":7,"duplicate":true}}"#;
 
-/// What a fake daemon does with the next line that it gets.
+/// How a fake daemon responds to its next request.
 enum FakeDaemonAction {
-    /// Answers it.
+    /// Sends this reply.
     Answer(String),
-    /// Closes the connection without a word.
+    /// Closes the connection without a reply.
     Hang,
-    /// Closes it, and is not there any more.
+    /// Closes the connection, and removes the socket.
     Die,
 }
 
-/// A daemon that follows a script: an act for each line, whichever connection brings it. Gives the
-/// lines back in the end.
+/// Starts a fake daemon that performs one action of `script` per request, across all connections.
+/// Its thread returns the requests that it received.
 fn daemon(script: Vec<FakeDaemonAction>) -> (tempfile::TempDir, PathBuf, JoinHandle<Vec<Call>>) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("control.sock");
@@ -68,7 +68,7 @@ fn failure(code: &str, applied: &str, retry_after_ms: u64) -> FakeDaemonAction {
     ))
 }
 
-/// The answer to the question in which mode the keys are.
+/// Builds the reply to `status`, from which the client learns the keys' mode.
 fn status(mode: &str, ready: bool) -> FakeDaemonAction {
     FakeDaemonAction::Answer(format!(
         r#"{{"ok":true,"header":{{"node":"n"}},"result":{{"node":"n","id":"00000000000000000000000000000001","cluster":null,"address":"a","incarnation":1,"role":"follower","leader":null,"term":1,"commit_index":1,"applied_index":1,"revision":1,"state_hash":"0","ready":{ready},"reason":"r","modes":[{{"prefix":"","mode":"{mode}"}}],"peers":[],"keys":0,"tombstones":0,"stored_bytes":0}}}}"#
@@ -85,13 +85,14 @@ fn put(path: &std::path::Path, timeout_ms: u64) -> Result<reply::Written, CliErr
         .call(&request())
 }
 
-/// The tags of the writes among what a daemon got.
+/// Returns the request ids of the writes among `calls`.
 fn tags(calls: Vec<Call>) -> Vec<RequestTag> {
     let writes = calls.into_iter().filter(|call| call.request.is_write());
     writes.map(|call| call.tag.expect("a write has a tag")).collect()
 }
 
-/// R12, R26: what may have been applied is retried with the same request id, never as a new write.
+/// R12, R26: a write that may have been applied is retried with the same request id, never as a new
+/// write.
 #[test]
 fn a_write_whose_reply_was_lost_is_retried_with_its_request_id() {
     let script = vec![
@@ -143,7 +144,7 @@ fn a_leader_that_was_lost_is_no_reason_to_give_up() {
     assert!(tags.iter().all(|tag| *tag == tags[0]));
 }
 
-/// Broadcast mode keeps no table of tags, so a repetition could undo what somebody wrote since.
+/// Broadcast mode does not remember request ids, so a retry could overwrite a later write.
 #[test]
 fn in_broadcast_mode_an_unknown_outcome_stays_unknown() {
     let (_dir, path, daemon) = daemon(vec![FakeDaemonAction::Hang, status("broadcast", true)]);
@@ -178,7 +179,7 @@ fn at_the_deadline_the_exit_code_tells_whether_a_try_may_have_been_applied() {
     unknown.join().unwrap();
 }
 
-/// What was not sent can be sent later, whoever it is that was not there.
+/// A request that was never sent can safely be sent once the daemon appears.
 #[test]
 fn a_daemon_that_starts_is_waited_for() {
     let dir = tempfile::tempdir().unwrap();
@@ -187,7 +188,7 @@ fn a_daemon_that_starts_is_waited_for() {
         let path = path.clone();
         move || put(&path, 60_000)
     });
-    // That it began before does not show, and need not: a socket that is there is as good.
+    // The test can't tell whether the caller tried before this bind; it must pass either way.
     let listener = UnixListener::bind(&path).unwrap();
     serve(&listener, &path, vec![FakeDaemonAction::Answer(PUT.to_owned())]);
     assert!(caller.join().unwrap().is_ok());
@@ -241,7 +242,7 @@ fn a_permanent_error_is_not_retried() {
     }
 }
 
-/// The node's word on its members is an answer, and no tag makes a repetition harmless.
+/// A membership change has no request id to make a retry safe, and `no_quorum` is a final answer.
 #[test]
 fn a_change_of_the_members_waits_for_a_leader_alone() {
     let request = || Request::MemberRemove(OfMember::new("n2".to_owned()));
@@ -259,11 +260,11 @@ fn a_change_of_the_members_waits_for_a_leader_alone() {
     assert_eq!(unknown.join().unwrap().len(), 1);
 }
 
-/// X4: drawn once for a client and all its connections, and counted up.
+/// X4: a client and all its connections share one random client id, and count their writes up.
 #[test]
 fn each_write_has_a_tag_of_its_own() {
     let (_dir, path, daemon) =
-        daemon([PUT; 3].map(|it| FakeDaemonAction::Answer(it.to_owned())).into());
+        daemon([PUT; 3].map(|reply| FakeDaemonAction::Answer(reply.to_owned())).into());
     let client = || CliNodeClient::at(&GlobalFlags::default(), &path, Duration::from_secs(60));
     let first = client();
     for mut client in [first.another(), first, client()] {

@@ -1,17 +1,17 @@
 //! Parses the subset of Markdown that the manual uses. A paragraph, a list item and a table row are
 //! one line each, so this takes less code than driving a full parser.
 
-/// A part of a page. Texts have marks within the line: see [`spans`].
+/// A block of a manual page. Its text may contain inline markup: see [`spans`].
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum MarkdownBlock {
     Heading(String),
     Subheading(String),
     Paragraph(String),
-    /// Labels and their texts. Tables are lists, too: these fit any width.
+    /// Pairs of a label and a text. Tables are converted to lists too, because lists fit any width.
     List(Vec<(String, String)>),
-    /// Lines that are shown as they are.
+    /// Preformatted lines, which are not wrapped.
     Code(Vec<String>),
-    /// Command lines, each wrapped by itself.
+    /// Usage lines, each wrapped separately.
     Synopsis(Vec<String>),
 }
 
@@ -21,7 +21,8 @@ impl MarkdownBlock {
     }
 }
 
-/// `include` may replace a paragraph that is only a link; it is given the link's target.
+/// Parses Markdown into blocks. For a paragraph that is only a link, `include` gets the link's
+/// target, and may return blocks that replace the paragraph.
 pub(crate) fn parse(
     text: &str,
     include: &dyn Fn(&str) -> Option<Vec<MarkdownBlock>>,
@@ -41,12 +42,13 @@ pub(crate) fn parse(
             blocks.push(MarkdownBlock::Code(code.map(str::to_owned).collect()));
         } else if line.starts_with('|') {
             let rows = lines.by_ref().skip(1).take_while(|line| !line.is_empty());
-            blocks.push(MarkdownBlock::List(rows.map(|it| row(line, it)).collect()));
+            blocks.push(MarkdownBlock::List(rows.map(|cells| row(line, cells)).collect()));
         } else if line.starts_with("- ") || line.starts_with("1. ") {
-            let items = [line].into_iter().chain(lines.by_ref().take_while(|it| !it.is_empty()));
+            let items =
+                [line].into_iter().chain(lines.by_ref().take_while(|line| !line.is_empty()));
             let items = items.filter_map(|item| item.split_once(' '));
             blocks.push(MarkdownBlock::List(
-                items.map(|(mark, it)| (mark.into(), it.into())).collect(),
+                items.map(|(mark, text)| (mark.into(), text.into())).collect(),
             ));
         } else if !line.is_empty() && !line.starts_with("<!--") {
             blocks.push(MarkdownBlock::Paragraph(line.to_owned()));
@@ -55,7 +57,8 @@ pub(crate) fn parse(
     blocks
 }
 
-/// The first cell is the label. If there are several more, each is named by its column.
+/// Converts a table row into a list item, with the first cell as its label. If several cells
+/// follow, each is prefixed with its column's name.
 fn row(header: &str, line: &str) -> (String, String) {
     let cells = |line| str::trim_matches(line, '|').split('|').map(str::trim).collect::<Vec<_>>();
     let header = cells(header);
@@ -65,13 +68,15 @@ fn row(header: &str, line: &str) -> (String, String) {
     (cells[0].to_owned(), text.join(" "))
 }
 
-/// The pieces of a line, and whether each stands out: code, strong text and links do.
+/// Splits a line at its inline markup. Each piece has a flag for whether it is shown in bold, as
+/// code, strong text and links are.
 pub(crate) fn spans(mut text: &str) -> Vec<(&str, bool)> {
     let mut spans = Vec::new();
     while let Some(at) = text.find(['`', '*', '[']) {
         let (plain, marked) = text.split_at(at);
         let between = |mark| marked.strip_prefix(mark)?.split_once(mark);
-        let found = between("`").or(between("**")).or(link(marked).map(|(it, _, rest)| (it, rest)));
+        let found =
+            between("`").or(between("**")).or(link(marked).map(|(label, _, rest)| (label, rest)));
         let (inner, rest) = found.unwrap_or(marked.split_at(1));
         spans.push((plain, false));
         if marked.starts_with("**") && found.is_some() {
@@ -86,7 +91,7 @@ pub(crate) fn spans(mut text: &str) -> Vec<(&str, bool)> {
     spans
 }
 
-/// Text and target of the link that `text` begins with, and what follows it.
+/// Parses a link at the start of `text` into its text, its target, and the rest of `text`.
 fn link(text: &str) -> Option<(&str, &str, &str)> {
     let (inner, rest) = text.strip_prefix('[')?.split_once(']')?;
     let (target, rest) = rest.strip_prefix('(')?.split_once(')')?;

@@ -1,4 +1,4 @@
-//! Lays a page out: for a terminal, or as roff for `man`.
+//! Lays out a manual page, for a terminal or as roff for `man`.
 
 use textwrap::core::display_width;
 use textwrap::{Options, WordSplitter};
@@ -6,16 +6,16 @@ use textwrap::{Options, WordSplitter};
 use crate::term::manual::ManualPage;
 use crate::term::manual::markdown::{MarkdownBlock, spans};
 
-/// Longer lines are hard to read.
+/// The maximum line width, even on a wider terminal, because longer lines are hard to read.
 const WIDTH_MAX: usize = 100;
 
-/// Leaves some columns for the texts beside the longest labels.
+/// The minimum line width, which leaves room for a list's texts beside its longest labels.
 const WIDTH_MIN: usize = 40;
 
-/// A longer label stands above its text.
+/// The widest label of a list that affects the alignment. A wider one is printed above its text.
 const LABEL_MAX: usize = 22;
 
-/// Where the texts of a list begin.
+/// Returns the column in which the texts of a list begin, after their labels.
 fn column(rows: &[(String, String)]) -> usize {
     let width = |label| spans(label).iter().map(|(text, _)| display_width(text)).sum::<usize>();
     let widths = rows.iter().map(|(label, _)| width(label));
@@ -27,11 +27,11 @@ fn column(rows: &[(String, String)]) -> usize {
     }
 }
 
-/// Where text is shown.
+/// The width and the capabilities of the terminal that a page is laid out for.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TerminalLayout {
     pub(crate) width: usize,
-    /// Whether it may be bold.
+    /// Whether to use escape sequences for bold text.
     pub(crate) is_styled: bool,
 }
 
@@ -57,7 +57,7 @@ impl TerminalLayout {
                     lines.iter().map(|line| format!("    {line}\n")).collect()
                 }
                 MarkdownBlock::Synopsis(lines) => {
-                    lines.iter().map(|it| self.fill(it, "  ", 6)).collect()
+                    lines.iter().map(|line| self.fill(line, "  ", 6)).collect()
                 }
             };
             text += &lines;
@@ -82,7 +82,8 @@ impl TerminalLayout {
         }
     }
 
-    /// Wraps a text. Its first line begins with `first`; the others are indented.
+    /// Wraps `text` to the terminal's width. The first line begins with `first`; the others are
+    /// indented by `indent`.
     fn fill(self, text: &str, first: &str, indent: usize) -> String {
         let styled = |(text, is_bold): (&str, bool)| {
             if is_bold && self.is_styled {
@@ -101,12 +102,12 @@ impl TerminalLayout {
     }
 }
 
-/// The page for `man`.
+/// Renders a page as roff source for `man`.
 pub(crate) fn roff(page: &ManualPage) -> String {
     let ManualPage { name, section, summary, blocks } = page;
     let version = env!("CARGO_PKG_VERSION");
     let mut text = format!(".TH {} {section} \"\" \"distdb {version}\"\n", name.to_uppercase());
-    // Neither hyphens nor stretched lines: flags and names must stay as one types them.
+    // Turn off hyphenation and justification: flags and names must appear as they are typed.
     text += ".nr HY 0\n.nh\n.ds AD l\n.ad l\n";
     text += &format!(".SH NAME\n{} \\- {}\n", escaped(name), escaped(summary));
     for block in blocks {
@@ -123,7 +124,7 @@ pub(crate) fn roff(page: &ManualPage) -> String {
             }
             MarkdownBlock::Code(lines) => {
                 let lines: String =
-                    lines.iter().map(|it| format!("\\&{}\n", escaped(it))).collect();
+                    lines.iter().map(|line| format!("\\&{}\n", escaped(line))).collect();
                 format!(".PP\n.RS 2\n.EX\n{lines}.EE\n.RE\n")
             }
         };
@@ -131,7 +132,7 @@ pub(crate) fn roff(page: &ManualPage) -> String {
     text
 }
 
-/// A line of text; `\&` keeps a dot at its start from being a request.
+/// Renders a line of text as roff. The `\&` keeps a leading dot from being read as a roff request.
 fn line(text: &str) -> String {
     let styled = |(text, is_bold)| {
         if is_bold { format!("\\fB{}\\fP", escaped(text)) } else { escaped(text) }
@@ -140,7 +141,7 @@ fn line(text: &str) -> String {
     format!("\\&{}\n", text.replace('\n', "\n.br\n\\&"))
 }
 
-/// Keeps roff from making typographic signs of what people copy into a shell.
+/// Escapes text for roff, so that hyphens and quotes stay ASCII and can be pasted into a shell.
 fn escaped(text: &str) -> String {
     let sign = |sign: char| match sign {
         '\\' => "\\e".to_owned(),

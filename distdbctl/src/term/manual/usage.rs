@@ -4,7 +4,8 @@ use clap::{Arg, Command};
 
 use crate::term::manual::markdown::MarkdownBlock;
 
-/// A line for the command if it works by itself, and one for each of its subcommands.
+/// Builds a command's usage lines: one for the command if it works without a subcommand, and one
+/// for each subcommand.
 pub(crate) fn synopsis(command: &Command) -> MarkdownBlock {
     let line = |command: &Command| {
         let mut words = vec![format!("`{}`", command.get_bin_name().unwrap_or("distdbctl"))];
@@ -22,31 +23,33 @@ pub(crate) fn synopsis(command: &Command) -> MarkdownBlock {
 
 fn operand(arg: &Arg) -> String {
     let dashes = if arg.is_last_set() { "-- " } else { "" };
-    let dots = if arg.get_num_args().is_some_and(|it| it.max_values() > 1) { "..." } else { "" };
+    let dots =
+        if arg.get_num_args().is_some_and(|range| range.max_values() > 1) { "..." } else { "" };
     let word = format!("{dashes}{}{dots}", value_name(arg));
     if arg.is_required_set() { word } else { format!("[{word}]") }
 }
 
-/// What a command does, and its other names.
+/// Returns a command's one-line description, followed by its aliases.
 pub(crate) fn about(command: &Command) -> String {
     let about = command.get_about().map(ToString::to_string).unwrap_or_default();
     command.get_visible_aliases().fold(about, |about, alias| format!("{about} (also: {alias})"))
 }
 
-/// A command's row in a list.
+/// Returns a command's name and description, as a row for a list of commands.
 pub(crate) fn summary(command: &Command) -> (String, String) {
     (format!("`{}`", command.get_name()), about(command))
 }
 
-/// The operands and flags of one command; if `is_whole`, each possible value is explained.
-pub(crate) fn arguments(command: &Command, is_whole: bool) -> MarkdownBlock {
+/// Lists the operands and flags of a command. With `explains_values`, each possible value of an
+/// argument gets its own description.
+pub(crate) fn arguments(command: &Command, explains_values: bool) -> MarkdownBlock {
     let flags = own(command).filter(|arg| !arg.is_positional());
     MarkdownBlock::List(
-        command.get_positionals().chain(flags).map(|arg| row(arg, is_whole)).collect(),
+        command.get_positionals().chain(flags).map(|arg| row(arg, explains_values)).collect(),
     )
 }
 
-/// The flags that all commands take.
+/// Lists the global flags, which all commands accept.
 pub(crate) fn common_flags(root: &Command) -> MarkdownBlock {
     MarkdownBlock::List(root.get_arguments().map(|arg| row(arg, true)).collect())
 }
@@ -56,7 +59,7 @@ fn own(command: &Command) -> impl Iterator<Item = &Arg> {
     command.get_arguments().filter(is_own)
 }
 
-fn row(arg: &Arg, is_whole: bool) -> (String, String) {
+fn row(arg: &Arg, explains_values: bool) -> (String, String) {
     let short = arg.get_short().map(|short| format!("`-{short}`,"));
     let long = arg.get_long().map(|long| format!("`--{long}`"));
     let value = arg.get_action().takes_values().then(|| value_name(arg));
@@ -67,7 +70,7 @@ fn row(arg: &Arg, is_whole: bool) -> (String, String) {
         }
         for (at, possible) in arg.get_possible_values().iter().enumerate() {
             let name = possible.get_name();
-            text += &match possible.get_help().filter(|_| is_whole) {
+            text += &match possible.get_help().filter(|_| explains_values) {
                 Some(help) => format!("\n`{name}`: {help}"),
                 None => format!("{} `{name}`", if at == 0 { "; one of" } else { "," }),
             };

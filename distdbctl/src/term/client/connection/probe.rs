@@ -1,9 +1,9 @@
 //! Detects that the remote end of `--host` has silently disappeared, as after a power cut. `ssh`
-//! itself needs two hours for that.
+//! alone would take two hours to notice.
 //!
 //! While a long request is open, a thread sends `hello` whenever the connection has been silent for
 //! a while. Every daemon answers it, with or without a leader. If the silence continues, the thread
-//! shuts the connection down, and the command handles that like any other loss.
+//! shuts the connection down, and the command handles that like any other lost connection.
 
 use std::io::{self, Write};
 use std::net::Shutdown;
@@ -18,27 +18,30 @@ use common::ops::request::{Call, Request};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, SigmaskHow};
 
-/// Silence is counted in ticks, so the time in which this process was stopped does not count.
+/// The probe thread's period. Silence is counted in ticks rather than by the clock, so that time
+/// during which this process is suspended does not count.
 const TICK: Duration = Duration::from_secs(1);
 
-/// The ticks of silence before a probe, and before the connection is given up. TCP has repeated a
-/// lost packet five times by then.
+/// The ticks of silence before a probe is sent and, below, before the connection is given up. By
+/// then, TCP has retransmitted a lost packet five times.
 const PROBE_TICKS: u32 = 3;
 const SILENT_TICKS_MAX: u32 = 12;
 
 const ID: &str = "distdbctl-probe";
 
-/// The handle of the thread, which ends when this is dropped.
+/// The handle of the thread that probes an SSH connection. Dropping it ends the thread.
 #[derive(Debug)]
 pub(super) struct SshLivenessProbe {
     state: Arc<Mutex<SshProbeState>>,
     _end: Sender<()>,
 }
 
-/// Locked while a line is written.
+/// The state that the probe thread shares with the connection. Its mutex is also held while a line
+/// is sent, so that a probe can't interleave with a request.
 #[derive(Debug, Default)]
 pub(super) struct SshProbeState {
-    /// Whether the node reads further lines: it does not before it has answered one without an id.
+    /// Whether probes may be sent. They may not while a request without an id is open, because the
+    /// node reads no further requests until it has answered that one.
     pub(super) is_active: bool,
     pub(super) silent_ticks: u32,
     has_given_up: bool,
@@ -50,7 +53,8 @@ impl SshLivenessProbe {
         let state = Arc::<Mutex<SshProbeState>>::default();
         let (end, ended) = mpsc::channel();
         let shared = Arc::clone(&state);
-        // Commands read their signals from a descriptor, so no thread may accept them.
+        // Spawn the thread with all signals blocked: commands read signals from a descriptor, so no
+        // thread may receive them.
         let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
         let spawned = std::thread::Builder::new().spawn(move || {
             while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
@@ -70,21 +74,21 @@ impl SshLivenessProbe {
         self.lock().silent_ticks > PROBE_TICKS
     }
 
-    /// Whether it has shut the connection down.
+    /// Whether the probe thread has shut the connection down for lack of an answer.
     pub(super) fn has_given_up(&self) -> bool {
         self.lock().has_given_up
     }
 
     /// Whether a line is the answer to a probe.
     pub(super) fn is_answer(line: &[u8]) -> bool {
-        let id = line.strip_prefix(br#"{"id":""#).and_then(|it| it.strip_prefix(ID.as_bytes()));
+        let id = line.strip_prefix(br#"{"id":""#).and_then(|rest| rest.strip_prefix(ID.as_bytes()));
         id.is_some_and(|rest| rest.starts_with(b"\""))
     }
 }
 
 impl SshProbeState {
     fn tick(&mut self, mut stream: &UnixStream) {
-        // The command may be too busy to read.
+        // Unread data is not silence: the command may be too busy to read.
         let mut unread = [PollFd::new(stream.as_fd(), PollFlags::POLLIN)];
         if !self.is_active || poll(&mut unread, PollTimeout::ZERO) != Ok(0) {
             self.silent_ticks = 0;
@@ -93,7 +97,8 @@ impl SshProbeState {
         self.silent_ticks += 1;
         if self.silent_ticks == PROBE_TICKS {
             let hello = Call { id: Some(Id::Text(ID.into())), ..Call::new(Request::Hello) };
-            // A Unix socket takes all of so short a line, or nothing.
+            // No partial write is possible: a Unix socket accepts all of such a short line, or
+            // nothing.
             let _ = stream.write(&hello.to_line());
         } else if self.silent_ticks == SILENT_TICKS_MAX {
             self.has_given_up = true;

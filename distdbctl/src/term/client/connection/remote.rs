@@ -1,7 +1,7 @@
 //! `--host`: a connection through `ssh` to `distdbctl bridge` on another machine.
 //!
-//! Only requests and answers travel. Files, sessions and the commands of `lock` and `watch` stay
-//! here, as with `systemctl -H`.
+//! Only requests and replies go over SSH. Files, sessions and the commands that `lock` and `watch`
+//! run stay on the local machine, as with `systemctl -H`.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -20,33 +20,35 @@ use crate::term::flags::GlobalFlags;
 use crate::term::ssh_logins::SshLogins;
 use crate::term::{helper_processes, inherited};
 
-/// The first line of the bridge.
+/// The first line that `distdbctl bridge` sends: whether it could connect to the daemon.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum SshBridgeGreeting {
     Connected,
-    /// The daemon may still come.
+    /// No daemon is running, but one may still start.
     Absent(String),
     Denied(String),
     Failed(String),
 }
 
-/// A login that takes longer is begun again.
+/// When reconnecting, an SSH login that takes longer than this is abandoned and started again.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(15);
 
-/// A process of `ssh` that has been waiting this long for an answer is killed when its connection is
-/// dropped. If the other machine is gone, it would stay for many minutes, and keep stderr open.
+/// When a connection is dropped, its `ssh` process is killed if a request has been unanswered for
+/// this long. If the remote machine is gone, `ssh` would linger for many minutes, and keep stderr
+/// open.
 const UNANSWERED_MAX: Duration = Duration::from_secs(1);
 
-/// The process that carries a connection.
+/// The `ssh` process that carries a `--host` connection.
 #[derive(Debug)]
 pub(super) struct SshProcess {
     logins: Arc<SshLogins>,
     child: Option<Child>,
-    /// When the first line was sent after which nothing has arrived.
+    /// When the oldest line was sent that no data from the node has followed.
     unanswered: Option<Instant>,
-    /// The count of hangs when something last arrived.
+    /// The value of the shared count of hung connections when this one last received data. If the
+    /// count has grown since, this connection is presumed hung too.
     hangs: u32,
-    /// Whether a probe was unanswered at the last read.
+    /// Whether a liveness probe was unanswered at the last read.
     pub(super) is_suspect: bool,
 }
 
@@ -60,7 +62,8 @@ impl SshProcess {
         self.hangs = self.logins.lock().hangs;
     }
 
-    /// Nothing will arrive any more.
+    /// Counts this connection as hung, so that `ssh` processes that have been silent since are
+    /// killed when dropped.
     pub(super) fn on_dead(&self) {
         self.logins.lock().hangs += 1;
     }
@@ -95,7 +98,7 @@ pub(super) fn open(
         })?;
     let hangs = logins.lock().hangs;
     let deadline = if hangs > 0 { deadline.min(begun + LOGIN_TIME_MAX) } else { deadline };
-    // A login script may print something first.
+    // Skip lines before the greeting, which a login script may print.
     let greeting = loop {
         match connection.receive(Some(deadline)).map(|line| serde_json::from_slice(&line)) {
             Ok(Ok(greeting)) => break Ok(greeting),
@@ -123,9 +126,15 @@ pub(super) fn open(
     let there = |message| format!("on {host}: {message}");
     Err(match greeting {
         Ok(SshBridgeGreeting::Connected) => return Ok((connection, ssh)),
-        Ok(SshBridgeGreeting::Absent(it)) => CliError::new(LocalErrorCode::NoDaemon, there(it)),
-        Ok(SshBridgeGreeting::Failed(it)) => CliError::new(LocalErrorCode::Ambiguous, there(it)),
-        Ok(SshBridgeGreeting::Denied(it)) => Failure::new(ErrorCode::Denied, there(it)).into(),
+        Ok(SshBridgeGreeting::Absent(message)) => {
+            CliError::new(LocalErrorCode::NoDaemon, there(message))
+        }
+        Ok(SshBridgeGreeting::Failed(message)) => {
+            CliError::new(LocalErrorCode::Ambiguous, there(message))
+        }
+        Ok(SshBridgeGreeting::Denied(message)) => {
+            Failure::new(ErrorCode::Denied, there(message)).into()
+        }
         Err(lost) => {
             let code =
                 if has_worked { LocalErrorCode::NoDaemon } else { LocalErrorCode::Ambiguous };
@@ -138,10 +147,10 @@ pub(super) fn open(
 
 fn start(host: &str, globals: &GlobalFlags) -> io::Result<(Connection, Child, Instant)> {
     let mut words = vec!["distdbctl".to_owned(), "bridge".to_owned()];
-    words.extend(globals.socket.iter().map(|it| format!("--socket={}", it.display())));
-    words.extend(globals.node.iter().map(|it| format!("--node={it}")));
-    words.extend(globals.runtime_dir.iter().map(|it| format!("--runtime-dir={}", it.display())));
-    words.extend(globals.daemon_user.iter().map(|it| format!("--daemon-user={it}")));
+    words.extend(globals.socket.iter().map(|socket| format!("--socket={}", socket.display())));
+    words.extend(globals.node.iter().map(|node| format!("--node={node}")));
+    words.extend(globals.runtime_dir.iter().map(|dir| format!("--runtime-dir={}", dir.display())));
+    words.extend(globals.daemon_user.iter().map(|user| format!("--daemon-user={user}")));
     let (ours, theirs) = UnixStream::pair()?;
     ours.set_nonblocking(true)?;
     let theirs = OwnedFd::from(theirs);

@@ -1,4 +1,5 @@
-//! The file of a session. It is read without a lock, and replaced atomically under its lock.
+//! Reads and updates a session file. It is read without a lock, and replaced atomically under its
+//! file lock.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -14,14 +15,15 @@ use serde::{Deserialize, Serialize};
 use crate::term::error::CliError;
 use crate::term::state_file::StateFile;
 
-/// A process that holds the lock for longer is stopped, or its disk hangs.
+/// How long to wait for the file's lock. A process that holds it for longer is suspended, or its
+/// disk hangs.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The file of a session.
+/// The file that `--session` names.
 #[derive(Debug, Clone)]
 pub(crate) struct SessionFile(StateFile);
 
-/// The content of the file.
+/// The JSON content of a session file.
 #[derive(Serialize, Deserialize)]
 struct StoredSession {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -35,7 +37,8 @@ impl SessionFile {
         Self(StateFile { path, name: "session", purpose: "session file" })
     }
 
-    /// Loads the session. Fails now, before any request, if it could not be saved later.
+    /// Loads the session. Also fails if the file is not writable, so that this shows before any
+    /// request is sent.
     pub(crate) fn load(&self) -> Result<Seen, CliError> {
         let seen = match self.0.open(false) {
             Ok(file) => self.read(&file)?,
@@ -46,7 +49,7 @@ impl SessionFile {
         Ok(seen)
     }
 
-    /// What was seen, if that was in the cluster that answers.
+    /// Returns `seen`, bound to `cluster`. Fails if the session belongs to a different cluster.
     pub(crate) fn check(&self, seen: Seen, cluster: Option<ClusterId>) -> Result<Seen, CliError> {
         match (seen.cluster, cluster) {
             (Some(theirs), Some(cluster)) if theirs != cluster => Err(self

@@ -9,7 +9,7 @@ use common::ops::request::Request;
 use crate::term::client::session::file::SessionFile;
 use crate::term::error::CliError;
 
-/// A session in memory, which may be ahead of its file.
+/// A session that is kept in memory, and may be ahead of its file until it is saved.
 #[derive(Debug)]
 pub(crate) struct PipelinedSession {
     file: SessionFile,
@@ -19,12 +19,12 @@ pub(crate) struct PipelinedSession {
 #[derive(Debug)]
 struct PipelinedSessionState {
     seen: Seen,
-    /// Whether the file has all of it.
+    /// Whether everything in `seen` has been written to the file.
     is_saved: bool,
 }
 
 impl PipelinedSession {
-    /// Goes on from what the file has.
+    /// Continues the session that was loaded from `file`.
     pub(crate) fn begin((file, seen): (SessionFile, Seen)) -> Self {
         let state = Mutex::new(PipelinedSessionState { seen, is_saved: true });
         Self { file, state }
@@ -35,7 +35,7 @@ impl PipelinedSession {
         self.state().seen.tell(request);
     }
 
-    /// Takes note of an answer.
+    /// Advances the session in memory to what a reply has shown.
     pub(crate) fn note(&self, line: &[u8]) -> Result<(), CliError> {
         let seen = Seen::of(line)?;
         let mut state = self.state();

@@ -44,13 +44,13 @@ fn merged(one: &Seen, other: &Seen) -> Seen {
     both
 }
 
-/// Whether one has seen all that the other has.
+/// Whether `one` has seen everything that `other` has.
 fn has(one: &Seen, other: &Seen) -> bool {
     merged(one, other) == *one
 }
 
 proptest! {
-    /// In whatever order script branches merge, and however often: the same comes of it.
+    /// The result is the same in whatever order, and however often, a script's branches are merged.
     #[test]
     fn a_merge_is_the_least_upper_bound(a in any_seen(), b in any_seen(), c in any_seen()) {
         let both = merged(&a, &b);
@@ -62,7 +62,7 @@ proptest! {
     }
 }
 
-/// A file of a directory of its own.
+/// Returns a session file, not yet created, in a new temporary directory.
 fn fresh() -> (tempfile::TempDir, SessionFile, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("session");
@@ -85,8 +85,8 @@ fn a_file_that_is_not_there_or_empty_has_seen_nothing() {
     assert_eq!(fs::read_to_string(&path).unwrap(), line);
 }
 
-/// C17: branches of a script that run side by side lose nothing, tear nothing, and leave nothing
-/// behind.
+/// C17: concurrent writers lose no update, never expose a partial file, and leave no temporary
+/// file.
 #[test]
 fn writers_side_by_side_lose_nothing() {
     const WRITERS: u64 = 8;
@@ -97,7 +97,7 @@ fn writers_side_by_side_lose_nothing() {
         std::thread::spawn(move || {
             for round in 1..=ROUNDS {
                 file.add(&seen(&[(node, round)], node * ROUNDS + round)).unwrap();
-                // What was added is there at once, whatever the others do.
+                // An update is visible at once, whatever the other writers do.
                 assert!(has(&file.load().unwrap(), &seen(&[(node, round)], 0)));
             }
         })
@@ -134,7 +134,7 @@ fn what_is_no_session_is_refused_and_left_as_it_is() {
     assert_eq!(device.load().unwrap_err().exit(), CliExitCode::BAD_DATA);
 }
 
-/// What was seen in one cluster says nothing of another, which would be waited for in vain.
+/// A revision of one cluster means nothing in another, where a read might wait for it in vain.
 #[test]
 fn a_session_belongs_to_one_cluster() {
     let (_dir, file, _) = fresh();
@@ -211,7 +211,8 @@ fn a_request_says_what_was_seen_unless_it_says_something_else() {
 
 const HELLO: &str = r#"{"ok":true,"header":{"node":"n"},"result":{"protocol":1,"version":"0.2.0","node":"n","cluster":null,"features":[],"limits":{"line_bytes":1,"nesting":1,"outstanding":1,"key_bytes":1,"value_bytes":1},"peer":null}}"#;
 
-/// A daemon that greets, gives these answers, and then the lines that it got.
+/// Starts a fake daemon that answers `hello` by itself, and other requests with `answers`. Its
+/// thread returns those other requests.
 fn daemon(dir: &tempfile::TempDir, answers: Vec<&'static str>) -> JoinHandle<Vec<Request>> {
     let listener = UnixListener::bind(dir.path().join("socket")).unwrap();
     std::thread::spawn(move || {
@@ -244,7 +245,7 @@ fn client(dir: &tempfile::TempDir) -> CliNodeClient {
     CliNodeClient::new(&globals).unwrap()
 }
 
-/// Read-your-writes: a follower that answers a write may be behind it.
+/// Read-your-writes: a follower that answers a write may not have applied it yet.
 #[test]
 fn the_revision_of_a_write_counts_and_that_of_other_modes_does_not() {
     let (dir, file, _) = fresh();
@@ -271,7 +272,7 @@ fn the_revision_of_a_write_counts_and_that_of_other_modes_does_not() {
     assert_eq!(got[3], Request::Get(Get { read, context, min_revision, ..Get::new(key()) }));
 }
 
-/// A client that has learnt that a key exists must find it: the revision of a refusal counts.
+/// A refused write advances the session too: a client that learned that a key exists must find it.
 #[test]
 fn what_a_write_was_refused_by_is_seen() {
     let (dir, file, _) = fresh();
