@@ -17,7 +17,7 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::words;
 use crate::term::output::CliOutputStreams;
 
-/// `access`.
+/// The subcommands of `access`.
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum AccessCommand {
@@ -66,7 +66,7 @@ pub(crate) enum AccessCommand {
 }
 
 words! {
-    /// What RIGHTS takes.
+    /// The permissions that the RIGHTS argument accepts.
     RightName: Right {
         /// Get, list and watch keys
         Read,
@@ -88,7 +88,8 @@ pub(crate) fn run(
     access(command)?.run(client, output)
 }
 
-/// Says whom a new rule locks out, and whether it covers more keys than it seems to.
+/// Warns about the connected users that a new rule would lock out, and about a prefix that covers
+/// more keys than it seems to.
 pub(crate) fn warn_of_effects(
     client: &mut CliNodeClient,
     command: &AccessCommand,
@@ -107,7 +108,8 @@ pub(crate) fn warn_of_effects(
 pub(crate) fn access(access: AccessCommand) -> Result<PreparedRequest, CliError> {
     let all = |rights: Vec<RightName>| rights.into_iter().map(Right::from).collect();
     let request = match access {
-        // An unset variable in a script must not open all keys.
+        // An empty prefix is probably an unset variable in a script, and must not grant access to
+        // all keys.
         AccessCommand::Allow { prefix: Some(prefix), .. } if prefix.is_empty() => {
             return Err(CliError::usage("the prefix is empty")
                 .with_hint("omit the prefix to cover all keys"));

@@ -60,13 +60,13 @@ pub(crate) fn run(
             let file = args.file.as_deref().filter(|file| *file != Path::new("-"));
             let locks =
                 args.lock.iter().map(|name| arguments::key(name)).collect::<Result<Vec<_>, _>>()?;
-            once(&mut CliNodeClient::new(globals)?, &spec, &locks, file, output)
+            back_up_once(&mut CliNodeClient::new(globals)?, &spec, &locks, file, output)
                 .map(|()| CliExitCode::DONE)
         }
     }
 }
 
-fn once(
+fn back_up_once(
     client: &mut CliNodeClient,
     spec: &backup::Backup,
     locks: &[Key],
@@ -79,7 +79,7 @@ fn once(
         ));
     }
     let mut file = path.map(replacing::begin).transpose()?;
-    // Ctrl-C must not leave half a file behind.
+    // Catch Ctrl-C, so that the unfinished file is removed.
     client.connect(Awaits::Known, client.deadline())?.interrupt_by(interrupt::catch);
     let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
     if !output.has_spectator() {
@@ -104,7 +104,8 @@ fn once(
         Some(file) => replacing::finish(file, output)?,
         None => output.flush()?,
     }
-    // Whoever has typed `backup status` must not end the alert for an overdue backup.
+    // `backup status` writes a backup to a file named "status". That is probably a mistake, so it
+    // must not clear the alert for an overdue backup.
     if !path.is_some_and(flags::is_question) {
         report(client, spec);
     }
@@ -114,7 +115,8 @@ fn once(
     Ok(())
 }
 
-/// Writes a backup that was built here, and says what it lacks.
+/// Writes a backup that was assembled from a daemon of data format 2 to `file` or stdout, and
+/// prints the notes about what it omits.
 fn store(
     MigratedBackup { contents, notes }: MigratedBackup,
     file: Option<AtomicFile>,
@@ -137,7 +139,7 @@ fn store(
     Ok(())
 }
 
-/// Requests a section, and passes its bytes on. Returns its revision.
+/// Fetches a backup piece by piece, and passes each piece to `take`. Returns the backup's revision.
 fn fetch(
     client: &mut CliNodeClient,
     spec: &backup::Backup,
@@ -156,9 +158,11 @@ fn fetch(
     }
 }
 
-/// Notifies the cluster that a backup is stored, and returns the leader's time. The backup is good
-/// even if that fails, and `health` then shows the age of an older one. A stale backup may be of
-/// any age, so it does not count.
+/// Notifies the cluster that a backup is stored, and returns the leader's time in Unix
+/// milliseconds.
+///
+/// If the request fails, the backup is still good, but `health` shows the age of an older one. A
+/// backup made with stale reads is not reported, because its data may be of any age.
 fn report(client: &mut CliNodeClient, spec: &backup::Backup) -> Option<u64> {
     let done = spec.is_linearizable().then(|| client.call::<BackedUp>(&Request::BackupDone))?;
     done.ok().map(|done| done.unix_ms)

@@ -1,4 +1,4 @@
-//! `bridge`: the remote end of `--host`. It connects stdin and stdout to the socket.
+//! `bridge`: the remote end of `--host`. It relays between stdin/stdout and the daemon's socket.
 
 use std::io::{self, Read};
 use std::net::Shutdown;
@@ -21,19 +21,20 @@ pub(crate) fn bridge(
 ) -> Result<CliExitCode, CliError> {
     let mut globals = globals.clone();
     let mut skips_own_daemon = false;
-    // Unlike a local command, this falls back even if the user has a daemon of their own that is
-    // down, because scripts written for the releases rely on it.
+    // Fall back to the system's daemon. Unlike a local command, do so even if the user has a daemon
+    // of their own that is down, because scripts written for earlier releases rely on it.
     if globals.runtime_dir.is_none() && sockets::all(&globals).is_err() {
         skips_own_daemon = globals.socket.is_empty()
             && !sockets::runtime_dir(&globals).is_ok_and(|dir| dir == Path::new(discovery::SYSTEM));
         globals.runtime_dir = Some(discovery::SYSTEM.into());
     }
     let deadline = Instant::now() + globals.timeout;
-    let mut stream =
-        match sockets::one(&globals).and_then(|it| NodeConnection::open(&globals, &it, deadline)) {
-            Ok(connection) => connection.into_stream(),
-            Err(error) => return output.json(&greeting(&error)).map(|()| error.exit()),
-        };
+    let mut stream = match sockets::one(&globals)
+        .and_then(|socket| NodeConnection::open(&globals, &socket, deadline))
+    {
+        Ok(connection) => connection.into_stream(),
+        Err(error) => return output.json(&greeting(&error)).map(|()| error.exit()),
+    };
     if skips_own_daemon {
         output.note(
             "warning: the remote user's own daemon is down, so the system's is used; choose one \
@@ -44,7 +45,8 @@ pub(crate) fn bridge(
     let mut requests =
         requests.map_err(|error| CliError::new(LocalErrorCode::Input, error.to_string()))?;
     std::thread::spawn(move || {
-        // However it ends, the client is gone, and so are its watches.
+        // At the end of stdin or on an error, the client is gone. Close the socket to end its
+        // watches.
         let _ = io::copy(&mut io::stdin() as &mut dyn Read, &mut requests);
         let _ = requests.shutdown(Shutdown::Both);
     });

@@ -17,7 +17,7 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// `debug`.
+/// The subcommands of `debug`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum DebugCommand {
     /// Write the diagnostics of all reachable nodes to a file
@@ -30,7 +30,8 @@ pub(crate) enum DebugCommand {
     },
 }
 
-/// The most time for each of the two steps. All nodes are asked at once.
+/// The timeout for each of the two steps: listing the members, and fetching their reports in
+/// parallel.
 const STEP_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) fn bundle(
@@ -39,7 +40,7 @@ pub(crate) fn bundle(
     keys: bool,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    if path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0) {
+    if path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > 0) {
         return Err(unwritable(path, &"it already exists"));
     }
     let file = (path != Path::new("-")).then(|| AtomicFile::begin(path)).transpose()?;
@@ -62,7 +63,7 @@ pub(crate) fn bundle(
             output.note(&error.message);
             json!({ "error": error })
         };
-        nodes.insert(name, report.map_or_else(failed, |it| it.report));
+        nodes.insert(name, report.map_or_else(failed, |reply| reply.report));
     }
     let time = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     let bundle = json!({ "time": time, "distdbctl": env!("CARGO_PKG_VERSION"), "nodes": nodes });
@@ -74,11 +75,14 @@ pub(crate) fn bundle(
     Ok(CliExitCode::DONE)
 }
 
-/// A node that answers, and the members that it knows.
+/// Queries all selected sockets. Returns the first one whose node answers, and its list of members.
 fn first_answer(globals: &GlobalFlags) -> Result<(PathBuf, Members), CliError> {
     let sockets = sockets::named_or_all(globals)?;
     let answers =
         call_each(globals, &sockets, &Request::Members, globals.timeout.min(STEP_TIME_MAX));
-    let answers = sockets.into_iter().zip(answers).map(|(socket, it)| it.map(|it| (socket, it)));
+    let answers = sockets
+        .into_iter()
+        .zip(answers)
+        .map(|(socket, answer)| answer.map(|members| (socket, members)));
     answers.reduce(Result::or).expect("there is a socket")
 }

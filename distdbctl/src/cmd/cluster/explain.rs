@@ -28,7 +28,7 @@ pub(crate) struct ExplainArgs {
 }
 
 words! {
-    /// What `--for` takes.
+    /// The values of `--for`.
     PurposeName: Purpose {
         /// Linearizable reads
         Read,
@@ -43,7 +43,8 @@ pub(crate) fn explain(explain: &ExplainArgs) -> Result<PreparedRequest, CliError
     Ok(PreparedRequest::new(Request::Explain(admin::Explain { key, purpose }), to_output))
 }
 
-/// Outside a batch, it also names the rollouts that are halted.
+/// Runs `explain`, and adds the halted rollouts to the node's facts. In a batch, [`explain`] is
+/// used instead, which omits them.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     args: &ExplainArgs,
@@ -65,7 +66,7 @@ fn to_output(reply: cluster::Explain) -> CommandOutput<cluster::Explain> {
     CommandOutput::new(TextOutput::Prose(screen(&reply)), reply).fail_unless(is_ok)
 }
 
-/// The verdict, what it follows from, and what to do, on one screen.
+/// Formats the verdict, the facts that it follows from, and the suggested next step.
 fn screen(reply: &cluster::Explain) -> String {
     let width = reply.facts.iter().map(|fact| fact.what.chars().count()).max().unwrap_or(0);
     let mut lines = vec![reply.verdict.clone()];

@@ -12,7 +12,7 @@ use crate::term::answer::{CommandOutput, TextOutput, or_dash};
 use crate::term::arguments::duration_or_zero;
 use crate::term::error::CliError;
 
-/// `fault`.
+/// The subcommands of `fault`.
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum FaultCommand {
@@ -83,7 +83,7 @@ pub(crate) enum FaultCommand {
     },
 }
 
-// Which way a fault works. Both, if none is named.
+// The direction of the messages that a fault affects. Without a flag, it affects both.
 #[derive(Debug, Clone, Copy, ClapArgs)]
 pub(crate) struct FaultDirectionFlags {
     /// Only messages from the peer
@@ -94,7 +94,7 @@ pub(crate) struct FaultDirectionFlags {
     pub(crate) outward: bool,
 }
 
-/// A duration that may be below zero, in milliseconds.
+/// Parses a duration with an optional sign into milliseconds.
 pub(crate) fn offset(text: &str) -> Result<i64, String> {
     let text = text.trim();
     let (is_negative, length) = match text.strip_prefix('-') {
@@ -114,40 +114,43 @@ pub(crate) fn rate(text: &str) -> Result<u32, String> {
 }
 
 pub(crate) fn fault(fault: FaultCommand) -> Result<PreparedRequest, CliError> {
-    Ok(PreparedRequest::new(Request::Fault(requested(fault)?), |Faults { faults }: Faults| {
-        let rows = faults.iter().map(|fault| {
-            let direction = spelled(fault.direction).to_owned();
-            vec![fault.fault.clone(), fault.peer.clone(), direction, or_dash(fault.amount)]
-        });
-        let text = TextOutput::Table(&["fault", "peer", "direction", "amount"], rows.collect());
-        CommandOutput::each(text, faults)
-    }))
+    Ok(PreparedRequest::new(
+        Request::Fault(requested_fault(fault)?),
+        |Faults { faults }: Faults| {
+            let rows = faults.iter().map(|fault| {
+                let direction = direction_name(fault.direction).to_owned();
+                vec![fault.fault.clone(), fault.peer.clone(), direction, or_dash(fault.amount)]
+            });
+            let text = TextOutput::Table(&["fault", "peer", "direction", "amount"], rows.collect());
+            CommandOutput::each(text, faults)
+        },
+    ))
 }
 
-/// The fault to set; `None` only lists them.
-fn requested(fault: FaultCommand) -> Result<Option<fault::Fault>, CliError> {
+/// Converts the subcommand into the fault to set. Returns `None` for `fault list`.
+fn requested_fault(fault: FaultCommand) -> Result<Option<fault::Fault>, CliError> {
     let one = |kind, peer: String, ways| fault::Fault {
         kind,
-        peers: if peer == ALL { Vec::new() } else { vec![peer] },
+        peers: if peer == ALL_PEERS { Vec::new() } else { vec![peer] },
         direction: direction(ways),
     };
     Ok(Some(match fault {
         FaultCommand::List => return Ok(None),
-        FaultCommand::Isolate(ways) => one(FaultKind::Isolate, ALL.to_owned(), ways),
+        FaultCommand::Isolate(ways) => one(FaultKind::Isolate, ALL_PEERS.to_owned(), ways),
         FaultCommand::Partition { peers, ways } => {
             let direction = direction(ways);
-            fault::Fault { kind: FaultKind::Partition, peers: named(peers), direction }
+            fault::Fault { kind: FaultKind::Partition, peers: protocol_peers(peers), direction }
         }
         FaultCommand::Drop { peer, probability, ways } => {
-            one(FaultKind::Drop(checked(probability)?), peer, ways)
+            one(FaultKind::Drop(checked_probability(probability)?), peer, ways)
         }
         FaultCommand::Delay { peer, duration, ways } => one(FaultKind::Delay(duration), peer, ways),
         FaultCommand::Duplicate { peer, probability, ways } => {
-            one(FaultKind::Duplicate(checked(probability)?), peer, ways)
+            one(FaultKind::Duplicate(checked_probability(probability)?), peer, ways)
         }
         FaultCommand::Rate { peer, bytes } => fault::Fault {
             kind: FaultKind::Rate(bytes),
-            peers: named(vec![peer]),
+            peers: protocol_peers(vec![peer]),
             direction: Direction::Out,
         },
         FaultCommand::Disk { duration } => fault::Fault {
@@ -162,21 +165,21 @@ fn requested(fault: FaultCommand) -> Result<Option<fault::Fault>, CliError> {
         },
         FaultCommand::Heal { peers } => {
             let direction = Direction::Both;
-            fault::Fault { kind: FaultKind::Heal, peers: named(peers), direction }
+            fault::Fault { kind: FaultKind::Heal, peers: protocol_peers(peers), direction }
         }
     }))
 }
 
-/// All peers; no node can be called that.
-const ALL: &str = "*";
+/// The argument that selects all peers. It is not a valid node name.
+const ALL_PEERS: &str = "*";
 
-/// The protocol's empty list stands for all.
-fn named(peers: Vec<String>) -> Vec<String> {
-    if peers.iter().any(|peer| peer == ALL) { Vec::new() } else { peers }
+/// Converts peer arguments for the protocol, in which an empty list means all peers.
+fn protocol_peers(peers: Vec<String>) -> Vec<String> {
+    if peers.iter().any(|peer| peer == ALL_PEERS) { Vec::new() } else { peers }
 }
 
-fn checked(probability: f64) -> Result<f64, CliError> {
-    // Infinity and NaN have no JSON.
+fn checked_probability(probability: f64) -> Result<f64, CliError> {
+    // This also rejects infinity and NaN, which JSON can't represent.
     if (0.0..=1.0).contains(&probability) {
         return Ok(probability);
     }
@@ -191,7 +194,7 @@ fn direction(ways: FaultDirectionFlags) -> Direction {
     }
 }
 
-fn spelled(direction: Direction) -> &'static str {
+fn direction_name(direction: Direction) -> &'static str {
     match direction {
         Direction::Both => "both",
         Direction::In => "in",

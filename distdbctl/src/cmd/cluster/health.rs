@@ -29,7 +29,7 @@ pub(crate) fn health(backup_within: Option<Duration>) -> PreparedRequest {
     })
 }
 
-/// `live` and `ready`.
+/// Prepares a `live` or `ready` request, which prints its reason and fails if the check does.
 pub(crate) fn check(request: Request) -> PreparedRequest {
     PreparedRequest::new(request, |check: Check| {
         let is_ok = check.ok;

@@ -20,7 +20,8 @@ pub(crate) struct InitArgs {
     force: bool,
 }
 
-/// Asks for the node's warnings first: it has them only while it is empty.
+/// Runs `init`. It first fetches the node's "other data" warning, because the node reports that
+/// only while it is empty.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     args: &InitArgs,
@@ -29,8 +30,12 @@ pub(crate) fn run(
     let request = Request::Explain(admin::Explain::new());
     let deadline = client.timeout() / 4;
     let explained = client.call_until::<Explain>(&request, Deadline::after(deadline));
-    let mut facts = explained.ok().and_then(|it| it.result).into_iter().flat_map(|it| it.facts);
-    init(args, facts.find(|it| it.what == "other data").map(|it| it.is)).run(client, output)
+    let mut facts = explained
+        .ok()
+        .and_then(|reply| reply.result)
+        .into_iter()
+        .flat_map(|explanation| explanation.facts);
+    init(args, facts.find(|fact| fact.what == "other data").map(|fact| fact.is)).run(client, output)
 }
 
 pub(crate) fn init(init: &InitArgs, warning: Option<String>) -> PreparedRequest {

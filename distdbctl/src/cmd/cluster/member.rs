@@ -27,7 +27,8 @@ use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// Enough for an election. Without an answer, the removal goes ahead and reports its own error.
+/// The timeout for requests that only feed a warning; long enough for an election. If one times
+/// out, the command goes ahead and reports its own error.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 const SECRET_WARNING: &str = "if the removed machine had the cluster's secret, it still knows it, \
@@ -72,8 +73,8 @@ pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError>
             return Err(CliError::usage("rotate-key is not allowed in a batch"));
         }
         MemberCommand::List => status::members(),
-        MemberCommand::Remove(it) => prepare_removal(it, Vec::new()),
-        MemberCommand::Promote(it) => change(Request::MemberPromote, it, Vec::new()),
+        MemberCommand::Remove(args) => prepare_removal(args, Vec::new()),
+        MemberCommand::Promote(args) => change(Request::MemberPromote, args, Vec::new()),
         MemberCommand::Prune { down_for, dry_run } => placement::prune(down_for, dry_run, false),
         MemberCommand::Swap { .. } => {
             return Err(CliError::usage("swap is not allowed in a batch"));
@@ -83,7 +84,8 @@ pub(crate) fn member(member: MemberCommand) -> Result<PreparedRequest, CliError>
     })
 }
 
-/// Asks for the secrets and the status first, because the node may be the one that is removed.
+/// Runs `member remove`. The data for its warnings is fetched first, because the connected node may
+/// be the one that is removed.
 pub(crate) fn remove(
     client: &mut CliNodeClient,
     args: MemberRemoveArgs,
@@ -95,7 +97,7 @@ pub(crate) fn remove(
         warnings.push(unsent_warning(member));
     }
     let listed = look_up::<SecretList>(client, &Request::Secrets(Secrets::new()));
-    if !dry_run && listed.is_some_and(|it| !it.secrets.is_empty()) {
+    if !dry_run && listed.is_some_and(|reply| !reply.secrets.is_empty()) {
         warnings.push(SECRET_WARNING.to_owned());
     }
     prepare_removal(args, warnings).run(client, output)
@@ -110,7 +112,7 @@ pub(crate) fn prune(
     placement::prune(down_for, dry_run, has_causal_keys(client)).run(client, output)
 }
 
-/// An answer that only a warning depends on.
+/// Sends a request whose answer is needed only for a warning. Returns `None` on any error.
 fn look_up<R: DeserializeOwned>(client: &mut CliNodeClient, request: &Request) -> Option<R> {
     let deadline = Deadline::after(LOOKUP_TIMEOUT.min(client.timeout() / 2));
     client.call_until::<R>(request, deadline).ok()?.result
@@ -118,13 +120,14 @@ fn look_up<R: DeserializeOwned>(client: &mut CliNodeClient, request: &Request) -
 
 fn has_causal_keys(client: &mut CliNodeClient) -> bool {
     let status = look_up::<Status>(client, &Request::Status);
-    status.is_some_and(|it| it.modes.iter().any(|row| row.mode == Mode::Causal))
+    status.is_some_and(|status| status.modes.iter().any(|row| row.mode == Mode::Causal))
 }
 
 fn is_down(client: &mut CliNodeClient, member: &str) -> bool {
     let members = look_up::<Members>(client, &Request::Members).into_iter();
-    let mut down = members.flat_map(|it| it.members).filter(|it| it.state == PeerState::Down);
-    down.any(|it| it.name.as_str() == member || it.id.to_string() == member)
+    let mut down =
+        members.flat_map(|reply| reply.members).filter(|listed| listed.state == PeerState::Down);
+    down.any(|listed| listed.name.as_str() == member || listed.id.to_string() == member)
 }
 
 fn unsent_warning(members: &str) -> String {
@@ -149,7 +152,7 @@ fn change(
         let leaves_two = reply.changed && reply.voters_before > 2 && reply.voters_after == 2;
         let warnings =
             warnings.iter().map(String::as_str).chain(leaves_two.then_some(TWO_LEFT_WARNING));
-        let warning = Some(Vec::from_iter(warnings).join("; ")).filter(|it| !it.is_empty());
+        let warning = Some(Vec::from_iter(warnings).join("; ")).filter(|text| !text.is_empty());
         let answer = CommandOutput::new(TextOutput::plain(&reply.summary), reply);
         answer.with_warning(warning).fail_unless(is_ok)
     })

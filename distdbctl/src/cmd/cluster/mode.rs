@@ -14,7 +14,7 @@ use crate::term::arguments;
 use crate::term::error::CliError;
 use crate::term::flags::words;
 
-/// `mode`.
+/// The subcommands of `mode`.
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum ModeCommand {
@@ -38,7 +38,7 @@ pub(crate) enum ModeCommand {
 }
 
 words! {
-    /// What MODE takes.
+    /// The values of the MODE argument.
     ModeName: modes::Mode {
         /// Sent to all connected peers: the fastest mode, but writes may be lost
         Broadcast,
@@ -50,7 +50,7 @@ words! {
 }
 
 words! {
-    /// What `--resolver` takes.
+    /// The values of `--resolver`.
     ResolverName: modes::Resolver {
         /// The latest wins, and all are kept until a client resolves the conflict
         Siblings,

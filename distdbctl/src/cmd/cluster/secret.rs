@@ -66,15 +66,15 @@ pub(crate) fn manage(action: &SecretCommand) -> Result<PreparedRequest, CliError
     match action {
         SecretCommand::List => {}
         SecretCommand::Add { file } => {
-            request.add = Some(read(file)?.0.map(|it| format!("{it:02x}")).concat());
+            request.add = Some(read(file)?.0.map(|byte| format!("{byte:02x}")).concat());
         }
         SecretCommand::Remove { file, .. } => {
-            let id = file.to_str().filter(|it| it.len() == 16 && !file.exists());
-            let id = id.and_then(|it| u64::from_str_radix(it, 16).ok()).map(InvitationId);
-            request.remove = Some(id.map_or_else(|| read(file).map(|it| it.id()), Ok)?);
+            let id = file.to_str().filter(|text| text.len() == 16 && !file.exists());
+            let id = id.and_then(|text| u64::from_str_radix(text, 16).ok()).map(InvitationId);
+            request.remove = Some(id.map_or_else(|| read(file).map(|verifier| verifier.id()), Ok)?);
         }
     }
-    let added = request.added().map(|it| it.id());
+    let added = request.added().map(|verifier| verifier.id());
     let removed = request.remove;
     let is_list = matches!(action, SecretCommand::List);
     let prepared = PreparedRequest::new(Request::Secrets(request), move |reply: SecretList| {
@@ -90,7 +90,8 @@ pub(crate) fn manage(action: &SecretCommand) -> Result<PreparedRequest, CliError
     })
 }
 
-/// Names the secrets that are left, so that an operator notices having removed the wrong one.
+/// Describes a removal, and lists the remaining secrets, so that an operator notices having removed
+/// the wrong one.
 fn removal_summary(removed: InvitationId, reply: &SecretList) -> String {
     if reply.secrets.is_empty() {
         return "no secret is left, so new machines need a token".to_owned();

@@ -30,7 +30,7 @@ pub(crate) struct StatusArgs {
     pub(crate) all: bool,
 }
 
-/// A new column goes at the end: scripts may rely on the positions of these.
+/// The columns of `status`. Add new ones at the end, because scripts may rely on the positions.
 const STATUS_COLUMNS: [&str; 28] = [
     "node",
     "state",
@@ -81,7 +81,8 @@ pub(crate) fn status() -> PreparedRequest {
     PreparedRequest::new(Request::Status, |status: Status| to_output(vec![status]))
 }
 
-/// Scripts get the row of one node. A terminal gets the whole cluster, as that node sees it.
+/// Runs `status` without `--all`. Scripts get the row of one node; a terminal gets the whole
+/// cluster, as that node sees it.
 pub(crate) fn status_of_one(
     globals: &GlobalFlags,
     output: &mut CliOutputStreams,
@@ -92,22 +93,22 @@ pub(crate) fn status_of_one(
     }
     let mut client = CliNodeClient::new(globals)?;
     let found: Status = decode::result(&status().send(&mut client)?)?;
-    // An agent without a member can't list the members.
+    // An agent that is not connected to any member can't list the members.
     if !output.is_for_people() || found.role == AGENT && found.peers.is_empty() {
         return show(vec![found], &[], output);
     }
     let MemberList { members, .. } = client.call(&Request::Members)?;
-    let members: Vec<_> = members.into_iter().map(|it| it.member).collect();
+    let members: Vec<_> = members.into_iter().map(|listed| listed.member).collect();
     output.answer(&CommandOutput::new(
         TextOutput::Prose(verdict(std::slice::from_ref(&found), &[])),
         (),
     ))?;
     let overview = CommandOutput::new(TextOutput::Plain(overview::text(&found, &members)), ());
-    let exit = output.answer(&overview.fail_unless(is_whole(&found)))?;
+    let exit = output.answer(&overview.fail_unless(has_no_issues(&found)))?;
     if output.is_verbose() { output.answer(&to_output(vec![found])) } else { Ok(exit) }
 }
 
-/// Of all nodes that have a socket.
+/// Runs `status --all`: queries every node that has a socket on this machine.
 pub(crate) fn status_of_all(
     globals: &GlobalFlags,
     output: &mut CliOutputStreams,
@@ -130,13 +131,14 @@ pub(crate) fn status_of_all(
     show(found, &issues, output)
 }
 
-/// Scripts get all columns, people a verdict first. `issues` are those that no status shows.
+/// Prints the statuses: all columns for scripts, and a verdict above the table on a terminal.
+/// `issues` are problems that the statuses don't show, such as a node that did not answer.
 fn show(
     found: Vec<Status>,
     issues: &[String],
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let is_ok = issues.is_empty() && found.iter().all(is_whole);
+    let is_ok = issues.is_empty() && found.iter().all(has_no_issues);
     if output.is_for_people() {
         output.answer(&CommandOutput::new(TextOutput::Prose(verdict(&found, issues)), ()))?;
     } else {
@@ -152,7 +154,7 @@ fn show(
     output.answer(&table.fail_unless(is_ok))
 }
 
-/// The answer to "is it all right?"
+/// Summarizes the statuses in one line that starts with `OK`, `DEGRADED` or `NOT READY`.
 fn verdict(found: &[Status], others: &[String]) -> String {
     let all: BTreeSet<_> = found.iter().flat_map(issues).chain(others.iter().cloned()).collect();
     if let (true, Some(status)) = (all.is_empty(), found.first()) {
@@ -162,7 +164,7 @@ fn verdict(found: &[Status], others: &[String]) -> String {
     format!("{word}: {}. See distdbctl explain", Vec::from_iter(all).join("; "))
 }
 
-/// What is wrong, as one node sees it.
+/// Lists the problems that one node's status shows, both its own and those of its peers.
 fn issues(status: &Status) -> Vec<String> {
     let full = |name| format!("the disk of {name} is full");
     let is = |name, progress: MemberProgress| format!("{name} is {}", progress.in_words());
@@ -181,11 +183,11 @@ fn issues(status: &Status) -> Vec<String> {
     own.into_iter().chain(peers).flatten().collect()
 }
 
-fn is_whole(status: &Status) -> bool {
+fn has_no_issues(status: &Status) -> bool {
     issues(status).is_empty()
 }
 
-/// What is left to do of an upgrade.
+/// Describes an unfinished upgrade, as a suffix for the verdict. Returns `None` if there is none.
 fn upgrade(status: &Status) -> Option<String> {
     let raft = status.raft.as_ref()?;
     let version = raft.cluster_version;
@@ -194,23 +196,25 @@ fn upgrade(status: &Status) -> Option<String> {
         let next = || format!("; at version {version} until distdbctl upgrade finalize");
         return (raft.node_version > version).then(next);
     }
-    Some(format!("; held at version {version} by {}", each(names.map(NodeName::to_string))))
+    Some(format!("; held at version {version} by {}", join_or_dash(names.map(NodeName::to_string))))
 }
 
-/// What one node or several know.
+/// Builds the full table for the statuses, with a failing exit code if any of them shows a problem.
 fn to_output(found: Vec<Status>) -> CommandOutput<Status> {
     let text = table(&STATUS_COLUMNS, &found);
-    let is_ok = found.iter().all(is_whole);
+    let is_ok = found.iter().all(has_no_issues);
     CommandOutput::each(text, found).fail_unless(is_ok)
 }
 
-/// Clusters without zones and agents keep the released columns.
+/// Builds a table with `columns`. The columns for zones and agents are omitted if the cluster has
+/// neither, so that its output stays as in earlier releases.
 fn table(columns: &'static [&'static str], found: &[Status]) -> TextOutput {
     let has_zones = found.iter().any(|status| !status.zones.is_empty());
     let has_agents = found.iter().any(|status| status.agents.is_some());
     let end = if has_zones { "agents_connected" } else { "zone" };
     let shows_all = has_agents && columns.contains(&"agents_connected");
-    let columns = &columns[..columns.iter().take_while(|it| shows_all || **it != end).count()];
+    let columns =
+        &columns[..columns.iter().take_while(|column| shows_all || **column != end).count()];
     let row = |status: &Status| {
         let cells = STATUS_COLUMNS.iter().zip(status_row(status));
         cells.filter(|(column, _)| columns.contains(column)).map(|(_, cell)| cell).collect()
@@ -239,26 +243,30 @@ fn status_row(status: &Status) -> Vec<String> {
         status.snapshot_index.to_string(),
         or_dash(status.leader_contact_ms),
         if status.disk_full { "full" } else { "ok" }.to_owned(),
-        each(status.peers.iter().map(|peer| format!("{}={}", peer.name, peer.lag))),
-        each(status.peers.iter().filter(|peer| peer.state == PeerState::Down).map(down)),
+        join_or_dash(status.peers.iter().map(|peer| format!("{}={}", peer.name, peer.lag))),
+        join_or_dash(status.peers.iter().filter(|peer| peer.state == PeerState::Down).map(down)),
         or_dash(status.causal.as_ref().map(|causal| causal.conflicts)),
         or_dash(status.causal.as_ref().map(|causal| causal.waiting)),
-        each(status.peers.iter().filter_map(unacked)),
+        join_or_dash(status.peers.iter().filter_map(unacked)),
         or_dash(status.raft.as_ref().and_then(RaftStatus::known_version)),
-        each(status.raft.iter().flat_map(|raft| &raft.held_back_by).map(NodeName::to_string)),
+        join_or_dash(
+            status.raft.iter().flat_map(|raft| &raft.held_back_by).map(NodeName::to_string),
+        ),
         or_dash(status.zone.as_ref()),
-        each(status.zones.iter().map(|zone| format!("{}={}", zone.name, zone.voters.len()))),
+        join_or_dash(
+            status.zones.iter().map(|zone| format!("{}={}", zone.name, zone.voters.len())),
+        ),
         or_dash(status.agents.map(|agents| agents.connected)),
         or_dash(status.agents.map(|agents| agents.away)),
     ]
 }
 
-/// How many writes a peer has not acknowledged yet.
+/// Formats `PEER=N`, where N is the number of writes that the peer has not acknowledged yet.
 fn unacked(peer: &PeerStatus) -> Option<String> {
     peer.unacked.map(|unacked| format!("{}={unacked}", peer.name))
 }
 
-fn each(texts: impl Iterator<Item = String>) -> String {
+fn join_or_dash(texts: impl Iterator<Item = String>) -> String {
     let texts: Vec<_> = texts.collect();
     if texts.is_empty() { "-".to_owned() } else { texts.join(", ") }
 }
@@ -274,7 +282,7 @@ fn own_state(status: &Status) -> PeerState {
     if status.ready && own_lag(status).is_none() { PeerState::Up } else { PeerState::Syncing }
 }
 
-/// The node's progress, unless it has caught up.
+/// Returns the node's replication progress, or `None` if it has caught up or reports none.
 fn own_lag(status: &Status) -> Option<MemberProgress> {
     status.progress.filter(|progress| *progress != MemberProgress::CaughtUp)
 }
@@ -284,21 +292,22 @@ pub(crate) fn members() -> PreparedRequest {
         const WITH_URLS: &[&str] =
             &["name", "id", "address", "role", "state", "client_urls", "link", "zone"];
         const WITHOUT_URLS: &[&str] = &["name", "id", "address", "role", "state", "link"];
-        // Clusters without zones, gateways and one-way links keep the released columns.
-        let has_zones = members.iter().any(|it| it.zone.is_some());
-        let has_urls = has_zones || members.iter().any(|it| !it.client_urls.is_empty());
-        let has_one_way = has_zones || members.iter().any(|it| it.one_way);
-        let row = |it: &ListedMember| {
-            let urls = Some(it.client_urls.join(",")).filter(|urls| !urls.is_empty());
-            let link = has_one_way.then(|| or_dash(it.one_way.then_some("one-way")));
-            let row = member_row(&it.member).into_iter();
-            let zone = has_zones.then(|| or_dash(it.zone.as_ref()));
+        // Add the optional columns only if the cluster has zones, gateways or one-way links, so
+        // that the output of other clusters stays as in earlier releases.
+        let has_zones = members.iter().any(|listed| listed.zone.is_some());
+        let has_urls = has_zones || members.iter().any(|listed| !listed.client_urls.is_empty());
+        let has_one_way = has_zones || members.iter().any(|listed| listed.one_way);
+        let row = |listed: &ListedMember| {
+            let urls = Some(listed.client_urls.join(",")).filter(|urls| !urls.is_empty());
+            let link = has_one_way.then(|| or_dash(listed.one_way.then_some("one-way")));
+            let row = member_row(&listed.member).into_iter();
+            let zone = has_zones.then(|| or_dash(listed.zone.as_ref()));
             row.chain(has_urls.then(|| or_dash(urls))).chain(link).chain(zone).collect()
         };
         let columns = if has_urls { WITH_URLS } else { WITHOUT_URLS };
         let columns = &columns
             [..5 + [has_urls, has_one_way, has_zones].map(usize::from).iter().sum::<usize>()];
-        let is_ok = members.iter().all(|it| it.member.state == PeerState::Up);
+        let is_ok = members.iter().all(|listed| listed.member.state == PeerState::Up);
         CommandOutput::each(TextOutput::Table(columns, members.iter().map(row).collect()), members)
             .fail_unless(is_ok)
     })
@@ -314,7 +323,7 @@ fn member_row(member: &MemberStatus) -> Vec<String> {
     ]
 }
 
-/// A node and its peers, as it sees them.
+/// Prepares `nodes`, which lists a node and its peers as that node sees them.
 pub(crate) fn nodes() -> PreparedRequest {
     PreparedRequest::new(Request::Status, |status: Status| {
         let own = PeerStatus {
@@ -328,7 +337,7 @@ pub(crate) fn nodes() -> PreparedRequest {
             unacked: None,
             disk_full: false,
         };
-        let is_ok = is_whole(&status);
+        let is_ok = has_no_issues(&status);
         let nodes: Vec<_> = [own].into_iter().chain(status.peers).collect();
         let text = TextOutput::Table(&NODE_COLUMNS, nodes.iter().map(node_row).collect());
         CommandOutput::each(text, nodes).fail_unless(is_ok)
@@ -349,7 +358,8 @@ fn node_row(node: &PeerStatus) -> Vec<String> {
     ]
 }
 
-/// The level, and for how long the node has been suspected if it is.
+/// Formats the failure detector's suspicion level and, for a suspected peer, how long it has been
+/// suspected.
 fn suspicion(suspicion: &Suspicion) -> String {
     let level = format!("{:.1}", suspicion.level);
     match (suspicion.suspected, suspicion.since_ms) {

@@ -28,7 +28,7 @@ pub(crate) fn sync(sync: &SyncArgs) -> Result<PreparedRequest, CliError> {
     Ok(PreparedRequest::new(request, |reply: Synced| reply))
 }
 
-/// How many keys have changed; of a dry run, which would.
+/// Prints the number of changed keys or, for a dry run, the keys that differ.
 impl PrintableAnswer for Synced {
     fn text(&self) -> Result<TextOutput, CliError> {
         Ok(match &self.differing {

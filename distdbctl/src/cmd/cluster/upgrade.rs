@@ -12,7 +12,7 @@ use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// `upgrade`.
+/// The subcommands of `upgrade`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum UpgradeCommand {
     /// Raise the cluster version once all members are upgraded; this cannot be undone
@@ -22,7 +22,8 @@ pub(crate) enum UpgradeCommand {
 /// The cluster version that raises the default age of the history from an hour to 30 days.
 const LONG_HISTORY_VERSION: u32 = 3;
 
-/// Outside a batch, the command first asks for the version, to warn only of what changes.
+/// Runs `upgrade finalize`. It first reads the cluster version, so that it warns about the longer
+/// history retention only if this upgrade introduces it.
 pub(crate) fn run(
     client: &mut CliNodeClient,
     output: &mut CliOutputStreams,
@@ -34,7 +35,8 @@ pub(crate) fn run(
     request(has_short_history).run(client, output)
 }
 
-/// The request for a batch, which does not know the cluster's previous version.
+/// Prepares `upgrade finalize` for a batch. The previous cluster version is unknown there, so it is
+/// assumed to have had the short history retention.
 pub(crate) fn finalize() -> PreparedRequest {
     request(true)
 }

@@ -27,7 +27,8 @@ pub(crate) struct WaitArgs {
 }
 
 impl WaitArgs {
-    /// The name in `rollout NAME`. That is no condition of a node.
+    /// Returns NAME if the condition is `rollout NAME`, which `distdbctl` evaluates instead of the
+    /// node.
     fn rollout(&self) -> Option<String> {
         let condition = self.words.join(" ");
         let (kind, name) = condition.split_once(' ').unwrap_or((&condition, ""));
@@ -35,7 +36,8 @@ impl WaitArgs {
     }
 }
 
-/// Outside a batch, it first catches up with the session, and outlasts an agent's member.
+/// Runs `wait` outside a batch. Unlike in a batch, the node first catches up with the session, and
+/// a wait through an agent survives the loss of the agent's member.
 pub(crate) fn run(
     globals: &GlobalFlags,
     args: &WaitArgs,
@@ -60,7 +62,7 @@ pub(crate) fn wait(wait: &WaitArgs) -> Result<PreparedRequest, CliError> {
     Ok(PreparedRequest::new(Request::Wait(condition), to_output).explaining(timeout_as_answer))
 }
 
-/// For `wait`, a timeout is the answer; it does not mean that the node is unavailable.
+/// Reports a timeout as "the condition was not met" rather than as an unavailable node.
 fn timeout_as_answer(error: CliError) -> CliError {
     match error.code {
         CliErrorCode::Node(ErrorCode::Timeout) => {
@@ -70,8 +72,8 @@ fn timeout_as_answer(error: CliError) -> CliError {
     }
 }
 
-/// Lets the node catch up with the session before waiting for a key: a node that is behind may
-/// still have a deleted one.
+/// Before waiting for a key, makes the node catch up with the session. A node that is behind may
+/// still have a key that the session has deleted.
 fn catch_up(client: &mut CliNodeClient, request: &Request) -> Result<(), CliError> {
     if let Request::Wait(Condition::Key(key)) = request
         && client.has_session()
@@ -81,7 +83,8 @@ fn catch_up(client: &mut CliNodeClient, request: &Request) -> Result<(), CliErro
     Ok(())
 }
 
-/// A wait fails when its node stops. At an agent, it goes on with the next member.
+/// Sends the wait request. A wait fails when its member stops; if the node is an agent, the wait is
+/// repeated once the agent has switched to another member.
 fn wait_across_members(
     globals: &GlobalFlags,
     mut client: CliNodeClient,
@@ -94,7 +97,7 @@ fn wait_across_members(
             Ok(line) => return output.answer(&*(prepared.view)(&line)?),
             Err(error) => error,
         };
-        if !has_moved(&mut client, error.clone(), deadline) {
+        if !is_agent_reconnected(&mut client, error.clone(), deadline) {
             return Err(error);
         }
         client =
@@ -102,9 +105,13 @@ fn wait_across_members(
     }
 }
 
-/// Whether the node is an agent that answers again after this error.
-fn has_moved(client: &mut CliNodeClient, mut error: CliError, deadline: Deadline) -> bool {
-    /// This many tries take longer than an agent stays with a member that stops.
+/// Retries `hello` after a transient error, and returns whether the node answers as an agent.
+fn is_agent_reconnected(
+    client: &mut CliNodeClient,
+    mut error: CliError,
+    deadline: Deadline,
+) -> bool {
+    /// Enough retries to outlast the time that an agent stays with a member that is stopping.
     const TRIES_MAX: usize = 50;
     for _ in 0..TRIES_MAX {
         let pause = client.pause_after(&error);
@@ -113,7 +120,7 @@ fn has_moved(client: &mut CliNodeClient, mut error: CliError, deadline: Deadline
             break;
         }
         match client.call::<Hello>(&Request::Hello) {
-            Ok(hello) => return hello.features.iter().any(|it| it == AGENT),
+            Ok(hello) => return hello.features.iter().any(|feature| feature == AGENT),
             Err(next) => error = next,
         }
     }

@@ -1,5 +1,5 @@
-//! Names the connected users whom the first access rule locks out. A member that can't be asked,
-//! or is older than 0.6.0, adds none.
+//! Warns about the connected users whom the first access rule would lock out. Users are missed on
+//! members that don't answer or are older than 0.6.0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -17,31 +17,34 @@ use serde::de::DeserializeOwned;
 use crate::term::client::{CliNodeClient, Deadline, decode};
 use crate::term::quoting::quoted;
 
-/// A member that is down must not hold up the command.
+/// The timeout of each look-up. It is short, so that a member that is down doesn't delay the
+/// command.
 const LOOK_UP_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// The most members that are asked at the same time.
+/// The maximum number of members that are queried concurrently.
 const QUERIES_MAX: usize = 16;
 
-/// The name of that program, and of the user of its unit.
+/// The name of the DNS server's program, and of the user that its systemd unit runs as.
 const DNS_SERVER: &str = "distdb-dns";
 
-/// From a member's report.
+/// A user with open connections to a member, as listed in that member's `inspect` report.
 #[derive(Deserialize)]
 struct ConnectedUser {
     user: String,
-    /// All that a rule may call it.
+    /// All names by which an access rule can refer to this user.
     names: Vec<String>,
     programs: Vec<String>,
 }
 
 impl ConnectedUser {
     fn serves_dns(&self) -> bool {
-        self.user == DNS_SERVER || self.programs.iter().all(|it| it == DNS_SERVER)
+        self.user == DNS_SERVER || self.programs.iter().all(|program| program == DNS_SERVER)
     }
 
-    /// Of other programs, we don't know what they need. A rule for just their user is deliberate.
-    fn is_served_by(&self, Allow { who, rights, prefix, .. }: &Allow) -> bool {
+    /// Whether the rule grants this user enough to keep working. Only the needs of the DNS server
+    /// are known. For other programs, any rule that names the user rather than a group is taken as
+    /// deliberate.
+    fn keeps_access_with(&self, Allow { who, rights, prefix, .. }: &Allow) -> bool {
         let is_enough = if self.serves_dns() {
             rights.contains(&Right::Read) && "services/".starts_with(prefix)
         } else {
@@ -51,16 +54,17 @@ impl ConnectedUser {
     }
 }
 
-/// A warning for each user, if this rule would be the first.
+/// Returns a warning for each connected user that `rule` locks out, if it is the first rule for
+/// local users.
 pub(super) fn warnings(client: &mut CliNodeClient, rule: &Allow) -> Vec<String> {
     let is_local = |who: &str| !who.starts_with(ROLE);
-    let has_no_rule = |it: AccessRules| !it.rules.iter().any(|rule| is_local(&rule.who));
-    if !is_local(&rule.who) || !ask(client, Request::AccessList).is_some_and(has_no_rule) {
+    let has_no_rule = |listed: AccessRules| !listed.rules.iter().any(|rule| is_local(&rule.who));
+    if !is_local(&rule.who) || !look_up(client, Request::AccessList).is_some_and(has_no_rule) {
         return Vec::new();
     }
     let mut users = BTreeMap::<String, (BTreeSet<String>, bool)>::new();
     for (member, connected) in connected_users(client) {
-        if !connected.is_served_by(rule) {
+        if !connected.keeps_access_with(rule) {
             let needs_more = !connected.serves_dns();
             let (members, needs_admin) = users.entry(connected.user).or_default();
             members.insert(member);
@@ -80,11 +84,11 @@ pub(super) fn warnings(client: &mut CliNodeClient, rule: &Allow) -> Vec<String> 
 }
 
 fn connected_users(client: &mut CliNodeClient) -> Vec<(String, ConnectedUser)> {
-    let members = ask::<Members>(client, Request::Members).map(|it| it.members);
-    let names: Vec<_> = members.iter().flatten().map(|it| it.name.to_string()).collect();
+    let members = look_up::<Members>(client, Request::Members).map(|reply| reply.members);
+    let names: Vec<_> = members.iter().flatten().map(|member| member.name.to_string()).collect();
     let of_member = |mut client: CliNodeClient, name: &String| {
         let inspect = Inspect { member: Some(name.clone()), keys: false, activity: false };
-        let Report { mut report } = ask(&mut client, Request::Inspect(inspect))?;
+        let Report { mut report } = look_up(&mut client, Request::Inspect(inspect))?;
         let users: Vec<_> = serde_json::from_value(report.get_mut("users")?.take()).ok()?;
         Some(Vec::from_iter(users.into_iter().map(|user| (name.clone(), user))))
     };
@@ -104,8 +108,8 @@ fn connected_users(client: &mut CliNodeClient) -> Vec<(String, ConnectedUser)> {
     users
 }
 
-fn ask<R: DeserializeOwned>(client: &mut CliNodeClient, request: Request) -> Option<R> {
-    // The time of a remote node includes the login.
+fn look_up<R: DeserializeOwned>(client: &mut CliNodeClient, request: Request) -> Option<R> {
+    // With `--host`, the request includes the SSH login, so the short timeout does not apply.
     let limit = if client.globals.host.is_some() { Duration::MAX } else { LOOK_UP_TIME_MAX };
     let deadline = Deadline::after(client.timeout().min(limit));
     decode::result(&client.call_once(&Call::new(request), deadline).ok()?).ok()

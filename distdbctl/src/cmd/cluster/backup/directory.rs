@@ -1,4 +1,4 @@
-//! The directory of `backup --follow` on the disk.
+//! The directory that `backup --follow` writes to.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, BufReader, Read};
@@ -12,7 +12,7 @@ use common::ops::failure::{ErrorCode, Failure};
 use crate::term::atomic_file::{SYNC_BYTES, UNFINISHED, sync_name, unwritable};
 use crate::term::error::CliError;
 
-/// A directory that only this process writes to.
+/// A backup directory, locked so that no other `backup --follow` writes to it.
 #[derive(Debug)]
 pub(super) struct BackupDirectory {
     path: PathBuf,
@@ -20,23 +20,23 @@ pub(super) struct BackupDirectory {
     written: Option<OpenBackupFile>,
 }
 
-/// The file that is being written.
+/// The backup file that is currently being appended to.
 #[derive(Debug)]
 struct OpenBackupFile {
     file: File,
     path: PathBuf,
     is_new: bool,
     length: u64,
-    unsynced: usize,
+    unsynced_bytes: usize,
 }
 
 impl BackupDirectory {
-    /// Creates and locks the directory, and removes what a crash has left.
+    /// Creates and locks the directory, and removes unfinished full backups that a crash has left.
     pub(super) fn take(path: &Path) -> Result<Self, CliError> {
         let failed = |error: io::Error| unwritable(path, &error);
         create(path).map_err(failed)?;
         let lock = File::open(path).map_err(failed)?;
-        // Some shares have no locks.
+        // Other errors are ignored, because some network file systems don't support locks.
         if let Err(fs::TryLockError::WouldBlock) = lock.try_lock() {
             let message = format!("another distdbctl is already writing to {}", path.display());
             return Err(Failure::new(ErrorCode::Busy, message).into());
@@ -62,14 +62,14 @@ impl Folder for BackupDirectory {
 
     fn write(&mut self, name: &str, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let path = self.path.join(name);
-        let open = self.written.take().filter(|it| (&it.path, it.length) == (&path, offset));
+        let open = self.written.take().filter(|file| (&file.path, file.length) == (&path, offset));
         let mut written = open.map_or_else(|| OpenBackupFile::open(path, offset), Ok)?;
         written.file.write_all_at(bytes, offset)?;
         written.length += bytes.len() as u64;
-        written.unsynced += bytes.len();
-        if written.unsynced >= SYNC_BYTES {
+        written.unsynced_bytes += bytes.len();
+        if written.unsynced_bytes >= SYNC_BYTES {
             written.file.sync_data()?;
-            written.unsynced = 0;
+            written.unsynced_bytes = 0;
         }
         self.written = Some(written);
         Ok(())
@@ -109,7 +109,7 @@ impl OpenBackupFile {
             ));
         }
         file.set_len(length)?;
-        Ok(Self { file, path, is_new, length, unsynced: 0 })
+        Ok(Self { file, path, is_new, length, unsynced_bytes: 0 })
     }
 }
 

@@ -26,7 +26,8 @@ pub(super) fn export(
     let mut rows = Vec::new();
     let mut conflicts = 0_u64;
     for (key, item) in state.store.range(prefix, None) {
-        let remaining_ms = |id| state.leases.get(id).map_or(0, |it| it.remaining_ms(state.log_ms));
+        let remaining_ms =
+            |id| state.leases.get(id).map_or(0, |lease| lease.remaining_ms(state.log_ms));
         rows.push((key, Mode::Raft, item.lease.map(remaining_ms), item.value()));
     }
     for (key, versions) in causal.store.from(prefix, None) {
@@ -38,7 +39,9 @@ pub(super) fn export(
         }
     }
     rows.extend(
-        broadcast.range(prefix, None).map(|(key, _, it)| (key, Mode::Broadcast, None, it.clone())),
+        broadcast
+            .range(prefix, None)
+            .map(|(key, _, value)| (key, Mode::Broadcast, None, value.clone())),
     );
     rows.retain(|(key, mode, ..)| state.modes.mode_of(key.as_str()) == *mode);
     rows.sort_by_key(|(key, ..)| (key.is_binary(), *key));
@@ -61,7 +64,8 @@ pub(super) fn export(
 
 fn read(path: &Path, at: Option<Moment>, output: &CliOutputStreams) -> Result<Contents, CliError> {
     if !path.is_dir() {
-        let restored = open(path).map_err(Into::into).and_then(|it| restore(it, io::empty(), at));
+        let restored =
+            open(path).map_err(Into::into).and_then(|file| restore(file, io::empty(), at));
         let restored = restored.map_err(|error| unreadable(path, &error))?;
         if let Some(doubt) = restored.clock_doubt(at) {
             output.note(&format!("warning: {doubt}"));

@@ -33,15 +33,17 @@ pub(crate) struct BackupArgs {
     pub(crate) freshness: FreshnessFlags,
 }
 
-/// What people try behind `backup`, which takes it for the name of the file.
+/// Words that users try as subcommands of `backup`, but that `backup` takes as a file name.
 pub(crate) const BACKUP_VERBS: &str = "list ls status restore save create now start help";
 
-/// Whether a file is one of those verbs with which nobody asks for a backup.
+/// Whether `file` is a word such as `list` or `status`, which suggests that the user wanted
+/// information rather than a new backup.
 pub(crate) fn is_question(file: &Path) -> bool {
-    ["list", "ls", "status", "restore", "help"].iter().any(|it| file.as_os_str() == *it)
+    ["list", "ls", "status", "restore", "help"].iter().any(|verb| file.as_os_str() == *verb)
 }
 
-/// A number alone is refused: backups would be deleted after as many seconds.
+/// Parses `--keep`. A number without a unit is refused: it would count as seconds, and backups
+/// would be deleted far too early.
 fn keep(text: &str) -> Result<Keep, String> {
     let plain = |part: &str| {
         if part.trim().parse::<f64>().is_ok() {
@@ -55,7 +57,7 @@ fn keep(text: &str) -> Result<Keep, String> {
     Ok(spans.join(",").parse::<Keep>()?)
 }
 
-// What is done with a backup that exists. A doc comment would replace the help of `backup`.
+// The subcommands that read an existing backup. A doc comment would replace the help of `backup`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
     /// Describe a backup, or list the times that a directory can restore; exit 7 if it is damaged

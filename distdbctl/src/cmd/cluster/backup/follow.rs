@@ -1,7 +1,7 @@
 //! `backup --follow`: drives a [`Follower`] with a connection, a directory and a clock.
 //!
-//! A node keeps the changes that a backup lacks only while that is connected. So a node that is
-//! merely slow is waited for, on the same connection.
+//! A node retains the changes that the backup still needs only while the backup's connection stays
+//! open. So if a node is merely slow, this module waits for it instead of reconnecting.
 
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -28,16 +28,19 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// The pause between two sections: what is written within it is lost if all nodes are.
+/// The pause between two fetches of changes. If all nodes are lost, the backup lacks the writes of
+/// the last pause.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// How often the cluster is notified that the directory is up to date.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The timeout doubles while the node lags by more, up to this factor.
+/// The request timeout doubles after each failure of a slow node, up to this multiple of
+/// `--timeout`.
 const TIMEOUT_FACTOR_MAX: u32 = 64;
 
-/// How much longer than its timeout the only node has to answer, as when it encodes a large delete.
+/// The extra time to wait for an answer if there is no other node to switch to. A node may need it
+/// to encode a large delete.
 const GRACE: Duration = Duration::from_secs(60);
 
 /// The node that the backup is fetched from.
@@ -68,12 +71,15 @@ pub(super) fn follow(
     loop {
         let begun = Instant::now();
         follower.set_clock(unix_ms());
-        let stepped = follower.step(Time(begun - origin), &mut |it| node.call(spec, it));
-        // A node that has stalled reads its clock much later than we have.
+        let stepped = follower.step(Time(begun - origin), &mut |request| node.call(spec, request));
+        // If the node stalled, it read its clock much later than we read ours. So don't report a
+        // clock difference that the duration of the request explains.
         let took = begun.elapsed();
-        let is_due_to_wait =
-            |it: &Notice| matches!(it, Notice::Clocks(ms) if Duration::from_millis(*ms) <= took);
-        for notice in follower.notices().filter(|it| !is_due_to_wait(it)) {
+        let is_explained_by_delay = |notice: &Notice| {
+            let Notice::Clocks(ms) = notice else { return false };
+            Duration::from_millis(*ms) <= took
+        };
+        for notice in follower.notices().filter(|notice| !is_explained_by_delay(notice)) {
             output.note(&notice.to_string());
         }
         match stepped.map_err(|error| explain(error, directory)) {
@@ -83,20 +89,24 @@ pub(super) fn follow(
                 last_error_code.take().inspect(|_| output.note("the backup is up to date again"));
                 if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
                     let until_ms = report(&mut node.client, spec);
-                    let until_ms = until_ms.map(|it| it.saturating_sub(millis(begun.elapsed())));
-                    until_ms.map_or(Ok(()), |it| follower.confirm(it)).map_err(failed)?;
+                    let until_ms =
+                        until_ms.map(|leader_ms| leader_ms.saturating_sub(millis(begun.elapsed())));
+                    until_ms
+                        .map_or(Ok(()), |until_ms| follower.confirm(until_ms))
+                        .map_err(failed)?;
                     reported = Some(Instant::now());
                 }
             }
             Err(error) if is_temporary(&error, &node.client) => {
-                // A failover or a restart is not worth a note.
+                // Report only errors that last, so that a failover or a restart prints nothing.
                 let has_lasted =
                     failing_since.get_or_insert(begun).elapsed() + PAUSE >= globals.timeout;
                 if has_lasted && last_error_code.replace(error.code) != Some(error.code) {
                     output.note(&format!("{error}; trying again"));
                 }
                 node.on_error(&error);
-                // A node in broadcast mode forgets the last backup when it restarts.
+                // Report the backup again after the next success: a node in broadcast mode forgets
+                // the last backup when it restarts.
                 reported = None;
             }
             Err(error) if error.code == CliErrorCode::Node(ErrorCode::UnknownOp) => {
@@ -116,20 +126,22 @@ impl FollowedNode {
         let timeout = client.timeout().saturating_mul(*timeout_factor);
         let grace = if client.policy().has_others { client.timeout() } else { GRACE };
         let (header, outcome) = pieces.request(client, request, (timeout, grace))?;
-        // A read that has timed out is `behind`, too, but says nothing about the cluster.
+        // A read that timed out also fails with `behind`. Only if the read was served as
+        // linearizable does the error prove that the cluster is behind the backup.
         let is_certain = header.served == Some(Served::Linearizable);
         match outcome {
-            Err(it) if it.code == ErrorCode::Compacted => Ok(Answer::Compacted),
-            Err(it) if it.code == ErrorCode::Behind && is_certain => Ok(Answer::Behind),
-            Err(it) if it.code == ErrorCode::Behind && !spec.is_linearizable() => {
+            Err(failure) if failure.code == ErrorCode::Compacted => Ok(Answer::Compacted),
+            Err(failure) if failure.code == ErrorCode::Behind && is_certain => Ok(Answer::Behind),
+            Err(failure) if failure.code == ErrorCode::Behind && !spec.is_linearizable() => {
                 let hint = "if the node was rolled back to an older copy, run this without --read";
-                Err(it.with_hint(hint).into())
+                Err(failure.with_hint(hint).into())
             }
             outcome => Ok(Answer::Piece(outcome?)),
         }
     }
 
-    /// Stays with a node that catches up, and with the only one while it runs.
+    /// Switches to another node, unless the current one is merely slow and either is catching up or
+    /// is the only one. In that case, doubles the timeout.
     fn on_error(&mut self, error: &CliError) {
         use ErrorCode::{Behind, NoLeader, NoQuorum, NotReady};
         let is_slow =
@@ -146,7 +158,7 @@ impl FollowedNode {
         let line = self.client.call_once(&Call::new(Request::Status), self.client.deadline());
         line.and_then(|line| decode::result::<Status>(&line)).is_ok_and(|status| {
             status.leader.is_some()
-                && status.progress.is_some_and(|it| it < MemberProgress::Stalled)
+                && status.progress.is_some_and(|progress| progress < MemberProgress::Stalled)
         })
     }
 }

@@ -1,49 +1,50 @@
-//! The migration from data format 2. Those daemons have no `backup` operation, so a backup is built
-//! from ordinary reads. Nothing is written to the cluster.
+//! Backs up a daemon of data format 2, for migration. Such a daemon has no `backup` operation, so
+//! the backup is built from ordinary reads. Nothing is written to the cluster.
 //!
-//! 1. A watch from the start of history notes which keys in raft mode change at which revisions.
+//! 1. A watch from the start of history records which keys in raft mode change at which revisions.
 //! 2. All keys are listed, page by page. The pages have different revisions, because such a daemon
 //!    lists at a past revision only prefixes that have a single mode.
-//! 3. The leases are listed in one answer. Its revision is that of the backup.
+//! 3. The leases are listed in one request, whose revision becomes the revision of the backup.
 //! 4. Keys that have changed between their page and that revision are read again, at that revision.
 //! 5. The history of each changed key is read. If the daemon compacts it meanwhile, the backup's
 //!    history starts later.
 //!
 //! No operation lists locks. Their names come from `--lock`, and from a search of the daemon's
-//! files, if this user may read them. The daemon is asked for the holder of each name, so a wrong
-//! name does no harm.
+//! files, if this user may read them. The holder of each lock is then requested from the daemon, so
+//! a wrong name does no harm.
 //!
 //! Beside the keys in raft mode and the mode of each prefix, the backup holds:
 //!
 //! - The history that the daemon still has, except for prefixes that have left raft mode. Authors
 //!   appear as `UID@unknown`. Changes at the compaction revision have no previous value. The daemon
 //!   is slow to read a revision that changed thousands of keys.
-//! - The ids and remaining times of leases. That of a `--ttl` key runs on if the key is deleted.
-//! - Each lock's first holder and token. It is exclusive unless the files show that it is shared.
-//!   New tokens are higher than all old ones, and that of a released lock fences no write.
+//! - The ids and remaining times of leases. The lease of a `--ttl` key is no longer revoked when
+//!   the key is deleted.
+//! - Each lock's first holder and token. A lock is exclusive unless the files show it as shared.
+//!   New tokens are higher than all old ones. Fenced writes refuse the token of a released lock.
 //! - This node's copy of the other modes, with counters, sets and up to 2 MiB of siblings per key.
 //!   Values that a resolver such as `lww` hides are dropped.
 //!
 //! # Not done
 //!
-//! - Keys in causal and broadcast mode are each as of their page. A note says so if it matters.
+//! - Keys in causal and broadcast mode are not a point-in-time snapshot: each page is read at its
+//!   own time. A note warns if they were written during the copy.
 //! - Without a majority the daemon lists no leases, so a stale backup has neither them nor locks.
 //! - The daemon shows only the first holder of a lock, and no `once` ids. Notes count the rest.
 
 mod bulk;
 mod changes;
+mod history_items;
 mod locks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use common::access::Actor;
 use common::backup::Contents;
 use common::backup::builder::{Builder, Entry, Item, Sibling, Source};
 use common::client::{Patience, retry};
 use common::identity::LeaseId;
 use common::key::Key;
-use common::kv::history::Author;
 use common::kv::lock::Claim;
 use common::modes::{Mode, ModeTable, Resolver};
 use common::ops::backup::Backup;
@@ -56,37 +57,38 @@ use common::ops::request::Request;
 use common::ops::status::{PeerState, Status};
 use common::ops::watching::EventKind;
 use common::time::millis;
-use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::cmd::cluster::backup::format2::bulk::{BATCH_MAX, LegacyBackupConnection};
 use crate::cmd::cluster::backup::format2::changes::{BackupChangeRecorder, RecordedKeyChange};
+use crate::cmd::cluster::backup::format2::history_items::{HistoryPage, to_backup_items};
 use crate::cmd::cluster::backup::format2::locks::{LockClaimsByName, data_directory, lock_names};
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::{CliError, CliErrorCode, LocalErrorCode};
 use crate::term::interrupt;
 
-/// How often the copy is begun: a failover, a change of modes or a compaction spoils one.
+/// The maximum number of attempts. A failover, a change of modes or a compaction can abort one.
 const ATTEMPTS_MAX: usize = 8;
 
-/// The pause before the next attempt: about half an election.
+/// The pause between two attempts: about half the time of a leader election.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The most old versions of a key whose lease is read. For each, the daemon walks back through all
-/// later ones.
+/// The lease id is read only for this many of a key's latest versions. Each such read is slow,
+/// because the daemon walks back through all later versions.
 const VERSIONS_READ_MAX: usize = 500;
 
-/// The most keys that a note names.
-const NAMED_MAX: usize = 10;
+/// The maximum number of keys that a note lists by name.
+const KEYS_PER_NOTE_MAX: usize = 10;
 
-/// A backup, and a sentence for each thing that it lacks.
+/// A backup of a daemon of data format 2, with a note to the user for each thing that it omits.
 #[derive(Debug)]
 pub(super) struct MigratedBackup {
     pub(super) contents: Contents,
     pub(super) notes: Vec<String>,
 }
 
-/// Copies all that the daemon shows. `locks` are names to look for, beside those that are found.
+/// Builds a backup from everything that the daemon's reads expose. `locks` are the names given with
+/// `--lock`, which are copied in addition to the locks found in the daemon's files.
 pub(super) fn migrate(
     client: &CliNodeClient,
     spec: &Backup,
@@ -120,19 +122,20 @@ pub(super) fn migrate(
     }
 }
 
-/// One attempt.
+/// The state of one attempt to copy the data of a daemon of data format 2.
 struct LegacyBackupAttempt {
     daemon: LegacyBackupConnection,
-    /// `Stale` if this node's copy will do; otherwise `None`.
+    /// `Some(Stale)` if this node's possibly outdated copy is acceptable; `None` for linearizable
+    /// reads.
     read: Option<Read>,
-    /// Whether the leases can be listed.
+    /// `false` if the leases can't be listed, because the node has no majority.
     has_leases: bool,
-    /// As of the beginning.
+    /// The node's status at the start of the attempt.
     status: Status,
     modes: ModeTable,
     /// The latest version of each key in raft mode.
     keys: BTreeMap<Key, Entry>,
-    /// Everything else, except for history.
+    /// The other contents of the backup: modes, leases, locks, history, and keys in other modes.
     items: Vec<Item>,
     notes: Vec<String>,
 }
@@ -140,7 +143,8 @@ struct LegacyBackupAttempt {
 impl LegacyBackupAttempt {
     fn begin(client: &CliNodeClient, read: Option<Read>) -> Result<Self, CliError> {
         let mut daemon = LegacyBackupConnection::open(client)?;
-        // A node that has just started or joined must catch up before its status means anything.
+        // Read first: a node that has just started or joined must catch up before its status is
+        // current.
         daemon.call::<List>(Request::List(Range { limit: Some(1), read, ..Range::new() }))?;
         let status: Status = daemon.call(Request::Status)?;
         let modes = retry::modes_of(&status).ok_or_else(decode::contradictory)?;
@@ -164,7 +168,7 @@ impl LegacyBackupAttempt {
         let first = self.status.revision + 1;
         let mut changes =
             BackupChangeRecorder::begin(&self.daemon, &self.modes, floor.unwrap_or(first))?;
-        self.note_members();
+        self.note_unreplicated_writes();
         let clocks = self.clocks()?;
         self.copy_keys(&mut changes)?;
         if self.clocks()? != clocks {
@@ -199,13 +203,14 @@ impl LegacyBackupAttempt {
         self.modes.rows().iter().any(|(_, rule)| rule.mode() == mode)
     }
 
-    /// In causal and broadcast mode, a confirmed write may be on a single member.
-    fn note_members(&mut self) {
+    /// Warns about writes that the backup may miss. In causal and broadcast mode, an acknowledged
+    /// write may exist only on another member, or still wait to be applied.
+    fn note_unreplicated_writes(&mut self) {
         let has_broadcast = self.has_mode(Mode::Broadcast);
         if !has_broadcast && !self.has_mode(Mode::Causal) {
             return;
         }
-        // At a leader, `lag` counts what the peer lacks instead.
+        // On a leader, `lag` means the opposite: how far the peer is behind this node.
         let shows_lag = has_broadcast && self.status.role != "leader";
         let members = self.status.peers.iter().filter_map(|peer| match peer.state {
             PeerState::Up if shows_lag && peer.lag > 0 => Some(format!("{} (ahead)", peer.name)),
@@ -230,7 +235,8 @@ impl LegacyBackupAttempt {
         }
     }
 
-    /// The logical clocks of causal and broadcast mode, which move with each write.
+    /// Returns the logical clocks of causal and broadcast mode. They advance with each write, so
+    /// comparing them shows whether anything was written in between.
     fn clocks(&mut self) -> Result<(Option<String>, u64), CliError> {
         let status: Status = self.daemon.call(Request::Status)?;
         let rows = self.modes.rows().iter().filter(|(_, rule)| rule.mode() == Mode::Broadcast);
@@ -279,13 +285,15 @@ impl LegacyBackupAttempt {
         Ok(())
     }
 
-    /// Returns the revision of the backup: that of the leases, if the daemon lists them.
+    /// Copies the leases and locks. Returns the revision of the backup, which is that of the lease
+    /// listing, or the node's own revision if it has no majority.
     fn copy_leases_and_locks(&mut self, named: &[Key]) -> Result<u64, CliError> {
         if self.read.is_some() && !self.has_majority()? {
-            return self.forgo_leases_and_locks();
+            return self.skip_leases_and_locks();
         }
         let list = || Request::LeaseList(LeaseList::new());
-        let ids = |all: &Leases| all.leases.iter().map(|it| it.lease).collect::<BTreeSet<_>>();
+        let ids =
+            |all: &Leases| all.leases.iter().map(|listed| listed.lease).collect::<BTreeSet<_>>();
         let directory = data_directory(&self.daemon.client);
         let mut names = LockClaimsByName::new();
         if let Some(directory) = &directory
@@ -299,7 +307,7 @@ impl LegacyBackupAttempt {
         names.retain(|name, _| self.modes.mode_of(name.as_str()) == Mode::Raft);
         let (leases, revision) = self.daemon.call_at::<Leases>(list())?;
         let held = self.copy_locks(names, &ids(&leases), revision)?;
-        let free: Vec<_> = named.iter().filter(|it| !held.contains_key(*it)).cloned().collect();
+        let free: Vec<_> = named.iter().filter(|name| !held.contains_key(*name)).cloned().collect();
         self.note_keys("these locks, given with --lock, are not held:", &free);
         let unseen = self.claims()?.saturating_sub(held.values().sum());
         if unseen > 0 {
@@ -312,34 +320,36 @@ impl LegacyBackupAttempt {
                  {advice}, or name them with --lock NAME"
             ));
         }
-        // The daemon does not show which leases were made by `--ttl`.
-        if leases.leases.iter().any(|it| it.keys_count > 0) {
+        // The daemon does not show which leases belong to `--ttl` keys, so warn if any lease has
+        // keys.
+        if leases.leases.iter().any(|listed| listed.keys_count > 0) {
             self.note(
                 "not kept: the automatic revocation of the lease of a --ttl key, if any, when the \
                  key is deleted",
             );
         }
-        self.items.extend(leases.leases.iter().map(|it| Item::Lease {
-            id: it.lease,
-            ttl_ms: it.ttl_ms,
-            remaining_ms: it.remaining_ms,
+        self.items.extend(leases.leases.iter().map(|listed| Item::Lease {
+            id: listed.lease,
+            ttl_ms: listed.ttl_ms,
+            remaining_ms: listed.remaining_ms,
         }));
         Ok(revision)
     }
 
-    /// Whether the daemon can list its leases. It has no stale read for them.
+    /// Whether the node reaches a majority, which it needs to list leases even for a stale backup.
     fn has_majority(&self) -> Result<bool, CliError> {
         use ErrorCode::{LeaderLost, NoLeader, NoQuorum, Timeout};
         if self.status.leader.is_none() {
             return Ok(false);
         }
-        // An answer that comes too late must not be taken for that of another request.
+        // Use a separate connection, so that a late answer is not mistaken for that of another
+        // request.
         let mut daemon = LegacyBackupConnection::open(&self.daemon.client)?;
         match daemon.call::<IgnoredAny>(Request::LeaseList(LeaseList::new())) {
             Ok(_) => Ok(true),
-            Err(it)
+            Err(error)
                 if matches!(
-                    it.code,
+                    error.code,
                     CliErrorCode::Node(LeaderLost | NoLeader | NoQuorum | Timeout)
                 ) =>
             {
@@ -349,8 +359,9 @@ impl LegacyBackupAttempt {
         }
     }
 
-    /// Names what a node without a majority can't show. Returns its revision.
-    fn forgo_leases_and_locks(&mut self) -> Result<u64, CliError> {
+    /// Warns about what a node without a majority can't provide, such as leases and locks. Returns
+    /// the node's revision.
+    fn skip_leases_and_locks(&mut self) -> Result<u64, CliError> {
         let Status { revision, raft, .. } = self.daemon.call(Request::Status)?;
         self.note(format!(
             "not kept: writes in raft mode after revision {revision}, if any; this node has no \
@@ -366,7 +377,8 @@ impl LegacyBackupAttempt {
         Ok(revision)
     }
 
-    /// Keeps the first holder of each lock. Returns the number of claims to each that is held.
+    /// Copies the first holder of each lock. Returns the number of holders and waiters of each held
+    /// lock.
     fn copy_locks(
         &mut self,
         names: LockClaimsByName,
@@ -389,7 +401,8 @@ impl LegacyBackupAttempt {
             if is_kept {
                 let sharing = sharings.get(&lease).copied().flatten();
                 unsure.extend(sharing.is_none().then(|| name.clone()));
-                // If it is unknown, exclusive is safe: nobody gets the lock too early.
+                // If the sharing is unknown, exclusive is the safe choice: nobody gets the lock too
+                // early.
                 let sharing = sharing.unwrap_or(Sharing::Exclusive);
                 let value = bytes::join(value, value_b64)?.unwrap_or_default();
                 let claim = Claim { lease, sharing, value };
@@ -401,16 +414,20 @@ impl LegacyBackupAttempt {
         Ok(held)
     }
 
-    /// A key outlives its unknown lease, because a guessed time could delete it too early.
+    /// Detaches all keys from their leases, for when the leases can't be listed. The keys then
+    /// never expire, which is safer than guessing a TTL that could delete them too early.
     fn detach_leases(&mut self) {
-        let leased =
-            self.keys.values_mut().filter_map(|it| it.lease.take().map(|_| it.key.clone()));
+        let leased = self
+            .keys
+            .values_mut()
+            .filter_map(|entry| entry.lease.take().map(|_| entry.key.clone()));
         let leased: Vec<_> = leased.collect();
         self.note_keys("kept without their leases, so they never expire:", &leased);
     }
 
-    /// A claim takes a revision that changes no key. If keys and current claims account for all
-    /// revisions, no lock was ever released.
+    /// Warns that the tokens of released locks are lost, unless no lock was ever released. Each
+    /// claim of a lock uses up a revision without changing a key, so none was released if key
+    /// changes and current claims account for all revisions.
     fn note_released_locks(&mut self, changes: &BackupChangeRecorder, revision: u64) {
         let claims = self.status.raft.as_ref().map_or(0, |raft| raft.claims);
         if self.has_mode(Mode::Raft) && revision > changes.count_revisions() + claims {
@@ -422,7 +439,8 @@ impl LegacyBackupAttempt {
         Ok(self.daemon.call::<Status>(Request::Status)?.raft.map_or(0, |raft| raft.claims))
     }
 
-    /// Brings the keys in raft mode from the revisions of their pages to `revision`.
+    /// Updates the keys in raft mode that changed after their page was listed to their state at
+    /// `revision`.
     fn update_keys(
         &mut self,
         changed: &BTreeMap<Key, Vec<RecordedKeyChange>>,
@@ -432,7 +450,7 @@ impl LegacyBackupAttempt {
         for (key, last) in changed.iter().filter_map(|(key, all)| Some((key, all.last()?))) {
             if last.kind != EventKind::Put {
                 self.keys.remove(key);
-            } else if self.keys.get(key).is_none_or(|it| it.mod_revision != last.revision) {
+            } else if self.keys.get(key).is_none_or(|entry| entry.mod_revision != last.revision) {
                 stale.push(read_at(key, revision));
             }
         }
@@ -443,7 +461,8 @@ impl LegacyBackupAttempt {
         Ok(())
     }
 
-    /// Adds the versions of all changed keys. Returns the revision from which on they are complete.
+    /// Copies the past versions of all changed keys. Returns the first revision with complete
+    /// history.
     fn copy_history(
         &mut self,
         changes: &BackupChangeRecorder,
@@ -460,8 +479,12 @@ impl LegacyBackupAttempt {
                         all.extend(batch.iter().copied().zip(read));
                         break;
                     }
-                    Err(it) => {
-                        floor = it.floor.map(u64::from).filter(|it| *it > floor).ok_or(it)?;
+                    Err(error) => {
+                        floor = error
+                            .floor
+                            .map(u64::from)
+                            .filter(|new_floor| *new_floor > floor)
+                            .ok_or(error)?;
                     }
                 }
             }
@@ -495,7 +518,8 @@ impl LegacyBackupAttempt {
         Ok(floor)
     }
 
-    /// No watch shows the history outside of all prefixes in raft mode, but the daemon counts it.
+    /// Warns about the history of prefixes that have left raft mode. No watch delivers it, but the
+    /// daemon's count of history events reveals that it exists.
     fn note_unwatched_history(&mut self, changes: &BackupChangeRecorder) {
         let all = self.status.raft.as_ref().map_or(0, |raft| raft.history_events);
         let unseen = all.saturating_sub(changes.count_until(self.status.revision));
@@ -506,7 +530,8 @@ impl LegacyBackupAttempt {
         }
     }
 
-    /// For each key, its version at `floor` and all later ones, each with its revision.
+    /// Reads each key's version at the compaction revision `floor`, and its later versions up to
+    /// `revision`. Each version is paired with its revision.
     fn versions(
         &mut self,
         keys: &[&Key],
@@ -527,21 +552,28 @@ impl LegacyBackupAttempt {
                 versions.extend(page.versions);
                 next = page.next;
             }
-            versions.retain(|it| it.change.revision <= revision);
-            all.push(chain(key, first.map(entry).transpose()?, versions)?);
+            versions.retain(|entry| entry.change.revision <= revision);
+            all.push(to_backup_items(key, first.map(entry).transpose()?, versions)?);
         }
-        // `history` shows no leases, so the versions are read once more.
+        // The `history` operation omits lease ids, so read the versions again with `get`.
         let mut unknown = Vec::new();
-        for (_, item) in all.iter_mut().flat_map(|it| it.iter_mut().rev().take(VERSIONS_READ_MAX)) {
+        for (_, item) in
+            all.iter_mut().flat_map(|versions| versions.iter_mut().rev().take(VERSIONS_READ_MAX))
+        {
             let Item::Value(entry) = item else { continue };
-            match self.keys.get(&entry.key).filter(|it| it.mod_revision == entry.mod_revision) {
+            match self
+                .keys
+                .get(&entry.key)
+                .filter(|latest| latest.mod_revision == entry.mod_revision)
+            {
                 Some(latest) => *entry = Entry::clone(latest).by(entry.author.clone()),
                 None if entry.mod_revision > floor => unknown.push(entry),
                 None => {}
             }
         }
         for batch in unknown.chunks_mut(BATCH_MAX) {
-            let requests = batch.iter().map(|it| read_at(&it.key, it.mod_revision)).collect();
+            let requests =
+                batch.iter().map(|entry| read_at(&entry.key, entry.mod_revision)).collect();
             for (entry, got) in batch.iter_mut().zip(self.daemon.call_all::<Get>(requests)?) {
                 entry.lease = got?.0.item.and_then(|item| item.lease);
             }
@@ -585,9 +617,10 @@ impl LegacyBackupAttempt {
 
     fn note_keys(&mut self, what: &str, keys: &[Key]) {
         let mut names: Vec<_> =
-            keys.iter().take(NAMED_MAX).map(|key| format!("{:?}", key.as_str())).collect();
+            keys.iter().take(KEYS_PER_NOTE_MAX).map(|key| format!("{:?}", key.as_str())).collect();
         names.extend(
-            (keys.len() > NAMED_MAX).then(|| format!("and {} more", keys.len() - NAMED_MAX)),
+            (keys.len() > KEYS_PER_NOTE_MAX)
+                .then(|| format!("and {} more", keys.len() - KEYS_PER_NOTE_MAX)),
         );
         if !names.is_empty() {
             self.note(format!("{what} {}", names.join(", ")));
@@ -595,7 +628,8 @@ impl LegacyBackupAttempt {
     }
 }
 
-/// A read of a revision that this node has already shown, so it needs no majority.
+/// Builds a request for `key` at `revision`. The node has already reached that revision, so a stale
+/// read is exact and needs no majority.
 fn read_at(key: &Key, revision: u64) -> Request {
     let at = Some(Moment::Revision(revision));
     let read = Some(Read::Stale);
@@ -617,7 +651,8 @@ fn entry(item: reply::Item) -> Result<Entry, CliError> {
     Ok(entry)
 }
 
-/// `None` if the key was deleted meanwhile. It is added to `cut` if the answer omits values.
+/// Converts the answer for a causal key into a backup item, or `None` if the key was deleted
+/// meanwhile. Adds the key to `cut` if the daemon omitted the values of some siblings.
 fn causal_item(got: Get, cut: &mut Vec<Key>) -> Result<Option<Item>, CliError> {
     let Some(item) = got.item else { return Ok(None) };
     let count = got.siblings.len();
@@ -632,60 +667,6 @@ fn causal_item(got: Get, cut: &mut Vec<Key>) -> Result<Option<Item>, CliError> {
         cut.push(item.key.clone());
     }
     Ok(Some(Item::Siblings(entry(item)?, siblings)))
-}
-
-/// A page of `history`.
-#[derive(Deserialize)]
-struct HistoryPage {
-    versions: Vec<HistoryEntry>,
-    next: Option<u64>,
-}
-
-/// A change in `history`. Of its author, only the user id is known.
-#[derive(Deserialize)]
-struct HistoryEntry {
-    #[serde(flatten)]
-    change: reply::Version,
-    uid: Option<u32>,
-}
-
-/// The items of a key from its value at the floor and its changes, each with its revision.
-fn chain(
-    key: &Key,
-    first: Option<Entry>,
-    versions: Vec<HistoryEntry>,
-) -> Result<Vec<(u64, Item)>, CliError> {
-    let node = "unknown".parse().expect("a valid name");
-    let mut create_revision = first.as_ref().map(|it| it.create_revision);
-    let mut items: Vec<_> =
-        first.iter().map(|it| (it.mod_revision, Item::Value(it.clone()))).collect();
-    for HistoryEntry { change, uid } in versions {
-        let reply::Version { kind, revision, value, value_b64, version, unix_ms, .. } = change;
-        let actor = uid.map(|uid| Actor::new(uid, &uid.to_string(), &node));
-        let author = Author { actor, unix_ms: unix_ms.unwrap_or(0) };
-        // A change at the floor is the value at the floor.
-        if let Some((_, Item::Value(entry))) = items.last_mut().filter(|(at, _)| *at == revision) {
-            entry.author = author;
-            continue;
-        }
-        let item = match bytes::join(value, value_b64)? {
-            Some(value) => {
-                let mut entry = Entry::new(key.clone(), value, revision).by(author);
-                entry.version = version.unwrap_or(1);
-                create_revision.take_if(|_| entry.version == 1);
-                entry.create_revision = *create_revision.get_or_insert(revision);
-                Item::Value(entry)
-            }
-            None => Item::Removal {
-                key: key.clone(),
-                revision,
-                is_expired: kind == EventKind::Expire,
-                author,
-            },
-        };
-        items.push((revision, item));
-    }
-    Ok(items)
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// What a backup holds.
+/// The description of one backup that `backup show` and `backup verify` print.
 #[derive(Debug, Serialize)]
 struct BackupSummary {
     cluster: ClusterId,
@@ -49,42 +49,46 @@ pub(super) fn show(
         show_chains(&scans, &spans, output)?
     };
     note_replaced(path, &names, output);
-    note_short(path, &scans, output);
-    report(path, scans.into_iter().filter_map(|scan| scan.damage).collect(), output).map(|()| exit)
+    warn_of_missing_changes(path, &scans, output);
+    report_damages(path, scans.into_iter().filter_map(|scan| scan.damage).collect(), output)
+        .map(|()| exit)
 }
 
-/// Each chain of a directory is restored.
+/// Runs `backup verify`: restores the backup in memory. In a directory, it restores each chain (a
+/// full backup and the changes after it).
 pub(super) fn verify(path: &Path, output: &mut CliOutputStreams) -> Result<CliExitCode, CliError> {
     if !path.is_dir() {
-        let restored = open(path).map_err(Into::into).and_then(|it| restore(it, io::empty(), None));
+        let restored =
+            open(path).map_err(Into::into).and_then(|file| restore(file, io::empty(), None));
         let contents = restored.map_err(|error| unreadable(path, &error))?.contents;
         return summarize(contents.head(None, true), output);
     }
     let BackupDirectorySummary { names, scans, .. } = BackupDirectorySummary::of(path)?;
-    note_short(path, &scans, output);
+    warn_of_missing_changes(path, &scans, output);
     let mut damages = orphans(&names);
     let mut newest = None;
+    let is_deleted = |file: &String| !path.join(file).exists();
     for Scan { chain, damage, .. } in scans {
         match damage.map_or_else(|| verify_chain(chain, |file| open(&path.join(file))), Err) {
             Ok(contents) => newest = Some(contents.head(None, true)),
-            // A follower has just deleted it.
-            Err(_) if [chain.full(), chain.changes()].iter().all(|it| !path.join(it).exists()) => {}
+            // A running `backup --follow` has deleted this chain since it was listed.
+            Err(_) if [chain.full(), chain.changes()].iter().all(is_deleted) => {}
             Err(damage) => damages.push(damage),
         }
     }
-    report(path, damages, output)?;
+    report_damages(path, damages, output)?;
     summarize(newest.ok_or_else(|| no_backup(path))?, output)
 }
 
-fn note_short(directory: &Path, scans: &[Scan], output: &CliOutputStreams) {
-    if let Some(newest) = scans.last().filter(|it| it.is_short() && it.damage.is_none()) {
+fn warn_of_missing_changes(directory: &Path, scans: &[Scan], output: &CliOutputStreams) {
+    if let Some(newest) = scans.last().filter(|scan| scan.is_short() && scan.damage.is_none()) {
         let file = directory.join(newest.chain.changes());
         output
             .note(&format!("{} is missing changes; it may be an incomplete copy", file.display()));
     }
 }
 
-/// What a directory has.
+/// The files of a `backup --follow` directory, and the time spans that they can restore.
 struct BackupDirectorySummary {
     names: Vec<String>,
     scans: Vec<Scan>,
@@ -103,13 +107,13 @@ fn no_backup(path: &Path) -> CliError {
     unreadable(path, &BackupError::Missing("it contains no backup".to_owned()))
 }
 
-/// Names each damaged file; the last one as the error.
-fn report(
+/// Prints a note for each damaged file except the last, which is returned as the error.
+fn report_damages(
     directory: &Path,
     mut damages: Vec<Damage>,
     output: &CliOutputStreams,
 ) -> Result<(), CliError> {
-    let to_error = |it: &Damage| unreadable(&directory.join(&it.file), &it.error);
+    let to_error = |damage: &Damage| unreadable(&directory.join(&damage.file), &damage.error);
     let last = damages.pop();
     for damage in &damages {
         output.note(&to_error(damage).to_string());
@@ -117,7 +121,7 @@ fn report(
     last.map_or(Ok(()), |damage| Err(to_error(&damage)))
 }
 
-/// The files of changes that are not named after any backup.
+/// Reports as damaged each `.changes` file whose name does not identify a full backup.
 fn orphans(names: &[String]) -> Vec<Damage> {
     let is_orphan = |name: &&String| {
         let has_chain = !Chain::traces_among(std::slice::from_ref(*name)).is_empty();

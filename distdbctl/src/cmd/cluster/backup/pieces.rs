@@ -1,4 +1,4 @@
-//! Requests the pieces of a backup. They belong to one connection, so nothing is retried.
+//! Requests the pieces of a backup. The node ties them to one connection, so nothing is retried.
 
 use std::time::Duration;
 
@@ -13,16 +13,18 @@ use common::ops::status::Hello;
 use crate::term::client::{CliNodeClient, Deadline};
 use crate::term::error::CliError;
 
-/// Gets the pieces of a long section as frames, which saves both ends the work of base64.
+/// Requests the pieces of a backup. After the first piece it uses binary frames if the node
+/// supports them, which saves both ends the work of base64.
 #[derive(Debug, Default)]
 pub(super) struct PieceRequester {
-    /// Whether the node accepts frames. Each section asks anew, since the connection may be new.
+    /// Whether the node accepts binary frames; `None` until it has been queried. Each `backup`
+    /// request resets this, because the connection may be new.
     has_frames: Option<bool>,
 }
 
 impl PieceRequester {
-    /// The node's answer to `backup` or `backup_more`. The node gives up after `timeout`, and
-    /// this client after a further `grace`.
+    /// Sends a `backup` or `backup_more` request, and returns the answer. The node gives up after
+    /// `timeout`, and this client after a further `grace`.
     pub(super) fn request(
         &mut self,
         client: &mut CliNodeClient,
@@ -35,7 +37,7 @@ impl PieceRequester {
         } else if self.has_frames.is_none() {
             let hello: Hello =
                 decode::result(&client.call_once(&Call::new(Request::Hello), deadline)?)?;
-            self.has_frames = Some(hello.features.iter().any(|it| it == frame::FEATURE));
+            self.has_frames = Some(hello.features.iter().any(|feature| feature == frame::FEATURE));
         }
         let to_line = || Call { timeout: Some(timeout), ..Call::new(request) }.to_line();
         let message =

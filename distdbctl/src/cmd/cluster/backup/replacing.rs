@@ -1,4 +1,4 @@
-//! Replaces the file of an earlier backup.
+//! Replaces an existing backup file without losing data that may still be needed.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Read};
@@ -13,23 +13,24 @@ use crate::term::atomic_file::{AtomicFile, unwritable};
 use crate::term::error::CliError;
 use crate::term::output::CliOutputStreams;
 
-/// The most backups of one cluster that are kept beside a file.
+/// The maximum number of preserved copies of a file, for one cluster id.
 const KEPT_MAX: usize = 1_000;
 
-/// A shorter file has no more than a header.
+/// A backup file up to this size contains at most a header, and is not worth preserving.
 const CONTENTS_BYTES_MIN: u64 = 100;
 
-/// Only an older backup is replaced, and only by a whole one.
+/// Starts writing a backup to `path`. Refuses to overwrite a file that is not a backup. An old
+/// backup stays in place until the new one is complete.
 pub(super) fn begin(path: &Path) -> Result<AtomicFile, CliError> {
     if path.is_file() {
         let mut begin = Vec::new();
         let read =
-            File::open(path).and_then(|it| it.take(MAGIC.len() as u64).read_to_end(&mut begin));
+            File::open(path).and_then(|file| file.take(MAGIC.len() as u64).read_to_end(&mut begin));
         read.map_err(|error| unwritable(path, &error))?;
         if !MAGIC.starts_with(&begin) {
             return Err(unwritable(path, &"it exists, and is not a backup"));
         }
-        // An open descriptor is written where it stands.
+        // A path such as `/dev/stdout` is written in place, so it can't be replaced atomically.
         if !matches!(WriteDestinationKind::of(path), Ok(WriteDestinationKind::File(_))) {
             if !begin.is_empty() {
                 return Err(unwritable(
@@ -37,18 +38,19 @@ pub(super) fn begin(path: &Path) -> Result<AtomicFile, CliError> {
                     &"this file descriptor refers to a non-empty file; give its name instead",
                 ));
             }
-            // The file may belong to whoever has opened it for us.
+            // Ignore a failure: the file may belong to another user, who opened it for us.
             let _ = fs::set_permissions(path, Permissions::from_mode(0o600));
         }
     }
     AtomicFile::begin(path)
 }
 
-/// Gives the new backup its name. The backup of another cluster is kept: after a rebuild, it may be
-/// the only copy of the data.
+/// Moves the new backup into place. If the old file is unreadable or from another cluster, it is
+/// preserved under a new name: after a rebuild, it may be the only copy of the data.
 pub(super) fn finish(file: AtomicFile, output: &CliOutputStreams) -> Result<(), CliError> {
     let Some(unfinished) = &file.unfinished else { return file.finish() };
-    let has_contents = file.path.metadata().is_ok_and(|it| it.len() > CONTENTS_BYTES_MIN);
+    let has_contents =
+        file.path.metadata().is_ok_and(|metadata| metadata.len() > CONTENTS_BYTES_MIN);
     let (ending, what) = match cluster_of(&file.path) {
         Some(old) if cluster_of(unfinished) != Some(old) => {
             (old.to_string(), "a backup of another cluster")
@@ -56,7 +58,7 @@ pub(super) fn finish(file: AtomicFile, output: &CliOutputStreams) -> Result<(), 
         None if has_contents => ("unreadable".to_owned(), "a backup that can't be read"),
         Some(_) | None => return file.finish(),
     };
-    let kept = keep(&file.path, &ending).map_err(|error| unwritable(&file.path, &error))?;
+    let kept = preserve(&file.path, &ending).map_err(|error| unwritable(&file.path, &error))?;
     output.note(&format!(
         "warning: {} was {what}, and is kept as {}; if this cluster was rebuilt without its data, \
          see distdbctl help restore",
@@ -70,16 +72,16 @@ fn cluster_of(path: &Path) -> Option<ClusterId> {
     Some(Reader::new(File::open(path).ok()?).head().ok()??.cluster)
 }
 
-/// Gives a file the name FILE.ENDING, or else FILE.ENDING.N, without replacing anything.
-fn keep(path: &Path, ending: &str) -> io::Result<PathBuf> {
+/// Preserves the file at `path` as PATH.ENDING, or as PATH.ENDING.N if that name is taken.
+fn preserve(path: &Path, ending: &str) -> io::Result<PathBuf> {
     let name = |number: usize| {
         let mut name = path.as_os_str().to_owned();
         name.push(if number == 1 { format!(".{ending}") } else { format!(".{ending}.{number}") });
         PathBuf::from(name)
     };
-    let kept = (1..=KEPT_MAX).map(name).find(|it| it.symlink_metadata().is_err());
+    let kept = (1..=KEPT_MAX).map(name).find(|candidate| candidate.symlink_metadata().is_err());
     let kept = kept.ok_or(ErrorKind::AlreadyExists)?;
-    // With a link, there is a file of the old name at all times. Not every file system has them.
+    // Prefer a hard link, so that `path` exists at all times. Not every file system supports links.
     fs::hard_link(path, &kept).or_else(|_| fs::rename(path, &kept))?;
     Ok(kept)
 }

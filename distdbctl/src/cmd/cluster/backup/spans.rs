@@ -11,7 +11,8 @@ use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// A span, or the moments of a chain.
+/// A row of `backup show DIR`: a range of times and revisions, for one span or one full backup with
+/// its changes.
 #[derive(Debug, Serialize)]
 struct RestorableSpanRow {
     from: String,
@@ -22,7 +23,7 @@ struct RestorableSpanRow {
     last: BackupSpanDetailColumn,
 }
 
-/// The last column.
+/// The last column of a row of `backup show DIR`: the final state hash, or what can be restored.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum BackupSpanDetailColumn {
@@ -30,7 +31,8 @@ enum BackupSpanDetailColumn {
     Restores(&'static str),
 }
 
-/// Prints a row for each span.
+/// Prints a row for each time span, saying how exactly it can be restored. A terminal also gets a
+/// legend.
 pub(super) fn show_spans(
     spans: &[Span],
     output: &mut CliOutputStreams,
@@ -56,7 +58,8 @@ pub(super) fn show_spans(
     Ok(exit)
 }
 
-/// Prints a row for each chain, and a note for each span that is not exact.
+/// Prints a row for each chain (a full backup and the changes after it), and a note for each time
+/// span that can't be restored exactly.
 pub(super) fn show_chains(
     scans: &[Scan],
     spans: &[Span],
@@ -79,14 +82,15 @@ pub(super) fn show_chains(
             let (name, meaning) = describe(*cover);
             let first = from.revision;
             let last = to.revision;
-            let [from, to] = [from, to].map(|it| show_unix_ms(it.unix_ms));
+            let [from, to] = [from, to].map(|end| show_unix_ms(end.unix_ms));
             output.note(&format!("{name}: {from} to {to}, revisions {first} to {last}: {meaning}"));
         }
     }
     Ok(exit)
 }
 
-/// Names the subdirectories with the backups of a history that the cluster has left.
+/// Prints a note for each `.replaced` subdirectory. These hold the backups of a history that the
+/// cluster has abandoned.
 pub(super) fn note_replaced(directory: &Path, names: &[String], output: &CliOutputStreams) {
     for name in names.iter().filter(|name| name.ends_with(".replaced")) {
         let path = directory.join(name);
@@ -102,13 +106,14 @@ fn print(
     rows: Vec<RestorableSpanRow>,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    let cells = |it: &RestorableSpanRow| {
-        let [first, last] = [it.first_revision, it.last_revision].map(|it| it.to_string());
-        let end = match &it.last {
+    let cells = |row: &RestorableSpanRow| {
+        let [first, last] =
+            [row.first_revision, row.last_revision].map(|revision| revision.to_string());
+        let end = match &row.last {
             BackupSpanDetailColumn::Hash(hash) => hash.clone(),
             BackupSpanDetailColumn::Restores(name) => (*name).to_owned(),
         };
-        vec![it.from.clone(), it.to.clone(), first, last, end]
+        vec![row.from.clone(), row.to.clone(), first, last, end]
     };
     output.answer(&CommandOutput::each(
         TextOutput::Table(header, rows.iter().map(cells).collect()),
@@ -116,7 +121,7 @@ fn print(
     ))
 }
 
-/// The name of a cover in the output, and its meaning.
+/// Returns the label of `cover` in the output, and its explanation for the legend.
 fn describe(cover: Cover) -> (&'static str, &'static str) {
     match cover {
         Cover::Exact => ("exact", "every time and revision can be restored"),

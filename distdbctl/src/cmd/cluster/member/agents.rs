@@ -32,15 +32,18 @@ pub(crate) fn list(
     }
     let time =
         |ms| humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms)).to_string();
-    let rows = agents.iter().map(|it| {
+    let rows = agents.iter().map(|agent| {
         vec![
-            it.name.to_string(),
-            it.role.to_string(),
-            time(it.seen_ms),
-            time(it.expires_ms),
-            it.connected.map_or("unknown", |is| if is { "connected" } else { "away" }).to_owned(),
-            or_dash(it.member.as_ref()),
-            or_dash(it.away_since_ms.map(time)),
+            agent.name.to_string(),
+            agent.role.to_string(),
+            time(agent.seen_ms),
+            time(agent.expires_ms),
+            agent
+                .connected
+                .map_or("unknown", |is| if is { "connected" } else { "away" })
+                .to_owned(),
+            or_dash(agent.member.as_ref()),
+            or_dash(agent.away_since_ms.map(time)),
         ]
     });
     let table = TextOutput::Table(COLUMNS, rows.collect());

@@ -18,8 +18,8 @@ use crate::term::exit::CliExitCode;
 use crate::term::interrupt;
 use crate::term::output::CliOutputStreams;
 
-/// How often to look whether the keys have changed: that takes two heartbeats.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+/// The interval for polling whether the keys have changed. A rotation takes two heartbeats.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) fn invite(request: Request) -> PreparedRequest {
     PreparedRequest::new(request, |reply: Invited| {
@@ -30,8 +30,9 @@ pub(crate) fn invite(request: Request) -> PreparedRequest {
 pub(crate) fn invitations() -> PreparedRequest {
     const COLUMNS: &[&str] = &["id", "name", "uses_left", "expires", "role"];
     PreparedRequest::new(Request::Invitations, |InvitationList { invitations, .. }| {
-        // Scripts that know no agents expect four columns.
-        let width = COLUMNS.len() - usize::from(invitations.iter().all(|it| it.role.is_none()));
+        // Omit the `role` column unless an agent is invited: older scripts expect four columns.
+        let width = COLUMNS.len()
+            - usize::from(invitations.iter().all(|invitation| invitation.role.is_none()));
         let rows = invitations.iter().map(|ListedInvitation { open, role, .. }| {
             let expires = UNIX_EPOCH + Duration::from_millis(open.expires_ms);
             let row = [
@@ -57,7 +58,8 @@ pub(crate) fn withdraw(word: &str) -> Result<PreparedRequest, CliError> {
     }))
 }
 
-/// Waits until the new keys are in use or, if a member is down, until they are announced.
+/// Runs `member rotate-key`, and waits until the new TLS keys are in use. If a member is down, it
+/// waits only until they are announced.
 pub(crate) fn rotate_keys(
     client: &mut CliNodeClient,
     member: Option<String>,
@@ -69,24 +71,25 @@ pub(crate) fn rotate_keys(
     } else {
         (vec![client.call(&Request::MemberRotateKey(RotateKey { member }))?], Vec::new())
     };
-    let has_new_key = |it: &MemberStatus, is_any_down: bool| {
-        let is_announced = it.next_key.is_some() && is_any_down;
-        begun.iter().any(|old| old.member == it.name && (old.key != it.key || is_announced))
+    let has_new_key = |member: &MemberStatus, is_any_down: bool| {
+        let is_announced = member.next_key.is_some() && is_any_down;
+        begun.iter().any(|old| old.member == member.name && (old.key != member.key || is_announced))
     };
     let deadline = client.deadline();
     let (changed, down) = loop {
         let Members { mut members } = client.call(&Request::Members)?;
-        // A member that hangs is found to be down only after a while.
-        let down = members.iter().filter(|it| it.state == PeerState::Down);
-        let down: Vec<_> = down.map(|it| it.name.clone()).collect();
-        members.retain(|it| has_new_key(it, !down.is_empty()));
+        // Recompute this on each poll: a member that hangs is marked as down only after a while.
+        let down = members.iter().filter(|member| member.state == PeerState::Down);
+        let down: Vec<_> = down.map(|member| member.name.clone()).collect();
+        members.retain(|member| has_new_key(member, !down.is_empty()));
         let is_settled = |old: &Rotating| {
-            members.iter().any(|it| old.member == it.name) || all && down.contains(&old.member)
+            members.iter().any(|member| old.member == member.name)
+                || all && down.contains(&old.member)
         };
         if begun.iter().all(is_settled) {
             break (members, down);
         }
-        if deadline.remaining().is_zero() || interrupt::pause(LOOK_PAUSE).is_err() {
+        if deadline.remaining().is_zero() || interrupt::pause(POLL_INTERVAL).is_err() {
             return Err(CliError::new(
                 LocalErrorCode::WaitedInVain,
                 "not all keys have changed yet",
@@ -102,8 +105,11 @@ pub(crate) fn rotate_keys(
     for name in absent.iter().filter(|name| !down.contains(name)) {
         output.note(&format!("{name} was down and keeps its old key; run the command again"));
     }
-    let line = |it: &MemberStatus| {
-        vec![it.name.as_str().into(), it.next_key.as_ref().unwrap_or(&it.key).as_str().into()]
+    let line = |member: &MemberStatus| {
+        vec![
+            member.name.as_str().into(),
+            member.next_key.as_ref().unwrap_or(&member.key).as_str().into(),
+        ]
     };
     let text = TextOutput::Cells(changed.iter().map(line).collect());
     let printed = CommandOutput::each(text, changed)
@@ -115,7 +121,8 @@ pub(crate) fn rotate_keys(
     })
 }
 
-/// Returns the rotations that have begun, and the members that are down.
+/// Starts a key rotation on each member. Returns the started rotations, and the members that were
+/// skipped because they are down.
 fn begin_all_rotations(
     client: &mut CliNodeClient,
 ) -> Result<(Vec<Rotating>, Vec<NodeName>), CliError> {
@@ -126,7 +133,7 @@ fn begin_all_rotations(
         let request = Request::MemberRotateKey(RotateKey { member: Some(name.to_string()) });
         match (state != PeerState::Down).then(|| client.call(&request)) {
             Some(Ok(rotating)) => begun.push(rotating),
-            // A member may have gone down since it was listed.
+            // Ignore the error if the member has gone down since it was listed.
             Some(Err(error)) if !is_down(client, &name)? => return Err(error),
             Some(Err(_)) | None => absent.push(name),
         }
@@ -136,5 +143,5 @@ fn begin_all_rotations(
 
 fn is_down(client: &mut CliNodeClient, name: &NodeName) -> Result<bool, CliError> {
     let Members { members } = client.call(&Request::Members)?;
-    Ok(members.iter().any(|it| it.name == *name && it.state == PeerState::Down))
+    Ok(members.iter().any(|member| member.name == *name && member.state == PeerState::Down))
 }

@@ -10,7 +10,7 @@ use common::ops::placement::read_zone;
 use crate::support::changed_field::IfExistsFlag;
 use crate::term::arguments::duration;
 
-/// `member`.
+/// The subcommands of `member`.
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum MemberCommand {

@@ -19,8 +19,9 @@ use crate::term::exit::CliExitCode;
 use crate::term::interrupt;
 use crate::term::output::CliOutputStreams;
 
-/// The demotion follows with the leader's next heartbeat.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+/// The interval for polling whether a swapped voter is demoted, which happens with the leader's
+/// next heartbeat.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn prune(
     down_for: Option<Duration>,
@@ -50,7 +51,8 @@ pub(crate) fn leader_zone(zone: Option<String>, clear: bool) -> PreparedRequest 
     })
 }
 
-/// Asks for the zones first. Without an answer, the transfer goes ahead and reports its own error.
+/// Runs `member transfer`. It first fetches the preferred zone, to warn if leadership will return
+/// there. If that request fails, the transfer goes ahead without the warning.
 pub(crate) fn transfer(
     client: &mut CliNodeClient,
     member: Option<String>,
@@ -58,8 +60,9 @@ pub(crate) fn transfer(
 ) -> Result<CliExitCode, CliError> {
     let deadline = Deadline::after(client.timeout() / 4);
     let status = client.call_until::<Status>(&Request::Status, deadline);
-    let mut zones = status.ok().and_then(|it| it.result).into_iter().flat_map(|it| it.zones);
-    prepare_transfer(member, zones.find(|it| it.preferred)).run(client, output)
+    let mut zones =
+        status.ok().and_then(|reply| reply.result).into_iter().flat_map(|status| status.zones);
+    prepare_transfer(member, zones.find(|zone| zone.preferred)).run(client, output)
 }
 
 pub(super) fn prepare_transfer(
@@ -68,7 +71,7 @@ pub(super) fn prepare_transfer(
 ) -> PreparedRequest {
     let request = Request::TransferLeader(TransferLeader { member });
     PreparedRequest::new(request, move |reply: Transferred| {
-        let other_zone = preferred.as_ref().filter(|it| !it.members.contains(&reply.leader));
+        let other_zone = preferred.as_ref().filter(|zone| !zone.members.contains(&reply.leader));
         let warning = other_zone.map(|zone| {
             format!(
                 "the leadership will return to the preferred zone {}; to prevent that, first run \
@@ -80,7 +83,8 @@ pub(super) fn prepare_transfer(
     })
 }
 
-/// Waits until the node shows the former voter as an observer: a script may stop it next.
+/// Runs `member swap`, and waits until the node shows the former voter as an observer, because a
+/// script may stop that member next.
 pub(crate) fn swap(
     client: &mut CliNodeClient,
     (voter, observer): (String, String),
@@ -90,14 +94,15 @@ pub(crate) fn swap(
     let mut swap = Swap::new(voter.clone(), observer);
     swap.dry_run = dry_run;
     let reply: MemberChanged = client.call(&Request::MemberSwap(swap))?;
-    let still_votes = |it: &MemberStatus| {
-        (it.name.as_str() == voter || it.id.to_string() == voter) && it.role != "observer"
+    let still_votes = |member: &MemberStatus| {
+        (member.name.as_str() == voter || member.id.to_string() == voter)
+            && member.role != "observer"
     };
     let deadline = client.deadline();
     while reply.changed
         && client.call::<Members>(&Request::Members)?.members.iter().any(still_votes)
     {
-        if deadline.remaining().is_zero() || interrupt::pause(LOOK_PAUSE).is_err() {
+        if deadline.remaining().is_zero() || interrupt::pause(POLL_INTERVAL).is_err() {
             let message = format!("{} was promoted, but {voter} still votes", reply.member);
             let error = CliError::new(LocalErrorCode::WaitedInVain, message);
             return Err(error.with_hint("see distdbctl explain"));

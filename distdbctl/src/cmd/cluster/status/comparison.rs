@@ -1,14 +1,14 @@
 //! Finds out whether the nodes of this machine hold different states, for `status --all`.
 //!
 //! Nodes are compared only if they have applied the same part of the raft log, and report the same
-//! clock in causal mode. In raft mode, and between two clusters, another hash then proves a
-//! difference. Otherwise it may be a write that is on its way to a peer or to the disk, so the
-//! nodes are sampled again:
+//! clock in causal mode. If all keys are in raft mode, or the nodes belong to different clusters,
+//! different state hashes then prove a difference. Otherwise the cause may be a write that is on
+//! its way to a peer or to the disk, so the nodes are sampled again:
 //!
 //! - If their hashes are ever equal, there is no difference.
 //! - If the hashes differ in the same bits in most samples, the difference is lasting.
-//! - Otherwise writes are always in flight, and the nodes' own `health` decides. In broadcast mode,
-//!   that compares consistent cuts of the copies.
+//! - Otherwise writes are always in flight, and the nodes' own `health` check decides. In broadcast
+//!   mode, that check compares consistent cuts of the copies.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -23,12 +23,13 @@ use common::ops::status::{Health, Status};
 use crate::term::client::{self, Deadline};
 use crate::term::flags::GlobalFlags;
 
-/// A write reaches a sound peer and its disk in much less time.
+/// How long nodes with different hashes are sampled. A write reaches a healthy peer and its disk in
+/// much less time.
 const SAMPLING_TIME: Duration = Duration::from_secs(2);
 const SAMPLE_PAUSE: Duration = Duration::from_millis(20);
 
-/// Describes a difference between the nodes, if they have one. `sockets` has the socket of each
-/// node in `found`.
+/// Describes a difference between the nodes' states, or returns `None` if none is found.
+/// `sockets[i]` is the socket of the node with the status `found[i]`.
 pub(super) fn difference(
     globals: &GlobalFlags,
     sockets: &[PathBuf],
@@ -60,20 +61,20 @@ pub(super) fn difference(
     Some(format!("the nodes' states could not be compared, and health fails: {}", unhealthy.reason))
 }
 
-/// Two nodes whose hashes have never been equal so far.
+/// Two nodes whose state hashes have differed in every sample so far.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SuspectPair {
-    /// The positions of the nodes among the statuses.
+    /// The indexes of the two nodes in the list of statuses.
     first: usize,
     second: usize,
-    /// How many later samples had each set of bits in which the hashes differ. The hashes of the
-    /// three modes are combined by XOR, so writes in another mode than the one that differs leave
-    /// these bits unchanged.
+    /// Counts the samples by the XOR of the two state hashes. A state hash is the XOR of one hash
+    /// for each mode, so a lasting difference in one mode gives the same XOR even while keys in
+    /// other modes are written.
     samples_by_bits: BTreeMap<Option<u64>, u32>,
 }
 
 impl SuspectPair {
-    /// Takes a later sample of the two nodes. Returns `false` if their states are equal.
+    /// Records another sample of the two nodes. Returns `false` if their state hashes are equal.
     pub(super) fn still_differs(&mut self, first: &Status, second: &Status) -> bool {
         if are_comparable(first, second) {
             *self.samples_by_bits.entry(differing_bits(first, second)).or_default() += 1;
@@ -104,7 +105,7 @@ impl SuspectPair {
     }
 }
 
-/// The pairs of nodes that are comparable, and have different hashes.
+/// Returns the pairs of nodes that have applied the same writes, but report different state hashes.
 pub(super) fn suspect_pairs(found: &[Status]) -> Vec<SuspectPair> {
     let mut pairs = Vec::new();
     for (first, one) in found.iter().enumerate() {
@@ -117,7 +118,8 @@ pub(super) fn suspect_pairs(found: &[Status]) -> Vec<SuspectPair> {
     pairs
 }
 
-/// Nodes without a raft log have the index 0, so they are always comparable.
+/// Whether two nodes report the same applied index and causal clock. Nodes without a raft log
+/// always report the index 0.
 fn are_comparable(one: &Status, other: &Status) -> bool {
     let clock = |status: &Status| status.causal.as_ref().map(|causal| causal.clock.clone());
     one.applied_index == other.applied_index && clock(one) == clock(other)

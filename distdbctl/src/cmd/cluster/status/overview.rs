@@ -7,7 +7,7 @@ use crate::term::table;
 const HEADER: [&str; 5] = ["MEMBER", "ROLE", "ZONE", "ADDRESS", "STATE"];
 const ZONE_COLUMN: usize = 2;
 
-/// A summary of the node that was asked, and a line for each member.
+/// Formats a summary line for the queried node, followed by a table of the members.
 pub(super) fn text(status: &Status, members: &[MemberStatus]) -> String {
     let header = HEADER.map(str::to_owned);
     let rows = members.iter().map(|member| row(status, member));
@@ -20,15 +20,17 @@ pub(super) fn text(status: &Status, members: &[MemberStatus]) -> String {
     let Status { node, keys, revision, .. } = status;
     let noun = if *keys == 1 { "key" } else { "keys" };
     let lines = table::aligned(&rows);
-    let agents =
-        status.agents.map(|it| format!("; agents: {} connected, {} away", it.connected, it.away));
+    let agents = status
+        .agents
+        .map(|agents| format!("; agents: {} connected, {} away", agents.connected, agents.away));
     let agents = agents.unwrap_or_default();
     format!("As seen by {node}: {keys} {noun}, revision {revision}{agents}\n\n{lines}")
 }
 
 fn row(status: &Status, member: &MemberStatus) -> [String; 5] {
     let peer = status.peers.iter().find(|peer| peer.name == member.name);
-    let is_full = peer.map_or(member.name == status.node && status.disk_full, |it| it.disk_full);
+    let is_full =
+        peer.map_or(member.name == status.node && status.disk_full, |peer| peer.disk_full);
     let detail = match member.state {
         PeerState::Down => peer.and_then(|peer| peer.reason.as_deref()),
         PeerState::Up | PeerState::Syncing => is_full.then_some("disk full"),

@@ -8,14 +8,14 @@ use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
 use crate::term::interrupt;
 
-/// The most requests that are sent at once. The node holds their answers in memory.
+/// The maximum number of pipelined requests. It is limited because the node buffers their answers.
 pub(crate) const BATCH_MAX: usize = 128;
 
-/// A result, with the revision in its header.
+/// The result of a read, and the revision in the header of its reply.
 pub(crate) type ReadAtRevision<R> = Result<(R, u64), CliError>;
 
-/// A connection of its own for many reads. It uses no session, and repeats nothing: after an error
-/// the caller begins again.
+/// A dedicated connection for bulk reads from a daemon of data format 2. It has no session and
+/// never retries: after an error, the caller restarts the backup.
 #[derive(Debug)]
 pub(crate) struct LegacyBackupConnection {
     pub(crate) client: CliNodeClient,
@@ -39,7 +39,7 @@ impl LegacyBackupConnection {
         self.call_all(vec![request])?.pop().expect("each request has an answer")
     }
 
-    /// The answers, in the order of the requests.
+    /// Sends the requests in pipelined batches, and returns their results in the same order.
     pub(crate) fn call_all<R: DeserializeOwned>(
         &mut self,
         requests: Vec<Request>,

@@ -19,27 +19,28 @@ use crate::term::error::CliError;
 pub(super) struct RecordedKeyChange {
     pub(super) revision: u64,
     pub(super) kind: EventKind,
-    /// Orders the changes of one revision.
+    /// The order in which the change arrived, which orders the changes within one revision.
     position: usize,
 }
 
-/// The changes of all keys in raft mode, from watches on a connection of their own.
+/// Records the changes of all keys in raft mode, through watches on a dedicated connection.
 pub(super) struct BackupChangeRecorder {
     daemon: LegacyBackupConnection,
     watches: Watches,
-    /// The last revision that is wanted.
+    /// The last revision to record. Later changes are ignored.
     last: u64,
-    /// No change from this revision on was missed.
+    /// The first revision from which all changes were recorded. A compaction can raise it.
     pub(super) floor: u64,
     pub(super) of_keys: BTreeMap<Key, Vec<RecordedKeyChange>>,
     count: usize,
 }
 
 impl BackupChangeRecorder {
-    /// Watches that are silent for this long have probably sent everything.
+    /// Watches that are silent for this long have probably delivered all past changes.
     const QUIET: Duration = Duration::from_millis(50);
 
-    /// A watch gets the changes of raft mode only if its prefix is in that mode, and then all.
+    /// Starts watching from revision `floor`. A watch gets the changes in raft mode only if its own
+    /// prefix is in raft mode, so one is opened for each outermost such prefix.
     pub(super) fn begin(
         other: &LegacyBackupConnection,
         modes: &ModeTable,
@@ -61,14 +62,15 @@ impl BackupChangeRecorder {
         changes.take_ready().map(|()| changes)
     }
 
-    /// Takes the changes that have come, but not for long: under load they never end.
+    /// Records the changes that have already arrived. It stops after [`Self::QUIET`], because under
+    /// load more keep arriving.
     pub(super) fn take_ready(&mut self) -> Result<(), CliError> {
         let until = Instant::now() + Self::QUIET;
         while self.take(Instant::now())? && Instant::now() < until {}
         Ok(())
     }
 
-    /// Takes all changes up to a revision, and forgets later ones.
+    /// Waits for all changes up to revision `last`, closes the watches, and drops later changes.
     pub(super) fn end_at(&mut self, last: u64) -> Result<(), CliError> {
         self.last = last;
         let mut quiet_at = Instant::now() + Self::QUIET;
@@ -85,13 +87,13 @@ impl BackupChangeRecorder {
         }
         self.daemon.client.leave();
         self.of_keys.retain(|_, all| {
-            all.retain(|it| it.revision <= last);
+            all.retain(|change| change.revision <= last);
             !all.is_empty()
         });
         Ok(())
     }
 
-    /// Takes the next event of the watches. Returns whether there was one `until` then.
+    /// Handles the next event of the watches. Returns `false` if none arrives before `until`.
     fn take(&mut self, until: Instant) -> Result<bool, CliError> {
         let event = self.daemon.client.next_event(&mut self.watches, until)?;
         self.floor = self.floor.max(self.watches.skipped_to());
@@ -118,19 +120,21 @@ impl BackupChangeRecorder {
         }
     }
 
-    /// The number of changes up to a revision.
+    /// Counts the recorded changes up to and including revision `last`.
     pub(super) fn count_until(&self, last: u64) -> u64 {
-        self.of_keys.values().flatten().filter(|it| it.revision <= last).count() as u64
+        self.of_keys.values().flatten().filter(|change| change.revision <= last).count() as u64
     }
 
-    /// The number of revisions that have a change.
+    /// Counts the revisions in which at least one key changed.
     pub(super) fn count_revisions(&self) -> u64 {
-        self.of_keys.values().flatten().map(|it| it.revision).collect::<BTreeSet<_>>().len() as u64
+        self.of_keys.values().flatten().map(|change| change.revision).collect::<BTreeSet<_>>().len()
+            as u64
     }
 
-    /// Where a change stands among those of its revision.
+    /// Returns a number that orders the change of `key` among the other changes of `revision`.
     pub(super) fn position(&self, key: &Key, revision: u64) -> usize {
         let all = &self.of_keys[key];
-        all.binary_search_by_key(&revision, |it| it.revision).map_or(0, |at| all[at].position)
+        all.binary_search_by_key(&revision, |change| change.revision)
+            .map_or(0, |at| all[at].position)
     }
 }

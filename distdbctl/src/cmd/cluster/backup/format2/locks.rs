@@ -12,34 +12,41 @@ use nix::sys::socket::{getsockopt, sockopt};
 
 use crate::term::client::CliNodeClient;
 
-/// Possible names of locks, each with how its claims share it, by their leases. That is `None` if
-/// the records disagree: the log also has requests that changed nothing, and claims that have ended.
+/// Candidate lock names, each with the sharing mode that each lease claimed it with.
+///
+/// The mode is `None` if the records disagree. That can happen because the log also contains
+/// requests that had no effect, and claims that have ended.
 pub(super) type LockClaimsByName = BTreeMap<Key, BTreeMap<LeaseId, Option<Sharing>>>;
 
-/// The directory that the daemon has locked for its data, if this user may see it.
+/// Finds the daemon's data directory through the `LOCK` file that its process has open. Returns
+/// `None` if this user may not inspect the process.
 pub(super) fn data_directory(client: &CliNodeClient) -> Option<PathBuf> {
     let pid = getsockopt(&client.as_fd()?, sockopt::PeerCredentials).ok()?.pid();
     let open = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
-    let locks =
-        open.filter_map(|it| fs::read_link(it.path()).ok().filter(|it| it.ends_with("LOCK")));
-    // The daemon may have other mounts than we do, in a container or under systemd.
+    let locks = open.filter_map(|descriptor| {
+        fs::read_link(descriptor.path()).ok().filter(|target| target.ends_with("LOCK"))
+    });
+    // Use the daemon's view of the file system: in a container or under systemd, its mounts may
+    // differ.
     let root = PathBuf::from(format!("/proc/{pid}/root"));
-    let mut locked = locks.filter_map(|it| Some(root.join(it.parent()?.strip_prefix("/").ok()?)));
+    let mut locked =
+        locks.filter_map(|lock| Some(root.join(lock.parent()?.strip_prefix("/").ok()?)));
     locked.find(|directory| directory.join("node").is_file())
 }
 
-/// How often the directory is listed: each snapshot during the search needs one more.
+/// How many times the directory is listed. Each snapshot that the daemon takes during the search
+/// creates files that only the next listing finds.
 const LISTINGS_MAX: usize = 8;
 
-/// Searches the files of a running daemon for what looks like a claim of one of these leases. Files
-/// that can't be read are skipped: a note counts the claims that are not found.
+/// Searches the files of a running daemon for bytes that look like a lock claim by one of `leases`.
+/// Unreadable files are skipped; the caller warns about claims that were not found.
 pub(super) fn lock_names(directory: &Path, leases: &BTreeSet<LeaseId>) -> LockClaimsByName {
     let mut names = LockClaimsByName::new();
     let mut searched = BTreeSet::new();
     // A new snapshot may replace files during the search, so the directory is listed again.
     let files = (0..LISTINGS_MAX).flat_map(|_| {
         let files = fs::read_dir(directory).into_iter().flatten().flatten();
-        files.filter_map(|it| it.file_name().into_string().ok()).collect::<BTreeSet<_>>()
+        files.filter_map(|entry| entry.file_name().into_string().ok()).collect::<BTreeSet<_>>()
     });
     let mut add = |(name, lease, sharing): (&str, LeaseId, Sharing)| {
         if leases.contains(&lease)
@@ -51,7 +58,8 @@ pub(super) fn lock_names(directory: &Path, leases: &BTreeSet<LeaseId>) -> LockCl
     };
     for file in files.filter(|file| searched.insert(file.clone())) {
         if file.starts_with("snapshot-") {
-            // A lock is its name, the number of its claims, and the first claim with its token.
+            // A snapshot encodes a lock as its name, its number of claims, and the first claim with
+            // its token. Try to decode one at every offset.
             let head = snapshot_head(&directory.join(file)).unwrap_or_default();
             let locks = (0..head.len()).filter_map(|at| postcard::from_bytes(&head[at..]).ok());
             for lock in locks {
@@ -70,11 +78,12 @@ pub(super) fn lock_names(directory: &Path, leases: &BTreeSet<LeaseId>) -> LockCl
     names
 }
 
-/// The first bytes of a log entry that claims a lock: the positions of two variants.
+/// The first bytes of a log entry that claims a lock: the postcard indexes of two nested enum
+/// variants.
 const LOCK_COMMAND: [u8; 2] = [5, 9];
 
-/// The first frame of a snapshot, which has the locks. It follows the file's header of 64 bytes,
-/// its own length and its checksum.
+/// Reads the first frame of a snapshot, which contains the locks. The frame's payload follows the
+/// 64-byte file header, the frame's length and its checksum.
 fn snapshot_head(path: &Path) -> Option<Vec<u8>> {
     let mut file = File::open(path).ok()?;
     let mut before = [0; 72];

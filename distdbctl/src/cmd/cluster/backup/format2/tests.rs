@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// A client writes while the pages are read: `a` changes at revision 3, `gone` is deleted at 4, and
-/// the lock is claimed at 5, which is the revision of the leases. Revision 6 is too late.
+/// Answers a request as a fake daemon would while a client writes during the backup. `a` changes at
+/// revision 3, and `gone` is deleted at 4. A lock is claimed at 5, the revision of the backup. The
+/// write at revision 6 must not be included.
 fn cluster(op: &str, request: &Value) -> Value {
     let item = |key, value, create, modified, version| {
         json!({
@@ -48,8 +49,8 @@ fn cluster(op: &str, request: &Value) -> Value {
                 Some("a") => vec![put(1, "old", 1), put(3, "new", 2), put(6, "late", 3)],
                 _ => vec![put(2, "x", 1), json!({ "type": "delete", "revision": 4 })],
             };
-            versions.retain(|it| it["revision"].as_u64() >= request["from"].as_u64());
-            let next = versions.get(1).map(|it| it["revision"].clone());
+            versions.retain(|version| version["revision"].as_u64() >= request["from"].as_u64());
+            let next = versions.get(1).map(|version| version["revision"].clone());
             json!({ "versions": versions[..1], "next": next })
         }
         ("lease_list", ..) => {
@@ -73,7 +74,7 @@ fn keys_that_change_during_the_copy_are_as_of_one_revision() {
         let keys: Vec<_> = state
             .store
             .iter()
-            .map(|(key, it)| (key.as_str(), it.bytes(), it.mod_revision, it.version))
+            .map(|(key, item)| (key.as_str(), item.bytes(), item.mod_revision, item.version))
             .collect();
         assert_eq!((state.revision, keys), (5, vec![("a", b"new".as_slice(), 3, 2)]));
         assert_eq!(state.history.since(1).count(), if has_history { 4 } else { 0 });
@@ -84,7 +85,7 @@ fn keys_that_change_during_the_copy_are_as_of_one_revision() {
 fn history_keeps_values_and_authors() {
     let state = migrated(1, true, &[]).contents.state;
     let at = |name, revision| {
-        state.history.at(&state.store, &key(name), revision).map(|it| it.bytes().to_vec())
+        state.history.at(&state.store, &key(name), revision).map(|item| item.bytes().to_vec())
     };
     assert_eq!(
         [at("a", 2), at("gone", 3), at("gone", 4)],
@@ -100,7 +101,7 @@ fn history_keeps_values_and_authors() {
 #[test]
 fn a_compaction_during_the_copy_shortens_history_and_is_named() {
     let MigratedBackup { contents: Contents { state, .. }, notes } = migrated(3, true, &[]);
-    let revisions: Vec<_> = state.history.since(1).map(|it| it.revision).collect();
+    let revisions: Vec<_> = state.history.since(1).map(|change| change.revision).collect();
     assert_eq!((state.history.floor(), revisions, state.store.keys()), (3, vec![3, 4], 1));
     assert!(notes.iter().any(|note| note.contains("history before revision 3")), "{notes:?}");
 }
@@ -124,7 +125,7 @@ fn a_named_lock_is_kept_and_all_that_is_not_kept_is_named() {
 #[test]
 fn names_of_locks_are_found_in_the_log_and_in_a_snapshot() {
     let directory = tempfile::tempdir().unwrap();
-    // Lease 300 has two of three slots of `ab`; lease 7 has ended.
+    // In the log, lease 300 claims `ab` with three slots. Lease 7, which claims `cd`, has ended.
     let log = b"\0\x05\x09\x02ab\xac\x02\x02\x03\0\0\x05\x09\x02cd\x07\0\0\0\x05\x09\xff";
     let head = b"\x01\x02ef\x01\x09\xac\x02\x01\0\x01\x09";
     let snapshot = [&[0; 64][..], &[12, 0, 0, 0, 0, 0, 0, 0], head].concat();
@@ -135,7 +136,8 @@ fn names_of_locks_are_found_in_the_log_and_in_a_snapshot() {
     assert_eq!(found, [claim("ab", Sharing::Slots(3)), claim("ef", Sharing::Shared)].into());
 }
 
-/// Migrates [`cluster`]. Its history is compacted up to `floor` once the watch has been served.
+/// Backs up the fake daemon [`cluster`], which refuses reads, but not watches, below the compaction
+/// revision `floor`.
 fn migrated(floor: u64, has_history: bool, locks: &[Key]) -> MigratedBackup {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("control.sock");
@@ -178,14 +180,14 @@ fn serve(mut stream: &UnixStream, floor: u64) {
             (4, "delete", "gone"),
             (6, "put", "a"),
         ];
-        let watched = changes.iter().filter(|it| op == "watch" && Some(it.0) >= from);
+        let watched = changes.iter().filter(|change| op == "watch" && Some(change.0) >= from);
         let events = watched.map(|(revision, kind, key)| {
             let event = json!({ "type": kind, "key": key, "revision": revision });
             json!({ "id": id, "events": [event], "revision": revision })
         });
         let end = json!({ "id": request["target"], "end": true, "resume": 7 });
         let events = events.chain((op == "cancel").then_some(end));
-        // The client may have left.
+        // Ignore write errors: the client may have disconnected.
         let _ = [reply].into_iter().chain(events).try_for_each(|line| writeln!(stream, "{line}"));
     }
 }

@@ -1,0 +1,66 @@
+//! Converts a key's history, as a daemon of data format 2 reports it, into the items of a backup.
+
+use common::access::Actor;
+use common::backup::builder::{Entry, Item};
+use common::key::Key;
+use common::kv::history::Author;
+use common::ops::watching::EventKind;
+use common::ops::{bytes, reply};
+use serde::Deserialize;
+
+use crate::term::error::CliError;
+
+/// One page of the answer to a `history` request.
+#[derive(Deserialize)]
+pub(super) struct HistoryPage {
+    pub(super) versions: Vec<HistoryEntry>,
+    pub(super) next: Option<u64>,
+}
+
+/// One change in the answer to a `history` request. It identifies its author only by user id.
+#[derive(Deserialize)]
+pub(super) struct HistoryEntry {
+    #[serde(flatten)]
+    pub(super) change: reply::Version,
+    uid: Option<u32>,
+}
+
+/// Converts a key's value at the compaction revision (`first`) and its later changes into backup
+/// items, each paired with its revision.
+pub(super) fn to_backup_items(
+    key: &Key,
+    first: Option<Entry>,
+    versions: Vec<HistoryEntry>,
+) -> Result<Vec<(u64, Item)>, CliError> {
+    let node = "unknown".parse().expect("a valid name");
+    let mut create_revision = first.as_ref().map(|entry| entry.create_revision);
+    let mut items: Vec<_> =
+        first.iter().map(|entry| (entry.mod_revision, Item::Value(entry.clone()))).collect();
+    for HistoryEntry { change, uid } in versions {
+        let reply::Version { kind, revision, value, value_b64, version, unix_ms, .. } = change;
+        let actor = uid.map(|uid| Actor::new(uid, &uid.to_string(), &node));
+        let author = Author { actor, unix_ms: unix_ms.unwrap_or(0) };
+        // A change at the compaction revision is already present as `first`; add only its author.
+        if let Some((_, Item::Value(entry))) = items.last_mut().filter(|(at, _)| *at == revision) {
+            entry.author = author;
+            continue;
+        }
+        let item = match bytes::join(value, value_b64)? {
+            Some(value) => {
+                let mut entry = Entry::new(key.clone(), value, revision).by(author);
+                entry.version = version.unwrap_or(1);
+                create_revision.take_if(|_| entry.version == 1);
+                entry.create_revision = *create_revision.get_or_insert(revision);
+                Item::Value(entry)
+            }
+            None => Item::Removal {
+                key: key.clone(),
+                revision,
+                is_expired: kind == EventKind::Expire,
+                author,
+            },
+        };
+        items.push((revision, item));
+    }
+    Ok(items)
+}
