@@ -105,7 +105,7 @@ pub(crate) fn exec(
         output.style(),
     )?;
     let mut command = RestartableCommand::start(args, variables, signals, output)?;
-    // A mistake in the keys does not stop the command.
+    // Keys that give no usable variables only cause a warning; the command keeps running.
     let take_update = |command: &RestartableCommand<'_>| {
         let new = args.naming.variables(&prefix, &updates.take()?, output);
         let new = command::usable(new).and_then(|new| command.check_start(&new).map(|()| new));

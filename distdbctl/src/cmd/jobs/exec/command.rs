@@ -1,4 +1,4 @@
-//! The command of `exec --restart`. Signals are forwarded to it during every wait.
+//! The user's command under `exec --restart`. Every method that waits also forwards signals to it.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -20,7 +20,7 @@ use crate::term::output::CliOutputStreams;
 pub(super) const RESTARTING: &str = "the variables have changed; restarting the command";
 pub(super) const KEPT: &str = "the command keeps its old variables";
 
-/// The current run of the command, and what is needed to start the next.
+/// The current run of the user's command, and everything that is needed to restart it.
 pub(super) struct RestartableCommand<'a> {
     args: &'a ExecArgs,
     signals: &'static UnixSignalReader,
@@ -54,28 +54,29 @@ impl<'a> RestartableCommand<'a> {
         self.started_at
     }
 
-    /// The command's exit code, as soon as the command itself has ended.
+    /// Returns the exit code once the command itself has exited, even if its descendants still run.
     pub(super) fn exit(&self) -> Option<CliExitCode> {
         self.run.command_exit()
     }
 
-    /// Whether a signal has asked us to stop. Then the command is not started again.
+    /// Whether a signal has requested that `exec` stop. The command is then not restarted.
     pub(super) fn is_ending(&self) -> bool {
         self.run.is_stop_requested()
     }
 
-    /// Whether the command runs, and no signal has asked us to stop.
+    /// Whether the command is running, and no signal has requested a stop.
     pub(super) fn is_running(&self) -> bool {
         self.exit().is_none() && !self.is_ending()
     }
 
-    /// Says why the command could not be started with these variables.
+    /// Checks whether the command could be started with `variables`. The error gives the reason.
     pub(super) fn check_start(&self, variables: &BTreeMap<String, OsString>) -> Result<(), String> {
         child::check_start(&self.args.command, variables, self.output.style())
             .map_err(|error| error.message)
     }
 
-    /// Waits for a signal, the end of a child, the next step of a stop, `fd` or `until`.
+    /// Waits until a signal arrives, a child exits, the next step of stopping the command is due,
+    /// `fd` is readable, or `until` is reached.
     pub(super) fn wait(&mut self, fd: Option<BorrowedFd<'_>>, until: Option<Instant>) {
         self.run.wait(fd, until);
     }
@@ -86,7 +87,8 @@ impl<'a> RestartableCommand<'a> {
         self.run.finish();
     }
 
-    /// Starts the command again after [`Self::stop`], unless we are ending. Returns whether it has.
+    /// Starts the command again after [`Self::stop`]. Returns `false` without starting it if a
+    /// signal has requested a stop.
     pub(super) fn restart(
         &mut self,
         variables: BTreeMap<String, OsString>,
@@ -99,7 +101,7 @@ impl<'a> RestartableCommand<'a> {
         Ok(true)
     }
 
-    /// Waits for the command's end, and in a stop for that of its descendants, too.
+    /// Waits for the command to exit and, if it is being stopped, for its descendants too.
     pub(super) fn finish(mut self) -> CliExitCode {
         inherited::close_kept();
         self.run.finish()
@@ -111,7 +113,8 @@ impl<'a> RestartableCommand<'a> {
     }
 }
 
-/// The new variables, or why a running command is better off without them.
+/// Returns the variables, or the reason why a running command should not be restarted with them:
+/// they are invalid, or there are none.
 pub(super) fn usable(
     variables: Result<BTreeMap<String, OsString>, CliError>,
 ) -> Result<BTreeMap<String, OsString>, String> {

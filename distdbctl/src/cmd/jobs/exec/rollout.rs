@@ -1,63 +1,70 @@
 //! `exec --rollout NAME`: a change restarts one process at a time, and stops at the first failure.
 //!
-//! A *state* is the set of variables that the prefix gives at a revision. A lock orders the turns,
-//! and three [records](crate::support::rollout) name states: `good`, `trying` and `failed`.
-//! [`machine`] decides, without IO. This file and its [`threads`] carry the decisions out.
+//! A *state* is the set of variables that the prefix yields at one revision. A *turn* is the
+//! restart of one process with a new state; a lock orders the turns. Three
+//! [records](crate::support::rollout) each name a state: `good` (known to work), `trying` (being
+//! tried in a turn) and `failed` (which *halts* the rollout of that state).
+//!
+//! [`machine`] makes the decisions, without IO. This file and its [`threads`] carry them out.
 //!
 //! # Rules
 //!
-//! 1. **A start** takes no lock. It uses `good`, or without one the current state. If the command
-//!    fails at its start, it gets the current state at once, unless that is halted.
+//! 1. **A start** takes no lock. It uses the `good` state, or the current state if there is none.
+//!    If the command fails at its start, it gets the current state at once, unless that is halted.
 //! 2. **A turn.** A process queues for the lock if the current state is neither its own nor halted.
-//!    With the lock, it runs its check, looks again, writes `trying`, and restarts its command. The
-//!    turn passes once the check has passed for `--min-healthy`. It fails if the command can't
-//!    start or exits, or if the check still fails after its timeout: then the process goes back.
+//!    With the lock, it runs its health check, reads the rollout again, writes `trying`, and
+//!    restarts its command. The turn passes once the check has passed for `--min-healthy`. It fails
+//!    if the command can't start or exits, or if the check still fails after its timeout. The
+//!    process then rolls back to its previous state.
 //! 3. **A sick process,** whose last check failed, does not check again before its turn, and writes
 //!    neither `trying` nor `failed`. Its turn passes once the check has passed for 3 s at most. It
-//!    goes back only if its command exits, and then tries again later.
+//!    rolls back only if its command exits, and then tries again later.
 //! 4. **`failed`** is written for the current state: when a turn fails, when a command exits after
-//!    its turn while the state is not yet good, and when the keys give no valid variables. Anybody
-//!    deletes it once the state is another.
-//! 5. **An orphan.** Anybody turns a `trying` whose writer has lost the lock into `failed`. That
-//!    writer ends its turn alone, and replaces the record with its result when it can.
-//! 6. **`good`** becomes the current state when a process has run it healthily for `--min-healthy`,
-//!    and nobody else wants the lock. It moves back only if a turn for its state fails, and that
-//!    process returns to the state that `good` named just before.
-//! 7. **A crash loop** is two crashes with one state on a host, or at the start an OOM kill or an
-//!    exit with 0. With `good`, the next process starts with the current state unless
-//!    that is halted, and for a minute its exits halt nothing. With a state that has only passed
-//!    its turns, it writes `failed`. During a rollout, each run counts in advance, because a kill
-//!    of the whole unit leaves nobody to count it. A clean stop ends the count, and so does a
-//!    minute without a crash, except for the state that is being rolled out.
+//!    its turn while the state is not yet good, and when the keys give no valid variables. Any
+//!    process deletes it once the current state has changed.
+//! 5. **An orphan** is a `trying` record whose writer has lost the lock. Any process turns it into
+//!    `failed`. The writer finishes its turn without the lock, and replaces the record with its
+//!    result when it can.
+//! 6. **`good`** becomes the current state when a process has run that state healthily for
+//!    `--min-healthy`, and no other process wants the lock. `good` moves back only if a turn for
+//!    its state fails, and the process rolls back to the state that `good` named just before.
+//! 7. **A crash loop** is two crashes with one state on a host. At the start, a single OOM kill or
+//!    exit with 0 is enough. If that state is `good`, the next process starts with the current
+//!    state unless it is halted, and for a minute its exits halt nothing. If the state has only
+//!    passed its turns, the next process writes `failed`. During a rollout, each run is counted as
+//!    a crash in advance, because a kill of the whole systemd unit leaves no process to count it. A
+//!    clean stop resets the count. So does a minute without a crash, except for the state that is
+//!    being rolled out.
 //! 8. **A replaced cluster.** [Records of an earlier cluster](crate::support::rollout::observer)
 //!    count as absent, and a process forgets the revisions of that cluster.
 //!
 //! ```text
 //!  process                                       cluster
 //!    | lock ------------------------------------->|
-//!    | check; look; put trying ------------------>|
+//!    | check; read; put trying ------------------>|
 //!    | stop, start, check           keep-alives ->|
 //!    | delete trying; perhaps put good or failed ->|
-//!    | after a failure, go back; unlock --------->|
+//!    | after a failure, roll back; unlock ------->|
 //! ```
 //!
 //! # Invariants
 //!
 //! After its start, the main thread never waits for the cluster. So neither an outage nor a lost
-//! lock stops the command, or delays its signals or its return to the previous state. The
-//! simulation beside the machine states the properties of the rules, and checks them.
+//! lock stops the command, or delays its signals or its rollback. The `simulation` module states
+//! the properties that the rules guarantee, and checks them.
 //!
 //! # Not done
 //!
 //! - A command that keeps exiting with 0 long after its start looks like one that has done its
-//!   work, so it is in no crash loop. Its exit during a turn can halt a repair.
-//! - Processes that have passed a state keep it when it fails elsewhere.
+//!   work, so it does not count as a crash loop. Its exit during a turn can halt the rollout of a
+//!   fix.
+//! - Processes whose turn for a state has passed keep that state when it fails elsewhere.
 //! - A process that has lost its lock looks dead, so a turn for a newer state may overlap its own.
-//! - An exit after a turn is recorded only if there is contact within a few seconds.
+//! - An exit after a turn is recorded only if the cluster is reachable within a few seconds.
 //! - Crashes are counted only within one boot and one pid namespace, so kills of a whole container
 //!   are not counted.
-//! - The cluster's id is checked before a write, not by it. A write that is being retried during a
-//!   restore may store a lost revision, which then counts as compacted.
+//! - The cluster's id is checked before a write, not atomically with it. A write that is being
+//!   retried during a restore may store a lost revision, which then counts as compacted.
 
 mod bookkeeping;
 mod crashes;
@@ -102,10 +109,11 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// How long our exit waits for the key of this process to be removed. It also expires.
+/// How long `exec` waits at exit for its report key to be deleted. Otherwise the key expires with
+/// its lease.
 const UNLIST_MAX: Duration = Duration::from_millis(500);
 
-/// The pause between two checks whether a thread has ended, for which our exit waits.
+/// The interval at which `exec` polls, at exit, whether its background threads have ended.
 const THREAD_POLL_PAUSE: Duration = Duration::from_millis(20);
 
 pub(super) fn run(
@@ -150,8 +158,8 @@ pub(super) fn run(
         args,
         output,
         command,
-        has_told_signal: false,
-        has_told_exit: false,
+        has_reported_signal: false,
+        has_reported_exit: false,
         start_error: None,
         check: None,
         outcomes: VecDeque::new(),
@@ -176,17 +184,18 @@ pub(super) fn run(
     driver.drive(RolloutMachine::new(Time::default(), settings, own, view, crashes))
 }
 
-/// Turns what happens into events, and carries out the actions.
+/// Runs a [`RolloutMachine`]: feeds it events from the command and the threads, and carries out its
+/// actions.
 struct RolloutDriver<'a> {
     args: &'a ExecArgs,
     output: &'a CliOutputStreams,
     command: RestartableCommand<'a>,
-    has_told_signal: bool,
-    has_told_exit: bool,
-    /// Why the last restart has left no command.
+    has_reported_signal: bool,
+    has_reported_exit: bool,
+    /// The error of the last restart, if the command could not be started.
     start_error: Option<CliError>,
     check: Option<RunningCheck>,
-    /// The outcomes of actions that were carried out at once.
+    /// Events that resulted immediately from an action. The machine gets them before all others.
     outcomes: VecDeque<RolloutEvent>,
     requests: SyncSender<StoreRequest>,
     replies: Receiver<RolloutEvent>,
@@ -198,7 +207,8 @@ struct RolloutDriver<'a> {
     crash_key: Key,
     crash_writer: Option<JoinHandle<()>>,
     lock: Option<LockThread>,
-    /// The threads for which our exit waits, such as those of earlier claims.
+    /// The lock threads that are still releasing their claims. `exec` waits for them before it
+    /// exits.
     awaited: Vec<JoinHandle<()>>,
 }
 
@@ -238,9 +248,9 @@ impl RolloutDriver<'_> {
                 return event;
             }
             self.bell.reset();
-            let of_lock = self.lock.as_ref().map(|it| &it.events);
+            let of_lock = self.lock.as_ref().map(|lock| &lock.events);
             let mut channels = of_lock.into_iter().chain([&self.replies, &self.changes]);
-            if let Some(event) = channels.find_map(|it| it.try_recv().ok()) {
+            if let Some(event) = channels.find_map(|channel| channel.try_recv().ok()) {
                 return event;
             }
             if tick_at.is_some_and(|at| at <= Instant::now()) {
@@ -252,13 +262,13 @@ impl RolloutDriver<'_> {
 
     fn event_of_command(&mut self) -> Option<RolloutEvent> {
         self.command.poll();
-        if self.command.is_ending() && !self.has_told_signal {
-            self.has_told_signal = true;
+        if self.command.is_ending() && !self.has_reported_signal {
+            self.has_reported_signal = true;
             self.cancel_check();
             return Some(RolloutEvent::Signalled);
         }
-        if let Some(exit) = self.command.exit().filter(|_| !self.has_told_exit) {
-            self.has_told_exit = true;
+        if let Some(exit) = self.command.exit().filter(|_| !self.has_reported_exit) {
+            self.has_reported_exit = true;
             self.cancel_check();
             return Some(match &self.start_error {
                 Some(error) => RolloutEvent::Exited(error.exit(), error.message.clone()),
@@ -268,7 +278,7 @@ impl RolloutDriver<'_> {
                 }
             });
         }
-        let check = self.check.take_if(|it| !it.is_running())?;
+        let check = self.check.take_if(|check| !check.is_running())?;
         Some(RolloutEvent::Checked(check.outcome()))
     }
 
@@ -308,7 +318,7 @@ impl RolloutDriver<'_> {
             self.outcomes.push_back(RolloutEvent::Restarted);
         }
         self.start_error = outcome.err();
-        self.has_told_exit = false;
+        self.has_reported_exit = false;
     }
 
     fn lock(&mut self) {
@@ -320,7 +330,7 @@ impl RolloutDriver<'_> {
     }
 
     fn unlock(&mut self) {
-        self.awaited.retain(|it| !it.is_finished());
+        self.awaited.retain(|thread| !thread.is_finished());
         self.awaited.extend(self.lock.take().map(LockThread::release));
     }
 
@@ -328,7 +338,8 @@ impl RolloutDriver<'_> {
         self.unlock();
         let began = Instant::now();
         let reporter = self.reporter.close();
-        let limits = self.awaited.iter().chain(&self.crash_writer).map(|it| (it, LEAVE_MAX));
+        let limits =
+            self.awaited.iter().chain(&self.crash_writer).map(|thread| (thread, LEAVE_MAX));
         for (thread, limit) in limits.chain([(&reporter, UNLIST_MAX)]) {
             while !thread.is_finished() && began.elapsed() < limit {
                 self.command.wait(None, Some(Instant::now() + THREAD_POLL_PAUSE));

@@ -19,13 +19,13 @@ use crate::term::error::CliError;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
-/// Changes within this time cause only one restart.
+/// The wait after a change before the keys are read, so that a burst causes only one restart.
 pub(super) const SETTLE: Duration = Duration::from_millis(300);
 
-/// The pause after the keys could not be read.
+/// The pause before retrying after the keys could not be read.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// All keys with the prefix; those in raft mode at one revision.
+/// Reads all keys with the prefix. Those in raft mode are read at a single revision.
 pub(super) fn read(
     mut client: CliNodeClient,
     prefix: &str,
@@ -45,7 +45,8 @@ struct ExecKeyUpdateSlot {
 }
 
 impl ExecKeyUpdateReceiver {
-    /// `first` has the values that the caller has.
+    /// Starts the thread that watches the prefix. `first` is the snapshot that the caller already
+    /// has; only values that differ from it are delivered.
     pub(super) fn follow(
         globals: &GlobalFlags,
         prefix: String,
@@ -89,7 +90,7 @@ impl ExecKeyUpdateReceiver {
         self.0.newest.lock().expect("no holder panics").take()
     }
 
-    /// A descriptor that is readable when there is an update to take.
+    /// Returns a descriptor that is readable while [`Self::take`] has an update.
     pub(super) fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.bell.as_fd()
     }

@@ -1,54 +1,58 @@
-//! What the records should be, given one look and what a process knows of itself: rules 4 to 6.
+//! Computes what the records `good`, `trying` and `failed` should be, from a view of the rollout
+//! and what this process knows about itself. See rules 4 to 6 of the [parent module](super).
 
 use crate::support::rollout::records::{PrefixState, RolloutRecord, RolloutRecords};
 use crate::support::rollout::view::{RecordSubject, RolloutView};
 
-/// A restart with a new state.
+/// One process's restart with a new state, made while it holds the rollout's lock.
 #[derive(Debug, Clone)]
 pub(super) struct RolloutTurn {
     pub(super) token: u64,
     pub(super) state: PrefixState,
-    /// Whether the check passed just before. Only then does the turn have records.
+    /// Whether the health check passed just before the turn. Only then does the turn write `trying`
+    /// or `failed`.
     pub(super) was_healthy: bool,
-    /// Whether the command kept crashing before. Then its exit says nothing about the state.
+    /// Whether the command was in a crash loop before the turn. Its exit is then not blamed on the
+    /// new state.
     pub(super) was_looping: bool,
 }
 
 impl RolloutTurn {
-    /// Whether a later crash is blamed on its state.
+    /// Whether a crash after this turn is blamed on the turn's state.
     pub(super) fn is_counted(&self) -> bool {
         self.was_healthy && !self.was_looping
     }
 }
 
-/// What came of a turn.
+/// The result of a turn, as far as it affects the rollout's records.
 #[derive(Debug, Clone)]
 pub(super) enum TurnResult {
-    /// It has passed, or was interrupted.
+    /// The turn does not halt the rollout, for example because it passed or was interrupted.
     Harmless,
-    /// The process returns to its `previous` state.
+    /// The turn failed, and the process rolls back to its `previous` state.
     Failed { why: String, previous: Box<PrefixState> },
-    /// The command has exited after it.
+    /// The turn passed, but the command exited afterwards.
     ExitedLater { why: String },
 }
 
-/// What a process adds to a look.
+/// What one process knows about itself that affects the rollout's records.
 pub(super) struct ProcessFacts<'a> {
     pub(super) process: &'a str,
-    /// The token of its last grant.
+    /// The fencing token from the last time that the process was granted the rollout's lock.
     pub(super) token: Option<u64>,
     pub(super) unrecorded: Option<(&'a RolloutTurn, &'a TurnResult)>,
-    /// Why it is healthy, but can't take a turn for the current state.
+    /// Why the current keys give no usable variables. Only a healthy process sets this.
     pub(super) objection: Option<String>,
-    /// Whether it has shown that the current state works.
-    pub(super) vouches: bool,
+    /// Whether the process has run the current state healthily for long enough to mark it as
+    /// `good`.
+    pub(super) has_proven_current: bool,
 }
 
 pub(super) fn wanted_records(view: &RolloutView, facts: ProcessFacts<'_>) -> RolloutRecords {
     let mut records = view.records().clone();
     follow_current_state(view, &mut records);
     if let Some((turn, result)) = facts.unrecorded {
-        // The token alone is not enough: a new cluster gives out the same tokens again.
+        // Compare the process too: a new cluster issues the same lock tokens again.
         let is_of_turn = |record: &mut RolloutRecord| {
             record.turn == Some(turn.token) && record.process.as_deref() == Some(facts.process)
         };
@@ -72,19 +76,20 @@ pub(super) fn wanted_records(view: &RolloutView, facts: ProcessFacts<'_>) -> Rol
     let is_ours_or_free = view.lock.token.is_none() || view.lock.token == facts.token;
     let is_last = is_ours_or_free && view.lock.waiting == 0;
     let is_open = records.trying.is_some() || records.failed.is_some();
-    if facts.vouches && is_last && !is_open && !view.is_good(&view.current) {
+    if facts.has_proven_current && is_last && !is_open && !view.is_good(&view.current) {
         records.good = Some(view.current.to_record());
     }
     records
 }
 
-/// The value of `trying`.
+/// Builds a record that names `state` and the process that writes it, such as the value of
+/// `trying`.
 pub(super) fn marker(state: &PrefixState, turn: Option<u64>, process: &str) -> RolloutRecord {
     RolloutRecord { turn, process: Some(process.to_owned()), ..state.to_record() }
 }
 
-/// Ends the halt of an earlier state. A record of the current state moves to its latest revision,
-/// or it would be lost when its own is compacted.
+/// Deletes a `failed` record for an earlier state. Moves the records for the current state to its
+/// latest revision, so that they survive the compaction of their old revision.
 fn follow_current_state(view: &RolloutView, records: &mut RolloutRecords) {
     records.failed.take_if(|_| view.failed == Some(RecordSubject::Outdated));
     let good = records.good.as_mut().filter(|_| view.is_good(&view.current));
@@ -109,7 +114,8 @@ fn record_failure(
         TurnResult::ExitedLater { .. } if is_good => return,
         TurnResult::ExitedLater { why } => why,
         TurnResult::Failed { why, previous } => {
-            // A machine that was away for several rollouts must not take the others back with it.
+            // Move `good` back by one step at most: a machine that missed several rollouts must not
+            // take the others back to its old state.
             let one_step_back = view.previous_good.as_ref().filter(|_| is_good);
             if let Some(state) = one_step_back.filter(|state| state.is_same_as(previous)) {
                 records.good = Some(state.to_record());

@@ -1,4 +1,5 @@
-//! What one process tells the next on its host: rule 7.
+//! Counts crashes across restarts of `exec` on one host, to detect crash loops. See rule 7 of the
+//! [parent module](super).
 
 use std::time::Duration;
 
@@ -6,16 +7,17 @@ use common::time::Time;
 
 use crate::support::rollout::records::{CrashCount, PrefixState};
 
-/// A command that has run this long is in no crash loop.
+/// A command that has run for this long is not in a crash loop.
 const LOOP_PERIOD_MAX: Duration = Duration::from_secs(60);
 
-/// The count of this host.
+/// Tracks the crash count that is stored in the cluster for this host.
 #[derive(Debug)]
 pub(super) struct CrashCounter {
-    /// The count that the previous process has left.
+    /// The count that the previous `exec` process on this host has stored.
     inherited: Option<CrashCount>,
     started_at: Time,
-    /// The count that this process has stored for a run that has not crashed.
+    /// The count that this process has stored in advance, in case it is killed together with its
+    /// command.
     in_advance: Option<CrashCount>,
 }
 
@@ -25,18 +27,19 @@ impl CrashCounter {
     }
 
     pub(super) fn has_looped_with(&self, state: &PrefixState) -> bool {
-        self.inherited.as_ref().is_some_and(|it| it.is_loop_of(state))
+        self.inherited.as_ref().is_some_and(|count| count.is_loop_of(state))
     }
 
-    /// Whether the first command of this process is expected to crash again.
+    /// Whether the command is expected to crash again with `state`: it was in a crash loop before
+    /// this process started, less than [`LOOP_PERIOD_MAX`] ago.
     pub(super) fn is_looping(&self, now: Time, state: &PrefixState) -> bool {
         self.has_looped_with(state) && now.since(self.started_at) < LOOP_PERIOD_MAX
     }
 
     pub(super) fn one_more(&self, state: &PrefixState) -> CrashCount {
         let state = state.to_record();
-        let before = self.inherited.as_ref().filter(|it| it.state == state);
-        CrashCount { crashes: before.map_or(1, |it| it.crashes.saturating_add(1)), state }
+        let before = self.inherited.as_ref().filter(|count| count.state == state);
+        CrashCount { crashes: before.map_or(1, |count| count.crashes.saturating_add(1)), state }
     }
 
     pub(super) fn count_in_advance(&mut self, state: &PrefixState) -> CrashCount {
@@ -45,22 +48,23 @@ impl CrashCounter {
         count
     }
 
-    /// Whether the stored count is about the current keys.
+    /// Whether the stored crash count refers to the `current` state.
     pub(super) fn counts(&self, current: &PrefixState) -> bool {
         let stored = self.in_advance.as_ref().or(self.inherited.as_ref());
-        stored.is_some_and(|it| current.is_unchanged_since(&it.state))
+        stored.is_some_and(|count| current.is_unchanged_since(&count.state))
     }
 
     pub(super) fn has_counted_in_advance(&self, state: &PrefixState) -> bool {
-        self.in_advance.as_ref().is_some_and(|it| state.is_unchanged_since(&it.state))
+        self.in_advance.as_ref().is_some_and(|count| state.is_unchanged_since(&count.state))
     }
 
-    /// Whether this process has run for so long that it is in no loop.
+    /// Whether this process has run for so long that it is not in a crash loop.
     pub(super) fn is_outlived(&self, now: Time) -> bool {
         now.since(self.started_at) >= LOOP_PERIOD_MAX
     }
 
-    /// Returns whether there was a count, which must be deleted.
+    /// Forgets the crash count. Returns whether there was one, which the caller must then delete
+    /// from the cluster.
     pub(super) fn reset(&mut self) -> bool {
         let had_count = self.inherited.is_some() || self.in_advance.is_some();
         self.inherited = None;

@@ -1,16 +1,17 @@
-//! Judges a command by the results of its checks, and says when the next one is due.
+//! Judges a command's health from the results of `--check`, and schedules the next check.
 
 use std::time::Duration;
 
 use common::time::Time;
 
-/// How long a check must pass outside a turn. Meanwhile, load balancers learn of the command.
+/// How long the check must keep passing before the command counts as healthy. This gives load
+/// balancers time to discover the command.
 const STEADY: Duration = Duration::from_secs(3);
 
-/// The pause between checks while a verdict is awaited.
+/// The pause between checks during a turn, or while the command has no verdict yet.
 const AWAITED_PAUSE: Duration = Duration::from_millis(500);
 const SICK_PAUSE: Duration = Duration::from_secs(2);
-/// These checks only keep the report of the process true.
+/// The pause between checks of a healthy command. They only keep its reported health up to date.
 const HEALTHY_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy)]
@@ -21,7 +22,7 @@ pub(super) struct HealthLimits {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum HealthVerdict {
-    /// The check fails, and the time for a start is over.
+    /// The check fails, and `--check-timeout` has passed since the command started.
     Sick(String),
     /// The check has passed for [`STEADY`].
     Healthy,
@@ -29,12 +30,12 @@ pub(super) enum HealthVerdict {
     Proven,
 }
 
-/// The checks of one run of the command.
+/// The health of one run of the command, derived from its checks.
 #[derive(Debug)]
 pub(super) struct CommandHealth {
     limits: HealthLimits,
     started_at: Time,
-    /// When the check that is running began.
+    /// When the running check began; `None` if no check is running.
     checking_since: Option<Time>,
     /// When the last finished check began and ended.
     last_check: Option<(Time, Time)>,
@@ -54,7 +55,8 @@ impl CommandHealth {
         }
     }
 
-    /// `None` while the command starts, and shortly after its check has begun to pass again.
+    /// Returns `None` while the command is starting, and for a short time after a failing check has
+    /// begun to pass again.
     pub(super) fn verdict(&self) -> Option<&HealthVerdict> {
         self.verdict.as_ref()
     }
@@ -63,9 +65,12 @@ impl CommandHealth {
         matches!(self.verdict, Some(HealthVerdict::Healthy | HealthVerdict::Proven))
     }
 
-    /// Whether a turn may begin under a lock that was granted at this time. A command that seemed
-    /// healthy is checked again, or the turn might be blamed for an earlier failure. A sick one is
-    /// not: its turn can halt nothing, and its check may hang until the timeout.
+    /// Whether the command's health is known well enough to begin a turn, with the lock granted at
+    /// `granted_at`.
+    ///
+    /// A healthy command must be checked again after the grant, or the turn might be blamed for an
+    /// earlier failure. A sick command is not checked again: its turn can't halt the rollout, and
+    /// its check may hang until the timeout.
     pub(super) fn is_known_for_turn(&self, granted_at: Time) -> bool {
         match self.verdict {
             Some(HealthVerdict::Sick(_)) => true,
@@ -76,12 +81,13 @@ impl CommandHealth {
         }
     }
 
-    /// Whether a check that began at or after this time has ended.
+    /// Whether a check has both begun and ended since `time`.
     pub(super) fn was_checked_since(&self, time: Time) -> bool {
         self.last_check.is_some_and(|(began, _)| began >= time)
     }
 
-    /// When to begin the next check; `None` while one is running.
+    /// Returns when the next check is due, or `None` while one is running. With `is_awaited`,
+    /// checks are more frequent, because a turn waits for the verdict.
     pub(super) fn check_at(&self, is_awaited: bool) -> Option<Time> {
         if self.checking_since.is_some() {
             return None;
@@ -92,7 +98,8 @@ impl CommandHealth {
             Some(_) if !is_awaited => HEALTHY_PAUSE,
             Some(_) | None => AWAITED_PAUSE,
         };
-        let verdicts_at = self.passing_since.map(|it| [it + STEADY, it + self.limits.min_healthy]);
+        let verdicts_at =
+            self.passing_since.map(|since| [since + STEADY, since + self.limits.min_healthy]);
         let ahead = verdicts_at.into_iter().flatten().filter(|at| *at > ended);
         Some(ahead.fold(ended + pause, Time::min))
     }

@@ -1,6 +1,8 @@
-//! The decisions of one process: events in, actions out. It follows the [rules](super).
+//! The state machine of one `exec --rollout` process: events in, actions out, and no IO. It
+//! implements the [rules](super) of a rollout.
 
 mod notes;
+mod phases;
 
 use std::mem;
 use std::time::Duration;
@@ -12,6 +14,7 @@ use crate::cmd::jobs::exec::command::{KEPT, usable};
 use crate::cmd::jobs::exec::rollout::bookkeeping::{self, ProcessFacts, RolloutTurn, TurnResult};
 use crate::cmd::jobs::exec::rollout::crashes::CrashCounter;
 use crate::cmd::jobs::exec::rollout::health::{CommandHealth, HealthLimits, HealthVerdict};
+use crate::cmd::jobs::exec::rollout::machine::phases::{CommandPhase, TurnPhase};
 use crate::cmd::jobs::exec::rollout::messages::{
     RolloutAction, RolloutEvent, StoreReply, StoreRequest,
 };
@@ -22,86 +25,61 @@ use crate::support::rollout::{LOCK_POLL, QUEUE_TIME};
 use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 
-/// As for `lock`: it outlasts a failover.
+/// The lease TTL of the rollout's lock. Like that of the `lock` command, it outlasts a failover.
 pub(super) const LOCK_TTL: Duration = Duration::from_secs(10);
 
-/// How long our exit waits for a result to be recorded. That outlasts an election.
+/// How long `exec` delays its exit to record a result in the cluster; longer than an election.
 pub(super) const LEAVE_MAX: Duration = Duration::from_secs(5);
 
-/// A state whose failure here was not recorded is tried again after this long.
+/// The delay before a process repeats a turn that failed without halting the rollout.
 const RETRY_TURN_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Clone)]
 pub(super) struct RolloutSettings {
     pub(super) name: String,
-    /// This process, for people.
+    /// The name of this process in records and messages: `HOST:PID at NODE`.
     pub(super) process: String,
     pub(super) limits: HealthLimits,
-}
-
-/// Where a process is on its way through the lock.
-#[derive(Debug)]
-enum TurnPhase {
-    Idle,
-    Queued,
-    /// It has had the lock since this time, and finds out whether its command is healthy.
-    Checking(Time),
-    /// It has had the lock since this time, looks again, and decides anew.
-    Deciding(Time),
-    /// It writes `trying`.
-    Announcing(RolloutTurn),
-    Trying(RolloutTurn),
-    /// It keeps the lock until its result is recorded, and its command works again.
-    Closing,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum CommandPhase {
-    Running,
-    Restarting,
-    /// It has exited at its first start. Until this time, we wait for a look (rule 1).
-    AwaitingRepair(Time),
-    /// It has exited. Until this time, we try to record a result.
-    Exited(Time),
 }
 
 #[derive(Debug)]
 struct UnrecordedResult {
     turn: RolloutTurn,
     result: TurnResult,
-    /// Whether the open request records it.
+    /// Whether the request in flight records this result.
     is_sent: bool,
 }
 
-/// One process of a rollout.
+/// The state machine of one `exec --rollout` process.
 ///
-/// Invariants: at most one request and one check are open. No turn begins while a result is
-/// unrecorded.
+/// Invariants: at most one request and one health check are in flight. No turn begins while the
+/// result of an earlier turn is unrecorded.
 #[derive(Debug)]
 pub(super) struct RolloutMachine {
     settings: RolloutSettings,
-    /// The state that the command runs with, or to which a failed turn returns.
+    /// The state that the command runs with. During a turn, the state that a failure rolls back to.
     own: PrefixState,
     was_own_good: bool,
-    /// The turn that has led to `own`, until that state is good.
+    /// The turn in which the process adopted `own`; `None` once that state is recorded as `good`.
     own_turn: Option<RolloutTurn>,
     command: CommandPhase,
     health: CommandHealth,
     crashes: CrashCounter,
-    /// An exit before this time is one at the first start. `None` until the first verdict.
+    /// An exit before this time counts as a failure of the first start. While this is `None`,
+    /// before the first health verdict, every exit does.
     start_ends_at: Option<Time>,
     signalled_at: Option<Time>,
     phase: TurnPhase,
     token: Option<u64>,
     unrecorded: Option<UnrecordedResult>,
-    /// A turn that has failed without a record, and when to repeat it.
+    /// A turn that failed without halting the rollout, and when to repeat it.
     postponed: Option<(RolloutTurn, Time)>,
     view: RolloutView,
-    /// Since when each look has shown this state without a halt.
-    open_since: Option<Time>,
+    /// Since when every view has shown the same current state, and no `failed` record for it.
+    unhalted_since: Option<Time>,
     look_at: Option<Time>,
     requested_at: Option<Time>,
-    /// What was last said or reported, so that it is said once.
+    /// The last message, error and report, kept so that none is repeated.
     last_note: Option<String>,
     last_error: Option<(CliErrorCode, bool)>,
     last_report: Option<ProcessReport>,
@@ -109,7 +87,7 @@ pub(super) struct RolloutMachine {
 }
 
 impl RolloutMachine {
-    /// For a command that has just been started with `own`.
+    /// Creates the machine for a command that has just been started with the state `own`.
     pub(super) fn new(
         now: Time,
         settings: RolloutSettings,
@@ -131,7 +109,7 @@ impl RolloutMachine {
             unrecorded: None,
             postponed: None,
             view,
-            open_since: None,
+            unhalted_since: None,
             look_at: Some(now),
             requested_at: None,
             last_note: None,
@@ -144,7 +122,8 @@ impl RolloutMachine {
         machine
     }
 
-    /// A unit that is killed before each of its turns must still get the repair.
+    /// Counts this run as a crash in advance if a newer state is waiting. A systemd unit that is
+    /// always killed before its turn is then seen as a crash loop, and starts with the newer state.
     fn count_start(&mut self) {
         if self.may_take_current() && !self.crashes.counts(&self.view.current) {
             self.count_in_advance();
@@ -184,7 +163,7 @@ impl RolloutMachine {
         mem::take(&mut self.actions)
     }
 
-    /// When a tick is due.
+    /// Returns when the machine next needs a [`RolloutEvent::Tick`].
     pub(super) fn wake_at(&self) -> Option<Time> {
         let leave_at = match self.command {
             CommandPhase::AwaitingRepair(at) | CommandPhase::Exited(at) => Some(at),
@@ -195,7 +174,8 @@ impl RolloutMachine {
 
     fn on_reply(&mut self, now: Time, reply: Result<StoreReply, CliError>) {
         let requested_at = self.requested_at.take().expect("only a request gets a reply");
-        // A process that was frozen must not act on what it has learned before.
+        // After so long, as when the process was frozen, the lock may have expired and the reply is
+        // outdated. Don't begin a turn on it.
         if now.since(requested_at) >= LOCK_TTL {
             self.withdraw(now);
         }
@@ -205,14 +185,14 @@ impl RolloutMachine {
             Ok(StoreReply::Conflict) => self.on_unwritten(now, Duration::ZERO),
             Err(error) => {
                 self.note_error(&error);
-                self.open_since = None;
+                self.unhalted_since = None;
                 self.on_unwritten(now, RETRY_PAUSE);
             }
         }
     }
 
     fn on_replaced(&mut self, now: Time) {
-        self.unrecorded.take_if(|it| it.is_sent);
+        self.unrecorded.take_if(|result| result.is_sent);
         if let TurnPhase::Announcing(turn) = &self.phase {
             self.begin_turn(now, turn.clone());
         } else {
@@ -224,7 +204,7 @@ impl RolloutMachine {
         if let Some(unrecorded) = &mut self.unrecorded {
             unrecorded.is_sent = false;
         }
-        // A write that seems to have failed may have left `trying`, too.
+        // A write that seemed to fail may still have stored `trying`, which must then be removed.
         if matches!(self.phase, TurnPhase::Deciding(_) | TurnPhase::Announcing(_)) {
             self.withdraw(now);
         }
@@ -232,7 +212,7 @@ impl RolloutMachine {
     }
 
     fn on_view(&mut self, now: Time, view: RolloutView) {
-        self.learn(now, view);
+        self.apply_view(now, view);
         self.blame_vanished_processes(now);
         let wanted = bookkeeping::wanted_records(&self.view, self.facts(now));
         if self.view.stored.differences(&wanted).contains(&true) {
@@ -267,17 +247,17 @@ impl RolloutMachine {
         }
     }
 
-    /// Brings what this process remembers up to date with a look.
-    fn learn(&mut self, now: Time, view: RolloutView) {
+    /// Updates what this process remembers from a new view of the rollout.
+    fn apply_view(&mut self, now: Time, view: RolloutView) {
         self.last_error = None;
         if view.epoch != self.view.epoch {
             self.forget_cluster();
         }
         if !view.current.is_same_as(&self.view.current) || view.halt().is_some() {
-            self.open_since = None;
+            self.unhalted_since = None;
         }
         if view.halt().is_none() {
-            self.open_since.get_or_insert(now);
+            self.unhalted_since.get_or_insert(now);
         }
         if self.own.is_same_as(&view.current) {
             self.was_own_good |= !self.own.has_revision() && view.accepts_any_start();
@@ -300,7 +280,8 @@ impl RolloutMachine {
         self.view = view;
     }
 
-    /// Rule 8. The command keeps its variables, which get a revision again once a look finds them.
+    /// Forgets the revisions and the lock token of a cluster that was replaced. The command keeps
+    /// its variables; they get a revision again once a view shows them in the new cluster.
     fn forget_cluster(&mut self) {
         self.own.forget_revision();
         if let TurnPhase::Trying(turn) = &mut self.phase {
@@ -308,12 +289,13 @@ impl RolloutMachine {
         }
         self.was_own_good = false;
         self.token = None;
-        self.open_since = None;
+        self.unhalted_since = None;
         self.last_report = None;
         self.reset_crashes();
     }
 
-    /// Earlier processes here have passed the current state, and were then killed with their unit.
+    /// Records the current state as failed if earlier processes on this host passed their turns for
+    /// it, and were then killed with their systemd unit before they could report that.
     fn blame_vanished_processes(&mut self, now: Time) {
         let state = &self.view.current;
         if self.crashes.has_looped_with(state)
@@ -341,23 +323,29 @@ impl RolloutMachine {
     fn facts(&self, now: Time) -> ProcessFacts<'_> {
         let is_current = self.own.is_same_as(&self.view.current);
         let is_healthy = self.is_running() && self.health.is_healthy();
-        // Any good state is better than none.
+        // If no `good` record exists, don't wait for `--min-healthy`: any is better than none.
         let is_proven = self.health.verdict() == Some(&HealthVerdict::Proven)
             || self.view.records().good.is_none();
         let is_trying = matches!(self.phase, TurnPhase::Trying(_));
-        let have_all_queued = self.open_since.is_some_and(|it| now.since(it) >= QUEUE_TIME);
+        let have_all_queued =
+            self.unhalted_since.is_some_and(|since| now.since(since) >= QUEUE_TIME);
         ProcessFacts {
             process: &self.settings.process,
             token: self.token,
-            unrecorded: self.unrecorded.as_ref().map(|it| (&it.turn, &it.result)),
+            unrecorded: self.unrecorded.as_ref().map(|pending| (&pending.turn, &pending.result)),
             objection: self.objection().filter(|_| is_healthy),
-            vouches: is_current && is_healthy && is_proven && !is_trying && have_all_queued,
+            has_proven_current: is_current
+                && is_healthy
+                && is_proven
+                && !is_trying
+                && have_all_queued,
         }
     }
 
-    /// Why the current state can't replace our own.
+    /// Returns why the current keys give no usable variables, if they differ from this process's
+    /// own.
     fn objection(&self) -> Option<String> {
-        let current = Some(&self.view.current).filter(|it| !it.is_same_as(&self.own))?;
+        let current = Some(&self.view.current).filter(|state| !state.is_same_as(&self.own))?;
         usable(current.variables.clone()).err()
     }
 
@@ -367,12 +355,12 @@ impl RolloutMachine {
             && self.view.halt().is_none()
     }
 
-    /// Whether the command runs, and is meant to go on.
+    /// Whether the command is running, and no signal has requested a stop.
     fn is_running(&self) -> bool {
         self.command == CommandPhase::Running && self.signalled_at.is_none()
     }
 
-    /// Some of what we wait for changes no key.
+    /// Schedules the next read of the rollout for what no watch reports: the lock, and timeouts.
     fn plan_next_look(&mut self, now: Time) {
         let may_become_good = self.own.is_same_as(&self.view.current)
             && self.health.is_healthy()
@@ -381,7 +369,8 @@ impl RolloutMachine {
         if may_become_good || self.view.trying.is_some() {
             self.look_by(now + LOCK_POLL);
         }
-        let queued_at = self.open_since.map(|it| it + QUEUE_TIME).filter(|_| may_become_good);
+        let queued_at =
+            self.unhalted_since.map(|since| since + QUEUE_TIME).filter(|_| may_become_good);
         let retry_at = self.postponed.as_ref().map(|(_, at)| *at);
         for at in [queued_at, retry_at].into_iter().flatten().filter(|at| *at > now) {
             self.look_by(at);
@@ -398,12 +387,13 @@ impl RolloutMachine {
         if let Some(error) = error {
             self.note_error(&error);
         }
-        self.open_since = None;
+        self.unhalted_since = None;
         self.withdraw(now);
         self.look_at = Some(now + RETRY_PAUSE);
     }
 
-    /// Gives up a turn that has not begun.
+    /// Gives up the lock or the place in its queue, unless the turn has already restarted the
+    /// command.
     fn withdraw(&mut self, now: Time) {
         match &self.phase {
             TurnPhase::Idle | TurnPhase::Trying(_) | TurnPhase::Closing => {}
@@ -423,7 +413,7 @@ impl RolloutMachine {
     }
 
     fn announce(&mut self, now: Time) {
-        let Some(token) = self.token.filter(|it| self.view.lock.token == Some(*it)) else {
+        let Some(token) = self.token.filter(|token| self.view.lock.token == Some(*token)) else {
             return self.unlock(now);
         };
         assert!(self.unrecorded.is_none(), "a result is recorded before the next turn");
@@ -437,7 +427,8 @@ impl RolloutMachine {
         let trying = Some(bookkeeping::marker(&turn.state, Some(token), &self.settings.process));
         self.phase = TurnPhase::Announcing(turn);
         let mut records = RolloutRecords { trying, ..self.view.records().clone() };
-        // The change has come before the first state was recorded, and a restart needs that.
+        // The keys changed before the first state was recorded as `good`. Record it now, because a
+        // process that starts during this turn needs it.
         if records.good.is_none() && self.was_own_good {
             records.good = Some(self.own.to_record());
         }
@@ -465,7 +456,7 @@ impl RolloutMachine {
     fn on_checked(&mut self, now: Time, outcome: Result<(), String>) {
         let before = self.health.verdict().map(mem::discriminant);
         self.health.on_checked(now, outcome);
-        // A count of the state that is being rolled out must outlast the wait for the next turn.
+        // A crash count for the state that is being rolled out must last until the next turn.
         let current = &self.view.current;
         let awaits_turn = self.crashes.counts(current) && !self.view.is_good(current);
         if self.crashes.is_outlived(now) && !awaits_turn {
@@ -475,7 +466,7 @@ impl RolloutMachine {
         if verdict.is_none() || verdict.as_ref().map(mem::discriminant) == before {
             return;
         }
-        // By then, a process that needs a turn has had the time to get one.
+        // The start is over once a process that needs a turn has had time to queue for one.
         self.start_ends_at.get_or_insert(now + QUEUE_TIME);
         if !matches!(self.phase, TurnPhase::Trying(_)) {
             self.look_by(now);
@@ -485,7 +476,7 @@ impl RolloutMachine {
         }
     }
 
-    /// Takes the steps that wait for a verdict on the command's health.
+    /// Advances the turn through the phases that wait for a verdict on the command's health.
     fn advance_turn(&mut self, now: Time) {
         let has_verdict = self.health.verdict().is_some();
         match &self.phase {
@@ -498,7 +489,8 @@ impl RolloutMachine {
             }
             TurnPhase::Trying(turn) if self.is_running() => self.judge_turn(now, &turn.clone()),
             TurnPhase::Closing => {
-                // Sick processes must not hold the lock for as long as their checks take to fail.
+                // Don't wait for a verdict after a sick process has rolled back: it would hold the
+                // lock for as long as its check takes to fail.
                 let postponed = self.postponed.as_ref();
                 let was_sick = postponed.is_some_and(|(turn, at)| !turn.was_healthy && now < *at);
                 let is_unproven = self.is_running() && !has_verdict && !was_sick;
@@ -516,7 +508,8 @@ impl RolloutMachine {
         }
     }
 
-    /// After a signal, a turn waits a little for the exit code, which may show an OOM kill.
+    /// Returns when to end a turn that a stop signal has interrupted. The turn first waits a little
+    /// for the command's exit code, which may reveal an OOM kill.
     fn turn_ends_at(&self) -> Option<Time> {
         let is_trying = matches!(self.phase, TurnPhase::Trying(_));
         let is_waiting = is_trying && self.command == CommandPhase::Running;
@@ -524,7 +517,8 @@ impl RolloutMachine {
     }
 
     fn judge_turn(&mut self, now: Time, turn: &RolloutTurn) {
-        // Neither a revert nor a repair waits for the `--min-healthy` of a turn that can't halt.
+        // Wait for `--min-healthy` only if a failure of this turn would halt the rollout. Otherwise
+        // the wait would only delay a revert or a fix.
         let can_halt = turn.was_healthy && turn.state.is_same_as(&self.view.current);
         match self.health.verdict().cloned() {
             Some(HealthVerdict::Proven) => self.keep_new_state(now),
@@ -591,7 +585,8 @@ impl RolloutMachine {
 
     fn on_exited(&mut self, now: Time, code: CliExitCode, why: String) {
         let is_signalled = self.signalled_at.is_some();
-        // After an OOM kill, systemd stops the unit. During a restart, the kill is our own.
+        // A SIGKILL is a failure even after a stop signal, because systemd stops the unit after an
+        // OOM kill. During a restart, however, the SIGKILL is our own.
         let was_killed = code == CliExitCode::of_signal(Signal::SIGKILL as i32)
             && self.command == CommandPhase::Running;
         let is_failure = !is_signalled || was_killed;
@@ -606,7 +601,7 @@ impl RolloutMachine {
             }
         } else {
             self.withdraw(now);
-            let pending = self.unrecorded.as_ref().map(|it| it.turn.token);
+            let pending = self.unrecorded.as_ref().map(|pending| pending.turn.token);
             if let Some(turn) = self.own_turn.take()
                 && is_failure
                 && !turn.was_looping
@@ -616,14 +611,17 @@ impl RolloutMachine {
             }
         }
         let is_at_start = self.start_ends_at.is_none_or(|at| now < at);
-        // A state that was to end a loop, and fails at once, gives way to `good` again.
+        // If a state that was meant to end a crash loop fails at once, reset the count, so that the
+        // next start uses `good` again.
         let is_no_repair = is_at_start && !self.view.is_good(&self.own);
-        // A later exit with 0 is the end of the command's work, as with a limit on its jobs.
+        // An exit with 0 after the start is no crash: the command has finished its work, for
+        // example after a maximum number of jobs.
         let has_crashed = is_failure && (code != CliExitCode::DONE || is_at_start);
         if has_passed_turn || !has_crashed || is_no_repair {
             self.reset_crashes();
         }
-        // A command that exits with 0 may have done its work, so it must not run a second time.
+        // A command that fails at its start may get the current state. One that exits with 0 may
+        // have done its work, so it must not run a second time.
         if is_at_start && !is_signalled && code != CliExitCode::DONE {
             self.command = CommandPhase::AwaitingRepair(now + LEAVE_MAX);
             self.look_by(now);
@@ -639,7 +637,8 @@ impl RolloutMachine {
         self.command = CommandPhase::Exited(now + LEAVE_MAX);
     }
 
-    /// Without this, no process would ever live long enough to try the repair.
+    /// Restarts a command that failed at its start with the current state, without waiting for a
+    /// turn. Otherwise no process would live long enough to try a fix.
     fn repair_start(&mut self, now: Time) {
         if !self.may_take_current() || self.signalled_at.is_some() {
             self.command = CommandPhase::Exited(now);
@@ -682,7 +681,8 @@ impl RolloutMachine {
         self.look_at = Some(self.look_at.map_or(at, |due| due.min(at)));
     }
 
-    /// A process in the queue does not look, or each turn would cost the reads of all.
+    /// Returns when to read the rollout next. A process that waits for the lock or for its check
+    /// does not read, because each turn would otherwise cause reads by all queued processes.
     fn next_look_at(&self) -> Option<Time> {
         let is_waiting = matches!(self.phase, TurnPhase::Queued | TurnPhase::Checking(_));
         self.look_at.filter(|_| self.requested_at.is_none() && !is_waiting)

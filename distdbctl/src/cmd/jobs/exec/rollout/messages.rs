@@ -1,4 +1,4 @@
-//! What goes into the state machine, and what comes out of it.
+//! The events that the rollout's state machine receives, and the actions that it returns.
 
 use common::identity::ClusterId;
 
@@ -13,47 +13,47 @@ use crate::term::exit::CliExitCode;
 
 #[derive(Debug)]
 pub(super) enum RolloutEvent {
-    /// Only the time has passed.
+    /// Time has passed, and nothing else has happened.
     Tick,
-    /// The prefix or the records may have changed.
+    /// A key below the prefix, or one of the rollout's records, may have changed.
     Changed,
-    /// The reply to a request.
+    /// The reply to a [`RolloutAction::Request`].
     Replied(Result<StoreReply, CliError>),
     Granted(u64),
-    /// The claim or the lock is gone; with the reason, unless its lease has just ended.
+    /// The lock, or the place in its queue, was lost. The error is `None` if its lease has ended.
     LockLost(Option<CliError>),
     Checked(Result<(), String>),
-    /// The command runs with the new state.
+    /// The command was restarted with the requested state.
     Restarted,
-    /// The command could not start with the new state, so it was not stopped.
+    /// The command would not be able to start with the new state, so the old one was left running.
     Refused(String),
-    /// A signal has asked us to stop. The command has got it, too.
+    /// A signal has requested that `exec` stop. It was also forwarded to the command.
     Signalled,
-    /// The command has exited or could not be started, with a sentence that says so.
+    /// The command has exited or could not be started. The text describes that for messages.
     Exited(CliExitCode, String),
 }
 
 #[derive(Debug)]
 pub(super) enum RolloutAction {
-    /// At most one is open at a time.
+    /// Sends a request to the cluster. At most one is in flight at a time.
     Request(StoreRequest),
     Lock,
-    /// Gives up the claim or the lock. No further event is about it.
+    /// Releases the lock, or leaves its queue. No further event refers to that claim.
     Unlock,
     Check,
-    /// Restarts the command, unless it could not start with this state.
+    /// Restarts the command with this state, unless it would not be able to start with it.
     Try(PrefixState),
-    /// Restarts the command in any case. Both forget a running check, and their outcome is the next
-    /// event.
+    /// Restarts the command with this state unconditionally. Like `Try`, a restart cancels a
+    /// running check, and its outcome is the next event.
     Restart(PrefixState),
     Report(OwnReport),
-    /// Replaces or deletes the count for the next start on this host.
+    /// Stores this host's crash count for the next start, or deletes it if `None`.
     CountCrashes(Option<CrashCount>),
     Note(String),
     Exit,
 }
 
-/// The report of this process, and the cluster whose revision it names.
+/// This process's report, and the cluster that the revision in the report belongs to.
 #[derive(Debug, Clone)]
 pub(super) struct OwnReport {
     pub(super) report: ProcessReport,
@@ -61,7 +61,8 @@ pub(super) struct OwnReport {
 }
 
 impl OwnReport {
-    /// The report to store in a cluster. The process may not know yet that its own was replaced.
+    /// Returns the report to store in the cluster `cluster_id`. If that cluster has replaced the
+    /// one that the report refers to, the revision is meaningless and is cleared.
     pub(super) fn for_cluster(&self, cluster_id: Option<ClusterId>) -> ProcessReport {
         let mut report = self.report.clone();
         if cluster_id != self.cluster_id {
@@ -73,14 +74,16 @@ impl OwnReport {
 
 #[derive(Debug)]
 pub(super) enum StoreRequest {
-    /// With `is_for_turn`, the view also has what is needed to record a failed turn.
+    /// Reads a view of the rollout. With `is_for_turn`, it includes the previous `good` state where
+    /// a failed turn may need to restore it.
     Look { is_for_turn: bool },
-    /// Replaces the records, unless they have changed.
+    /// Replaces the stored records with the new ones, unless they have changed since they were
+    /// read.
     Replace(Box<(StoredRecords, RolloutRecords)>),
 }
 
 impl StoreRequest {
-    /// Carries the request out. `replace` writes the records, and returns false on a conflict.
+    /// Executes the request. `replace` writes the records, and returns `false` on a conflict.
     pub(super) fn execute<S: RolloutSource>(
         self,
         observer: &mut RolloutObserver,
@@ -108,6 +111,6 @@ impl StoreRequest {
 pub(super) enum StoreReply {
     View(Box<RolloutView>),
     Replaced,
-    /// Another process was faster, or the cluster was replaced.
+    /// Nothing was written: another process changed the records first, or the cluster was replaced.
     Conflict,
 }

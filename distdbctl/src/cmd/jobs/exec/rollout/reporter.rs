@@ -1,5 +1,6 @@
-//! Keeps the key of this process below `rollout/NAME/units/`. Only `rollout` and `wait rollout`
-//! depend on that key, so failures are silent, and are repaired at the next renewal.
+//! Publishes this process's report in a key below `rollout/NAME/units/`. Only `rollout` and
+//! `wait rollout` read that key, so a failed write is not reported, and is repeated at the next
+//! renewal of the lease.
 
 use std::ffi::OsStr;
 use std::sync::{Arc, Condvar, Mutex};
@@ -28,10 +29,11 @@ use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 const RENEWAL_PAUSE: Duration = Duration::from_secs(5);
 const TTL: Duration = Duration::from_secs(15);
 
-/// So many keys of the rollout are searched for another prefix. A start must not read all.
+/// How many keys of the rollout are searched for a process with a different prefix. The limit keeps
+/// a start cheap in a large fleet.
 const SEARCHED_KEYS_MAX: u64 = 32;
 
-/// The handle of the thread.
+/// The handle of the thread that publishes this process's report.
 pub(super) struct ProcessReporter {
     slot: Arc<(Mutex<ReportSlot>, Condvar)>,
     thread: JoinHandle<()>,
@@ -65,7 +67,7 @@ impl ProcessReporter {
         self.slot.1.notify_one();
     }
 
-    /// Returns the thread, which ends once the key is removed.
+    /// Tells the thread to delete the report's key and end. Returns the thread, to wait for that.
     pub(super) fn close(self) -> JoinHandle<()> {
         self.slot.0.lock().expect("no holder panics").is_closed = true;
         self.slot.1.notify_one();
@@ -87,7 +89,7 @@ impl ProcessKey {
     fn follow(mut self, (slot, wakeup): &(Mutex<ReportSlot>, Condvar), output: &CliOutputStreams) {
         let mut report = None;
         loop {
-            let is_quiet = |it: &mut ReportSlot| it.newest.is_none() && !it.is_closed;
+            let is_quiet = |slot: &mut ReportSlot| slot.newest.is_none() && !slot.is_closed;
             let slot = slot.lock().expect("no holder panics");
             let waited = wakeup.wait_timeout_while(slot, RENEWAL_PAUSE, is_quiet);
             let (mut slot, _) = waited.expect("no holder panics");
@@ -100,7 +102,7 @@ impl ProcessKey {
             report = slot.newest.take().or(report);
             drop(slot);
             if let Some(own) = &report {
-                let _ = self.keep(own).and_then(|()| self.search_once(&own.report.runs, output));
+                let _ = self.publish(own).and_then(|()| self.search_once(&own.report.runs, output));
             }
         }
         if self.forget_lease_of_replaced_cluster().is_ok()
@@ -110,7 +112,7 @@ impl ProcessKey {
         }
     }
 
-    /// In a new cluster, the id of our lease may be that of somebody else's.
+    /// Forgets the lease if the cluster was replaced: there, its id may belong to another client.
     fn forget_lease_of_replaced_cluster(&mut self) -> Result<(), CliError> {
         let Hello { cluster, .. } = self.client.call(&Request::Hello)?;
         if cluster != self.cluster_id {
@@ -121,7 +123,7 @@ impl ProcessKey {
     }
 
     /// Renews the lease, and puts the key if it is missing or out of date.
-    fn keep(&mut self, own: &OwnReport) -> Result<(), CliError> {
+    fn publish(&mut self, own: &OwnReport) -> Result<(), CliError> {
         self.forget_lease_of_replaced_cluster()?;
         let report = &own.for_cluster(self.cluster_id);
         let Lease { lease, keys_count, .. } =
@@ -141,7 +143,7 @@ impl ProcessKey {
         Ok(())
     }
 
-    /// Warns if the rollout has another prefix, too.
+    /// Warns if the rollout's name is also used with a different prefix. Searches only once.
     fn search_once(
         &mut self,
         own: &RolloutRecord,
@@ -157,7 +159,8 @@ impl ProcessKey {
         self.has_searched = true;
         let own = own.prefix.as_deref().expect("a state has a prefix");
         let others = page.items.iter().filter_map(records::parse::<RolloutRecord>);
-        if let Some(other) = others.filter_map(|it| it.prefix).find(|it| it != own) {
+        if let Some(other) = others.filter_map(|record| record.prefix).find(|prefix| prefix != own)
+        {
             output.note(&format!(
                 "warning: rollout {name} is also used with the prefix {other:?}, not only with \
                  {own:?}; they share one lock, and wait rollout follows only one, so give each \

@@ -1,22 +1,23 @@
-//! The state with which a process starts: rule 1.
+//! Chooses the state with which a process starts its command. See rules 1 and 7 of the
+//! [parent module](super).
 
 use crate::cmd::jobs::exec::command::usable;
 use crate::support::rollout::records::{CrashCount, PrefixState};
 use crate::support::rollout::view::RolloutView;
 
-/// The state, and what to say about it.
+/// Returns the state to start the command with, and a message that explains an unusual choice.
 pub(super) fn first_state(
     name: &str,
     view: &RolloutView,
     crashes: Option<&CrashCount>,
 ) -> (PrefixState, Option<String>) {
     let current = view.current.clone();
-    let halt = view.halt().map(|it| it.describe_halt(name));
+    let halt = view.halt().map(|failed| failed.describe_halt(name));
     let has_repair = halt.is_none() && usable(current.variables.clone()).is_ok();
-    match view.good.as_ref().filter(|it| it.variables.is_ok()) {
-        // A count of crashes names the state by the revision of that record.
+    match view.good.as_ref().filter(|good| good.variables.is_ok()) {
+        // Return `good`, not `current`: crash counts identify the state by the revision in `good`.
         Some(good) if good.is_same_as(&current) => (good.clone(), None),
-        Some(good) if has_repair && crashes.is_some_and(|it| it.is_loop_of(good)) => {
+        Some(good) if has_repair && crashes.is_some_and(|count| count.is_loop_of(good)) => {
             let note =
                 format!("revision {} keeps crashing here; using the current keys", good.revision);
             (current, Some(note))
@@ -30,7 +31,7 @@ pub(super) fn first_state(
         None => {
             let is_lost = view.records().good.is_some();
             let why = if is_lost { "is compacted" } else { "is not recorded yet" };
-            let halt = halt.map(|it| format!(", although {it}")).unwrap_or_default();
+            let halt = halt.map(|halt| format!(", although {halt}")).unwrap_or_default();
             let note = format!(
                 "warning: the last good revision of {name} {why}; using the current keys{halt}"
             );

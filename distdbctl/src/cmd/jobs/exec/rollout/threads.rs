@@ -35,13 +35,13 @@ use crate::term::client::CliNodeClient;
 use crate::term::error::CliError;
 use crate::term::output::{CliOutputStreams, StderrMessageStyle};
 
-/// A thread has at most two events on their way, and then waits.
+/// The capacity of each thread's event channel. A thread blocks while its channel is full.
 const EVENTS_MAX: usize = 2;
 
-/// Longer than a supervisor usually waits before a restart.
-const CRASH_MEMORY: Duration = Duration::from_secs(600);
+/// How long a crash count is kept: longer than a supervisor usually waits before a restart.
+const CRASH_COUNT_TTL: Duration = Duration::from_secs(600);
 
-/// Wakes the main thread for the events of all others.
+/// An eventfd with which the background threads wake the main thread when they have sent an event.
 #[derive(Clone)]
 pub(super) struct EventBell(Arc<EventFd>);
 
@@ -51,7 +51,7 @@ impl EventBell {
         Ok(Self(Arc::new(bell.map_err(|errno| CliError::broken(errno, "the watch"))?)))
     }
 
-    /// Call it before looking for events.
+    /// Clears the wake-up. Call it before polling the channels, so that no event is missed.
     pub(super) fn reset(&self) {
         let _ = self.0.read();
     }
@@ -60,7 +60,8 @@ impl EventBell {
         self.0.as_fd()
     }
 
-    /// A function that sends an event and says whether anybody listens, and its other end.
+    /// Creates an event channel whose send function also wakes the main thread. That function
+    /// returns `false` if the receiver is gone.
     fn channel(&self) -> (impl Fn(RolloutEvent) -> bool + use<>, Receiver<RolloutEvent>) {
         let (sender, receiver) = mpsc::sync_channel(EVENTS_MAX);
         let bell = Arc::clone(&self.0);
@@ -68,8 +69,8 @@ impl EventBell {
     }
 }
 
-/// Reports each change of the prefix or the records. Sets `has_reconnected` whenever the watches
-/// begin again.
+/// Starts a thread that sends an event for each change of the prefix or the rollout's records. It
+/// sets `has_reconnected` whenever the watches restart.
 pub(super) fn watch(
     mut changes: KeyChangeWatcher,
     has_reconnected: Arc<AtomicBool>,
@@ -83,7 +84,7 @@ pub(super) fn watch(
             }
         };
         loop {
-            // The look that follows reports the error.
+            // Don't report the error here: the event below causes a read, which reports it.
             if changes.wait_silently_until(None, &mut observe).is_err() {
                 changes.rest(RETRY_PAUSE);
             }
@@ -95,11 +96,12 @@ pub(super) fn watch(
     events
 }
 
-/// Carries out the requests of the state machine.
+/// Executes the state machine's requests to the cluster, on a thread of its own.
 pub(super) struct RequestServer {
     pub(super) store: RolloutStore,
     pub(super) observer: RolloutObserver,
-    /// The last state whose keys have got their warnings.
+    /// The last state that was checked for keys that give no variable, so that each warning is
+    /// printed once per state.
     pub(super) warned_of: RolloutRecord,
     pub(super) has_reconnected: Arc<AtomicBool>,
     pub(super) style: StderrMessageStyle,
@@ -137,8 +139,8 @@ impl RequestServer {
     }
 }
 
-/// Stores or deletes the count, after the `previous` such thread. If that fails, a loop is found
-/// one crash later.
+/// Starts a thread that stores or deletes this host's crash count, once the `previous` such thread
+/// has ended. Errors are ignored: a crash loop is then detected one crash later.
 pub(super) fn count_crashes(
     mut client: CliNodeClient,
     key: Key,
@@ -149,7 +151,7 @@ pub(super) fn count_crashes(
         let Some(count) = count else {
             return client.call::<IgnoredAny>(&Request::delete(Selection::Key(key)));
         };
-        let grant = Request::LeaseGrant(LeaseGrant::new(millis(CRASH_MEMORY)));
+        let grant = Request::LeaseGrant(LeaseGrant::new(millis(CRASH_COUNT_TTL)));
         let lease = Some(client.call::<Lease>(&grant)?.lease);
         let value = HostCrashes::of_this_process(count);
         let value = serde_json::to_vec(&value).expect("a count serializes");
@@ -162,10 +164,10 @@ pub(super) fn count_crashes(
     })
 }
 
-/// One claim to the lock, which a thread makes and keeps alive.
+/// A thread that makes one claim to the rollout's lock, and keeps its lease alive.
 pub(super) struct LockThread {
     pub(super) events: Receiver<RolloutEvent>,
-    /// The thread releases the lock when this is closed.
+    /// Closing this pipe makes the thread release the lock.
     wanted: PipeWriter,
     thread: JoinHandle<()>,
 }
@@ -194,14 +196,14 @@ impl LockThread {
         Ok(Self { events, wanted, thread })
     }
 
-    /// Returns the thread, which ends once the lock is released.
+    /// Tells the thread to release the lock and end. Returns the thread, to wait for that.
     pub(super) fn release(self) -> JoinHandle<()> {
         drop(self.wanted);
         self.thread
     }
 }
 
-/// Returns when the lease has ended, or the lock is no longer wanted.
+/// Acquires the lock, and holds it until its lease ends or the pipe `unwanted` is closed.
 fn hold(
     lease: &mut HeldLease,
     name: Key,

@@ -1,9 +1,10 @@
-//! What a process says: to the cluster in its report, and to people on stderr.
+//! What a process reports: its state and health to the cluster, and messages to stderr.
 
 use crate::cmd::jobs::exec::command::KEPT;
 use crate::cmd::jobs::exec::rollout::bookkeeping;
 use crate::cmd::jobs::exec::rollout::health::HealthVerdict;
-use crate::cmd::jobs::exec::rollout::machine::{RolloutMachine, TurnPhase};
+use crate::cmd::jobs::exec::rollout::machine::RolloutMachine;
+use crate::cmd::jobs::exec::rollout::machine::phases::TurnPhase;
 use crate::cmd::jobs::exec::rollout::messages::{OwnReport, RolloutAction};
 use crate::support::rollout::records::{ProcessReport, ReportedHealth, RolloutRecord};
 use crate::term::error::CliError;
@@ -26,9 +27,9 @@ impl RolloutMachine {
         }
     }
 
-    /// Says why the current state is not rolled out.
+    /// Prints why the current state is not being rolled out, unless that reason was just printed.
     pub(super) fn note_wait(&mut self) {
-        let halt = self.view.halt().map(|it| it.describe_halt(&self.settings.name));
+        let halt = self.view.halt().map(|failed| failed.describe_halt(&self.settings.name));
         let note = self.objection().map(|why| format!("{why}; {KEPT}")).or(halt);
         if let Some(note) = note.clone().filter(|_| note != self.last_note) {
             self.note(note);

@@ -1,4 +1,5 @@
-//! Checks the properties by what can be seen from outside a machine.
+//! Checks the simulation's properties, using only what is observable from outside a machine. The
+//! number in each assertion's message is that of the property.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,28 +11,30 @@ use crate::cmd::jobs::exec::rollout::simulation::fleet::SimulatedFleet;
 use crate::cmd::jobs::exec::rollout::simulation::store::ModelSettings;
 use crate::support::rollout::records::{RolloutRecord, StoredRecords};
 
-/// With contact, a request that had timed out is repeated within this time.
+/// A process that can reach the store repeats a timed-out request within this time.
 const RECORDING_MAX: Duration = Duration::from_secs(9);
 
-/// A turn that can halt nothing needs its check to pass for this long at most.
+/// A turn that can't halt the rollout must end once its check has passed for this long.
 const HARMLESS_TURN_MAX: Duration = Duration::from_secs(3);
 
-/// With contact, a process that need not run its check begins its turn within this time.
+/// A process that can reach the store and may skip its check begins its turn within this time after
+/// it gets the lock.
 const DECISION_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct PropertyChecker {
-    /// The states that were good, or that a process has started with for lack of one.
+    /// The states that have been `good`, or that a process started with because none was.
     once_good: BTreeSet<ModelSettings>,
     /// What each process ran when it last stored its report.
     pub(super) reported_states: BTreeMap<String, ModelSettings>,
-    /// By machine: the record `good` with which its last command has exited with 0 at its start.
+    /// For each machine whose last command exited with 0 at its start: the `good` record at that
+    /// time.
     quiet_exits: BTreeMap<usize, RolloutRecord>,
     /// When the cluster was last replaced.
     replaced_at: Option<Time>,
 }
 
-/// The records before a write.
+/// The rollout's records as they were before a write.
 pub(super) struct ObservedRecords {
     stored: StoredRecords,
     good: Option<ModelSettings>,
@@ -43,31 +46,33 @@ pub(super) struct ObservedProcess {
     has_check_passed: bool,
     has_check_ever_passed: bool,
     has_restarted: bool,
-    /// Whether its host was in a crash loop. Then it may count as sick although its check passes.
+    /// Whether the host was in a crash loop when the process started. The process may then count as
+    /// sick although its check passes.
     has_looped: bool,
-    /// Its last turn: the state, and whether the check passed before.
+    /// The state of the process's last turn, and whether its check passed before that turn.
     turn: Option<(ModelSettings, bool)>,
     is_in_turn: bool,
-    /// At its last request: whether it held the lock, and which state was halted.
+    /// Whether the process held the lock at its last request, and which state was halted then.
     held_lock: bool,
     halted: Option<ModelSettings>,
-    /// At its last look: the state, and whether others waited for the lock.
+    /// The current state at the process's last read, and whether other processes wanted the lock.
     saw: Option<(ModelSettings, bool)>,
-    /// A failure that has to be recorded, and since when.
+    /// A state whose failure the process still has to record, and when it failed.
     failure: Option<(ModelSettings, Time)>,
-    /// Whether its command has exited at its first start, and was not started again.
+    /// Whether the command exited at its first start, and has not been started again.
     is_looping: bool,
     has_exited_with_zero: bool,
     good_at_start: Option<RolloutRecord>,
-    /// When its last grant came, and whether all checks since the one before it have failed.
+    /// When the process last got the lock, and whether it was sick then and has passed no check
+    /// since.
     grant: Option<(Time, bool)>,
-    /// When the running check began, and when the last finished one did.
+    /// When the running check began, and when the last finished check began.
     check_begun_at: Time,
     last_check_begun_at: Time,
-    /// Whether its last check has failed after the time for a start.
+    /// Whether the last check failed, later than `--check-timeout` after the command's start.
     is_sick: bool,
     passing_since: Option<Time>,
-    /// The checks that have ended in a turn after that turn could have.
+    /// How many checks have finished after the current turn could already have ended.
     needless_checks: u32,
     /// The last state whose check has passed for `--min-healthy`.
     proven: Option<ModelSettings>,
@@ -83,7 +88,7 @@ impl ObservedProcess {
 
 impl SimulatedFleet {
     pub(super) fn on_request(&mut self, at: usize) {
-        let holder = self.store.claims.first().map(|it| it.token);
+        let holder = self.store.claims.first().map(|claim| claim.token);
         let halted = self.store.is_halted().then(|| self.store.current());
         let process = self.process(at);
         process.observed.held_lock = holder.is_some() && holder == process.claim;
@@ -91,7 +96,7 @@ impl SimulatedFleet {
     }
 
     pub(super) fn on_look(&mut self, at: usize) {
-        let do_others_wait = self.store.claims.iter().any(|it| it.machine != at);
+        let do_others_wait = self.store.claims.iter().any(|claim| claim.machine != at);
         self.process(at).observed.saw = Some((self.store.current(), do_others_wait));
     }
 
@@ -132,7 +137,7 @@ impl SimulatedFleet {
         observed.grant = Some((now, observed.is_sick));
     }
 
-    /// Follows [`Self::on_command_failed`].
+    /// Records the exit code of a failed command. Call it after [`Self::on_command_failed`].
     pub(super) fn on_exit_code(&mut self, at: usize, code: u8) {
         let has_contact = self.has_contact(at);
         let good = self.store.good();
@@ -147,12 +152,13 @@ impl SimulatedFleet {
         }
     }
 
-    /// The records of the earlier cluster no longer bind anybody.
+    /// Drops the expectations that were based on the records of the replaced cluster.
     pub(super) fn on_cluster_replaced(&mut self) {
         self.checker.replaced_at = Some(self.now);
         self.checker.quiet_exits.clear();
         self.checker.once_good.extend(self.store.good());
-        // A process may take the first keys of a cluster for good, as one that starts there does.
+        // A process may treat the first keys of a new cluster as `good`, like one that starts
+        // there.
         self.checker.once_good.insert(self.store.current());
         for process in self.machines.iter_mut().filter_map(|machine| machine.process.as_mut()) {
             process.observed.failure = None;
@@ -170,7 +176,7 @@ impl SimulatedFleet {
 
     pub(super) fn on_command_failed(&mut self, at: usize) {
         let now = self.now;
-        let was_good = |it| self.checker.once_good.contains(&it);
+        let was_good = |settings| self.checker.once_good.contains(&settings);
         let process = self.machines[at].process.as_mut().unwrap();
         let observed = &mut process.observed;
         observed.is_looping =
@@ -185,7 +191,7 @@ impl SimulatedFleet {
     }
 
     fn looping_state(&self, at: usize) -> Option<ModelSettings> {
-        let count = self.machines[at].crashes.as_ref().filter(|it| it.crashes >= 2)?;
+        let count = self.machines[at].crashes.as_ref().filter(|count| count.crashes >= 2)?;
         self.store.at(count.state.revision)
     }
 
@@ -232,13 +238,15 @@ impl SimulatedFleet {
     }
 
     fn check_turn(&mut self, at: usize, settings: ModelSettings) {
-        for other in (0..self.machines.len()).filter(|it| *it != at) {
+        for other in (0..self.machines.len()).filter(|other| *other != at) {
             let machine = &self.machines[other];
-            let Some(observed) = machine.process.as_ref().map(|it| &it.observed) else { continue };
-            // A turn loses its lock when the cluster is replaced, as it does without contact.
+            let Some(observed) = machine.process.as_ref().map(|process| &process.observed) else {
+                continue;
+            };
+            // Replacing the cluster takes a turn's lock away, just as a loss of contact does.
             let cut_until = machine.cut_until.max(self.checker.replaced_at.unwrap_or_default());
             let has_had_contact = cut_until + RECORDING_MAX * 4 < self.now;
-            let is_unrecorded = observed.failure.is_some_and(|it| it.0 == settings);
+            let is_unrecorded = observed.failure.is_some_and(|failure| failure.0 == settings);
             let is_overtaken = has_had_contact && observed.is_in_turn && is_unrecorded;
             assert!(!is_overtaken, "1: the failure of {other} has not stopped {at}");
         }
@@ -255,7 +263,8 @@ impl SimulatedFleet {
         observed.has_restarted = true;
     }
 
-    /// Between its grant and its turn, a process runs its check unless the last one has failed.
+    /// Asserts that a process runs its check between getting the lock and its turn, unless its last
+    /// check failed.
     fn check_wait_for_check(&self, at: usize) {
         let machine = &self.machines[at];
         let observed = &machine.process.as_ref().unwrap().observed;
@@ -270,7 +279,7 @@ impl SimulatedFleet {
         );
     }
 
-    /// A restart outside a turn returns from one, or repairs a start.
+    /// Checks a restart that does not begin a turn: a rollback, or the retry of a failed start.
     fn check_restart(&mut self, at: usize) {
         let now = self.now;
         let process = self.process(at);
@@ -307,7 +316,7 @@ impl SimulatedFleet {
         assert!(!is_unrecorded || !has_had_contact, "1: {at} exits without recording a failure");
     }
 
-    /// `before` are the records before a write of this machine.
+    /// Checks the records that machine `at` has just written against those from `before` the write.
     pub(super) fn check_write(&mut self, at: usize, before: &ObservedRecords) {
         let old = &before.stored.records;
         let new = self.store.stored.records.clone();
@@ -315,7 +324,8 @@ impl SimulatedFleet {
         let observed = &process.observed;
         for (record, earlier) in new.each().into_iter().zip(old.each()) {
             let Some(record) = record.filter(|record| Some(*record) != earlier) else { continue };
-            let is_orphan = old.trying.as_ref().is_some_and(|it| it.revision == record.revision);
+            let is_orphan =
+                old.trying.as_ref().is_some_and(|trying| trying.revision == record.revision);
             let is_ours = self.store.named_by(record, self.store.revision()).is_some();
             assert!(
                 is_ours || is_orphan,
@@ -323,8 +333,9 @@ impl SimulatedFleet {
             );
         }
         let failed = new.failed.as_ref().filter(|_| old.failed.is_none());
-        if let Some(failed) = failed.filter(|it| it.process.as_ref() == Some(&process.name)) {
-            let is_orphan = old.trying.as_ref().is_some_and(|it| it.turn == failed.turn);
+        if let Some(failed) = failed.filter(|failed| failed.process.as_ref() == Some(&process.name))
+        {
+            let is_orphan = old.trying.as_ref().is_some_and(|trying| trying.turn == failed.turn);
             let was_sick =
                 observed.turn == self.store.at(failed.revision).map(|state| (state, false));
             assert!(is_orphan || !was_sick, "3: {at} was sick, and halts the others");
@@ -336,7 +347,9 @@ impl SimulatedFleet {
         let is_first_turn = old.trying.is_none() && new.trying.is_some() && !observed.has_restarted;
         let is_first_state = self.store.past().len() == 2 && self.checker.replaced_at.is_none();
         assert!(!is_first_turn || !is_first_state || new.good.is_some(), "1: a turn without good");
-        let Some(good) = self.store.good().filter(|it| Some(*it) != before.good) else { return };
+        let Some(good) = self.store.good().filter(|good| Some(*good) != before.good) else {
+            return;
+        };
         if new.failed.is_some() || new.trying.is_some() {
             let is_first = before.good.is_none();
             assert!(
@@ -356,7 +369,8 @@ impl SimulatedFleet {
         self.checker.once_good.insert(good);
     }
 
-    /// Forgets the failures that need no record any more, and checks the age of the others.
+    /// Asserts that each failure is recorded in time, and forgets those that need no record any
+    /// more.
     pub(super) fn check_recorded(&mut self) {
         for (at, machine) in self.machines.iter_mut().enumerate() {
             let Some(process) = &mut machine.process else { continue };
@@ -382,7 +396,8 @@ impl SimulatedFleet {
             let is_healthy =
                 self.passes_check(at, process.settings) && self.stays_up(process.settings);
             is_anyone_healthy |= is_healthy;
-            // A sick process halts nobody, and a command that exits can't keep the state.
+            // A sick process doesn't halt the rollout, so it may stay behind if the current state
+            // makes its command exit.
             let is_excused = !is_healthy && !self.stays_up(current);
             let may_be_restarting = !self.stays_up(process.settings);
             let is_done = process.settings == current || is_excused || may_be_restarting;
@@ -395,7 +410,8 @@ impl SimulatedFleet {
     }
 
     pub(super) fn check_no_circling(&self) {
-        let can_judge = self.machines.iter().any(|it| !it.is_retired && !it.is_always_sick);
+        let can_judge =
+            self.machines.iter().any(|machine| !machine.is_retired && !machine.is_always_sick);
         let has_ended = self.store.is_halted() || self.store.good() == Some(self.store.current());
         assert!(has_ended || !can_judge, "2: a change that kills its units circles for ever");
     }
@@ -403,8 +419,10 @@ impl SimulatedFleet {
     pub(super) fn check_all_repaired(&mut self) {
         let current = self.store.current();
         assert!(!self.store.is_halted(), "3: a working change is halted");
-        for (at, machine) in self.machines.iter().enumerate().filter(|(_, it)| !it.is_retired) {
-            let runs = machine.process.as_ref().map(|it| it.settings);
+        for (at, machine) in
+            self.machines.iter().enumerate().filter(|(_, machine)| !machine.is_retired)
+        {
+            let runs = machine.process.as_ref().map(|process| process.settings);
             assert_eq!(runs, Some(current), "2: the repair has not reached {at}");
         }
     }

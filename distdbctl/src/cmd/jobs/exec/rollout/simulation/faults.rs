@@ -1,4 +1,4 @@
-//! What the operator changes, and what goes wrong.
+//! The scenarios of the simulation: the operator's changes, and the injected faults.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ const MACHINES_MAX: usize = 20;
 /// The longest that a single fault lasts.
 const FAULT_MS_MAX: u64 = 40_000;
 
-/// What a value does to the service.
+/// How the simulated service behaves with a given value of its settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ServiceBehavior {
     Works,
     FailsCheck,
-    /// It exits so long after its start, with this code.
+    /// The service exits this long after its start, with this code.
     Exits(Duration, u8),
-    /// So long after its start, the whole unit is killed, and `exec` with it.
+    /// This long after the service's start, its whole systemd unit is killed, including `exec`.
     KillsUnit(Duration),
     FailsCheckUntil(Time),
     ExitsUntil(Time),
@@ -48,17 +48,17 @@ impl SimulatedFleet {
         }
     }
 
-    /// Waits until all faults that pass are over, and all have had the time for a turn.
+    /// Runs until all temporary faults have ended, and every machine has had time for a turn.
     pub(super) fn end_faults(&mut self) {
         self.run_for(Duration::from_millis(FAULT_MS_MAX));
         self.let_all_take_turns();
     }
 
-    /// A working change reaches everybody, also while their checks fail.
+    /// Checks that a working change reaches every machine, even while their checks fail.
     pub(super) fn repair(&mut self) {
         let is_incident = self.rng.random_bool(0.6);
         if is_incident {
-            // Either the settings are the cause, so that the repair ends the incident, or not.
+            // The incident's cause is either the settings, which the change fixes, or a dependency.
             let good = self.store.good().filter(|good| self.stays_up(*good));
             match good.filter(|_| self.rng.random_bool(0.5)) {
                 Some(good) => self.behaviors[good.value] = ServiceBehavior::FailsCheck,
@@ -94,7 +94,8 @@ impl SimulatedFleet {
         self.check_all_repaired();
     }
 
-    /// A change that kills each unit some time after its turn must not circle for ever.
+    /// Checks that the rollout ends even if the change kills each systemd unit some time after its
+    /// turn.
     pub(super) fn kill_units(&mut self) {
         let lifetime = self.up_to(FAULT_MS_MAX);
         self.change_to(ServiceBehavior::KillsUnit(lifetime));
@@ -104,11 +105,13 @@ impl SimulatedFleet {
         self.check_no_circling();
     }
 
-    /// The good state stops working. Either its password is revoked, so that commands exit at their
-    /// start; or it exhausts a shared database, so that all commands crash while any has that
-    /// state. A working change still reaches everybody.
+    /// Checks that a working change reaches every machine after the `good` state has stopped
+    /// working. Either commands exit at their start, as with a revoked password. Or all commands
+    /// crash while any machine runs that state, as when it exhausts a shared database.
     pub(super) fn repair_crash_loop(&mut self) {
-        let Some(good) = self.store.good().filter(|it| *it == self.store.current()) else { return };
+        let Some(good) = self.store.good().filter(|good| *good == self.store.current()) else {
+            return;
+        };
         if self.rng.random_bool(0.5) {
             let lifetime = self.up_to(500);
             self.behaviors[good.value] = ServiceBehavior::Exits(lifetime, self.crash_code);
@@ -116,7 +119,7 @@ impl SimulatedFleet {
             self.exhausting = Some(good);
         }
         for at in 0..self.machines.len() {
-            if let Some(run) = self.machines[at].process.as_ref().and_then(|it| it.run) {
+            if let Some(run) = self.machines[at].process.as_ref().and_then(|process| process.run) {
                 let delay = self.up_to(10_000);
                 self.after(delay, at, MachineOccurrence::Exit(run, self.crash_code));
             }
@@ -194,7 +197,7 @@ impl SimulatedFleet {
     fn break_something(&mut self) {
         let duration = self.up_to(FAULT_MS_MAX);
         let count = self.machines.len();
-        let holder = self.store.claims.first().map(|it| it.machine);
+        let holder = self.store.claims.first().map(|claim| claim.machine);
         let any = self.rng.random_range(..count);
         let one = holder.filter(|_| self.rng.random_bool(0.6)).unwrap_or(any);
         let victims = if self.rng.random_bool(0.25) { 0..count } else { one..one + 1 };
@@ -235,7 +238,8 @@ impl SimulatedFleet {
     fn stop_cleanly(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         let is_awake = machine.frozen_until <= self.now;
-        let Some(process) = machine.process.as_mut().filter(|it| is_awake && !it.is_signalled)
+        let Some(process) =
+            machine.process.as_mut().filter(|process| is_awake && !process.is_signalled)
         else {
             return;
         };
@@ -251,11 +255,13 @@ impl SimulatedFleet {
         self.behaviors[settings.value] == ServiceBehavior::CannotStart
     }
 
-    /// When and how a command that starts now exits.
+    /// Decides after how long, and with which code, a command that starts now will exit; `None` if
+    /// it keeps running.
     pub(super) fn draw_crash(&mut self, settings: ModelSettings) -> Option<(Duration, u8)> {
-        let mut processes = self.machines.iter().filter_map(|it| it.process.as_ref());
-        if processes.any(|it| Some(it.settings) == self.exhausting) {
-            // This long after the start, an exit with 0 would be the end of the work, not a crash.
+        let mut processes = self.machines.iter().filter_map(|machine| machine.process.as_ref());
+        if processes.any(|process| Some(process.settings) == self.exhausting) {
+            // Use exit code 1: this long after the start, an exit with 0 would not count as a
+            // crash.
             return Some((Duration::from_secs(10), 1));
         }
         match self.behaviors[settings.value] {
@@ -286,7 +292,7 @@ impl SimulatedFleet {
         works && self.now >= self.dependency_down_until && !is_sick_here
     }
 
-    /// Whether the command keeps running with these settings, once all that passes is over.
+    /// Whether the command keeps running with these settings once all temporary faults have ended.
     pub(super) fn stays_up(&self, settings: ModelSettings) -> bool {
         !matches!(
             self.behaviors[settings.value],

@@ -24,28 +24,29 @@ use crate::support::rollout::records::CrashCount;
 use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 
-/// As `RestartSec=` and `--timeout` have it.
+/// The simulated values of systemd's `RestartSec=` and, below, of `--timeout`.
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the key of a process outlasts its last renewal.
+/// How long a process's report key survives after the last renewal of its lease.
 pub(super) const REPORT_TTL: Duration = Duration::from_secs(15);
 
 pub(super) const KILLED: u8 = 137;
-/// Stands for an end that `exec` does not live to see.
+/// A pseudo exit code for a kill of the whole systemd unit, which `exec` can't observe.
 pub(super) const UNIT_KILLED: u8 = u8::MAX;
 
-/// Something that happens at a machine.
+/// A scheduled event of the simulation that concerns one machine.
 #[derive(Debug)]
 pub(super) enum MachineOccurrence {
     Boot,
     Event(RolloutEvent),
     /// A request arrives at the store.
     Request(StoreRequest),
-    /// The command of this run exits.
+    /// The command exits. The fields are the number of its run, and the exit code.
     Exit(u64, u8),
     CheckEnds(u64),
-    /// The claim with this token arrives at the store, or its process learns of its grant or end.
+    /// The lock claim with this token arrives at the store. With `Grant` and `Loss`, the process
+    /// learns that the claim was granted or has ended.
     Claim(u64),
     Grant(u64),
     Loss(u64),
@@ -56,9 +57,9 @@ pub(super) struct SimulatedProcess {
     pub(super) observed: ObservedProcess,
     pub(super) name: String,
     observer: RolloutObserver,
-    /// Its latest report, and whether the store has got that.
+    /// The process's latest report, and whether the store has received it.
     report: Option<(OwnReport, bool)>,
-    /// The token that it waits for or holds.
+    /// The token of the process's lock claim, while it waits for or holds the lock.
     pub(super) claim: Option<u64>,
     /// The number of the command's run, while it runs.
     pub(super) run: Option<u64>,
@@ -74,7 +75,7 @@ pub(super) struct SimulatedMachine {
     pub(super) is_always_sick: bool,
     /// Settings with which the check fails on this machine alone.
     pub(super) sick_with: Option<ModelSettings>,
-    /// A frozen machine has no contact, either.
+    /// Until when the machine is frozen. A frozen machine also has no contact with the store.
     pub(super) frozen_until: Time,
     pub(super) cut_until: Time,
     pub(super) start_time: Duration,
@@ -87,23 +88,23 @@ pub(super) struct SimulatedFleet {
     pub(super) limits: HealthLimits,
     pub(super) store: ModelStore,
     pub(super) machines: Vec<SimulatedMachine>,
-    /// By the value of the settings.
+    /// The service's behavior, indexed by [`ModelSettings::value`].
     pub(super) behaviors: Vec<ServiceBehavior>,
     pub(super) dependency_down_until: Time,
     /// While any machine has these settings, all commands crash.
     pub(super) exhausting: Option<ModelSettings>,
-    /// The exit code of those crashes.
+    /// The exit code of commands in the crash loop scenario.
     pub(super) crash_code: u8,
     /// Whether a check hangs until its timeout while the dependency is down.
     do_checks_hang: bool,
     pub(super) backup: Option<ModelStore>,
     pub(super) waiter: Option<SimulatedWaiter>,
-    /// When the lock was last wanted for long enough that the waiter must have seen it.
+    /// When the lock was last busy for so long that the simulated `wait rollout` must have noticed.
     pub(super) lock_busy_at: Time,
     lock_wanted_since: Time,
     pub(super) checker: PropertyChecker,
     agenda: BTreeMap<(Time, u64), (usize, MachineOccurrence)>,
-    /// When the claims end that nobody renews.
+    /// For each lock claim that is no longer renewed, by token: when it ends.
     lapses: BTreeMap<u64, Time>,
     counter: u64,
     shows_events: bool,
@@ -156,7 +157,7 @@ impl SimulatedFleet {
         Duration::from_millis(self.rng.random_range(0..=millis))
     }
 
-    /// A number that no earlier call has returned.
+    /// Returns a unique, increasing number.
     pub(super) fn next_number(&mut self) -> u64 {
         self.counter += 1;
         self.counter
@@ -182,13 +183,13 @@ impl SimulatedFleet {
             let planned_at = self.agenda.first_key_value().map(|((at, _), _)| *at);
             let lapse = self.lapses.iter().map(|(token, at)| (*at, *token)).min();
             let wait_at = self.waiter.as_ref().map(|waiter| waiter.look_at);
-            let times = [tick.map(|it| it.0), planned_at, lapse.map(|it| it.0), wait_at];
+            let times = [tick.map(|tick| tick.0), planned_at, lapse.map(|lapse| lapse.0), wait_at];
             let next = times.into_iter().flatten().fold(end, Time::min);
             self.now = self.now.max(next);
             self.check_recorded();
             if next == end {
                 return;
-            } else if let Some((_, token)) = lapse.filter(|it| it.0 == next) {
+            } else if let Some((_, token)) = lapse.filter(|lapse| lapse.0 == next) {
                 self.lapse(token);
             } else if planned_at == Some(next) {
                 let (_, (at, what)) = self.agenda.pop_first().unwrap();
@@ -223,7 +224,7 @@ impl SimulatedFleet {
             | MachineOccurrence::Claim(_) => machine.frozen_until,
         };
         if waits_until > self.now {
-            // Links return a little after each other.
+            // After a partition, the machines' links don't all recover at the same moment.
             let spread = if machine.frozen_until < waits_until { 1_000 } else { 0 };
             let delay = waits_until.since(self.now) + self.up_to(spread);
             return self.after(delay, at, what);
@@ -286,11 +287,12 @@ impl SimulatedFleet {
         self.start_command(at, settings);
     }
 
-    /// The process is gone. Its claim stays until its lease ends, unless it was released.
+    /// Kills the machine's process. Unless its lock claim was released, that stays until its lease
+    /// expires.
     pub(super) fn end_process(&mut self, at: usize, downtime: Duration) {
         self.agenda.retain(|_, (machine, _)| *machine != at);
         self.stop_renewing_report(at);
-        if let Some(token) = self.machines[at].process.take().and_then(|it| it.claim) {
+        if let Some(token) = self.machines[at].process.take().and_then(|process| process.claim) {
             self.lapses.entry(token).or_insert(self.now + LOCK_TTL);
         }
         if !self.machines[at].is_retired {
@@ -308,7 +310,9 @@ impl SimulatedFleet {
             self.show((at, &action));
             self.check_action(at, &action);
             match action {
-                RolloutAction::Request(it) => self.soon(at, MachineOccurrence::Request(it)),
+                RolloutAction::Request(request) => {
+                    self.soon(at, MachineOccurrence::Request(request));
+                }
                 RolloutAction::Lock => {
                     let token = self.store.next_revision();
                     self.process(at).claim = Some(token);
@@ -345,7 +349,7 @@ impl SimulatedFleet {
         self.renew_report(at);
     }
 
-    /// As the reporter does: puts the key of the process if it is new or missing.
+    /// Stores the process's report if it is new or missing, as the real `ProcessReporter` does.
     fn renew_report(&mut self, at: usize) {
         if !self.has_contact(at) {
             return;
@@ -420,7 +424,7 @@ impl SimulatedFleet {
     }
 
     fn serve(&mut self, at: usize, request: StoreRequest) {
-        // A write may arrive just before the link fails.
+        // Sometimes a request reaches the store although its reply is lost.
         let arrives = self.has_contact(at) || self.rng.random_bool(0.1);
         let reply = arrives.then(|| self.execute(at, request)).filter(|_| self.has_contact(at));
         let delay = if reply.is_some() { self.up_to(40) } else { REQUEST_TIMEOUT };
@@ -446,7 +450,7 @@ impl SimulatedFleet {
         reply
     }
 
-    /// Tells the watches.
+    /// Simulates the watches: notifies all processes and `wait rollout` of a change.
     pub(super) fn notify(&mut self) {
         if let Some(waiter) = &mut self.waiter {
             waiter.look_at = self.now;
@@ -476,22 +480,22 @@ impl SimulatedFleet {
         self.lapses.entry(token).or_insert(self.now + delay);
     }
 
-    /// A machine loses contact. If that lasts, its claim ends.
+    /// Cuts a machine off from the store. Its lock claim ends if that lasts for the lock's TTL.
     pub(super) fn cut(&mut self, at: usize, duration: Duration) {
         let until = self.machines[at].cut_until.max(self.now + duration);
         self.machines[at].cut_until = until;
-        let claim = self.machines[at].process.as_ref().and_then(|it| it.claim);
+        let claim = self.machines[at].process.as_ref().and_then(|process| process.claim);
         if let Some(token) = claim.filter(|_| until.since(self.now) >= LOCK_TTL) {
             self.lapses.entry(token).or_insert(self.now + LOCK_TTL);
         }
         self.stop_renewing_report(at);
-        // A watch that begins again counts as a change.
+        // After the outage the watch restarts, which the process sees as a change.
         if self.machines[at].process.is_some() {
             self.after(duration, at, MachineOccurrence::Event(RolloutEvent::Changed));
         }
     }
 
-    /// The cluster is gone with all its leases, and each process learns that of its own claim.
+    /// Ends all lock claims because the cluster was replaced, and notifies their processes.
     pub(super) fn drop_claims(&mut self) {
         self.lapses.clear();
         self.agenda.retain(|_, (_, what)| {
@@ -501,7 +505,8 @@ impl SimulatedFleet {
         for at in 0..self.machines.len() {
             let process = self.machines[at].process.as_mut();
             if let Some(claim) = process.and_then(|process| process.claim.as_mut()) {
-                // The new cluster may give the same token to somebody else.
+                // Use an impossible token, because the new cluster may issue the old one to another
+                // process.
                 *claim = u64::MAX - at as u64;
                 let loss = MachineOccurrence::Loss(*claim);
                 self.soon(at, loss);
@@ -511,15 +516,18 @@ impl SimulatedFleet {
 
     fn lapse(&mut self, token: u64) {
         self.lapses.remove(&token);
-        let Some(rank) = self.store.claims.iter().position(|it| it.token == token) else { return };
+        let Some(rank) = self.store.claims.iter().position(|claim| claim.token == token) else {
+            return;
+        };
         let ended = self.store.claims.remove(rank);
         if self.now.since(self.lock_wanted_since) > FINAL_POLL * 2 {
-            // The waiter counts from its first look that finds the lock free.
+            // `wait rollout` measures how long the lock is free from the first read that finds it
+            // so.
             self.lock_busy_at = self.now;
         }
         let next = self.store.claims.first().copied().filter(|_| rank == 0);
         let loss = (ended.machine, MachineOccurrence::Loss(token));
-        let grant = next.map(|it| (it.machine, MachineOccurrence::Grant(it.token)));
+        let grant = next.map(|claim| (claim.machine, MachineOccurrence::Grant(claim.token)));
         for (at, what) in [loss].into_iter().chain(grant) {
             if self.machines[at].process.is_some() {
                 self.soon(at, what);

@@ -1,4 +1,4 @@
-//! Replaces the cluster under running processes.
+//! Simulates that the cluster is rebuilt or restored while the processes keep running.
 
 use rand::RngExt;
 
@@ -7,8 +7,9 @@ use crate::cmd::jobs::exec::rollout::simulation::store::{ModelSettings, ModelSto
 use crate::support::rollout::records::StoredRecords;
 
 impl SimulatedFleet {
-    /// Creates the cluster anew, with lower or higher revisions, and with the current or earlier
-    /// settings. With `is_imported`, it also gets the records, as after `export` and `import`.
+    /// Replaces the cluster with a new one that has lower or higher revisions, and the current or
+    /// earlier settings. With `is_imported`, the rollout's records are copied too, as by `export`
+    /// and `import`.
     pub(super) fn rebuild_cluster(&mut self, is_imported: bool) {
         let highest = [1, self.store.revision(), self.store.revision() * 2];
         let highest = highest[self.rng.random_range(..highest.len())];

@@ -1,4 +1,5 @@
-//! A model of the store: a prefix with its history, the three records, the processes, and the lock.
+//! A model of the store: the history of one prefix, and a rollout's records, process reports and
+//! lock.
 
 mod real_node;
 
@@ -19,15 +20,15 @@ use crate::term::error::CliError;
 
 const PREFIX: &str = "app/";
 
-/// A node answers for skipped revisions that are this close to the next write. Its own margin is
-/// larger, like its gaps.
+/// A restore skips revisions. A node still serves reads at skipped revisions that are this close to
+/// the next write. A real node's margin and gaps are larger.
 const GAP_MARGIN: u64 = 100;
 
-/// What the prefix holds. The value decides how the service behaves.
+/// The model of the keys below the prefix. `value` selects how the simulated service behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ModelSettings {
     pub(super) value: usize,
-    /// A second key, so that some changes are only a deletion.
+    /// Whether a second key exists, so that some changes consist only of a deletion.
     pub(super) has_extra: bool,
     pub(super) is_invalid: bool,
 }
@@ -45,18 +46,18 @@ impl ModelSettings {
     }
 }
 
-/// A claim to the lock.
+/// A machine that holds or waits for the rollout's lock.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ModelClaim {
     pub(super) token: u64,
     pub(super) machine: usize,
 }
 
-/// The key of a process.
+/// The key in which a process reports its state and health.
 #[derive(Debug, Clone)]
 pub(super) struct ModelReport {
     pub(super) report: Written<ProcessReport>,
-    /// `None` while its lease is being renewed.
+    /// When the key expires; `None` while its lease is being renewed.
     pub(super) expires_at: Option<Time>,
 }
 
@@ -69,26 +70,26 @@ pub(super) struct ModelStore {
     gaps: Vec<Range<u64>>,
     /// The revisions at which any key was written or deleted.
     writes: BTreeSet<u64>,
-    /// Each change by its revision, with the revision of the last write.
+    /// The settings after each change, by revision, with the highest `mod_revision` of their keys.
     history: BTreeMap<u64, (ModelSettings, u64)>,
-    /// The revision of the last write to the key of the value.
+    /// The revision of the last write to the key that holds [`ModelSettings::value`].
     value_written_at: u64,
     /// Each version of the key `good`; `None` for a deletion.
     good_history: BTreeMap<u64, Option<RolloutRecord>>,
     pub(super) stored: StoredRecords,
-    /// By the name of the process.
+    /// The processes' reports, by process name.
     pub(super) reports: BTreeMap<String, ModelReport>,
-    /// The first one holds the lock.
+    /// The lock's queue. The first claim holds the lock.
     pub(super) claims: Vec<ModelClaim>,
 }
 
 impl ModelStore {
-    /// A cluster without keys, which has reached this revision.
+    /// Creates a cluster without keys, at `revision`.
     pub(super) fn new(cluster: u64, revision: u64) -> Self {
         Self { cluster, revision, ..Self::default() }
     }
 
-    /// A new cluster with the contents of this one. Its revisions continue at `next`.
+    /// Returns a new cluster that is restored from this one. Its revisions continue at `next`.
     pub(super) fn restored(mut self, cluster: u64, next: u64) -> Self {
         let last_write = self.writes.last().unwrap();
         self.gaps.push(last_write + 1..next);
@@ -117,23 +118,24 @@ impl ModelStore {
         self.at(self.revision).unwrap()
     }
 
-    /// Unlike a process, the checks can read what is compacted. `None` before the first key.
+    /// Returns the settings at `revision`, even if it is compacted; `None` before the first key.
     pub(super) fn at(&self, revision: u64) -> Option<ModelSettings> {
         self.history.range(..=revision).next_back().map(|(_, (settings, _))| *settings)
     }
 
-    /// The earlier and the current settings.
+    /// Returns all settings in the order of their changes, ending with the current ones.
     pub(super) fn past(&self) -> Vec<ModelSettings> {
         self.history.values().map(|(settings, _)| *settings).collect()
     }
 
     pub(super) fn is_change(&self, revision: u64) -> bool {
-        // A change that a gap hides is named by a revision after that gap.
+        // A change just before a restore's gap may be identified by a revision after the gap.
         let follows_gap = self.gaps.iter().any(|gap| gap.end <= revision);
         self.history.contains_key(&revision) || revision <= self.floor || follows_gap
     }
 
-    /// The state that a record names, unless the record is foreign or its revision was skipped.
+    /// Returns the settings that a record names; `None` if it is from another cluster, or a restore
+    /// has skipped its revision.
     pub(super) fn named_by(
         &self,
         record: &RolloutRecord,
@@ -148,14 +150,15 @@ impl ModelStore {
         self.named_by(self.stored.records.good.as_ref()?, self.stored.mod_revisions[0])
     }
 
-    /// The state that `good` has named before its present one, even if that is compacted.
+    /// Returns the state that `good` named before its present one, even if that is compacted.
     pub(super) fn previous_good(&self) -> Option<ModelSettings> {
         let versions = self.good_history.iter().rev();
         let mut states = versions.map(|(at, record)| self.named_by(record.as_ref()?, *at));
         states.find(|state| *state != self.good())?
     }
 
-    /// Whether `failed` names the current state, and compaction has not taken that knowledge.
+    /// Whether `failed` names the current state, and a process can still tell that despite
+    /// compaction.
     pub(super) fn is_halted(&self) -> bool {
         self.stored.records.failed.as_ref().is_some_and(|failed| {
             let is_unchanged = self.history.range(failed.revision + 1..).next().is_none();
@@ -164,7 +167,8 @@ impl ModelStore {
         })
     }
 
-    /// Whether `failed` names the current state. A process may know that from before a compaction.
+    /// Whether `failed` names the current state, even if only a process that read it before a
+    /// compaction can tell.
     pub(super) fn is_failed_current(&self) -> bool {
         let failed = self.stored.records.failed.as_ref();
         let named = failed.and_then(|failed| self.named_by(failed, self.stored.mod_revisions[2]));
@@ -185,7 +189,7 @@ impl ModelStore {
         self.floor = self.next_write();
     }
 
-    /// Whether the records were unchanged.
+    /// Replaces the records. Returns `false` and writes nothing if they have changed since `old`.
     pub(super) fn replace(&mut self, old: &StoredRecords, new: &RolloutRecords) -> bool {
         if old.mod_revisions != self.stored.mod_revisions {
             return false;
@@ -214,7 +218,7 @@ impl ModelStore {
         self.reports.retain(|_, report| report.expires_at.is_none_or(|at| now < at));
     }
 
-    /// Fails as a node does for a read at this revision.
+    /// Returns the error with which a real node would refuse a read at `revision`, if any.
     fn check_readable(&self, revision: u64) -> Result<(), CliError> {
         if revision > self.revision {
             return Err(Failure::bad_request("that revision does not exist yet").into());

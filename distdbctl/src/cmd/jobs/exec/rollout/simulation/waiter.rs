@@ -1,4 +1,4 @@
-//! `wait rollout` as an actor of the simulation, and the checks of property 5.
+//! Simulates `wait rollout`, and checks that its results are accurate (property 5).
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use crate::support::rollout::observer::RolloutObserver;
 use crate::support::rollout::progress::{ProgressTracker, RolloutProgress};
 use crate::support::rollout::records::ReportedHealth;
 
-/// The waiter's `--timeout`.
+/// The `--timeout` of the simulated `wait rollout`.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// A process has repaired its report this long after it has regained contact.
+/// A process updates its report within this time after it regains contact with the store.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(7);
 
 pub(super) struct SimulatedWaiter {
@@ -21,7 +21,7 @@ pub(super) struct SimulatedWaiter {
     began_at: Time,
     pub(super) look_at: Time,
     warnings: Vec<String>,
-    /// The processes that lagged at its first look.
+    /// The processes that were behind when the wait first read the rollout.
     lagged: Option<Vec<String>>,
 }
 
@@ -63,7 +63,7 @@ impl SimulatedFleet {
         }
     }
 
-    /// Once all machines have a working state, a wait for it ends.
+    /// Asserts that `wait rollout` ends if the current state is already `good`.
     pub(super) fn check_wait_ends(&mut self) {
         if self.store.good() == Some(self.store.current()) {
             self.start_waiter();

@@ -1,5 +1,5 @@
-//! Gives the model store and a real node the same history, and compares their answers. A model
-//! that answers otherwise than a node would hide faults from the simulation.
+//! Applies the same changes to the model store and to a real node, and compares their answers. A
+//! model that differs from a node would hide bugs from the simulation.
 
 use std::env;
 use std::fmt::Debug;
@@ -42,7 +42,8 @@ fn the_model_store_answers_as_a_real_node_does() {
     let _waiter = pair.claim_lock();
 }
 
-/// Each of its changes goes to both stores, and then compares all reads.
+/// A real node and the model store. Each change is applied to both, and then all reads are
+/// compared.
 struct StorePair {
     directory: TempDir,
     daemon: Daemon,
@@ -112,7 +113,8 @@ impl StorePair {
         self.compare();
     }
 
-    /// The first claim is granted, and the others wait for as long as the returned client lives.
+    /// Adds a claim to the lock. The first is granted; later ones wait while the returned client
+    /// lives.
     fn claim_lock(&mut self) -> CliNodeClient {
         let lease = self.ctl("lease grant 1h");
         let claim = json!({"op": "lock", "name": "rollout/web/lock", "lease": lease.trim()});
@@ -150,7 +152,7 @@ impl StorePair {
         assert_same("records", real.read_records(), model.read_records());
         assert_same("lock", real.read_lock(), model.read_lock());
         assert_same("processes", real.read_processes(), model.read_processes());
-        // The model names its variables without the prefix.
+        // Don't compare the variables: the model names them without the prefix.
         let keys = |state: PrefixState| (state.revision, state.written_at, state.values);
         assert_same("state", real.read_state(None).map(keys), model.read_state(None).map(keys));
         if let Some(state) = self.earlier_state.replace(model.read_state(None).unwrap()) {
@@ -167,7 +169,7 @@ impl StorePair {
     }
 }
 
-/// Errors are the same if their codes are, and the revisions at which they say to go on.
+/// Asserts that two results are equal. Errors are compared only by code and compaction revision.
 #[track_caller]
 fn assert_same<T: PartialEq + Debug>(
     what: &str,
@@ -198,7 +200,7 @@ fn ctl(directory: &Path, line: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// One of our programs, from `DISTDB_BIN` or from the profile of this test.
+/// Returns a command for one of our binaries, from `DISTDB_BIN` or from this test's build profile.
 fn program(name: &str, directory: &Path) -> Command {
     let beside_test = || env::current_exe().unwrap().ancestors().nth(2).unwrap().to_owned();
     let programs = env::var_os("DISTDB_BIN").map_or_else(beside_test, PathBuf::from);
