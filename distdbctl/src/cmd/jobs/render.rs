@@ -1,7 +1,7 @@
 //! `render`: keeps a file up to date with keys.
 //!
-//! Each pass gets a snapshot of the keys from a [`KeyFollower`], fills the [`template_file`] with
-//! it, and gives the text to the [`output_file`].
+//! Each pass gets a snapshot of the keys from a [`KeyFollower`], renders the [`template_file`] with
+//! it, and writes the result to the [`output_file`].
 
 mod flags;
 mod output_file;
@@ -27,18 +27,18 @@ use crate::term::output::CliOutputStreams;
 
 pub(crate) use flags::RenderArgs;
 
-/// The first and the longest pause before a write, a check or a reload is tried again.
+/// The initial and the maximum backoff before a failed write, check or reload is retried.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
 
-/// How often we look whether the file was deleted.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+/// The interval for polling whether the output file was deleted.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) fn render(
     globals: &GlobalFlags,
     args: &RenderArgs,
     output: &mut CliOutputStreams,
 ) -> Result<CliExitCode, CliError> {
-    // Before inherited descriptors are closed: the template may be one.
+    // Load the template first: it may be an inherited descriptor, which the next step closes.
     let source = TemplateFile::load(args, output)?;
     let target = RenderOutputFile::new(args)?;
     let keys = KeyFollower::new(globals, source.selections(), args.first_read)?;
@@ -59,21 +59,22 @@ pub(crate) fn render(
     if args.once { render_loop.once(output) } else { render_loop.follow(output) }
 }
 
-/// The state of `render` that lasts from one pass to the next.
+/// The state that `render` keeps between passes. A pass reads the keys and updates the output file.
 struct RenderLoop<'a> {
     args: &'a RenderArgs,
     source: TemplateFile,
     target: RenderOutputFile<'a>,
     keys: KeyFollower,
-    /// For the check and the reload.
+    /// Runs the `--check` and `--reload` commands.
     runner: ChildCommandRunner<'a>,
-    /// From the first node that has answered, so that `node` stays the same after a failover.
+    /// The `hello` of the first node that answered. It is kept so that the template's `node`
+    /// variable stays the same after a failover.
     hello: Option<Hello>,
-    /// Whether no pass has come to its end yet.
+    /// `true` until the first pass has completed.
     is_first: bool,
-    /// When to try again what has failed, and the pause before that.
+    /// When to retry a failed pass, and the current backoff.
     retry: Option<(Instant, Duration)>,
-    /// The warning that was last printed.
+    /// The last printed warning, kept so that it is not repeated.
     last_warning: Option<String>,
 }
 
@@ -108,7 +109,8 @@ impl RenderLoop<'_> {
                 }
             }
             let is_restored = self.target.restore(self.source.mode(), output);
-            // Without a majority, the watches may not begin.
+            // The start of the watches normally triggers the first pass. Without a majority they
+            // may never start, so a first pass that may read stale keys does not wait for them.
             let is_due = self.retry.is_some_and(|(at, _)| at <= Instant::now())
                 || self.is_first && self.args.first_read.may_be_stale();
             if cause == ChangeWaitOutcome::Changed || has_hung_up || is_restored || is_due {
@@ -117,9 +119,10 @@ impl RenderLoop<'_> {
         }
     }
 
-    /// Waits for a change, and then for the end of its burst; or until it is time to look again.
+    /// Waits for a change, and then until the changes settle. Also returns when a retry or a poll
+    /// of the output file is due.
     fn wait(&mut self, output: &CliOutputStreams) -> Result<ChangeWaitOutcome, CliError> {
-        let look_at = Instant::now() + LOOK_PAUSE;
+        let look_at = Instant::now() + POLL_INTERVAL;
         let until = self.retry.map_or(look_at, |(at, _)| at.min(look_at));
         let cause = self.keys.wait(until, self.runner.signals, output)?;
         let latest = Instant::now() + self.args.settle * 10;
@@ -134,9 +137,11 @@ impl RenderLoop<'_> {
         Ok(cause)
     }
 
-    /// Brings the file up to date, or says why it can't. Fails only if waiting would not help.
+    /// Brings the output file up to date, or prints why it can't. Returns an error only if retrying
+    /// would not help.
     fn pass(&mut self, output: &mut CliOutputStreams) -> Result<(), CliError> {
-        let pause = self.retry.take().map_or(RETRY_PAUSES.0, |(_, it)| RETRY_PAUSES.1.min(it * 2));
+        let pause =
+            self.retry.take().map_or(RETRY_PAUSES.0, |(_, pause)| RETRY_PAUSES.1.min(pause * 2));
         let file = self.target.name();
         let (warning, needs_retry) = match self.fill(output) {
             Ok(text) => {
@@ -160,7 +165,7 @@ impl RenderLoop<'_> {
         Ok(())
     }
 
-    /// Reads the keys and fills the template. From then on, the keys that it has read are watched.
+    /// Reads the keys and renders the template. From then on, the keys that it used are watched.
     fn fill(&mut self, output: &CliOutputStreams) -> Result<Vec<u8>, RenderError> {
         let mut client = self.keys.client();
         let hello = match self.hello.take() {
@@ -179,7 +184,8 @@ impl RenderLoop<'_> {
         filled
     }
 
-    /// Returns a warning if the update failed, but may succeed later.
+    /// Checks, writes and reloads the output file. Returns a warning if that failed but may succeed
+    /// later.
     fn deliver(
         &mut self,
         text: Vec<u8>,
@@ -191,7 +197,8 @@ impl RenderLoop<'_> {
             Ok(RenderWriteOutcome::ReloadFailed(exit)) => {
                 Ok(Some(format!("the reload failed with exit code {}; retrying", exit.code())))
             }
-            // At the start it is a mistake; later, a full disk.
+            // In the first pass, an unwritable file is a configuration error. Later it is probably
+            // temporary, such as a full disk.
             Err(error)
                 if error.code == CliErrorCode::Own(LocalErrorCode::Output) && !self.is_first =>
             {

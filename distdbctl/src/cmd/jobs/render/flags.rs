@@ -51,16 +51,18 @@ impl RenderArgs {
 }
 
 fn mode(text: &str) -> Result<u32, String> {
-    // To chmod, a leading plus means to add permissions.
+    // Refuse a leading `+`, which `from_str_radix` accepts: to chmod, it means adding permissions.
     let mode = u32::from_str_radix(text, 8).ok().filter(|_| !text.starts_with('+'));
     mode.filter(|mode| *mode <= 0o7777).ok_or("expected an octal mode, such as 640".to_owned())
 }
 
-/// `USER`, `USER:GROUP`, `:GROUP`, or `USER:` for the user's login group; by name or by number.
+/// Parses `--owner`: `USER`, `USER:GROUP`, `:GROUP`, or `USER:` for the user's login group. Users
+/// and groups are names or numeric ids.
 fn owner(text: &str) -> Result<FileOwner, String> {
-    let (user, group) = text.split_once(':').map_or((text, None), |(user, it)| (user, Some(it)));
+    let (user, group) =
+        text.split_once(':').map_or((text, None), |(user, group)| (user, Some(group)));
     let uid = (!user.is_empty()).then(|| {
-        let named = User::from_name(user).ok().flatten().map(|it| it.uid.as_raw());
+        let named = User::from_name(user).ok().flatten().map(|user| user.uid.as_raw());
         named.or(number(user)).ok_or(format!("there is no user {user}"))
     });
     let uid = uid.transpose()?;
@@ -72,14 +74,15 @@ fn owner(text: &str) -> Result<FileOwner, String> {
             Some(known.ok_or(format!("user {user} has no login group"))?.gid.as_raw())
         }
         (_, Some(group)) => {
-            let named = Group::from_name(group).ok().flatten().map(|it| it.gid.as_raw());
+            let named = Group::from_name(group).ok().flatten().map(|group| group.gid.as_raw());
             Some(named.or(number(group)).ok_or(format!("there is no group {group}"))?)
         }
     };
     Ok(FileOwner { uid, gid })
 }
 
-/// To chown(2), the greatest number means no change.
+/// Parses a numeric user or group id. `u32::MAX` is refused, because chown(2) takes it as "no
+/// change".
 fn number(text: &str) -> Option<u32> {
     text.parse().ok().filter(|number| *number != u32::MAX)
 }
@@ -90,7 +93,7 @@ mod tests {
 
     #[test]
     fn an_owner_is_read_as_chown_does() {
-        let read = |text| owner(text).ok().map(|it| (it.uid, it.gid));
+        let read = |text| owner(text).ok().map(|owner| (owner.uid, owner.gid));
         assert_eq!(read("root"), Some((Some(0), None)));
         assert_eq!(read("root:"), Some((Some(0), Some(0))));
         assert_eq!(read("70001:root"), Some((Some(70_001), Some(0))));

@@ -1,4 +1,4 @@
-//! The output file, and the commands that validate it and reload its reader.
+//! The output file of `render`, and the `--check` and `--reload` commands that run when it changes.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -17,22 +17,23 @@ use crate::term::exit::CliExitCode;
 use crate::term::inherited;
 use crate::term::output::CliOutputStreams;
 
-/// FILE.
+/// The destination of `render`: its FILE argument.
 #[derive(Debug)]
 pub(super) struct RenderOutputFile<'a> {
     args: &'a RenderArgs,
     kind: RenderOutputFileKind,
     /// The last text that the check has accepted and that was written.
     written: Option<Vec<u8>>,
-    /// The owner and the mode that the file had when it was last seen.
+    /// The file's last known owner and mode, which are restored if it is deleted.
     seen: FilePermissions,
-    /// Whether the last reload has failed, or a stream has got a new text. A file also notes a
-    /// pending reload on the disk: see [`mark_of`].
+    /// Whether the last reload failed, or new text was written to a stream. For a regular file, a
+    /// pending reload is also recorded on disk: see [`reload_marker`].
     is_reload_due: bool,
-    /// Whether the last reload has taken the file away, as one does that moves it into place.
+    /// Whether the last reload command removed the file, for example by moving it into place.
     was_removed_by_reload: bool,
-    /// Whether the last attempt to write a deleted file again has failed.
-    is_lost: bool,
+    /// Whether the last attempt to recreate the deleted file failed, so that its error is printed
+    /// only once.
+    has_restore_failed: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,17 +44,18 @@ enum RenderOutputFileKind {
     Stream,
 }
 
-/// What has come of a text.
+/// The result of updating the output file with a rendered text.
 #[derive(Debug)]
 pub(super) enum RenderWriteOutcome {
     Done,
-    /// The check has failed, and nothing was written.
+    /// The `--check` command failed, and nothing was written.
     Rejected(CliExitCode),
     ReloadFailed(CliExitCode),
 }
 
 impl<'a> RenderOutputFile<'a> {
-    /// Closes the inherited descriptors, unless FILE is one.
+    /// Determines the kind of FILE, and closes the inherited descriptors unless FILE is one of
+    /// them.
     pub(super) fn new(args: &'a RenderArgs) -> Result<Self, CliError> {
         let path = &args.file;
         let destination = if path == Path::new("-") {
@@ -84,11 +86,11 @@ impl<'a> RenderOutputFile<'a> {
             seen: args.rights(),
             is_reload_due: false,
             was_removed_by_reload: false,
-            is_lost: false,
+            has_restore_failed: false,
         })
     }
 
-    /// For messages.
+    /// Returns the name of the output for use in messages.
     pub(super) fn name(&self) -> String {
         match self.kind {
             RenderOutputFileKind::Stdout => "the output".to_owned(),
@@ -98,7 +100,8 @@ impl<'a> RenderOutputFile<'a> {
         }
     }
 
-    /// Checks, writes and reloads, unless the text is there already. A new file gets `mode`.
+    /// Checks and writes `text` unless the file already contains it, and runs the reload if one is
+    /// due. A new file gets the permissions `mode`.
     pub(super) fn update(
         &mut self,
         text: Vec<u8>,
@@ -118,7 +121,7 @@ impl<'a> RenderOutputFile<'a> {
         } else if runner.signals.ending().is_some() {
             return Ok(RenderWriteOutcome::Rejected(verdict));
         }
-        // After a rejection, that of an earlier text may still be due.
+        // Even if this text was rejected, the reload for an earlier text may still be due.
         Ok(match (verdict, self.reload_if_due(runner)?) {
             (CliExitCode::DONE, CliExitCode::DONE) => RenderWriteOutcome::Done,
             (CliExitCode::DONE, reload) => RenderWriteOutcome::ReloadFailed(reload),
@@ -126,8 +129,9 @@ impl<'a> RenderOutputFile<'a> {
         })
     }
 
-    /// Writes a deleted file again as it was, which needs no node. Returns whether that has made a
-    /// reload due. It has not if our own reload removed the file, or the two would never stop.
+    /// Recreates a deleted output file with its last text, without contacting a node. Returns
+    /// whether a reload is now due. None is due if the reload itself removed the file, because that
+    /// would loop for ever.
     pub(super) fn restore(&mut self, mode: u32, output: &CliOutputStreams) -> bool {
         let (true, Some(text)) = (self.is_missing(), &self.written) else { return false };
         let needs_reload = !self.was_removed_by_reload;
@@ -139,19 +143,19 @@ impl<'a> RenderOutputFile<'a> {
                 output.note(&format!("{} was deleted; writing it again", self.name()));
             }
             Ok(()) => self.was_removed_by_reload = false,
-            Err(_) if self.is_lost => {}
+            Err(_) if self.has_restore_failed => {}
             Err(error) => output.note(&error.message),
         }
-        self.is_lost = outcome.is_err();
+        self.has_restore_failed = outcome.is_err();
         outcome.is_ok() && needs_reload
     }
 
-    /// Whether FILE was deleted. If it is there, notes its owner and mode.
+    /// Whether the output file was deleted. If it exists, this also remembers its owner and mode.
     fn is_missing(&mut self) -> bool {
         match (self.kind, self.args.file.metadata()) {
-            (RenderOutputFileKind::File, Ok(it)) => {
-                let owner = FileOwner { uid: Some(it.uid()), gid: Some(it.gid()) };
-                self.seen = FilePermissions { mode: Some(it.mode() & 0o7777), owner };
+            (RenderOutputFileKind::File, Ok(metadata)) => {
+                let owner = FileOwner { uid: Some(metadata.uid()), gid: Some(metadata.gid()) };
+                self.seen = FilePermissions { mode: Some(metadata.mode() & 0o7777), owner };
                 false
             }
             (RenderOutputFileKind::File, Err(error)) => error.kind() == ErrorKind::NotFound,
@@ -159,19 +163,22 @@ impl<'a> RenderOutputFile<'a> {
         }
     }
 
-    /// Returns the exit code of the reload, if there was one.
+    /// Runs the `--reload` command if a reload is pending. Returns its exit code, or success if
+    /// none ran.
     pub(super) fn reload_if_due(
         &mut self,
         runner: &ChildCommandRunner<'_>,
     ) -> Result<CliExitCode, CliError> {
-        let mark = (self.kind == RenderOutputFileKind::File).then(|| mark_of(&self.args.file));
+        let mark =
+            (self.kind == RenderOutputFileKind::File).then(|| reload_marker(&self.args.file));
         let is_due = self.is_reload_due || mark.as_deref().is_some_and(Path::exists);
         let (Some(line), true) = (&self.args.reload, is_due) else { return Ok(CliExitCode::DONE) };
         let limit = CommandTimeLimit::begin("the reload", self.args.command_timeout);
         let exit = run(line, &self.args.file, limit, runner)?;
         self.is_reload_due = exit != CliExitCode::DONE;
         self.was_removed_by_reload = self.is_missing();
-        // The reload may have removed the mark itself, for example by emptying the directory.
+        // The reload may have removed the marker file itself, for example by emptying the
+        // directory.
         if let (CliExitCode::DONE, Some(mark)) = (exit, mark)
             && let Err(error) = fs::remove_file(&mark)
             && error.kind() != ErrorKind::NotFound
@@ -181,7 +188,8 @@ impl<'a> RenderOutputFile<'a> {
         Ok(exit)
     }
 
-    /// Returns the exit code of the check.
+    /// Replaces the regular file with `text` if it differs and `--check` accepts it. Returns the
+    /// check's exit code.
     fn replace(
         &self,
         text: &[u8],
@@ -189,7 +197,9 @@ impl<'a> RenderOutputFile<'a> {
         runner: &ChildCommandRunner<'_>,
     ) -> Result<CliExitCode, CliError> {
         let path = &self.args.file;
-        let fits = path.metadata().is_ok_and(|it| it.is_file() && self.args.rights().hold(&it));
+        let fits = path
+            .metadata()
+            .is_ok_and(|metadata| metadata.is_file() && self.args.rights().hold(&metadata));
         if fits && fs::read(path).is_ok_and(|old| old == text) {
             return Ok(CliExitCode::DONE);
         }
@@ -201,7 +211,8 @@ impl<'a> RenderOutputFile<'a> {
         Ok(verdict)
     }
 
-    /// Returns the exit code of the check.
+    /// Writes `text` to the stream if it is new and `--check` accepts it. Returns the check's exit
+    /// code.
     fn print(
         &mut self,
         text: &[u8],
@@ -229,11 +240,12 @@ impl<'a> RenderOutputFile<'a> {
         Ok(CliExitCode::DONE)
     }
 
-    /// The new file, beside the old one.
+    /// Writes `text` to a temporary file in the output file's directory, with its final
+    /// permissions.
     fn prepare(&self, text: &[u8], mode: u32) -> Result<AtomicFile, CliError> {
-        // Hidden, because the reader may take all files of the directory.
+        // Use a hidden name, because the consumer may load every file in the directory.
         let mut file = AtomicFile::begin_as(".", &self.args.file)?;
-        // First, since a write may clear the setuid bit.
+        // Write before setting the permissions, because a write may clear the setuid bit.
         file.write(text)?;
         let is_there = self.args.file.exists();
         file.keep_rights(if is_there { self.args.rights() } else { self.seen }, mode)?;
@@ -249,7 +261,7 @@ impl<'a> RenderOutputFile<'a> {
         let RenderArgs { template, file, .. } = self.args;
         let endings = ["j2", "jinja", "jinja2", "tmpl", "tpl", "template", "hbs", "in"];
         let has_ending =
-            template.extension().is_some_and(|its| endings.iter().any(|it| its == *it));
+            template.extension().is_some_and(|its| endings.iter().any(|ending| its == *ending));
         let name = match self.kind {
             RenderOutputFileKind::File => file.file_name(),
             RenderOutputFileKind::Stdout | RenderOutputFileKind::Stream if has_ending => {
@@ -259,12 +271,12 @@ impl<'a> RenderOutputFile<'a> {
         };
         let path = new.end_name_in(name.unwrap_or_default())?;
         let limit = CommandTimeLimit::begin("the check", self.args.command_timeout);
-        // What it prints are messages; our stdout may be the text.
+        // Send the check's output to stderr, because our stdout may carry the rendered text.
         run(&format!("exec >&2; {line}"), path, limit, runner)
     }
 
     fn install(&self, file: AtomicFile) -> Result<(), CliError> {
-        let mark = &mark_of(&self.args.file);
+        let mark = &reload_marker(&self.args.file);
         if self.args.reload.is_some() && !mark.exists() {
             let made = File::create_new(mark).and_then(|_| sync_name(mark));
             made.map_err(|error| unwritable(mark, &error))?;
@@ -273,21 +285,23 @@ impl<'a> RenderOutputFile<'a> {
     }
 }
 
-/// Runs a line of the shell with `DISTDB_FILE`.
+/// Runs a shell command with `DISTDB_FILE` set to `file`.
 fn run(
     line: &str,
     file: &Path,
     limit: CommandTimeLimit,
     runner: &ChildCommandRunner<'_>,
 ) -> Result<CliExitCode, CliError> {
-    // To nginx, for one, a relative path begins in its own directory.
+    // Pass an absolute path: some programs, such as nginx, resolve a relative one against their own
+    // directory.
     let absolute = path::absolute(file).ok().filter(|_| file != Path::new("-"));
     let variables = [("DISTDB_FILE", absolute.as_deref().unwrap_or(file))];
     runner.run_with_limit(&child::shell(line), &variables, limit)
 }
 
-/// The file that exists while a reload is due, so that it is not lost if we are killed.
-fn mark_of(path: &Path) -> PathBuf {
+/// Returns the path of the marker file that exists while a reload is pending, so that the reload
+/// still happens if `render` is killed and restarted.
+fn reload_marker(path: &Path) -> PathBuf {
     let name = [".".as_ref(), path.file_name().unwrap_or_default(), ".reload".as_ref()];
     path.with_file_name(name.into_iter().collect::<OsString>())
 }

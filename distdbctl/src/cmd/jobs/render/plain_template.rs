@@ -1,6 +1,6 @@
-//! The plain language of `render`: `{{KEY}}`, and `{{#each PREFIX}}…{{/each}}`. It is a small part
-//! of Handlebars, whose libraries can't take slashes in names, nor tell which keys a template
-//! needs.
+//! The plain template language of `render`: `{{KEY}}`, and `{{#each PREFIX}}…{{/each}}`. It is a
+//! small subset of Handlebars. Handlebars libraries are not used, because they neither accept
+//! slashes in names nor report which keys a template needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,14 +12,16 @@ use common::text::CONVERT_HINT;
 use crate::formats::template_syntax;
 use crate::term::error::CliError;
 
-/// The most missing keys that a message names.
+/// The maximum number of missing keys that an error message lists.
 const MISSING_MAX: usize = 5;
 
 #[derive(Debug)]
 pub(super) struct PlainTemplate {
-    /// Runs of parts. One with a prefix is repeated for each key with it.
+    /// The template's sections in order. A section with a prefix is an `{{#each}}` block, and is
+    /// repeated for each key with that prefix.
     runs: Vec<(Option<String>, Vec<TemplatePart>)>,
-    /// Tags that look like another language, with the message. They count if they have no keys.
+    /// Tags that look like the syntax of another template language, each with its error message.
+    /// The error is raised only if the tag matches no key.
     suspect_tags: Vec<(Selection, String)>,
 }
 
@@ -27,13 +29,13 @@ pub(super) struct PlainTemplate {
 enum TemplatePart {
     Text(Vec<u8>),
     Value(Key),
-    /// Of the key whose turn it is: what follows the prefix.
+    /// In an `{{#each}}` block: the current key, without the block's prefix.
     OwnName,
     OwnValue,
 }
 
 impl PlainTemplate {
-    /// The error names the line. Only the tags must be UTF-8.
+    /// Parses a template. An error message names the line. Only the tags need to be UTF-8.
     pub(super) fn parse(source: &[u8]) -> Result<Self, String> {
         let mut template = Self { runs: vec![(None, Vec::new())], suspect_tags: Vec::new() };
         let mut rest = source;
@@ -43,7 +45,7 @@ impl PlainTemplate {
                 rest = after;
                 continue;
             }
-            // In `{{{#each`, the first brace is text.
+            // In `{{{#each`, the first brace is literal text.
             let inner = after.strip_prefix(b"{").map(<[u8]>::trim_ascii_start).unwrap_or_default();
             if inner.starts_with(b"#each ") || inner.starts_with(b"/each}}") {
                 template.push(TemplatePart::Text([text, b"{"].concat()));
@@ -58,11 +60,12 @@ impl PlainTemplate {
                 tag.ok_or_else(|| wrong(r"{{ without }}; write \{{ for literal braces"))?;
             let tag = str::from_utf8(tag)
                 .map_err(|_| wrong(&format!("the tag is not UTF-8; {CONVERT_HINT}")))?;
-            // A line with nothing but the beginning or the end of a block leaves no line behind.
+            // A line that contains only the start or end tag of a block produces no output line.
             let is_block = tag.trim().starts_with('#') || tag.trim() == "/each";
             let (line_end, next_line) = split_once(after, "\n").unwrap_or((after, b""));
             let is_alone = is_block && lines().next().is_none_or(is_blank) && is_blank(line_end);
-            let indent = text.iter().rev().take_while(|it| is_alone && b" \t".contains(it)).count();
+            let indent =
+                text.iter().rev().take_while(|byte| is_alone && b" \t".contains(byte)).count();
             template.push(TemplatePart::Text(text[..text.len() - indent].to_owned()));
             let suspicion = template.add(tag.trim()).map_err(|why| wrong(&why))?;
             template
@@ -78,7 +81,8 @@ impl PlainTemplate {
         }
     }
 
-    /// Returns why the tag looks like another language, if it does.
+    /// Adds a tag to the template. If it looks like another template language, returns the keys
+    /// that it selects, and the error message to use if none exists.
     fn add(&mut self, tag: &str) -> Result<Option<(Selection, String)>, String> {
         match (tag, self.is_in_block()) {
             ("/each", true) => self.runs.push((None, Vec::new())),
@@ -110,8 +114,8 @@ impl PlainTemplate {
         Ok(None)
     }
 
-    /// Refuses the first tag that looks like another language and has no keys. If all have some,
-    /// they are meant as keys, and are not checked again.
+    /// Fails for the first tag that looks like another template language and matches no key. If all
+    /// such tags match keys, they are meant as keys, and are not checked again.
     pub(super) fn check_suspect_tags(
         &mut self,
         values: &BTreeMap<Key, Vec<u8>>,
@@ -133,7 +137,7 @@ impl PlainTemplate {
         self.runs.last_mut().expect("there is always a run").1.push(part);
     }
 
-    /// The keys that it needs.
+    /// Returns the keys and prefixes that the template uses.
     pub(super) fn selections(&self) -> Vec<Selection> {
         let prefixes =
             self.runs.iter().filter_map(|(prefix, _)| prefix.clone().map(Selection::Prefix));
@@ -147,7 +151,7 @@ impl PlainTemplate {
         prefixes.chain(keys).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// The text, or `not_found` with the keys that are missing.
+    /// Renders the template. Fails with `not_found`, naming the keys, if any are missing.
     pub(super) fn fill(&self, values: &BTreeMap<Key, Vec<u8>>) -> Result<Vec<u8>, CliError> {
         let mut text = Vec::new();
         let mut missing = BTreeSet::new();
@@ -201,7 +205,7 @@ mod tests {
         let values = values.map(|(key, value)| (Key::try_from(key).unwrap(), value.into())).into();
         let mut template = PlainTemplate::parse(source.as_bytes())?;
         template.check_suspect_tags(&values)?;
-        let text = template.fill(&values).map_err(|it| it.message)?;
+        let text = template.fill(&values).map_err(|error| error.message)?;
         Ok(String::from_utf8(text).unwrap())
     }
 
@@ -236,7 +240,7 @@ mod tests {
             ("{{#each web/}}\n{{else}}{{/each}}", "line 2: {{else}} is not supported"),
             ("{{! note }}", "line 1: comment tags are not supported"),
         ] {
-            assert!(filled(source).is_err_and(|it| it.starts_with(error)), "{source}");
+            assert!(filled(source).is_err_and(|message| message.starts_with(error)), "{source}");
         }
     }
 
@@ -247,12 +251,12 @@ mod tests {
             ; port | default(80); key('port'); toJSON .; ^web; & value; /if; else if x"#;
         for tag in tags.split(';').map(str::trim) {
             let refusal = filled(&format!("{{{{#each none/}}}}\n{{{{{tag}}}}}{{{{/each}}}}"));
-            assert!(refusal.is_err_and(|it| it.starts_with("line 2: ")), "{tag}");
+            assert!(refusal.is_err_and(|message| message.starts_with("line 2: ")), "{tag}");
         }
         for prefix in ["'web/'", "“web/”", "web/*", "web/~", "s in web/", "(ls web)", "web/ key=x"]
         {
             let refusal = filled(&format!("{{{{#each {prefix}}}}}{{{{/each}}}}"));
-            assert!(refusal.is_err_and(|it| it.starts_with("line 1: ")), "{prefix}");
+            assert!(refusal.is_err_and(|message| message.starts_with("line 1: ")), "{prefix}");
         }
     }
 

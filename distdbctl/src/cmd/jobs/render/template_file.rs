@@ -1,4 +1,4 @@
-//! The template's file, in either language.
+//! Loads the template file of `render`, in the plain language or in Jinja.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -18,7 +18,7 @@ use crate::support::key_snapshot::LazyKeyValueSnapshot;
 use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::output::CliOutputStreams;
 
-/// A larger file is probably not the template that was meant, and `/dev/zero` has no end.
+/// The size limit of a template. It catches a wrong file, or an endless one such as `/dev/zero`.
 const TEMPLATE_MIB_MAX: u64 = 64;
 
 /// A template that was read and parsed.
@@ -27,7 +27,7 @@ pub(super) struct TemplateFile {
     name: String,
     language: TemplateLanguage,
     mode: u32,
-    /// A pipe can be read only once.
+    /// Whether the template is a regular file. A pipe can't be read again on SIGHUP.
     is_file: bool,
 }
 
@@ -54,7 +54,9 @@ impl TemplateFile {
         }
         let text = text.map_err(unreadable)?;
         let target = args.file.metadata();
-        if own.is_file() && target.is_ok_and(|it| (it.dev(), it.ino()) == (own.dev(), own.ino())) {
+        if own.is_file()
+            && target.is_ok_and(|target| (target.dev(), target.ino()) == (own.dev(), own.ino()))
+        {
             return Err(CliError::usage("FILE is the template itself"));
         }
         let language = if args.jinja {
@@ -65,7 +67,7 @@ impl TemplateFile {
         Ok(Self { name, language, mode: own.mode() & 0o777, is_file: own.is_file() })
     }
 
-    /// After a failure, it is as it was.
+    /// Reloads the template from its file. On an error, the previous template stays in use.
     pub(super) fn load_again(
         &mut self,
         args: &RenderArgs,
@@ -79,12 +81,12 @@ impl TemplateFile {
         Ok(())
     }
 
-    /// The mode of its file.
+    /// Returns the permission bits of the template's file.
     pub(super) fn mode(&self) -> u32 {
         self.mode
     }
 
-    /// The keys that it is known to need before it is filled.
+    /// Returns the keys and prefixes that are known to be needed before rendering; none for Jinja.
     pub(super) fn selections(&self) -> Vec<Selection> {
         match &self.language {
             TemplateLanguage::Plain(template) => template.selections(),
@@ -92,7 +94,7 @@ impl TemplateFile {
         }
     }
 
-    /// The text, and the snapshot with what was read for it.
+    /// Renders the template. Also returns the snapshot, which then holds the keys that were read.
     pub(super) fn fill(
         &mut self,
         mut snapshot: LazyKeyValueSnapshot,
@@ -139,7 +141,7 @@ fn fill_plain(
             snapshot.expect(key);
         }
     }
-    // Prefixes come first, so that the keys below them need no request of their own.
+    // Read the prefixes first, so that single keys below them need no request of their own.
     for selection in selections.iter().rev() {
         snapshot.read(selection).map_err(RenderError::Read)?;
     }
