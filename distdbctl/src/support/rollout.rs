@@ -1,5 +1,5 @@
-//! The keys below `rollout/NAME/`, for `exec --rollout` and for the commands that report on it.
-//! The rules by which they change are in [`exec`](crate::cmd::jobs::exec).
+//! The keys below `rollout/NAME/`, for `exec --rollout` and for the commands that report on it. The
+//! `rollout` module of [`exec`](crate::cmd::jobs::exec) has the rules by which they change.
 //!
 //! | key | value |
 //! |---|---|
@@ -8,7 +8,7 @@
 //! | `units/LEASE` | a [process](records::ProcessReport); no process depends on it |
 //! | `units/crashes/HOST` | for some minutes, a [count of crashes](records::CrashCount) |
 //!
-//! The lock `rollout/NAME/lock` orders the turns.
+//! The lock `rollout/NAME/lock` makes the processes restart one at a time, each in its *turn*.
 
 pub(crate) mod halts;
 pub(crate) mod observer;
@@ -21,24 +21,28 @@ pub(crate) mod view;
 
 use std::time::Duration;
 
-/// A lock can't be watched. While it matters, we look again after this long without a change.
+/// The interval for polling the rollout's lock while its holder matters, because a lock can't be
+/// watched.
 pub(crate) const LOCK_POLL: Duration = Duration::from_secs(5);
 
-/// Within this time, all processes that have contact queue for a state that needs their turn.
+/// Within this time after a change, every connected process that needs a restart has queued for the
+/// rollout's lock.
 pub(crate) const QUEUE_TIME: Duration = Duration::from_secs(3);
 
-/// The prefix of all rollouts.
+/// The key prefix of all rollouts.
 const ROLLOUTS: &str = "rollout/";
 
-/// It sorts after the records, so that reading those does not cost more in a larger fleet.
+/// The prefix of the processes' keys within a rollout. It sorts after `good`, `trying` and
+/// `failed`, so that those can be listed without reading a key for each process.
 pub(crate) const UNITS: &str = "units/";
 
-/// `rollout/NAME/`.
+/// Returns the key prefix of the rollout `name`: `rollout/NAME/`.
 pub(crate) fn directory(name: &str) -> String {
     format!("{ROLLOUTS}{name}/")
 }
 
-/// The rest of a record's key, which names the prefix if the record is set `apart` for it.
+/// Returns a record's key below `rollout/NAME/`: `name`, or `name/PREFIX` if `apart` gives a prefix
+/// that has its own records.
 pub(crate) fn record_name(name: &str, apart: Option<&str>) -> String {
     apart.map_or_else(|| name.to_owned(), |prefix| format!("{name}/{prefix}"))
 }

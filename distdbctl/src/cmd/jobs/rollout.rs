@@ -1,4 +1,4 @@
-//! `rollout` and `wait rollout`: how far a rollout is.
+//! `rollout` and `wait rollout`: show the progress of a rollout, or wait for its completion.
 
 mod report;
 
@@ -22,7 +22,7 @@ use crate::term::flags::GlobalFlags;
 use crate::term::outage::OutageReporter;
 use crate::term::output::CliOutputStreams;
 
-/// How often `wait` looks for a rollout whose first process may be starting.
+/// The interval at which `wait rollout` polls for a rollout that does not exist yet.
 const APPEARANCE_POLL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, ClapArgs)]
@@ -40,7 +40,8 @@ pub(crate) fn show(
     let mut reader = RolloutReader::open(&mut CliNodeClient::lasting(globals)?, &args.name)?;
     reader.warn_of_prefixes(output);
     let mut report = reader.read(true)?;
-    // Only successive looks show whether a sick process that lags is about to take its turn.
+    // A sick process that is behind may be about to take its turn. Poll until it is clear whether
+    // the rollout is complete without it.
     let give_up_at = Instant::now() + QUEUE_TIME + FINAL_POLL;
     while report.is_excusing && Instant::now() < give_up_at {
         thread::sleep(FINAL_POLL);
@@ -107,7 +108,8 @@ pub(crate) fn wait(
     }
 }
 
-/// Gives a rollout until then to appear with its prefix. A mistyped name must not wait for ever.
+/// Waits at most `until` for the rollout to exist and to have a known prefix. The limit keeps a
+/// mistyped name from waiting for ever.
 fn await_appearance(
     globals: &GlobalFlags,
     name: &str,

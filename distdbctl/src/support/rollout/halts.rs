@@ -1,7 +1,7 @@
-//! What other commands say about rollouts that are halted or unfinished.
+//! Warnings that other commands print about halted or unfinished rollouts.
 //!
-//! All of it is advice. So it reads the node's own copy, waits only briefly, and leaves out what it
-//! can't or may not read.
+//! The warnings are only advice. So this module uses stale reads with a short timeout, and ignores
+//! what it can't or may not read.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,25 +18,27 @@ use crate::term::quoting::quoted;
 
 const LOOKUP_MAX: Duration = Duration::from_secs(2);
 
-/// At most so many keys of processes are read for each rollout.
+/// The page size for listing rollouts. If a page ends among a rollout's process keys, the rest of
+/// those are skipped.
 const PAGE_KEYS: u64 = 100;
 
-/// The records of a rollout, or those that are set apart for one of its prefixes.
+/// The records of one rollout. A prefix that has separate records in a rollout gets its own entry.
 #[derive(Default)]
 pub(crate) struct ListedRollout {
     pub(crate) name: String,
-    /// Unknown if all its processes are of 0.5.0.
+    /// The prefix that is rolled out; `None` if all processes run version 0.5.0, which does not
+    /// record it.
     prefix: Option<String>,
     records: RolloutRecords,
 }
 
-/// The rollouts that are halted, each with its `failed`.
+/// Returns the halted rollouts, each with its `failed` record.
 pub(crate) fn halted(client: &mut CliNodeClient) -> Vec<(ListedRollout, RolloutRecord)> {
     let deadline = Deadline::after(LOOKUP_MAX);
     let mut halted = Vec::new();
     for rollout in rollouts(client, deadline) {
         let Some(failed) = rollout.records.failed.clone() else { continue };
-        // While no process runs, nobody deletes the record of an earlier state.
+        // A `failed` record may refer to older keys: it is deleted only while a process is running.
         let is_outdated = rollout.has_changed_since(&failed, None, client, deadline) == Some(true);
         if !is_outdated && !rollout.is_foreign(&failed, client, deadline) {
             halted.push((rollout, failed));
@@ -45,7 +47,7 @@ pub(crate) fn halted(client: &mut CliNodeClient) -> Vec<(ListedRollout, RolloutR
     halted
 }
 
-/// Warns of each halted rollout that has any of these keys. Call it before they are changed.
+/// Warns about each halted rollout whose prefix covers one of `keys`. Call it before changing them.
 pub(crate) fn warn_of_change(client: &mut CliNodeClient, keys: &[&str], output: &CliOutputStreams) {
     for (rollout, failed) in halted(client) {
         let Some(prefix) = &rollout.prefix else { continue };
@@ -61,7 +63,7 @@ pub(crate) fn warn_of_change(client: &mut CliNodeClient, keys: &[&str], output: 
     }
 }
 
-/// Warns of each rollout whose last good state is lost, now that history begins at `floor`.
+/// Warns about each rollout whose last good state was lost by a compaction up to revision `floor`.
 pub(crate) fn warn_of_lost_states(
     client: &mut CliNodeClient,
     floor: u64,
@@ -69,7 +71,7 @@ pub(crate) fn warn_of_lost_states(
 ) {
     let deadline = Deadline::after(LOOKUP_MAX);
     for rollout in rollouts(client, deadline) {
-        let Some(good) = rollout.records.good.as_ref().filter(|it| it.revision < floor) else {
+        let Some(good) = rollout.records.good.as_ref().filter(|good| good.revision < floor) else {
             continue;
         };
         let at = Some(Moment::Revision(floor));
@@ -87,7 +89,8 @@ pub(crate) fn warn_of_lost_states(
 }
 
 impl ListedRollout {
-    /// Whether the prefix is known to have had another number of keys at the record's revision.
+    /// Whether the record is known to come from an earlier cluster, because the prefix had a
+    /// different number of keys at the record's revision.
     fn is_foreign(
         &self,
         record: &RolloutRecord,
@@ -97,12 +100,13 @@ impl ListedRollout {
         let Some(prefix) = record.prefix.as_ref().or(self.prefix.as_ref()) else { return false };
         let at = Some(Moment::Revision(record.revision));
         let range = Range { prefix: prefix.clone(), at, count_only: true, ..Range::new() };
-        // A user without the permission counts no keys.
+        // A count of 0 proves nothing: a user without the read permission always gets it.
         list(client, range, deadline)
             .is_some_and(|page| page.count > 0 && page.count != record.keys as u64)
     }
 
-    /// Whether the prefix had changed since the record, if that can be read.
+    /// Whether the keys of the prefix changed between the record's revision and `at` (default:
+    /// now). Returns `None` if that can't be read.
     fn has_changed_since(
         &self,
         record: &RolloutRecord,
@@ -115,14 +119,14 @@ impl ListedRollout {
         let mut keys = 0;
         loop {
             let page = list(client, range.clone(), deadline)?;
-            if page.items.iter().any(|it| it.mod_revision > record.revision) {
+            if page.items.iter().any(|item| item.mod_revision > record.revision) {
                 return Some(true);
             }
             keys += page.items.len();
             let Some(next) = page.next else { break };
             range.start = Some(next.as_str().to_owned());
         }
-        // A list is empty for a user without the permission.
+        // An empty list proves nothing: a user without the read permission always gets one.
         (keys > 0 || record.keys == 0).then_some(keys != record.keys)
     }
 }
@@ -142,7 +146,7 @@ fn rollouts(client: &mut CliNodeClient, deadline: Deadline) -> Vec<ListedRollout
             let apart = if RolloutRecords::NAMES.contains(&part) { apart } else { "" };
             let rollout = rollouts.entry((name.to_owned(), apart.to_owned())).or_default();
             name.clone_into(&mut rollout.name);
-            // `failed` sorts first.
+            // Keep the first prefix found. That prefers the one in `failed`, whose key sorts first.
             rollout.prefix = rollout.prefix.take().or(record.prefix.clone());
             match part {
                 "good" => rollout.records.good = Some(record),
@@ -162,7 +166,7 @@ fn rollouts(client: &mut CliNodeClient, deadline: Deadline) -> Vec<ListedRollout
     rollouts.into_values().collect()
 }
 
-/// The name of a key's rollout, and the rest of the key.
+/// Splits `rollout/NAME/REST` into NAME and REST.
 fn split(key: &str) -> Option<(&str, &str)> {
     key.strip_prefix(ROLLOUTS)?.split_once('/')
 }

@@ -1,10 +1,11 @@
-//! Takes one look at a rollout after the other, and notices when the cluster is replaced.
+//! Reads successive views of a rollout, and notices when the cluster is replaced.
 //!
-//! Revisions mean something only in the cluster that gave them out. Two rules keep those of an
+//! A revision is meaningful only in the cluster that issued it. Two rules keep the revisions of an
 //! earlier cluster out of a view:
 //!
-//! - A record is *foreign*, and counts as absent, if its revision exceeds that of its own key, or
-//!   if the prefix had another number of keys at its revision. `import` leaves such records.
+//! - A record is *foreign*, and counts as absent, if its revision exceeds the `mod_revision` of its
+//!   key, or if the prefix had a different number of keys at its revision. `import` leaves such
+//!   records.
 //! - If the cluster's id changes, or its revision goes back, the observer forgets what it has read,
 //!   and its views get a new `epoch`.
 
@@ -17,11 +18,11 @@ use crate::support::rollout::state_cache::{COMPACTED, NamedState, StateCache};
 use crate::support::rollout::view::{RecordSubject, RolloutView};
 use crate::term::error::CliError;
 
-/// A look is repeated if the cluster was replaced before or during it.
+/// The maximum number of attempts to read a view. One is repeated if the cluster was replaced.
 const LOOKS_MAX: usize = 3;
 
-/// `good` is written again whenever the keys are rewritten with the same values. This many of its
-/// versions are searched for the previous state.
+/// How many past versions of the key `good` are searched for the previous state. Many can name the
+/// same state, because `good` is rewritten whenever the keys are rewritten with the same values.
 const GOOD_VERSIONS_MAX: usize = 100;
 
 /// Enough for a binary search among all revisions.
@@ -30,11 +31,11 @@ const SEARCH_STEPS_MAX: usize = 70;
 #[derive(Debug, Default)]
 pub(crate) struct RolloutObserver {
     cluster_id: Option<ClusterId>,
-    /// How often the cluster was found replaced.
+    /// How many times the observer has found the cluster replaced.
     epoch: u32,
     /// The highest revision at which the keys were read.
     latest_revision: u64,
-    /// The current state of the previous look.
+    /// The record of the state that was current in the previous view.
     last_change: Option<RolloutRecord>,
     states: StateCache,
 }
@@ -44,8 +45,8 @@ impl RolloutObserver {
         Self { cluster_id, ..Self::default() }
     }
 
-    /// Reads only what a node's own copy can answer: neither the lock, nor the revision of the last
-    /// change.
+    /// Reads a partial view, which also works with stale reads. It omits the lock, and does not
+    /// search for the revision of the last change.
     pub(crate) fn look_for_start(
         &mut self,
         source: &mut impl RolloutSource,
@@ -79,7 +80,7 @@ impl RolloutObserver {
         })
     }
 
-    /// A complete view, all of which comes from one cluster.
+    /// Reads a complete view of the rollout, and ensures that all of it comes from one cluster.
     pub(crate) fn look(
         &mut self,
         source: &mut impl RolloutSource,
@@ -102,8 +103,8 @@ impl RolloutObserver {
         Err(Failure::new(ErrorCode::Behind, message).into())
     }
 
-    /// Whether the last view is of a cluster that has since been replaced. Nothing may then be
-    /// written on the basis of that view.
+    /// Whether the cluster was replaced since the last view. If so, nothing may be written on the
+    /// basis of that view.
     pub(crate) fn is_cluster_replaced(
         &self,
         source: &mut impl RolloutSource,
@@ -111,13 +112,14 @@ impl RolloutObserver {
         Ok(source.read_cluster_id()? != self.cluster_id)
     }
 
-    /// Makes the next look read the keys again. Call it after a connection was lost: a node that
-    /// was started from an old copy of its data keeps its id, and uses revisions a second time.
+    /// Clears the cache, so that the next view reads the keys again. Call it after a lost
+    /// connection: a node that was started from an old copy of its data keeps its cluster id, but
+    /// reuses revisions.
     pub(crate) fn forget_states(&mut self) {
         self.states = StateCache::default();
     }
 
-    /// The state that `good` named before the one in `view`, if the history of its key shows that.
+    /// Returns the state that `good` named before the one in `view`, if the history still shows it.
     pub(crate) fn read_previous_good(
         &mut self,
         source: &mut impl RolloutSource,
@@ -140,7 +142,8 @@ impl RolloutObserver {
         Ok(None)
     }
 
-    /// The state that a record names, unless the record is foreign or the state is lost.
+    /// Returns the state that a record names; `None` if it is compacted, or the record comes from
+    /// an earlier cluster.
     pub(super) fn state_of(
         &mut self,
         source: &mut impl RolloutSource,
@@ -166,9 +169,10 @@ impl RolloutObserver {
     }
 }
 
-/// The revision that `apply` or `delete` has printed for a state that was just read.
+/// Finds the revision of the change that produced `state`, as `apply` or `delete` printed it.
 ///
-/// After its last write, only deletions can have followed, and those show in the number of keys.
+/// Only deletions can have followed the state's last write, and they reduce the number of keys. So
+/// a binary search over the key count finds the last one.
 fn last_change<'a>(
     source: &mut impl RolloutSource,
     state: &PrefixState,
@@ -192,8 +196,9 @@ fn last_change<'a>(
         match source.count_keys(at) {
             Ok(count) if count == state.values.len() => after = at,
             Ok(_) => before = at,
-            // Go on where the history does. Just below that, a node also answers for revisions
-            // that a restore has skipped, and those must not get into a record.
+            // Continue at the revision where the history resumes. Don't probe just below it: a node
+            // also answers there for revisions that a restore has skipped, and those must not get
+            // into a record.
             Err(error) if error.code == COMPACTED => {
                 at = error.floor.map_or(after, u64::from);
                 if at >= after {

@@ -1,8 +1,9 @@
 //! Decides whether a rollout is complete, for `rollout` and `wait rollout`.
 //!
-//! A rollout is complete if `good` is the current state, nobody holds or awaits the lock, and every
-//! listed process runs the current state. A sick process may never manage that, so it is excused
-//! once the lock has been free for long enough that it would have asked for a turn.
+//! A rollout is complete if `good` is the current state, no process holds or awaits the lock, and
+//! every listed process runs the current state. A sick process may never get there. It is
+//! *excused*, which means ignored, once the lock has been free for so long that the process would
+//! have queued for it.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -18,21 +19,23 @@ use crate::support::rollout::view::{RecordSubject, RolloutView};
 use crate::support::rollout::{LOCK_POLL, QUEUE_TIME};
 use crate::term::error::CliError;
 
-/// The pause between looks while only the lock or the processes keep a rollout from being complete.
+/// The polling interval once only the lock or the processes' reports keep a rollout from being
+/// complete.
 pub(crate) const FINAL_POLL: Duration = Duration::from_millis(250);
 
-/// The processes that lag are named after this long without a new turn. An ordinary turn is
+/// Warn about processes that are behind if no new turn has begun for this long. An ordinary turn is
 /// shorter, so an ordinary rollout prints no warning.
 const STALL_TIME: Duration = Duration::from_secs(15);
 
-/// The least advanced comes first.
+/// How far a rollout has come. The variants are ordered from the least advanced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum RolloutProgress {
     Halted,
     Running,
     Complete,
-    /// Only processes of 0.5.0 have taken part, and those don't record their prefix.
+    /// Progress can't be determined: all processes run version 0.5.0, which does not record its
+    /// prefix.
     Unknown,
 }
 
@@ -40,36 +43,40 @@ pub(crate) enum RolloutProgress {
 pub(crate) struct ListedProcess {
     #[serde(flatten)]
     pub(crate) report: ProcessReport,
-    /// Whether it runs with the current keys.
+    /// Whether the process runs with the current keys.
     pub(crate) current: bool,
 }
 
-/// The result of one look at the rollout of one prefix.
+/// The progress of the rollout of one prefix, at one moment.
 pub(crate) struct ProgressLook {
     pub(crate) progress: RolloutProgress,
     pub(crate) view: RolloutView,
-    /// Why the current state is halted. If its process has died, nobody may have recorded that.
+    /// The record that explains why the current state is halted. It may not be stored yet if the
+    /// process died during its turn.
     pub(crate) halt: Option<RolloutRecord>,
     /// The processes as they were last listed.
     pub(crate) processes: Vec<ListedProcess>,
-    /// Names the processes that are sick or lag. Successive looks repeat a warning.
+    /// Warnings about processes that are sick or behind. Successive results repeat them.
     pub(crate) warnings: Vec<String>,
-    /// Whether the rollout will be complete within [`QUEUE_TIME`], unless a turn begins.
+    /// Whether only sick processes are behind, so that the rollout will count as complete within
+    /// [`QUEUE_TIME`] unless a turn begins.
     pub(crate) is_excusing: bool,
-    /// When to look again even if no key changes, because a lock can't be watched.
+    /// How long to wait before reading again even if no key changes, because a lock can't be
+    /// watched.
     pub(crate) pause: Duration,
 }
 
-/// Follows the rollout of one prefix over successive looks.
+/// Tracks the progress of one prefix's rollout across successive reads.
 #[derive(Debug, Default)]
 pub(crate) struct ProgressTracker {
     observer: RolloutObserver,
     processes: Vec<ListedProcess>,
     listed_at: Option<Time>,
-    /// The current revision and `trying` of the last look, and since when they have been the same.
+    /// The current revision and the `trying` record at the last read. `turn_since` is when they
+    /// last changed.
     turn: Option<(u64, Option<RolloutRecord>)>,
     turn_since: Time,
-    /// Since when each look has found the lock free, and only sick processes behind.
+    /// Since when every read has found the lock free, and no process behind except sick ones.
     excusable_since: Option<Time>,
 }
 
@@ -78,14 +85,16 @@ impl ProgressTracker {
         Self { observer, ..Self::default() }
     }
 
-    /// With `is_last`, the caller will not look again, so all processes that lag are named.
+    /// Reads the rollout's progress. `is_last` means that the caller won't read again, so the
+    /// warnings list all processes that are behind.
     pub(crate) fn look(
         &mut self,
         source: &mut impl RolloutSource,
         now: Time,
         is_last: bool,
     ) -> Result<ProgressLook, CliError> {
-        // A look that fails says nothing about the lock, so the time starts again.
+        // Take the timer out, so that it restarts if a read fails: the lock may have been held
+        // meanwhile.
         let mut excusable_since = self.excusable_since.take();
         let is_list_due = is_last
             || excusable_since.is_some()
@@ -139,9 +148,11 @@ impl ProgressTracker {
         })
     }
 
-    /// The list of processes may be long, so it is read only if it is due or decides the result.
-    /// It is read before the view: a process reports the new state from the start of its turn, and
-    /// only a lock that is free afterwards shows that this turn has ended.
+    /// Reads a view of the rollout, and the processes' reports if they are due or decide the
+    /// result. They are skipped otherwise, because there may be many.
+    ///
+    /// The reports are read before the view. A process reports the new state from the start of its
+    /// turn, so only a lock that is free afterwards shows that the turn has ended.
     fn read(
         &mut self,
         source: &mut impl RolloutSource,
@@ -192,7 +203,8 @@ struct ViewWithReports {
     reports: Option<Vec<Written<ProcessReport>>>,
 }
 
-/// `good` alone does not show this: after a revert, it names the current state from the start.
+/// Whether no process is restarting, or waiting to restart, with the current state. `good` alone
+/// does not show this: after a revert, it names the current state from the start.
 fn are_turns_over(view: &RolloutView) -> bool {
     view.is_good(&view.current)
         && view.lock.is_idle()
@@ -208,7 +220,8 @@ fn read_halt(
     }
     let orphan = view.orphan().filter(|_| view.trying == Some(RecordSubject::Current));
     let Some(orphan) = orphan else { return Ok(None) };
-    // The turn may have ended normally between the reads of the records and of the lock.
+    // Read the record again: the turn may have ended normally between the reads of the records and
+    // of the lock.
     let is_still_there = source.read_records()?.records.trying.as_ref() == Some(orphan);
     Ok(is_still_there.then(|| orphan.clone().into_orphaned()))
 }
@@ -226,7 +239,8 @@ fn process_warnings(processes: &[ListedProcess], names_lagging: bool) -> Vec<Str
     warnings
 }
 
-/// A process that loses contact leaves the list, but its command keeps the old settings.
+/// Warns about processes that have disappeared from the list while they were behind. A process that
+/// loses contact disappears, but its command keeps running with the old settings.
 fn departure_warnings(earlier: &[ListedProcess], sorted_now: &[ListedProcess]) -> Vec<String> {
     let has_left = |gone: &&ListedProcess| {
         let name = &gone.report.runs.process;

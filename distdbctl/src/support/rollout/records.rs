@@ -1,4 +1,5 @@
-//! The values of a rollout's keys, and the states of the prefix that they name.
+//! The records that a rollout stores in the cluster, and the states of the prefix that they refer
+//! to.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -15,16 +16,18 @@ use crate::term::error::CliError;
 use crate::term::quoting::quoted;
 use crate::term::{answer, escape};
 
-/// Stands for a revision of a cluster that has been replaced. No cluster has this revision.
+/// A placeholder for a revision of a cluster that has been replaced. No real revision has this
+/// value.
 pub(crate) const FORGOTTEN_REVISION: u64 = 0;
 
 /// The keys of a prefix at one revision. Two states are the same if their variables are.
 #[derive(Debug, Clone)]
 pub(crate) struct PrefixState {
     pub(crate) prefix: String,
-    /// The revision that names it: that of its last change, where that is known.
+    /// The revision that identifies the state: that of its last change if known, otherwise the one
+    /// at which it was read.
     pub(crate) revision: u64,
-    /// The revision of the last write to any of its keys. A deletion may be later.
+    /// The highest `mod_revision` of the keys. A deletion may have happened later.
     pub(crate) written_at: u64,
     pub(crate) values: BTreeMap<Key, Vec<u8>>,
     pub(crate) variables: Result<BTreeMap<String, OsString>, CliError>,
@@ -35,7 +38,7 @@ impl PrefixState {
         self.variables == other.variables
     }
 
-    /// Drops the revision, because the cluster that gave it out has been replaced.
+    /// Drops the revision, because the cluster that issued it has been replaced.
     pub(crate) fn forget_revision(&mut self) {
         self.revision = FORGOTTEN_REVISION;
     }
@@ -53,7 +56,8 @@ impl PrefixState {
         }
     }
 
-    /// Needs no history: if no key was written since, only a deletion could be a change.
+    /// Whether the keys are the same as at the record's revision. This needs no history: if no key
+    /// was written since, only a deletion is possible, and that changes the number of keys.
     pub(crate) fn is_unchanged_since(&self, record: &RolloutRecord) -> bool {
         !record.has_other_prefix_than(&self.prefix)
             && self.written_at <= record.revision
@@ -61,39 +65,41 @@ impl PrefixState {
     }
 }
 
-/// Names a state. It has no hash of the values, against which a reader could test guesses.
+/// A stored reference to a state of the prefix, by revision and number of keys. It deliberately has
+/// no hash of the values, which would let a reader test guesses of secrets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RolloutRecord {
     pub(crate) revision: u64,
-    /// The number of keys.
+    /// The number of keys with the prefix at `revision`.
     pub(crate) keys: usize,
-    /// Processes of 0.5.0 don't write it.
+    /// The prefix that is rolled out; `None` in records written by version 0.5.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) prefix: Option<String>,
-    /// The token of the lock.
+    /// The fencing token of the rollout's lock, if the record belongs to a turn.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) turn: Option<u64>,
     #[serde(rename = "where", skip_serializing_if = "Option::is_none")]
     pub(crate) process: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) why: Option<String>,
-    /// Whether it was read from its prefix's own key, because another prefix has the usual one.
+    /// Whether the record was read from a key specific to its prefix, such as `good/PREFIX`,
+    /// because another prefix uses the plain key.
     #[serde(skip)]
     pub(crate) is_set_apart: bool,
 }
 
 impl RolloutRecord {
     pub(crate) fn has_other_prefix_than(&self, prefix: &str) -> bool {
-        self.prefix.as_ref().is_some_and(|it| it != prefix)
+        self.prefix.as_ref().is_some_and(|own| own != prefix)
     }
 
-    /// Whether this cluster can have stored the record at `mod_revision`. A record names a revision
-    /// that existed when it was written.
+    /// Whether this cluster can have written the record at `mod_revision`. A record always names a
+    /// revision that existed when it was written, so one that doesn't comes from another cluster.
     pub(crate) fn can_be_written_at(&self, mod_revision: u64) -> bool {
         self.revision != FORGOTTEN_REVISION && self.revision <= mod_revision
     }
 
-    /// The process that has written the record, as one line for people.
+    /// Returns the name of the process that wrote the record, made safe for a one-line message.
     pub(crate) fn process_name(&self) -> String {
         one_line(self.process.as_deref())
     }
@@ -105,19 +111,19 @@ impl RolloutRecord {
         }
     }
 
-    /// What a `trying` becomes once its writer has lost the lock.
+    /// Converts a `trying` record whose writer has lost the lock into a `failed` record.
     pub(crate) fn into_orphaned(self) -> Self {
         Self { why: Some("the process died or lost contact during its turn".to_owned()), ..self }
     }
 
-    /// What a `failed` says, as one line.
+    /// Describes a `failed` record in one line: the revision, the process and the reason.
     pub(crate) fn describe_failure(&self) -> String {
         let process = self.process_name();
         let why = one_line(self.why.as_deref());
         format!("revision {} failed on {process} ({why})", self.revision)
     }
 
-    /// The same, with the name of the rollout and the ways out.
+    /// Like [`Self::describe_failure`], with the rollout's `name` and advice on how to resume it.
     pub(crate) fn describe_halt(&self, name: &str) -> String {
         let failure = self.describe_failure();
         let apart = self.prefix.as_deref().filter(|_| self.is_set_apart);
@@ -130,7 +136,7 @@ impl RolloutRecord {
     }
 }
 
-/// A record may be written by hand, so its texts may have line breaks and other controls.
+/// Replaces line breaks and other control characters, which a hand-written record may contain.
 fn one_line(text: Option<&str>) -> String {
     text.unwrap_or("?").replace(escape::is_unsafe, " ")
 }
@@ -142,7 +148,7 @@ pub(crate) struct Written<T> {
     pub(crate) mod_revision: u64,
 }
 
-/// The three records. They change only by a compare-and-swap of all.
+/// A rollout's three records. They are written only by one compare-and-swap over all three keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct RolloutRecords {
     pub(crate) good: Option<RolloutRecord>,
@@ -153,40 +159,43 @@ pub(crate) struct RolloutRecords {
 impl RolloutRecords {
     pub(crate) const NAMES: [&str; 3] = ["good", "trying", "failed"];
 
-    /// In the order of the names.
+    /// Returns the records in the order of [`Self::NAMES`].
     pub(crate) fn each(&self) -> [Option<&RolloutRecord>; 3] {
         [&self.good, &self.trying, &self.failed].map(Option::as_ref)
     }
 }
 
-/// The records as they were read.
+/// A rollout's records as they were read, with what is needed to compare-and-swap them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct StoredRecords {
     pub(crate) records: RolloutRecords,
-    /// The revision of each key, in the order of the names; 0 if it is absent.
+    /// The `mod_revision` of each key, in the order of [`RolloutRecords::NAMES`]; 0 if it is
+    /// absent.
     pub(crate) mod_revisions: [u64; 3],
-    /// Whether each is at its prefix's own key.
+    /// Whether each record uses a key specific to its prefix, such as `good/PREFIX`.
     pub(crate) are_set_apart: [bool; 3],
-    /// Whether each key holds a record of an earlier cluster, which `records` leaves out. The next
-    /// write deletes such a record, because processes of earlier releases would believe it.
+    /// Whether each key holds a record from an earlier cluster, which `records` omits. The next
+    /// write deletes such a record, because processes of earlier releases would trust it.
     pub(crate) are_foreign: [bool; 3],
 }
 
 impl StoredRecords {
-    /// `at` is the position of the record among the names.
+    /// Drops a record from an earlier cluster. `at` is its index in [`RolloutRecords::NAMES`].
     pub(super) fn discard_foreign(&mut self, at: usize) {
         let RolloutRecords { good, trying, failed } = &mut self.records;
         *[good, trying, failed][at] = None;
         self.are_foreign[at] = true;
     }
 
-    /// Whether each key, in the order of the names, must be written or deleted to store `new`.
+    /// Returns, for each of [`RolloutRecords::NAMES`], whether storing `new` must write or delete
+    /// its key.
     pub(crate) fn differences(&self, new: &RolloutRecords) -> [bool; 3] {
         array::from_fn(|at| self.are_foreign[at] || self.records.each()[at] != new.each()[at])
     }
 }
 
-/// The runs of one state that have ended badly on a host, and perhaps one that still may.
+/// How often the command has crashed with one state on one host. The count may include the current
+/// run in advance, in case `exec` is killed with it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CrashCount {
     pub(crate) state: RolloutRecord,
@@ -194,7 +203,7 @@ pub(crate) struct CrashCount {
 }
 
 impl CrashCount {
-    /// One crash proves nothing.
+    /// The number of crashes that makes a crash loop. A single crash may be chance.
     pub(crate) const LOOP: u32 = 2;
 
     pub(crate) fn is_loop_of(&self, state: &PrefixState) -> bool {
@@ -202,13 +211,13 @@ impl CrashCount {
     }
 }
 
-/// The value of a host's key.
+/// The value of the key `units/crashes/HOST`: a crash count, and the process that wrote it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct HostCrashes {
     #[serde(flatten)]
     pub(crate) count: CrashCount,
     pub(crate) pid: u32,
-    /// The boot and the namespace in which that pid is valid.
+    /// The boot id and the pid namespace in which `pid` is valid.
     pub(crate) scope: String,
 }
 
@@ -217,7 +226,8 @@ impl HostCrashes {
         Self { count, pid: process::id(), scope: pid_scope() }
     }
 
-    /// Otherwise it is of another unit, or of another machine with the same name.
+    /// Whether the writer ran on this machine and has exited. Otherwise the count belongs to
+    /// another running unit, or to another machine with the same host name.
     pub(crate) fn is_of_ended_process(&self) -> bool {
         self.scope == pid_scope() && !Path::new(&format!("/proc/{}", self.pid)).exists()
     }
@@ -229,10 +239,11 @@ fn pid_scope() -> String {
     format!("{} {}", boot.trim(), namespace.display())
 }
 
-/// What a process says about itself.
+/// The state and health that an `exec --rollout` process publishes about itself.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProcessReport {
-    /// The state that its command runs with, and who it is. `why` says why it is sick.
+    /// The state that the command runs with, and the process's name. If it is sick, `why` has the
+    /// reason.
     #[serde(flatten)]
     pub(crate) runs: RolloutRecord,
     pub(crate) health: ReportedHealth,
@@ -246,7 +257,7 @@ pub(crate) enum ReportedHealth {
     Sick,
 }
 
-/// The value of one of these keys. One that can't be parsed counts as absent.
+/// Parses the JSON value of a rollout's key. A value that can't be parsed counts as absent.
 pub(crate) fn parse<T: DeserializeOwned>(item: &Item) -> Option<T> {
     serde_json::from_slice(&answer::of(item).ok()?).ok()
 }

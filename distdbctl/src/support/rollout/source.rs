@@ -1,4 +1,4 @@
-//! The reads from which a look at a rollout is made.
+//! The reads from which a view of a rollout is built.
 
 use common::identity::ClusterId;
 
@@ -7,35 +7,37 @@ use crate::support::rollout::records::{
 };
 use crate::term::error::CliError;
 
-/// A cluster, or the simulation's model of one. A read at a revision that is compacted, or was
-/// lost in a restore, fails with `compacted`.
+/// The source of a rollout's data: a cluster, or the simulation's model of one. A read at a
+/// revision that is compacted, or was lost in a restore, fails with `compacted`.
 pub(crate) trait RolloutSource {
-    /// The id changes when a cluster is created anew, restored or recovered.
+    /// Reads the cluster's id, which changes when the cluster is rebuilt, restored or recovered.
     fn read_cluster_id(&mut self) -> Result<Option<ClusterId>, CliError>;
 
-    /// The three records as they are stored, including foreign ones.
+    /// Reads `good`, `trying` and `failed` as they are stored, even if they come from an earlier
+    /// cluster.
     fn read_records(&mut self) -> Result<StoredRecords, CliError>;
 
-    /// The value that the key `good` had at a revision.
+    /// Reads the `good` record as it was at the revision `at`.
     fn read_good_at(
         &mut self,
         is_set_apart: bool,
         at: u64,
     ) -> Result<Option<Written<RolloutRecord>>, CliError>;
 
-    /// The state now, or `at` a revision. It is named by the revision at which it was read.
+    /// Reads the prefix at the revision `at`, or at the latest one. The state's `revision` is that
+    /// of the read, not that of the last change.
     fn read_state(&mut self, at: Option<u64>) -> Result<PrefixState, CliError>;
 
-    /// The cluster's latest revision, if no key of the prefix was written or deleted since `state`
-    /// was read. This transfers no values.
+    /// Returns the cluster's latest revision if no key of the prefix was written or deleted since
+    /// `state` was read. This transfers no values.
     fn revision_if_unchanged(&mut self, state: &PrefixState) -> Result<Option<u64>, CliError>;
 
-    /// How many keys the prefix had at a revision.
+    /// Counts the keys that the prefix had at the revision `at`.
     fn count_keys(&mut self, at: u64) -> Result<usize, CliError>;
 
     fn read_lock(&mut self) -> Result<LockStatus, CliError>;
 
-    /// The reports of the rollout's processes, whatever their prefixes.
+    /// Reads the reports of all the rollout's processes, including those with other prefixes.
     fn read_processes(&mut self) -> Result<Vec<Written<ProcessReport>>, CliError>;
 }
 

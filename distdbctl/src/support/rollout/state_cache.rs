@@ -1,4 +1,4 @@
-//! Keeps the states of a prefix between looks, so that a look transfers only a state that is new.
+//! Caches the states of a prefix, so that repeated reads of a rollout transfer only new states.
 
 use std::collections::BTreeMap;
 
@@ -8,25 +8,29 @@ use crate::support::rollout::records::{PrefixState, RolloutRecord};
 use crate::support::rollout::source::RolloutSource;
 use crate::term::error::{CliError, CliErrorCode};
 
-/// Enough for the three records, the previous `good`, and a process that lags.
+/// The cache's capacity: enough for the three records, the previous `good`, and a process that is
+/// behind.
 const REVISIONS_MAX: usize = 5;
 
-/// Compaction may go on while we read the oldest revision.
+/// The maximum number of attempts to read the oldest revision, which compaction may keep advancing.
 const HISTORY_READS_MAX: usize = 4;
 
 pub(super) const COMPACTED: CliErrorCode = CliErrorCode::Node(ErrorCode::Compacted);
 
-/// What the revision in a record stands for in this cluster.
+/// The result of looking up the state that a record's revision refers to.
 pub(super) enum NamedState {
     Found(PrefixState),
-    /// The history no longer has the state.
+    /// The state was compacted out of the history.
     Lost,
-    /// The prefix had another number of keys at that revision, so the record is of another cluster.
+    /// The record comes from another cluster: here, the prefix had a different number of keys at
+    /// that revision.
     Foreign,
 }
 
-/// Invariant: all revisions are those of one cluster. The owner drops the cache when the cluster
-/// is replaced.
+/// The current state of a prefix, and some earlier states and key counts by revision.
+///
+/// Invariant: all revisions belong to one cluster. The owner drops the cache when the cluster is
+/// replaced.
 #[derive(Debug, Default)]
 pub(super) struct StateCache {
     current: Option<PrefixState>,
@@ -35,7 +39,8 @@ pub(super) struct StateCache {
 }
 
 impl StateCache {
-    /// The current state, named by the cluster's latest revision.
+    /// Returns the current state, with the cluster's latest revision. It is read again only if it
+    /// has changed.
     pub(super) fn read_current(
         &mut self,
         source: &mut impl RolloutSource,
@@ -48,8 +53,8 @@ impl StateCache {
         Ok(self.current.insert(source.read_state(None)?).clone())
     }
 
-    /// The state that a record names. A compacted revision can still be read if the keys stayed
-    /// unchanged until the oldest revision in the history.
+    /// Looks up the state that a record names. A compacted state can still be found if the keys
+    /// stayed unchanged until the oldest revision in the history.
     pub(super) fn state_of(
         &mut self,
         source: &mut impl RolloutSource,
@@ -76,7 +81,7 @@ impl StateCache {
         Ok(NamedState::Lost)
     }
 
-    /// `None` if the revision is compacted.
+    /// Counts the keys at the revision `at`; `None` if that revision is compacted.
     fn count_keys(
         &mut self,
         source: &mut impl RolloutSource,

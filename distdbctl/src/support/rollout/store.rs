@@ -34,14 +34,15 @@ use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 use crate::term::{answer, arguments};
 
-/// A refusal needs no majority, so it comes at once.
+/// The timeout of the permission check. It is short, because a node denies a request at once, even
+/// without a majority.
 const REFUSAL_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct RolloutStore {
-    /// `rollout/NAME/`.
+    /// The prefix of the rollout's own keys: `rollout/NAME/`.
     directory: String,
     prefix: String,
-    /// Without it, each key counts as a variable.
+    /// How keys become variable names. With `None`, each key is its own variable name.
     naming: Option<EnvNamingFlags>,
     reader: LazyKeyValueSnapshot,
 }
@@ -63,7 +64,7 @@ impl RolloutStore {
         Ok(Self { directory, prefix, naming, reader })
     }
 
-    /// Only a first start may use a stale copy.
+    /// Switches to linearizable reads. Only the first start of the command may use stale reads.
     pub(crate) fn into_linearizable(self) -> Self {
         Self { reader: self.reader.with_freshness(FirstReadFlags::default()), ..self }
     }
@@ -80,7 +81,7 @@ impl RolloutStore {
         rollout::record_name(name, is_set_apart.then_some(&self.prefix))
     }
 
-    /// The prefix and the records.
+    /// Returns what to watch for changes: the prefix, and the keys of the rollout's records.
     pub(crate) fn to_watch(&self) -> Result<Vec<Selection>, CliError> {
         let mut selections = vec![Selection::Prefix(self.prefix.clone())];
         for name in RolloutRecords::NAMES {
@@ -90,7 +91,8 @@ impl RolloutStore {
         Ok(selections)
     }
 
-    /// Fails if a turn would be denied. The requests change nothing.
+    /// Fails if the user may not take the rollout's lock or write its records. The test requests
+    /// change nothing.
     pub(crate) fn check_permissions(&mut self) -> Result<(), CliError> {
         let unlock = Request::Unlock(Unlock { name: self.key("lock")?, by: Claimant::Token(0) });
         let otherwise = vec![Request::delete(Selection::Key(self.key("trying")?))];
@@ -103,7 +105,7 @@ impl RolloutStore {
             .map_or(Ok(()), Err)
     }
 
-    /// The variables of these keys, with a warning for each that is left out.
+    /// Converts keys into environment variables, with a warning for each key that is omitted.
     pub(crate) fn variables(
         &self,
         values: &BTreeMap<Key, Vec<u8>>,
@@ -118,7 +120,8 @@ impl RolloutStore {
         naming.variables(&self.prefix, values, output)
     }
 
-    /// What an earlier process on this host has counted.
+    /// Reads the crash count that an earlier process on this host has left, if that process has
+    /// exited.
     pub(crate) fn read_crashes(&mut self) -> Result<Option<CrashCount>, CliError> {
         let key = self.crash_key()?;
         let (_, items) = self.reader.read_apart(key.as_str(), None, None)?;
@@ -133,7 +136,8 @@ impl RolloutStore {
         self.key(&format!("{UNITS}crashes/{}", host.display()))
     }
 
-    /// Writes the records that differ. Returns false if another process was faster.
+    /// Writes the records that differ from `old`. Returns `false` if another process changed them
+    /// first.
     pub(crate) fn replace(
         &mut self,
         old: &StoredRecords,
@@ -147,7 +151,8 @@ impl RolloutStore {
             txn.compares.push(Compare { key: key.clone(), relation: Relation::Equal, target });
             let record = new.each()[at];
             if differences[at] {
-                let value = record.map(|it| serde_json::to_vec(it).expect("a record serializes"));
+                let value =
+                    record.map(|record| serde_json::to_vec(record).expect("a record serializes"));
                 txn.then.push(match value {
                     Some(value) => Request::put(key, operands::checked_value(value)?),
                     None => Request::delete(Selection::Key(key)),
@@ -166,11 +171,12 @@ impl RolloutSource for RolloutStore {
     fn read_records(&mut self) -> Result<StoredRecords, CliError> {
         let end = format!("{}{UNITS}", self.directory);
         let (_, items) = self.reader.read_apart(&self.directory, Some(&end), None)?;
-        let find =
-            |name: &str| items.iter().find(|it| it.key.as_str()[self.directory.len()..] == *name);
+        let find = |name: &str| {
+            items.iter().find(|item| item.key.as_str()[self.directory.len()..] == *name)
+        };
         let are_set_apart = RolloutRecords::NAMES.map(|name| {
             let usual = find(name).and_then(records::parse::<RolloutRecord>);
-            usual.is_some_and(|it| it.has_other_prefix_than(&self.prefix))
+            usual.is_some_and(|record| record.has_other_prefix_than(&self.prefix))
                 || find(&self.record_name(name, true)).is_some()
         });
         let items: [_; 3] = array::from_fn(|at| {
@@ -180,7 +186,7 @@ impl RolloutSource for RolloutStore {
             let record = items[at].and_then(records::parse)?;
             Some(RolloutRecord { is_set_apart: are_set_apart[at], ..record })
         });
-        let mod_revisions = items.map(|it| it.map_or(0, |it| it.mod_revision));
+        let mod_revisions = items.map(|item| item.map_or(0, |item| item.mod_revision));
         let records = RolloutRecords { good, trying, failed };
         Ok(StoredRecords { records, mod_revisions, are_set_apart, are_foreign: [false; 3] })
     }
@@ -198,8 +204,8 @@ impl RolloutSource for RolloutStore {
 
     fn read_state(&mut self, at: Option<u64>) -> Result<PrefixState, CliError> {
         let (revision, items) = self.reader.read_apart(&self.prefix, None, at)?;
-        let written_at = items.iter().map(|it| it.mod_revision).max().unwrap_or(0);
-        let values = items.iter().map(|it| Ok((it.key.clone(), answer::of(it)?)));
+        let written_at = items.iter().map(|item| item.mod_revision).max().unwrap_or(0);
+        let values = items.iter().map(|item| Ok((item.key.clone(), answer::of(item)?)));
         let values = values.collect::<Result<_, CliError>>()?;
         let silent = CliOutputStreams::new(&GlobalFlags { quiet: true, ..GlobalFlags::default() });
         let variables = self.variables(&values, &silent);
@@ -209,7 +215,7 @@ impl RolloutSource for RolloutStore {
 
     fn revision_if_unchanged(&mut self, state: &PrefixState) -> Result<Option<u64>, CliError> {
         let page = self.reader.find_write_after(&self.prefix, state.written_at)?;
-        // Without a write, only a deletion can be a change, and that shows in the number of keys.
+        // If no key was written, only a deletion is possible, and that changes the number of keys.
         let is_unchanged = page.items.is_empty() && page.count == Some(state.values.len() as u64);
         Ok(page.revision.filter(|_| is_unchanged))
     }

@@ -1,4 +1,4 @@
-//! Reads the state of a rollout, and puts it into words.
+//! Reads the progress of a rollout, and formats it for `rollout` and `wait rollout`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -26,16 +26,16 @@ use crate::term::client::CliNodeClient;
 use crate::term::error::{CliError, LocalErrorCode};
 use crate::term::output::CliOutputStreams;
 
-/// The last column is left out if no process is sick.
+/// The columns of the table of processes. The last is omitted if no process is sick.
 const COLUMNS: [&str; 5] = ["host:pid at node", "revision", "keys", "health", "reason"];
 
-/// What `rollout` prints as JSON.
+/// The progress of a rollout. `rollout` prints it as JSON.
 #[derive(Serialize)]
 pub(super) struct RolloutReport {
     name: String,
     pub(super) state: RolloutProgress,
     prefix: Option<String>,
-    /// That of the current keys.
+    /// The revision of the current keys.
     revision: Option<u64>,
     #[serde(flatten)]
     records: RolloutRecords,
@@ -43,7 +43,8 @@ pub(super) struct RolloutReport {
     /// Whether `good` names the current keys.
     #[serde(skip)]
     is_good: bool,
-    /// These three sum up the fields of [`ProgressLook`] for all prefixes.
+    /// This field and the next two combine those of [`ProgressLook`] over all the rollout's
+    /// prefixes.
     #[serde(skip)]
     pub(super) warnings: Vec<String>,
     #[serde(skip)]
@@ -54,19 +55,20 @@ pub(super) struct RolloutReport {
 
 pub(super) struct RolloutReader {
     name: String,
-    /// The records when it was opened.
+    /// The rollout's records when this reader was opened.
     first_records: RolloutRecords,
-    /// By the prefixes of the processes; without any, by that of the records, if they have one.
+    /// A store and a tracker for each prefix that the rollout's processes use. If no process is
+    /// listed, the prefix comes from the records.
     stores: BTreeMap<String, (RolloutStore, ProgressTracker)>,
     opened_at: Instant,
 }
 
 impl RolloutReader {
-    /// Fails if nothing is stored under the name.
+    /// Finds the prefixes of the rollout `name`. Fails with `not_found` if it has no keys.
     pub(super) fn open(client: &mut CliNodeClient, name: &str) -> Result<Self, CliError> {
         let hello: Hello = client.call(&Request::Hello)?;
         let directory = rollout::directory(name);
-        // The caller may poll, and over SSH each new connection is a login.
+        // Reuse the caller's connection: the caller may poll, and over SSH each new one is a login.
         let mut lister = LazyKeyValueSnapshot::new(client.another(), &hello);
         std::mem::swap(lister.client(), client);
         let listed = lister.read_apart(&directory, None, None);
@@ -76,7 +78,7 @@ impl RolloutReader {
             let failure = Failure::new(ErrorCode::NotFound, format!("there is no rollout {name}"));
             return Err(failure.with_hint("it appears with its first exec --rollout").into());
         }
-        let part = |it: &Item| it.key.as_str()[directory.len()..].to_owned();
+        let part = |item: &Item| item.key.as_str()[directory.len()..].to_owned();
         let [good, trying, failed] = RolloutRecords::NAMES.map(|name| {
             let item = items.iter().find(|item| part(item) == name)?;
             records::parse(item)
@@ -84,9 +86,9 @@ impl RolloutReader {
         });
         let first_records = RolloutRecords { good, trying, failed };
         let processes = items.iter().filter_map(records::parse::<ProcessReport>);
-        let mut prefixes: BTreeSet<_> = processes.filter_map(|it| it.runs.prefix).collect();
+        let mut prefixes: BTreeSet<_> = processes.filter_map(|report| report.runs.prefix).collect();
         if prefixes.is_empty() {
-            // Even a record of an earlier cluster shows the prefix.
+            // Even a record from an earlier cluster is good enough to learn the prefix.
             let prefix_in = |name| {
                 let item = items.iter().find(|item| part(item) == name)?;
                 records::parse::<RolloutRecord>(item)?.prefix
@@ -117,7 +119,7 @@ impl RolloutReader {
 
     pub(super) fn warn_of_prefixes(&self, output: &CliOutputStreams) {
         if self.stores.len() > 1 {
-            let prefixes: Vec<_> = self.stores.keys().map(|it| format!("{it:?}")).collect();
+            let prefixes: Vec<_> = self.stores.keys().map(|prefix| format!("{prefix:?}")).collect();
             output.note(&format!(
                 "warning: rollout {} is used with the prefixes {}, and the least advanced one is \
                  shown; give each its own --rollout NAME",
@@ -127,8 +129,9 @@ impl RolloutReader {
         }
     }
 
-    /// Of several prefixes, the report is about the least advanced one. With `is_last`, its
-    /// warnings name all processes that lag.
+    /// Reads the rollout's progress; with several prefixes, that of the least advanced one.
+    /// `is_last` means that the caller won't read again, so the warnings list all processes that
+    /// are behind.
     pub(super) fn read(&mut self, is_last: bool) -> Result<RolloutReport, CliError> {
         let mut looks = Vec::new();
         for (store, tracker) in self.stores.values_mut() {
@@ -164,7 +167,7 @@ impl RolloutReader {
 }
 
 impl RolloutReport {
-    /// The state, in one line.
+    /// Summarizes the rollout's progress in one line.
     pub(super) fn summary(&self) -> String {
         let name = &self.name;
         let revision = self.revision.unwrap_or_default();
@@ -197,7 +200,7 @@ impl RolloutReport {
         }
     }
 
-    /// A row for each process. Scripts get no column names, as in earlier releases.
+    /// Builds a table with a row for each process. Scripts get no header, as in earlier releases.
     pub(super) fn process_table(&self, is_for_people: bool) -> TextOutput {
         let mut rows = self.process_rows();
         let width = rows.iter().map(Vec::len).max().filter(|_| is_for_people);
