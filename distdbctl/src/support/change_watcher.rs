@@ -1,7 +1,7 @@
-//! Wakes a command when it has to read its keys again.
+//! Wakes a command when its keys may have changed, so that it reads them again.
 //!
-//! Unlike `watch`, this needs no history: each time that the watches begin, anything may have
-//! changed. A read after that misses nothing, however long the outage was.
+//! Unlike `watch`, this needs no history: every start or restart of the watches is reported as a
+//! change. The read that follows misses nothing, however long the outage was.
 
 use std::time::{Duration, Instant};
 
@@ -25,16 +25,18 @@ use crate::term::flags::GlobalFlags;
 use crate::term::outage::OutageReporter;
 use crate::term::output::CliOutputStreams;
 
-/// The most selections: a connection's watches count as its open requests.
+/// The maximum number of watched keys and prefixes. Each watch counts against the connection's
+/// limit of open requests.
 pub(crate) const SELECTIONS_MAX: usize = common::ops::OUTSTANDING_MAX - 24;
 
-/// The most events that are read at a time, so that a stream of changes can't keep us here.
+/// The maximum number of events handled in one call, so that a constant stream of changes can't
+/// starve the caller.
 const EVENTS_MAX: usize = 1_024;
 
-/// The id of a request for progress. Those of the watches are lower.
+/// The request id of a `progress` request. The watches use the ids below it.
 const PROGRESS_ID: u64 = SELECTIONS_MAX as u64;
 
-/// Why a wait has ended.
+/// The reason why [`KeyChangeWatcher::wait`] returned.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ChangeWaitOutcome {
     Changed,
@@ -42,21 +44,23 @@ pub(crate) enum ChangeWaitOutcome {
     Interrupted(Signal),
 }
 
-/// Watches, over one connection after the other.
+/// Watches keys and prefixes for changes, and reconnects after failures.
 pub(crate) struct KeyChangeWatcher {
     pub(crate) client: CliNodeClient,
     pub(crate) outage: OutageReporter,
-    /// Whether the node sends no progress, as without a majority. Silence then ends no watch.
+    /// Whether the node is expected to send no progress notifications, as when it has no majority.
+    /// Silence is then not treated as a failure.
     pub(crate) expects_silence: bool,
     watches: Watches,
-    /// Whether all watches have begun since the last outage.
+    /// Whether all watches have started since the last outage.
     has_begun: bool,
-    /// Whether changes have come that no wait has reported.
+    /// Whether changes arrived during a `progress` request. The next wait reports them.
     has_unreported_changes: bool,
 }
 
 impl KeyChangeWatcher {
-    /// Fails if there is no daemon: its name is probably wrong. Later outages are waited out.
+    /// Connects to the node. Fails if there is no daemon, because the node's name is probably
+    /// wrong. Later outages are waited out.
     pub(crate) fn new(globals: &GlobalFlags, selections: Vec<Selection>) -> Result<Self, CliError> {
         let mut client = CliNodeClient::lasting(globals)?;
         client.connect(Awaits::Known, client.deadline())?;
@@ -71,8 +75,9 @@ impl KeyChangeWatcher {
         })
     }
 
-    /// For a caller that reports no outages. Progress would then only tell when to try another
-    /// node, so without one, a quiet key causes no traffic.
+    /// Like [`Self::new`], for a caller that reports no outages. Progress notifications then serve
+    /// only to fail over, so with a single node they are turned off, and an idle key causes no
+    /// traffic.
     pub(crate) fn without_outage_reports(
         globals: &GlobalFlags,
         selection: Selection,
@@ -87,15 +92,16 @@ impl KeyChangeWatcher {
         Ok(watcher)
     }
 
-    /// Ends the watches, and begins these.
+    /// Replaces the watches with watches of `selections`.
     pub(crate) fn watch_instead(&mut self, selections: Vec<Selection>) {
-        // The old ones end with their connection.
+        // A new connection is enough: the old watches end with the old one.
         self.client = self.client.another();
         self.watches = watches_of(selections, &self.client);
         self.has_begun = false;
     }
 
-    /// Waits for a change, at most `until` then. A hangup that is kept ends the wait, too.
+    /// Waits for a change, for a signal that ends the command, or for the deadline `until`. A
+    /// pending SIGHUP that the command handles itself ends the wait like the deadline.
     pub(crate) fn wait(
         &mut self,
         until: Option<Instant>,
@@ -105,7 +111,7 @@ impl KeyChangeWatcher {
         self.wait_observing(until, signals, output, &mut |_| {})
     }
 
-    /// Like [`Self::wait`], and shows each event to `observe`.
+    /// Like [`Self::wait`], and passes each watch event to `observe`.
     pub(crate) fn wait_observing(
         &mut self,
         until: Option<Instant>,
@@ -134,12 +140,13 @@ impl KeyChangeWatcher {
         }
     }
 
-    /// Waits for a change, through outages of any length. For a thread that handles no signals.
+    /// Waits for a change, through outages of any length, without reporting them or handling
+    /// signals.
     pub(crate) fn wait_silently(&mut self) -> Result<(), CliError> {
         self.wait_silently_until(None, &mut |_| {}).map(drop)
     }
 
-    /// Like [`Self::wait_silently`], at most `until` then. Returns whether there was a change.
+    /// Like [`Self::wait_silently`], with an optional deadline. Returns whether there was a change.
     pub(crate) fn wait_silently_until(
         &mut self,
         until: Option<Instant>,
@@ -159,21 +166,22 @@ impl KeyChangeWatcher {
         }
     }
 
-    /// Asks the node how far the watches have come, and shows `observe` all events up to there.
-    /// `None` if the node does not say, or if the watches have to begin first.
+    /// Requests the revision that the watches have reached, and passes all events up to it to
+    /// `observe`. Returns `None` if the request fails, or if the watches are not running.
     pub(crate) fn progress(&mut self, observe: &mut dyn FnMut(&Event)) -> Option<Progressed> {
         if !self.has_begun || !self.watches.is_running() {
             return None;
         }
         let Some(line) = self.exchange_progress(observe) else {
-            // If the reason lasts, the next watches report it.
+            // Restart the watches. If the error persists, they report it.
             self.rest(Duration::ZERO);
             return None;
         };
         decode::result(&line).ok()
     }
 
-    /// The node's reply; `None` if the connection or a watch has failed before it.
+    /// Sends a `progress` request, and returns its reply; `None` if the connection or a watch fails
+    /// first.
     fn exchange_progress(&mut self, observe: &mut dyn FnMut(&Event)) -> Option<Vec<u8>> {
         let id = Some(Id::Unsigned(PROGRESS_ID));
         let call = Call { id, ..Call::new(Request::Progress(Progress::new())) };
@@ -196,7 +204,8 @@ impl KeyChangeWatcher {
         }
     }
 
-    /// Restarts after a pause if the error, of a watch or of a read, is transient.
+    /// Handles the error of a watch or a read. If it is transient, reports the outage and restarts
+    /// the watches after a pause; otherwise returns it.
     pub(crate) fn tolerate(
         &mut self,
         error: CliError,
@@ -216,13 +225,13 @@ impl KeyChangeWatcher {
         Ok(())
     }
 
-    /// Ends the watches. The next wait takes this long.
+    /// Stops the watches. A later wait restarts them once `pause` has passed.
     pub(crate) fn rest(&mut self, pause: Duration) {
         self.watches.start_over(Clock::Monotonic.now() + pause);
         self.has_begun = false;
     }
 
-    /// Whether something may have changed.
+    /// Handles the pending watch events without blocking. Returns whether any key may have changed.
     fn turn(&mut self, observe: &mut dyn FnMut(&Event)) -> Result<bool, CliError> {
         let mut has_changed = std::mem::take(&mut self.has_unreported_changes);
         for count in 0.. {
@@ -238,14 +247,16 @@ impl KeyChangeWatcher {
                 Ok(Some(Event::Changes(..) | Event::Begun(..))) => has_changed = true,
                 Ok(Some(Event::Progress(..) | Event::Behind(..) | Event::Responding)) => {}
                 Ok(Some(Event::Interrupted(error))) => return Err(error.into()),
-                // The start of a watch has a timeout of its own.
+                // Ignore silence while the watches start, because starting has a timeout of its
+                // own.
                 Ok(Some(Event::Silent)) if !self.has_begun || self.expects_silence => {}
                 Ok(Some(Event::Silent)) => {
                     let message =
                         "the node is not responding; it may be partitioned from the cluster";
                     return Err(Failure::new(ErrorCode::NoQuorum, message).into());
                 }
-                // A change of modes ends a watch, too. If the reason lasts, the next one is refused.
+                // Treat the end of a running watch as transient, since a change of modes causes it
+                // too. If the cause persists, the next watch is refused.
                 Err(error) if self.has_begun => {
                     return Err(Failure::new(ErrorCode::ShuttingDown, error.message).into());
                 }

@@ -1,14 +1,15 @@
-//! Follows the keys of `render` or `exec --restart` from one pass to the next.
+//! Keeps the keys of `render` or `exec --restart` up to date from one pass to the next.
 //!
-//! A pass takes a snapshot, reads what it needs from it, and hands it back. What it has read is
-//! watched, and kept as a copy. The next snapshot gets its keys in the first way that applies:
+//! A *pass* is one round of reading: the command takes a snapshot, reads the keys that it needs,
+//! and hands the snapshot back. Those keys are then watched, and kept as a local copy. The next
+//! snapshot gets its keys from the first source that applies:
 //!
-//! 1. From the copy, with the changes that the watches have delivered, up to a revision that all of
-//!    them have reached. So a change costs the node only its event, and no transaction shows half.
-//!    That is impossible after the watches have begun again, after a change in another mode, and if
-//!    a loss of permissions could go unnoticed.
+//! 1. From the copy, updated with the watch events up to a revision that all watches have reached.
+//!    So a change costs the node only its event, and no transaction appears half applied. This is
+//!    impossible after the watches have restarted, after a change outside raft mode, and if a loss
+//!    of permissions could go unnoticed.
 //! 2. With `--or-stale` or `--read stale`: from the node's own state, which needs no majority. If
-//!    that is older than the copy, keys in raft mode keep their values.
+//!    that state is older than the copy, keys in raft mode keep the copy's values.
 //! 3. By a linearizable read.
 
 mod change_log;
@@ -32,32 +33,33 @@ use crate::term::error::CliError;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// How often a node without a majority is asked whether it has one again.
+/// The interval for polling whether a node without a majority has regained one.
 const OFFLINE_PAUSE: Duration = Duration::from_secs(1);
 
-/// How soon another pass follows one that had to leave changes for a watch that lags.
+/// The delay before another pass, if the last one held back changes because a watch was lagging.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 
-/// The keys of the last pass, and their watches.
+/// A copy of the keys that a command last read, and the watches that keep it up to date.
 pub(crate) struct KeyFollower {
     changes: KeyChangeWatcher,
     watched: Vec<Selection>,
-    /// Whether access rules may hide keys from us.
+    /// Whether access rules may hide keys from this user.
     is_limited: bool,
-    /// Whether a watch ends if we lose the permission for any key of the copy.
+    /// Whether losing the permission for any key in the copy would end one of the watches.
     notices_denials: bool,
     log: ChangeLog,
-    /// `None` before the first pass.
+    /// The keys that the last pass read; `None` before the first pass.
     copy: Option<Arc<KeyCopy>>,
     flags: FirstReadFlags,
-    /// While passes do without a majority: when to look for one again.
+    /// While the keys are read without a majority: when to check for a majority again.
     offline_until: Option<Instant>,
-    /// When to apply the changes that the last pass has left. A watch may catch up without an event.
+    /// When to apply the changes that were held back for a lagging watch. This needs a timer,
+    /// because that watch may catch up without delivering an event.
     catch_up_at: Option<Instant>,
 }
 
 impl KeyFollower {
-    /// `watched` are the keys that the first pass is known to need.
+    /// Starts watching `watched`, the keys and prefixes that the first read is known to need.
     pub(crate) fn new(
         globals: &GlobalFlags,
         watched: Vec<Selection>,
@@ -76,12 +78,12 @@ impl KeyFollower {
         })
     }
 
-    /// A new connection, to the node of the watches.
+    /// Returns a client with a separate connection to the node that serves the watches.
     pub(crate) fn client(&self) -> CliNodeClient {
         self.changes.client.another()
     }
 
-    /// Waits for a reason for a pass, at most `until` then.
+    /// Waits until the keys should be read again, a signal ends the command, or `until` is reached.
     pub(crate) fn wait(
         &mut self,
         until: Instant,
@@ -99,7 +101,8 @@ impl KeyFollower {
         if has_looked && self.has_majority_again() {
             return Ok(ChangeWaitOutcome::Changed);
         }
-        // Local changes go on during an outage, and must not keep it from timing out.
+        // Report the lack of a majority also after a change: the node's local changes continue
+        // during an outage, and must not keep the outage from timing out.
         let has_changed = outcome == ChangeWaitOutcome::Changed && self.offline_until.is_some();
         if !has_looked && !has_changed {
             return Ok(outcome);
@@ -110,7 +113,8 @@ impl KeyFollower {
         Ok(outcome)
     }
 
-    /// Waits for a reason for a pass, through outages of any length. It handles no signals.
+    /// Waits until the keys should be read again, through outages of any length. Handles no
+    /// signals.
     pub(crate) fn wait_silently(&mut self) -> Result<(), CliError> {
         loop {
             let observe = &mut |event: &_| self.log.on_event(event);
@@ -122,7 +126,8 @@ impl KeyFollower {
         }
     }
 
-    /// Begins a pass. It reads with `client`.
+    /// Returns a snapshot for the next pass. Keys that the copy can't supply are read with
+    /// `client`.
     pub(crate) fn snapshot(
         &mut self,
         client: CliNodeClient,
@@ -144,19 +149,21 @@ impl KeyFollower {
         snapshot
     }
 
-    /// Ends a pass whose reads have succeeded. From now on, the keys that it has read are watched.
+    /// Keeps the keys of a successfully read snapshot as the new copy, and watches them from now
+    /// on.
     pub(crate) fn keep(&mut self, snapshot: LazyKeyValueSnapshot) {
         let needed = snapshot.to_watch();
         if needed != self.watched {
-            // Their beginning counts as a change, so nothing is missed since the read.
+            // The start of new watches counts as a change, so no write since the read is missed.
             self.changes.watch_instead(needed.clone());
             self.watched = needed;
         }
         self.is_limited = snapshot.is_limited();
         self.notices_denials = snapshot.can_watch_permissions();
         let mut copy = snapshot.into_copy();
-        // A pass without keys in raft mode must not let the next one go back.
-        copy.revision = copy.revision.or(self.copy.as_ref().and_then(|it| it.revision));
+        // If this pass read no key in raft mode, keep the old revision, so that the next pass can't
+        // go back in time.
+        copy.revision = copy.revision.or(self.copy.as_ref().and_then(|previous| previous.revision));
         self.log.on_read(copy.revision);
         self.copy = Some(Arc::new(copy));
         if self.offline_until.is_none() {
@@ -164,12 +171,13 @@ impl KeyFollower {
         }
     }
 
-    /// Makes the next pass read all its keys.
+    /// Makes the next pass read all its keys from the node instead of the copy.
     pub(crate) fn read_again(&mut self) {
         self.log.require_read();
     }
 
-    /// Restarts the watches after a pause if the error of a read is transient.
+    /// Handles the error of a read: restarts the watches after a pause if it is transient, and
+    /// otherwise returns it.
     pub(crate) fn tolerate(
         &mut self,
         error: CliError,
@@ -178,7 +186,7 @@ impl KeyFollower {
         self.changes.tolerate(error, output)
     }
 
-    /// Ends the watches. The next wait takes this long.
+    /// Stops the watches. A later wait restarts them once `pause` has passed.
     pub(crate) fn rest(&mut self, pause: Duration) {
         self.changes.rest(pause);
     }
@@ -189,13 +197,15 @@ impl KeyFollower {
         let Some(revision) = copy.revision else { return by_read };
         let Some(progress) = self.progress() else { return by_read };
         self.set_offline(may_be_stale && !progress.fresh);
-        // The node lags, or the cluster was replaced by one that will not reach our revision.
+        // The node is behind the copy: it lags, or the cluster was replaced by one with lower
+        // revisions.
         let is_behind = progress.fresh && progress.latest < revision;
         let lacks_majority = !progress.fresh && !may_be_stale;
         if is_behind || lacks_majority {
             return KeySource::Majority;
         }
-        // A node hides denied changes at once, but may end their watch only after its reply.
+        // A node hides changes as soon as a permission is revoked, but may end the watch only after
+        // its `progress` reply. A second request reveals that.
         let is_permitted = self.notices_denials && (!self.is_limited || self.progress().is_some());
         if is_permitted && self.log.continues(revision) {
             return KeySource::Changes { reached: progress.revision };
@@ -203,14 +213,14 @@ impl KeyFollower {
         by_read
     }
 
-    /// Whether it is time for the pass that catches up. It says so only once, because `render`
-    /// waits again before that pass, for the end of a burst.
+    /// Whether it is time to apply the held-back changes. Returns `true` only once, because
+    /// `render` waits again, for changes to settle, before it reads.
     fn take_due_catch_up(&mut self) -> bool {
         self.catch_up_at.take_if(|at| *at <= Instant::now()).is_some()
     }
 
     fn has_majority_again(&mut self) -> bool {
-        let is_fresh = self.progress().is_some_and(|it| it.fresh);
+        let is_fresh = self.progress().is_some_and(|progress| progress.fresh);
         self.set_offline(!is_fresh);
         is_fresh
     }
@@ -225,9 +235,9 @@ impl KeyFollower {
     }
 }
 
-/// Where a pass gets its keys.
+/// The source from which a snapshot gets its keys.
 enum KeySource {
-    /// The copy, and the changes up to this revision.
+    /// The local copy, updated with the watch events up to the revision `reached`.
     Changes {
         reached: u64,
     },

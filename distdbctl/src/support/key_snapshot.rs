@@ -1,4 +1,4 @@
-//! The keys that one pass of `render` or `exec` reads.
+//! A consistent snapshot of the keys that `render` or `exec` reads.
 
 pub(crate) mod copy;
 mod prefetch;
@@ -33,22 +33,23 @@ use crate::term::output::CliOutputStreams;
 
 /// Keys and their values, read on demand.
 ///
-/// Invariants: keys in raft mode are all of one revision, so the file never shows half of a
+/// Invariants: all keys in raft mode are from one revision, so the output never shows half of a
 /// transaction. A key keeps the value with which it was first read. A prefix is read completely.
 #[derive(Debug)]
 pub(crate) struct LazyKeyValueSnapshot {
     client: CliNodeClient,
-    /// Whether access rules may hide keys from us.
+    /// Whether access rules may hide keys from this user.
     is_limited: bool,
     freshness: Option<Read>,
-    /// Whether to use the node's copy once a read has failed for lack of a majority.
+    /// Whether to fall back to stale reads once a read has failed for lack of a majority.
     may_fall_back: bool,
     /// Whether the last read covered only keys in raft mode.
     was_raft_mode: bool,
     read: KeyCopy,
-    /// Keys of our revision that need no request.
+    /// Keys that are already known at the snapshot's revision, and so need no request.
     current: Arc<KeyCopy>,
-    /// Keys from before, which stand in for those in raft mode if the node has older ones.
+    /// The keys of the previous snapshot. They replace the node's keys in raft mode if those are
+    /// older.
     earlier: Arc<KeyCopy>,
     prefetcher: KeyPrefetcher,
 }
@@ -74,7 +75,8 @@ impl LazyKeyValueSnapshot {
         Self { freshness: flags.read(), may_fall_back: flags.or_stale, ..self }
     }
 
-    /// Takes keys from `current`, and reads others at its revision.
+    /// Serves keys from `current` where possible, and reads the others at the revision of
+    /// `current`.
     #[must_use]
     pub(crate) fn with_current(mut self, current: Arc<KeyCopy>, may_be_stale: bool) -> Self {
         if may_be_stale {
@@ -84,23 +86,24 @@ impl LazyKeyValueSnapshot {
         Self { current, ..self }
     }
 
-    /// Reads the node's own state, but no keys in raft mode that are older than these.
+    /// Uses stale reads, but never returns keys in raft mode that are older than those in
+    /// `earlier`.
     #[must_use]
     pub(crate) fn not_older_than(self, earlier: Arc<KeyCopy>) -> Self {
         Self { freshness: Some(Read::Stale), earlier, ..self }
     }
 
-    /// All that was read.
+    /// Returns all keys that were read so far, with their values.
     pub(crate) fn values(&self) -> &BTreeMap<Key, Vec<u8>> {
         &self.read.values
     }
 
-    /// Returns all that was read, and closes the connection.
+    /// Returns the keys that were read, and closes the connection.
     pub(crate) fn into_copy(self) -> KeyCopy {
         self.read
     }
 
-    /// The keys that were read and have `prefix`, each with what follows the prefix.
+    /// Iterates over the keys with `prefix` that were read, as the rest of the key and its value.
     pub(crate) fn below<'a>(
         &'a self,
         prefix: &'a str,
@@ -109,24 +112,24 @@ impl LazyKeyValueSnapshot {
         from.map_while(move |(key, value)| Some((key.as_str().strip_prefix(prefix)?, &**value)))
     }
 
-    /// Whether these keys were read, by themselves or below a prefix.
+    /// Whether `selection` was already read, either by itself or as part of a prefix.
     pub(crate) fn covers(&self, selection: &Selection) -> bool {
         self.read.covers(selection)
     }
 
-    /// Whether one more selection could not be watched.
+    /// Whether the snapshot has read as many keys and prefixes as can be watched.
     pub(crate) fn is_full(&self) -> bool {
         self.read.selections.len() >= SELECTIONS_MAX
     }
 
-    /// Announces a key that will probably be read. The next request for a key also fetches it.
+    /// Marks a key for prefetching: the next request for a single key also fetches this one.
     pub(crate) fn expect(&mut self, key: &Key) {
         if !self.is_expected(key) {
             self.prefetcher.expect(key);
         }
     }
 
-    /// Whether announcing this key would save nothing more.
+    /// Whether `key` is already marked for prefetching, or needs no request.
     pub(crate) fn is_expected(&self, key: &Key) -> bool {
         self.prefetcher.knows(key) || self.current.covers(&Selection::Key(key.clone()))
     }
@@ -147,20 +150,20 @@ impl LazyKeyValueSnapshot {
         Ok(())
     }
 
-    /// The client that it reads with.
+    /// Returns the client that the snapshot reads with.
     pub(crate) fn client(&mut self) -> &mut CliNodeClient {
         &mut self.client
     }
 
-    /// Forgets what was read, and reads a prefix in raft mode up to the key `end`, now or `at` a
-    /// revision. Returns the revision and the items.
+    /// Clears the snapshot, and lists a prefix up to the key `end`, at the revision `at` or the
+    /// latest one. Returns the revision and the items. Fails unless all the keys are in raft mode.
     pub(crate) fn read_apart(
         &mut self,
         prefix: &str,
         end: Option<&str>,
         at: Option<u64>,
     ) -> Result<(u64, Vec<Item>), CliError> {
-        // The snapshot's revision must not stand in for the latest one.
+        // Clear the snapshot's revision, or the read could be served at it instead of the latest.
         self.read = KeyCopy::default();
         let selection = Selection::Prefix(prefix.to_owned());
         self.check_complete(&selection)?;
@@ -171,7 +174,7 @@ impl LazyKeyValueSnapshot {
         Ok((revision.ok_or_else(|| Failure::new(ErrorCode::ModeMismatch, message()))?, items))
     }
 
-    /// Counts the keys in raft mode that had a prefix at a revision.
+    /// Counts the keys in raft mode with `prefix` at the revision `at`.
     pub(crate) fn count_at(&mut self, prefix: &str, at: u64) -> Result<u64, CliError> {
         let range = Range {
             prefix: prefix.to_owned(),
@@ -183,8 +186,8 @@ impl LazyKeyValueSnapshot {
         Ok(self.client.call::<reply::List>(&Request::List(range))?.count)
     }
 
-    /// A page with one of the prefix's keys in raft mode that were written after `revision`, if
-    /// there are any, without its value. The page's `count` is that of the whole prefix.
+    /// Looks for a key in raft mode with `prefix` that was written after `revision`. The returned
+    /// page has at most one such key, without its value, but its `count` covers the whole prefix.
     pub(crate) fn find_write_after(
         &mut self,
         prefix: &str,
@@ -199,35 +202,38 @@ impl LazyKeyValueSnapshot {
         Ok(page)
     }
 
-    /// What was read. The watch of a prefix goes on when we lose the permission for a part of it,
-    /// but that of its [`probe`] ends; so these are added, as far as there is space.
+    /// Returns the keys and prefixes to watch: those that were read and, within [`SELECTIONS_MAX`],
+    /// a [`probe`] key for each prefix. If the user loses the permission for part of a prefix, the
+    /// prefix's watch continues silently, but the probe's watch ends.
     pub(crate) fn to_watch(&self) -> Vec<Selection> {
         let read = &self.read.selections;
         let probes = read.iter().filter(|_| self.is_limited).filter_map(probe);
-        let probes = probes.map(Selection::Key).filter(|it| !read.contains(it));
+        let probes = probes.map(Selection::Key).filter(|probe| !read.contains(probe));
         read.iter().cloned().chain(probes).take(SELECTIONS_MAX).collect()
     }
 
-    /// Whether access rules may hide keys from us.
+    /// Whether access rules may hide keys from this user.
     pub(crate) fn is_limited(&self) -> bool {
         self.is_limited
     }
 
-    /// Whether [`Self::to_watch`] has space for all probes.
+    /// Whether the watches of [`Self::to_watch`] notice every loss of a permission, because all
+    /// [`probe`] keys fit within the limit.
     pub(crate) fn can_watch_permissions(&self) -> bool {
         let read = &self.read.selections;
         let probes = read.iter().filter(|_| self.is_limited).filter_map(probe);
         read.len() + probes.count() <= SELECTIONS_MAX
     }
 
-    /// Says if the prefixes that were read also have binary keys.
+    /// Warns if a prefix that was read also contains binary keys, which the snapshot omits.
     pub(crate) fn note_omitted(&mut self, output: &CliOutputStreams) {
         for selection in self.read.selections.iter().filter(|_| self.read.revision.is_some()) {
             binary_keys::note_omitted(&mut self.client, &selection.clone().into(), &[None], output);
         }
     }
 
-    /// A list silently leaves out the keys that we may not read.
+    /// Fails unless the user may read the whole prefix, because a list would silently omit the
+    /// forbidden keys.
     fn check_complete(&mut self, selection: &Selection) -> Result<(), CliError> {
         let (true, Selection::Prefix(prefix), Some(key)) =
             (self.is_limited, selection, probe(selection))
@@ -256,7 +262,7 @@ impl LazyKeyValueSnapshot {
         {
             return pairs(Vec::from_iter(item));
         }
-        // Before and after, since the rules may change meanwhile.
+        // Check the permission before and after the read, because the rules may change meanwhile.
         self.check_complete(selection)?;
         let values = self.request_values(selection)?;
         self.check_complete(selection)?;
@@ -264,17 +270,17 @@ impl LazyKeyValueSnapshot {
     }
 
     fn request_values(&mut self, selection: &Selection) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
-        // Only the reply names the mode. Only raft mode has old revisions, so a read at a revision
-        // lacks the keys of the other modes.
+        // Read the latest state first: only the reply reveals the keys' mode, and a read at a
+        // revision would omit keys that are not in raft mode.
         let (revisions, items) = self.call(selection, None, None)?;
         let Some(first) = revisions.first() else { return pairs(items) };
         let oldest_allowed = self.earlier.revision.unwrap_or(0);
         let revision = *self.read.revision.get_or_insert(oldest_allowed.max(*first));
-        if revisions.iter().all(|it| *it == revision) {
+        if revisions.iter().all(|read_at| *read_at == revision) {
             return pairs(items);
         }
         let has_other_modes = !self.was_raft_mode;
-        let mut values = if revisions.iter().any(|it| *it < revision) {
+        let mut values = if revisions.iter().any(|read_at| *read_at < revision) {
             self.earlier_values(selection)?
         } else {
             pairs(self.call(selection, None, Some(Moment::Revision(revision)))?.1)?
@@ -288,7 +294,8 @@ impl LazyKeyValueSnapshot {
         Ok(values)
     }
 
-    /// For a node that lacks our revision.
+    /// Returns the values from the previous snapshot, for a node that has not reached this
+    /// snapshot's revision.
     fn earlier_values(&self, selection: &Selection) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
         if self.earlier.revision != self.read.revision || !self.earlier.covers(selection) {
             let message = "the node has older keys than those that were read before";
@@ -303,7 +310,8 @@ impl LazyKeyValueSnapshot {
         ModeTable::from_rows(rows.collect()).ok_or_else(decode::contradictory)
     }
 
-    /// The revisions at which keys in raft mode were read, and all items.
+    /// Reads a selection, falling back to a stale read if that is allowed. Returns the revisions at
+    /// which keys in raft mode were read, and all items.
     fn call(
         &mut self,
         selection: &Selection,
@@ -335,14 +343,15 @@ impl LazyKeyValueSnapshot {
     ) -> Result<(Vec<u64>, Vec<Item>), CliError> {
         let mut revisions = Vec::new();
         let mut items = Vec::new();
-        // Once we have a revision, the node need not ask the leader for a later one.
+        // Once the snapshot has a revision, any state at least that new will do, so the node need
+        // not contact the leader.
         let min_revision = self.read.revision.filter(|_| self.freshness != Some(Read::Stale));
         let read = if min_revision.is_some() { Some(Read::Session) } else { self.freshness };
         self.was_raft_mode = true;
         let mut add = |header: &Header, more: Vec<Item>| {
             self.was_raft_mode &= header.mode == Some(Mode::Raft);
             let counts = match header.mode {
-                // The later pages are read at the revision of the first.
+                // In raft mode, later pages are read at the revision of the first page.
                 Some(Mode::Raft) => revisions.is_empty(),
                 Some(Mode::Broadcast | Mode::Causal) => false,
                 // A prefix with several modes: each page has a revision of its own.
@@ -356,7 +365,7 @@ impl LazyKeyValueSnapshot {
             Selection::Key(key) => {
                 let get = Request::Get(Get { at, read, min_revision, ..Get::new(key) });
                 self.client
-                    .pages(get, |header, it: reply::Get| add(header, Vec::from_iter(it.item)))
+                    .pages(get, |header, got: reply::Get| add(header, Vec::from_iter(got.item)))
             }
             Selection::Prefix(prefix) => {
                 let end = end.map(str::to_owned);
@@ -373,14 +382,18 @@ fn pairs(items: Vec<Item>) -> Result<Vec<(Key, Vec<u8>)>, CliError> {
     items.into_iter().map(|item| answer::of(&item).map(|value| (item.key, value))).collect()
 }
 
-/// Whose permission the daemon has found missing: on an agent that of its role, and else the user's.
+/// Returns who lacks the permission in a `denied` error: the role on an agent, otherwise "this
+/// user".
 pub(super) fn denied_party(denial: &CliError) -> &str {
     let subject = denial.message.split_once(" lacks the right ").map(|(subject, _)| subject);
     subject.filter(|subject| subject.contains(ROLE)).unwrap_or("this user")
 }
 
-/// A key that we may read just if we may read all of a prefix. Rules are for prefixes, so that is
-/// the prefix itself. No key is empty; a noncharacter stands in, for which nobody has a rule.
+/// Returns a key that the user may read exactly if they may read the whole prefix; `None` for a
+/// single key.
+///
+/// Access rules apply to prefixes, so the prefix itself is such a key. For the empty prefix, which
+/// is not a valid key, it is a Unicode noncharacter that no rule names.
 pub(super) fn probe(selection: &Selection) -> Option<Key> {
     let Selection::Prefix(prefix) = selection else { return None };
     Key::try_from(if prefix.is_empty() { "\u{10ffff}" } else { prefix.as_str() }).ok()

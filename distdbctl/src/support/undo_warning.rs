@@ -1,4 +1,4 @@
-//! Warns of a deletion that does not fit into the history, and so can't be reverted.
+//! Warns when a deletion is too large for the history, so that `revert` can't undo it.
 
 use std::thread;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use serde_json::Value;
 use crate::term::client::{CliNodeClient, Deadline, decode};
 use crate::term::output::CliOutputStreams;
 
-/// A history that is too large is compacted within this time.
+/// A node compacts a history that exceeds its limits within this time.
 const COMPACTION_TIME_MAX: Duration = Duration::from_secs(3);
-const LOOK_PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Keys in raft mode that one request has deleted. They are ordered by their number.
+/// A request that deleted several keys in raft mode. Deletions are ordered by their number of keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BulkDeletion {
     deleted: u64,
@@ -22,7 +22,8 @@ pub(crate) struct BulkDeletion {
 }
 
 impl BulkDeletion {
-    /// From the reply to a delete or a transaction. The other modes have no history.
+    /// Extracts the deletion from the reply to a delete or a transaction. Returns `None` for at
+    /// most one key, and outside raft mode, where there is no history.
     pub(crate) fn of(reply: &[u8]) -> Option<Self> {
         memchr::memmem::find(reply, b"\"deleted\":")?;
         let result: Value = decode::result(reply).ok()?;
@@ -33,7 +34,7 @@ impl BulkDeletion {
     }
 }
 
-/// The sum over all steps, however they are nested.
+/// Sums the `deleted` counts of all steps of a result, including nested transactions.
 fn deleted_in(result: &Value) -> u64 {
     match result {
         Value::Object(fields) => {
@@ -45,7 +46,7 @@ fn deleted_in(result: &Value) -> u64 {
     }
 }
 
-/// A look-up that fails is silent.
+/// Warns if the history can't hold `deletion`. Prints nothing if the node's status can't be read.
 pub(crate) fn if_beyond_history(
     client: &mut CliNodeClient,
     deletion: Option<BulkDeletion>,
@@ -62,19 +63,22 @@ pub(crate) fn if_beyond_history(
 
 fn is_beyond_history(client: &mut CliNodeClient, deleted: u64, revision: u64) -> Option<bool> {
     let deadline = Deadline::after(client.timeout().min(COMPACTION_TIME_MAX));
-    while deadline.remaining() > LOOK_PAUSE {
+    while deadline.remaining() > POLL_INTERVAL {
         let line = client.call_once(&Call::new(Request::Status), deadline).ok()?;
         let status: Status = decode::result(&line).ok()?;
         let limits = status.history_limits;
         let raft = status.raft?;
-        if raft.floor >= revision || limits.is_some_and(|it| deleted >= it.events) {
+        if raft.floor >= revision || limits.is_some_and(|limits| deleted >= limits.events) {
             return Some(true);
         }
-        // Only the compaction shows how large the deleted values were.
-        if status.revision >= revision && limits.is_none_or(|it| raft.history_bytes <= it.bytes) {
+        // The size of the deleted values is unknown. So poll until the history is within its limit,
+        // or the deletion has been compacted.
+        if status.revision >= revision
+            && limits.is_none_or(|limits| raft.history_bytes <= limits.bytes)
+        {
             return Some(false);
         }
-        thread::sleep(LOOK_PAUSE);
+        thread::sleep(POLL_INTERVAL);
     }
     None
 }

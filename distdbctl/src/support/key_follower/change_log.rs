@@ -1,7 +1,7 @@
-//! The changes that watches have delivered, until they are applied to a copy of the keys.
+//! Buffers the changes that watches deliver, until they can be applied to a copy of the keys.
 //!
-//! A transaction reaches each watch separately, and one watch may lag behind another. So changes
-//! wait here until all watches are known to have passed their revision.
+//! A transaction reaches each watch separately, and one watch may lag behind another. So a change
+//! is buffered until all watches are known to have passed its revision.
 
 use std::collections::BTreeMap;
 
@@ -12,20 +12,25 @@ use common::ops::watching::{EventKind, WatchEvent};
 use crate::support::key_snapshot::copy::KeyCopy;
 use crate::term::answer;
 
-/// The most bytes that wait. With more changes than this, a new read costs little in comparison.
+/// The size limit of the buffer. With more changes than this, reading all keys again costs little
+/// in comparison.
 const BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// The memory that a change takes beside its key and its value.
+/// The estimated memory overhead of one change, in addition to its key and value.
 const CHANGE_BYTES: usize = 128;
 
-/// Invariant: unless `needs_read`, `changes` has all that was delivered after `complete_after`.
+/// The buffered changes of watched keys.
+///
+/// Invariant: unless `needs_read` is set, `changes` holds every delivered change with a revision
+/// above `complete_after`.
 #[derive(Debug, Default)]
 pub(super) struct ChangeLog {
-    /// By revision and key; `None` for a removal.
+    /// The new values, by revision and key; `None` for a deletion.
     changes: BTreeMap<(u64, Key), Option<Vec<u8>>>,
     bytes: usize,
     complete_after: u64,
-    /// Whether something has happened since the last read that the changes don't describe.
+    /// Whether the keys must be read again, because `changes` does not describe all that has
+    /// happened since the last read.
     needs_read: bool,
 }
 
@@ -33,7 +38,7 @@ impl ChangeLog {
     pub(super) fn on_event(&mut self, event: &Event) {
         match event {
             Event::Begun(watch, begun) => {
-                // Earlier watches may have been those of another cluster.
+                // When the watches restart, drop everything: the cluster may have been replaced.
                 if *watch == 0 {
                     *self = Self::default();
                 }
@@ -42,7 +47,7 @@ impl ChangeLog {
                 }
                 self.needs_read = true;
             }
-            // Their revisions say nothing about the order of a change and a read.
+            // Outside raft mode, revisions don't show whether a change came before or after a read.
             Event::Changes(_, Changes { mode: Some(_), .. }) => self.needs_read = true,
             Event::Changes(_, Changes { events, .. }) => {
                 for event in events {
@@ -57,7 +62,8 @@ impl ChangeLog {
         }
     }
 
-    /// The keys were read, those in raft mode at this revision.
+    /// Records that the keys were read, with those in raft mode at `revision`. Drops the changes up
+    /// to it.
     pub(super) fn on_read(&mut self, revision: Option<u64>) {
         self.needs_read = false;
         self.take_up_to(revision.unwrap_or(0));
@@ -71,12 +77,13 @@ impl ChangeLog {
         !self.changes.is_empty()
     }
 
-    /// Whether the changes lead on from a copy of this revision.
+    /// Whether the buffered changes suffice to update a copy that is at `revision`.
     pub(super) fn continues(&self, revision: u64) -> bool {
         !self.needs_read && self.complete_after <= revision
     }
 
-    /// Brings a copy that the changes continue to a revision that all watches have reached.
+    /// Updates `copy` to `reached`, a revision that all watches have reached. Requires
+    /// [`Self::continues`] for the copy's revision.
     pub(super) fn apply(&mut self, copy: &mut KeyCopy, reached: u64) {
         for (revision, key, value) in self.take_up_to(reached) {
             if Some(revision) <= copy.revision {
@@ -100,7 +107,7 @@ impl ChangeLog {
             EventKind::Delete | EventKind::Expire => None,
         };
         let at = (event.revision, event.key.clone());
-        // The watches of a key and of its prefix both deliver it.
+        // Skip a duplicate: the watches of a key and of its prefix both deliver its changes.
         if self.changes.contains_key(&at) {
             return;
         }

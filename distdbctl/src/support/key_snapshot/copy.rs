@@ -1,4 +1,4 @@
-//! What one pass has read, kept for the next one.
+//! The keys that a snapshot has read, kept so that the next snapshot can reuse them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -6,27 +6,31 @@ use std::ops::Bound;
 use common::key::Key;
 use common::ops::keys::Selection;
 
-/// Keys and their values.
+/// A local copy of some keys and their values.
 ///
-/// Invariant: `values` has all keys of `selections`; those in raft mode as of `revision`.
+/// Invariant: `values` has all keys that `selections` match. Those in raft mode are as of
+/// `revision`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KeyCopy {
-    /// `None` until a key in raft mode is read.
+    /// The revision of the keys in raft mode; `None` until one is read.
     pub(crate) revision: Option<u64>,
     pub(crate) selections: BTreeSet<Selection>,
     pub(crate) values: BTreeMap<Key, Vec<u8>>,
 }
 
 impl KeyCopy {
-    /// Whether it has these keys, by themselves or below a prefix.
+    /// Whether the copy includes `selection`, either by itself or as part of a prefix.
     pub(crate) fn covers(&self, selection: &Selection) -> bool {
         let name = name_of(selection);
-        let is_above = |it: &Selection| matches!(it, Selection::Prefix(it) if name.starts_with(it));
+        let is_above = |other: &Selection| {
+            let Selection::Prefix(prefix) = other else { return false };
+            name.starts_with(prefix)
+        };
         self.selections.contains(selection)
             || self.selections.range(Selection::Prefix(String::new())..).any(is_above)
     }
 
-    /// The keys of a selection, and their values.
+    /// Iterates over the copied keys that `selection` matches, with their values.
     pub(super) fn select<'a>(
         &'a self,
         selection: &'a Selection,

@@ -1,8 +1,8 @@
 //! Reads many single keys with few round trips.
 //!
-//! Each key has a `get` of its own, so it needs only its own permission, and may be in any mode.
-//! A key that fails here is left to the ordinary read, which retries and reports errors. So a key
-//! that turns out not to be needed causes no error.
+//! Each key is read with its own pipelined `get`, so it needs only its own permission, and may be
+//! in any mode. A key whose prefetch fails is left to the ordinary read, which retries and reports
+//! errors. So a key that turns out not to be needed causes no error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -17,24 +17,24 @@ use crate::support::change_watcher::SELECTIONS_MAX;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
 
-/// The most requests in flight. Even with the longest keys, they fit into a socket's buffer, so
-/// sending them never waits for a node that waits for us to read.
+/// The maximum number of requests in flight. Even with the longest keys they fit into a socket's
+/// buffer, so sending can't deadlock with a node that waits for us to read its replies.
 const BATCH_MAX: usize = 80;
 
-/// Keys that will probably be needed, and those that were read in advance.
+/// Collects keys that will probably be needed, and reads them in advance.
 #[derive(Debug, Default)]
 pub(super) struct KeyPrefetcher {
-    /// Every key that was ever expected. None is expected twice.
+    /// Every key that was ever passed to [`Self::expect`], so that none is queued twice.
     known: BTreeSet<Key>,
     expected: Vec<Key>,
-    /// Keys in raft mode, which wait until the snapshot has a revision.
+    /// Keys in raft mode that can't be fetched until the snapshot has a revision.
     postponed: Vec<Key>,
-    /// `None` for a key that does not exist.
+    /// The prefetched items; `None` for a key that does not exist.
     fetched: BTreeMap<Key, Option<Item>>,
 }
 
 impl KeyPrefetcher {
-    /// Notes a key for the next [`Self::fetch`].
+    /// Queues a key for the next [`Self::fetch`].
     pub(super) fn expect(&mut self, key: &Key) {
         if self.expected.len() < SELECTIONS_MAX && self.known.insert(key.clone()) {
             self.expected.push(key.clone());
@@ -45,12 +45,13 @@ impl KeyPrefetcher {
         self.known.contains(key)
     }
 
-    /// The outcome for a key, if it was fetched.
+    /// Removes and returns the prefetched item: `None` if the key was not fetched, and `Some(None)`
+    /// if it does not exist.
     pub(super) fn take(&mut self, key: &Key) -> Option<Option<Item>> {
         self.fetched.remove(key)
     }
 
-    /// Reads those expected keys that are still needed; keys in raft mode at `revision`.
+    /// Reads the queued keys for which `is_needed` holds. Keys in raft mode are read at `revision`.
     pub(super) fn fetch(
         &mut self,
         client: &mut CliNodeClient,
@@ -75,11 +76,13 @@ impl KeyPrefetcher {
         keys: &[Key],
         revision: Option<u64>,
     ) -> Result<(), CliError> {
-        // Only the reply names the mode, and only raft mode has old revisions.
+        // Read the latest state first: only the reply reveals a key's mode, and only keys in raft
+        // mode can be read at a revision.
         let mut of_other_revisions = Vec::new();
         for (key, header, item) in read_local(client, keys, None)? {
             if header.mode != Some(Mode::Raft) {
-                // A missing key may be moving to raft mode, which a stale read does not notice.
+                // Leave a missing key to the ordinary read: it may be moving to raft mode, which a
+                // stale read does not notice.
                 if item.is_some() {
                     self.fetched.insert(key, item);
                 }
@@ -100,7 +103,7 @@ impl KeyPrefetcher {
     }
 }
 
-/// Reads keys from the node's own copy, and leaves out those that it refuses.
+/// Reads keys with stale reads, and omits those for which the node returns an error.
 fn read_local(
     client: &mut CliNodeClient,
     keys: &[Key],

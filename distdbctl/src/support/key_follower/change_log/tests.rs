@@ -70,7 +70,7 @@ fn too_many_changes_are_dropped_and_need_a_read() {
     assert!(client.log.continues(20));
 }
 
-/// Two watches, and a copy without keys.
+/// A client with two watches, whose copy of the keys starts empty.
 struct WatchingClient {
     watches: Watches,
     log: ChangeLog,
