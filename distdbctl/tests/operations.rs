@@ -66,7 +66,7 @@ fn read(path: &Path) -> String {
     paths.iter().map(|path| read(path)).collect()
 }
 
-/// A field, a variant or a row, with what stands above it.
+/// A field, a variant or a row, with the doc comment and attribute above it.
 #[derive(Default)]
 struct ParsedSourceItem<'a> {
     comment: String,
@@ -106,7 +106,8 @@ impl<'a> OperationsSourceReader<'a> {
         let name = between(row.line, "\"", "\"").expect("a name");
         let (about, example) = row.comment.rsplit_once(" `{").expect("an example");
         let answer = self.kind(between(row.line, "::", ":").expect("an answer"));
-        let members = between(row.line, "(", ")").map(|it| self.request(it).expect("its members"));
+        let members = between(row.line, "(", ")")
+            .map(|type_name| self.request(type_name).expect("its members"));
         // `Request::FilteredWatch` adds a field to this row.
         let filter = (name == "watch").then(|| self.by_hand("EventKinds").expect("its field"));
         let members = members.map(|rows| rows + &filter.unwrap_or_default());
@@ -135,9 +136,12 @@ impl<'a> OperationsSourceReader<'a> {
             inline.map(|line| ParsedSourceItem { line, ..ParsedSourceItem::default() }).collect()
         };
         let required = required.into_iter();
-        let required = required
-            .map(|it| ParsedSourceItem { comment: format!("Required. {}", it.comment), ..it });
-        let optional = items(optional).into_iter().filter(|it| it.attribute != "#[doc(hidden)]");
+        let required = required.map(|item| ParsedSourceItem {
+            comment: format!("Required. {}", item.comment),
+            ..item
+        });
+        let optional =
+            items(optional).into_iter().filter(|item| item.attribute != "#[doc(hidden)]");
         let rows =
             required.chain(optional).map(|ParsedSourceItem { mut comment, line, .. }| {
                 let (field, rest) = line.split_once(": ").expect("a field");
@@ -206,7 +210,8 @@ impl<'a> OperationsSourceReader<'a> {
         } else if let Some(inner) = between(name, "Vec<", ">").or(between(name, "[", "]")) {
             format!("list of {}", self.kind(inner))
         } else if let Some(body) = self.body(&format!("pub enum {name} {{"), "\n}") {
-            let words = items(body).into_iter().map(|it| format!("`{}`", snake_case(it.line)));
+            let words =
+                items(body).into_iter().map(|variant| format!("`{}`", snake_case(variant.line)));
             format!("one of {}", words.collect::<Vec<_>>().join(", "))
         } else {
             if !self.objects.iter().any(|known| known == name) {
