@@ -247,8 +247,7 @@ impl KeyChangeWatcher {
                 Ok(Some(Event::Changes(..) | Event::Begun(..))) => has_changed = true,
                 Ok(Some(Event::Progress(..) | Event::Behind(..) | Event::Responding)) => {}
                 Ok(Some(Event::Interrupted(error))) => return Err(error.into()),
-                // Ignore silence while the watches start, because starting has a timeout of its
-                // own.
+                // Ignore silence while the watches start, which has a timeout of its own.
                 Ok(Some(Event::Silent)) if !self.has_begun || self.expects_silence => {}
                 Ok(Some(Event::Silent)) => {
                     let message =

@@ -205,7 +205,7 @@ impl KeyFollower {
             return KeySource::Majority;
         }
         // A node hides changes as soon as a permission is revoked, but may end the watch only after
-        // its `progress` reply. A second request reveals that.
+        // its `progress` reply. So request progress again, which fails if the watch has ended.
         let is_permitted = self.notices_denials && (!self.is_limited || self.progress().is_some());
         if is_permitted && self.log.continues(revision) {
             return KeySource::Changes { reached: progress.revision };

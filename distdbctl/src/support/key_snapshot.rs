@@ -1,4 +1,4 @@
-//! A consistent snapshot of the keys that `render` or `exec` reads.
+//! A snapshot of the keys that `render` or `exec` reads, consistent for those in raft mode.
 
 pub(crate) mod copy;
 mod prefetch;
@@ -48,8 +48,8 @@ pub(crate) struct LazyKeyValueSnapshot {
     read: KeyCopy,
     /// Keys that are already known at the snapshot's revision, and so need no request.
     current: Arc<KeyCopy>,
-    /// The keys of the previous snapshot. They replace the node's keys in raft mode if those are
-    /// older.
+    /// The keys of the previous snapshot. Those in raft mode are used instead of the node's if the
+    /// node has an older revision.
     earlier: Arc<KeyCopy>,
     prefetcher: KeyPrefetcher,
 }
@@ -103,7 +103,7 @@ impl LazyKeyValueSnapshot {
         self.read
     }
 
-    /// Iterates over the keys with `prefix` that were read, as the rest of the key and its value.
+    /// Iterates over the read keys below `prefix`, with the prefix stripped, and their values.
     pub(crate) fn below<'a>(
         &'a self,
         prefix: &'a str,

@@ -4,7 +4,7 @@
 //! | key | value |
 //! |---|---|
 //! | `good`, `trying`, `failed` | a [record](records::RolloutRecord); without a lease |
-//! | `good/PREFIX` and so on | the same, for a prefix that finds another one's record there |
+//! | `good/PREFIX` and so on | the same, if another prefix already uses the plain key |
 //! | `units/LEASE` | a [process](records::ProcessReport); no process depends on it |
 //! | `units/crashes/HOST` | for some minutes, a [count of crashes](records::CrashCount) |
 //!
@@ -41,8 +41,8 @@ pub(crate) fn directory(name: &str) -> String {
     format!("{ROLLOUTS}{name}/")
 }
 
-/// Returns a record's key below `rollout/NAME/`: `name`, or `name/PREFIX` if `apart` gives a prefix
-/// that has its own records.
+/// Returns a record's key below `rollout/NAME/`. That is `name`, or `name/PREFIX` for the prefix
+/// `apart`, if another prefix already uses the plain key.
 pub(crate) fn record_name(name: &str, apart: Option<&str>) -> String {
     apart.map_or_else(|| name.to_owned(), |prefix| format!("{name}/{prefix}"))
 }

@@ -62,10 +62,10 @@ pub(crate) enum TextOutput {
     Extra(String),
     /// A stored value, as raw bytes.
     Value(Vec<u8>),
-    /// A write's usual text, and the key's previous value, if any. Only a batch prints the text.
+    /// The result of a write that returns the key's previous value: the write's usual text, which
+    /// only a batch prints, and that value, if there was one.
     Previous(String, Option<Vec<u8>>),
-    /// The elements of a set, printed one per line; and the set's whole value, for output of exact
-    /// bytes.
+    /// The elements of a set, printed one per line; and its whole value, for `--output raw`.
     Set(Vec<Vec<u8>>, Vec<u8>),
     /// Lines of cells without a header. Characters that would end a cell or a line are escaped.
     Cells(Vec<Vec<Vec<u8>>>),

@@ -41,8 +41,7 @@ pub(crate) use distdb_client::raw::Deadline;
 /// How a client is used, which determines its retries and its handling of Ctrl-C.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ClientPurpose {
-    /// A short command. The client catches Ctrl-C once it sends a write, to report the
-    /// interruption.
+    /// A short command. Once it sends a write, Ctrl-C is caught to report the outcome.
     Command,
     /// Part of a command that handles signals itself.
     Part,

@@ -306,7 +306,7 @@ fn write_styled_line(line: &str) {
     distdb_process::stderr::write(format!("{line}\n"));
 }
 
-/// From now on, drops messages instead of waiting when stderr is blocked.
+/// From now on, queues messages while stderr is blocked, and drops them if the queue is full.
 pub(crate) fn never_block() {
     let report =
         |lines| print_message(&format!("dropped {lines} messages, because stderr was blocked"));

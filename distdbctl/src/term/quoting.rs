@@ -1,7 +1,6 @@
 //! Quotes the words of a suggested command, so that a shell reads them back unchanged.
 //!
-//! `shell_words::quote` is not enough: it takes only UTF-8, and leaves `~`, `!` and braces
-//! unquoted.
+//! `shell_words::quote` is not enough: it takes only UTF-8, and does not quote `~`, `!` or braces.
 
 use std::ffi::OsStr;
 

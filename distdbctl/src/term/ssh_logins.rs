@@ -22,8 +22,8 @@ pub(crate) struct SshLoginsState {
     /// Whether `ssh` has connected before. A later failure is then an outage, not a configuration
     /// error.
     pub(crate) has_worked: bool,
-    /// How many connections have hung. After the first, the other connections and new logins are
-    /// not trusted to finish either.
+    /// How many connections have hung. After a hang, new logins get a time limit, and other
+    /// connections count as hung until they receive data.
     pub(crate) hangs: u32,
 }
 

@@ -118,9 +118,9 @@ impl StateFile {
     ) -> io::Result<File> {
         let path = fs::canonicalize(&self.path)?;
         let mut name = path.file_name().unwrap_or_default().to_owned();
-        // A cursor (the synced kind) has one writer, so a fixed temporary name is safe, and leaves
-        // at most one stale file. A session may be in /tmp, where another user could take a
-        // predictable name.
+        // Only a watch's cursor file is synced. It has one writer, so a fixed temporary name is
+        // safe, and leaves at most one stale file. A session file may be in /tmp, where another
+        // user could take a predictable name.
         let suffix =
             if is_synced { "new".into() } else { format!("{:016x}", rand::random::<u64>()) };
         name.push(format!(".{suffix}"));

@@ -27,8 +27,7 @@ pub(crate) struct WaitArgs {
 }
 
 impl WaitArgs {
-    /// Returns NAME if the condition is `rollout NAME`, which `distdbctl` evaluates instead of the
-    /// node.
+    /// Returns NAME for the condition `rollout NAME`, which `distdbctl` evaluates, not the node.
     fn rollout(&self) -> Option<String> {
         let condition = self.words.join(" ");
         let (kind, name) = condition.split_once(' ').unwrap_or((&condition, ""));
@@ -36,8 +35,8 @@ impl WaitArgs {
     }
 }
 
-/// Runs `wait` outside a batch. Unlike in a batch, the node first catches up with the session, and
-/// a wait through an agent survives the loss of the agent's member.
+/// Runs `wait` outside a batch, which adds two things. The node first catches up with the session.
+/// And a wait on an agent continues when the agent switches to another member.
 pub(crate) fn run(
     globals: &GlobalFlags,
     args: &WaitArgs,

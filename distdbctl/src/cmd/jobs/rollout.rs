@@ -108,8 +108,8 @@ pub(crate) fn wait(
     }
 }
 
-/// Waits at most `until` for the rollout to exist and to have a known prefix. The limit keeps a
-/// mistyped name from waiting for ever.
+/// Waits for the rollout to exist and to have a known prefix. It gives up at `until`, so that a
+/// mistyped name does not wait for ever.
 fn await_appearance(
     globals: &GlobalFlags,
     name: &str,

@@ -38,7 +38,7 @@ pub(crate) fn halted(client: &mut CliNodeClient) -> Vec<(ListedRollout, RolloutR
     let mut halted = Vec::new();
     for rollout in rollouts(client, deadline) {
         let Some(failed) = rollout.records.failed.clone() else { continue };
-        // A `failed` record may refer to older keys: it is deleted only while a process is running.
+        // A `failed` record may be outdated, because only a running `exec` would delete it.
         let is_outdated = rollout.has_changed_since(&failed, None, client, deadline) == Some(true);
         if !is_outdated && !rollout.is_foreign(&failed, client, deadline) {
             halted.push((rollout, failed));

@@ -18,7 +18,7 @@ use crate::support::rollout::state_cache::{COMPACTED, NamedState, StateCache};
 use crate::support::rollout::view::{RecordSubject, RolloutView};
 use crate::term::error::CliError;
 
-/// The maximum number of attempts to read a view. One is repeated if the cluster was replaced.
+/// The maximum number of attempts to read a view. A replacement of the cluster forces a retry.
 const LOOKS_MAX: usize = 3;
 
 /// How many past versions of the key `good` are searched for the previous state. Many can name the

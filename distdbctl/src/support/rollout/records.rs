@@ -1,5 +1,4 @@
-//! The records that a rollout stores in the cluster, and the states of the prefix that they refer
-//! to.
+//! The records that a rollout stores in the cluster, and the states of the prefix that they name.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -226,8 +225,8 @@ impl HostCrashes {
         Self { count, pid: process::id(), scope: pid_scope() }
     }
 
-    /// Whether the writer ran on this machine and has exited. Otherwise the count belongs to
-    /// another running unit, or to another machine with the same host name.
+    /// Whether the writer ran in this boot and pid namespace, and has exited. Otherwise the count
+    /// may belong to another running unit, or to another machine with the same host name.
     pub(crate) fn is_of_ended_process(&self) -> bool {
         self.scope == pid_scope() && !Path::new(&format!("/proc/{}", self.pid)).exists()
     }

@@ -13,8 +13,7 @@ pub(crate) enum RecordSubject {
 }
 
 impl RecordSubject {
-    /// Classifies a record by `named`, the state that it names, which is `None` if that is
-    /// compacted.
+    /// Classifies a record by the state that it names; `named` is `None` if that is compacted.
     pub(super) fn of(named: Option<PrefixState>, current: &PrefixState) -> Self {
         if named.is_some_and(|state| state.is_same_as(current)) {
             Self::Current

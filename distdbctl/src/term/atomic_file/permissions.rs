@@ -38,8 +38,7 @@ impl FilePermissions {
             && self.owner.gid.is_none_or(|gid| gid == file.gid())
     }
 
-    /// Applies the owner and then the mode to `file`, because changing the owner clears the setuid
-    /// bit.
+    /// Sets the owner before the mode, because changing the owner clears the setuid bit.
     pub(super) fn give(self, file: &File) -> io::Result<()> {
         self.owner.give(file)?;
         self.mode.map_or(Ok(()), |mode| file.set_permissions(Permissions::from_mode(mode)))

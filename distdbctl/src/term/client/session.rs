@@ -1,5 +1,5 @@
-//! Session files. One records how much of the cluster's history a shell script has seen, across
-//! nodes and concurrent commands, so that the script never reads older data.
+//! A session file records what a shell script has seen, across nodes and concurrent commands, so
+//! that its session reads in raft and causal mode don't return older data.
 //!
 //! The file is one line of JSON:
 //!

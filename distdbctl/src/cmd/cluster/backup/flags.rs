@@ -33,7 +33,7 @@ pub(crate) struct BackupArgs {
     pub(crate) freshness: FreshnessFlags,
 }
 
-/// Words that users try as subcommands of `backup`, but that `backup` takes as a file name.
+/// Words that users mistake for subcommands of `backup`, which takes them as a file name.
 pub(crate) const BACKUP_VERBS: &str = "list ls status restore save create now start help";
 
 /// Whether `file` is a word such as `list` or `status`, which suggests that the user wanted

@@ -140,8 +140,8 @@ impl FollowedNode {
         }
     }
 
-    /// Switches to another node, unless the current one is merely slow and either is catching up or
-    /// is the only one. In that case, doubles the timeout.
+    /// Handles a failed request. If the node is merely slow, and is catching up or is the only one,
+    /// this doubles the timeout. Otherwise it reconnects, to another node if there is one.
     fn on_error(&mut self, error: &CliError) {
         use ErrorCode::{Behind, NoLeader, NoQuorum, NotReady};
         let is_slow =

@@ -18,8 +18,8 @@
 //! - The history that the daemon still has, except for prefixes that have left raft mode. Authors
 //!   appear as `UID@unknown`. Changes at the compaction revision have no previous value. The daemon
 //!   is slow to read a revision that changed thousands of keys.
-//! - The ids and remaining times of leases. The lease of a `--ttl` key is no longer revoked when
-//!   the key is deleted.
+//! - The ids and remaining times of leases. After a restore, deleting a `--ttl` key no longer
+//!   revokes its lease.
 //! - Each lock's first holder and token. A lock is exclusive unless the files show it as shared.
 //!   New tokens are higher than all old ones. Fenced writes refuse the token of a released lock.
 //! - This node's copy of the other modes, with counters, sets and up to 2 MiB of siblings per key.
@@ -425,9 +425,9 @@ impl LegacyBackupAttempt {
         self.note_keys("kept without their leases, so they never expire:", &leased);
     }
 
-    /// Warns that the tokens of released locks are lost, unless no lock was ever released. Each
-    /// claim of a lock uses up a revision without changing a key, so none was released if key
-    /// changes and current claims account for all revisions.
+    /// Warns that the tokens of released locks are lost, unless no lock was ever released. Claiming
+    /// a lock uses up a revision without changing a key. So no lock was released if key changes and
+    /// current claims account for all revisions.
     fn note_released_locks(&mut self, changes: &BackupChangeRecorder, revision: u64) {
         let claims = self.status.raft.as_ref().map_or(0, |raft| raft.claims);
         if self.has_mode(Mode::Raft) && revision > changes.count_revisions() + claims {
@@ -439,8 +439,7 @@ impl LegacyBackupAttempt {
         Ok(self.daemon.call::<Status>(Request::Status)?.raft.map_or(0, |raft| raft.claims))
     }
 
-    /// Updates the keys in raft mode that changed after their page was listed to their state at
-    /// `revision`.
+    /// Brings the keys in raft mode up to `revision`, since some changed after they were listed.
     fn update_keys(
         &mut self,
         changed: &BTreeMap<Key, Vec<RecordedKeyChange>>,

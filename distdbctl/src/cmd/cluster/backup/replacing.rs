@@ -16,7 +16,7 @@ use crate::term::output::CliOutputStreams;
 /// The maximum number of preserved copies of a file, for one cluster id.
 const KEPT_MAX: usize = 1_000;
 
-/// A backup file up to this size contains at most a header, and is not worth preserving.
+/// An unreadable backup up to this size contains at most a header, and is not worth preserving.
 const CONTENTS_BYTES_MIN: u64 = 100;
 
 /// Starts writing a backup to `path`. Refuses to overwrite a file that is not a backup. An old

@@ -11,8 +11,7 @@ use crate::term::error::CliError;
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
-/// A row of `backup show DIR`: a range of times and revisions, for one span or one full backup with
-/// its changes.
+/// A row of `backup show DIR`: a range of times and revisions, and what the backups have for it.
 #[derive(Debug, Serialize)]
 struct RestorableSpanRow {
     from: String,

@@ -67,9 +67,9 @@ pub(super) struct SuspectPair {
     /// The indexes of the two nodes in the list of statuses.
     first: usize,
     second: usize,
-    /// Counts the samples by the XOR of the two state hashes. A state hash is the XOR of one hash
-    /// for each mode, so a lasting difference in one mode gives the same XOR even while keys in
-    /// other modes are written.
+    /// The number of samples for each XOR of the two nodes' state hashes. A state hash is itself
+    /// the XOR of one hash per mode. So a lasting difference in one mode keeps giving the same
+    /// value, even while keys in other modes are written.
     samples_by_bits: BTreeMap<Option<u64>, u32>,
 }
 
@@ -105,7 +105,8 @@ impl SuspectPair {
     }
 }
 
-/// Returns the pairs of nodes that have applied the same writes, but report different state hashes.
+/// Returns the pairs of nodes with the same applied index and causal clock, but different state
+/// hashes.
 pub(super) fn suspect_pairs(found: &[Status]) -> Vec<SuspectPair> {
     let mut pairs = Vec::new();
     for (first, one) in found.iter().enumerate() {

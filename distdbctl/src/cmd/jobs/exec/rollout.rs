@@ -12,31 +12,27 @@
 //! 1. **A start** takes no lock. It uses the `good` state, or the current state if there is none.
 //!    If the command fails at its start, it gets the current state at once, unless that is halted.
 //! 2. **A turn.** A process queues for the lock if the current state is neither its own nor halted.
-//!    With the lock, it runs its health check, reads the rollout again, writes `trying`, and
-//!    restarts its command. The turn passes once the check has passed for `--min-healthy`. It fails
-//!    if the command can't start or exits, or if the check still fails after its timeout. The
-//!    process then rolls back to its previous state.
+//!    With the lock, it runs its health check, rereads the rollout, writes `trying`, and restarts
+//!    its command. The turn passes once the check has passed for `--min-healthy`. It fails and is
+//!    rolled back if the command can't start or exits, or the check still fails after its timeout.
 //! 3. **A sick process,** whose last check failed, does not check again before its turn, and writes
 //!    neither `trying` nor `failed`. Its turn passes once the check has passed for 3 s at most. It
 //!    rolls back only if its command exits, and then tries again later.
 //! 4. **`failed`** is written for the current state: when a turn fails, when a command exits after
 //!    its turn while the state is not yet good, and when the keys give no valid variables. Any
 //!    process deletes it once the current state has changed.
-//! 5. **An orphan** is a `trying` record whose writer has lost the lock. Any process turns it into
-//!    `failed`. The writer finishes its turn without the lock, and replaces the record with its
-//!    result when it can.
+//! 5. **An orphan** is a `trying` whose writer has lost the lock. Any process turns it into
+//!    `failed`. The writer still ends its turn, and stores its own result instead when it can.
 //! 6. **`good`** becomes the current state when a process has run that state healthily for
 //!    `--min-healthy`, and no other process wants the lock. `good` moves back only if a turn for
 //!    its state fails, and the process rolls back to the state that `good` named just before.
-//! 7. **A crash loop** is two crashes with one state on a host. At the start, a single OOM kill or
-//!    exit with 0 is enough. If that state is `good`, the next process starts with the current
-//!    state unless it is halted, and for a minute its exits halt nothing. If the state has only
-//!    passed its turns, the next process writes `failed`. During a rollout, each run is counted as
-//!    a crash in advance, because a kill of the whole systemd unit leaves no process to count it. A
-//!    clean stop resets the count. So does a minute without a crash, except for the state that is
-//!    being rolled out.
-//! 8. **A replaced cluster.** [Records of an earlier cluster](crate::support::rollout::observer)
-//!    count as absent, and a process forgets the revisions of that cluster.
+//! 7. **A crash loop** is two crashes with one state on a host, or one OOM kill or exit with 0 at
+//!    the start. If that state is `good`, the next process starts with the current state unless
+//!    that is halted, and for a minute its exits halt nothing. If the state has only passed its
+//!    turns, the next process writes `failed`. During a rollout, each run counts as a crash in
+//!    advance, as a kill of the whole systemd unit leaves no process to count it. A clean stop
+//!    resets the count. So does a minute without a crash, except for the state being rolled out.
+//! 8. **A replaced cluster's** [records][old] count as absent, and its revisions are forgotten.
 //!
 //! ```text
 //!  process                                       cluster
@@ -46,6 +42,8 @@
 //!    | delete trying; perhaps put good or failed ->|
 //!    | after a failure, roll back; unlock ------->|
 //! ```
+//!
+//! [old]: crate::support::rollout::observer
 //!
 //! # Invariants
 //!
@@ -109,8 +107,7 @@ use crate::term::exit::CliExitCode;
 use crate::term::flags::GlobalFlags;
 use crate::term::output::CliOutputStreams;
 
-/// How long `exec` waits at exit for its report key to be deleted. Otherwise the key expires with
-/// its lease.
+/// How long `exec` waits at exit for its report key to be deleted. The key also expires by itself.
 const UNLIST_MAX: Duration = Duration::from_millis(500);
 
 /// The interval at which `exec` polls, at exit, whether its background threads have ended.
@@ -207,8 +204,7 @@ struct RolloutDriver<'a> {
     crash_key: Key,
     crash_writer: Option<JoinHandle<()>>,
     lock: Option<LockThread>,
-    /// The lock threads that are still releasing their claims. `exec` waits for them before it
-    /// exits.
+    /// The threads that are still releasing the lock; `exec` waits for them before it exits.
     awaited: Vec<JoinHandle<()>>,
 }
 

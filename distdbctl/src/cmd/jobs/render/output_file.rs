@@ -54,8 +54,7 @@ pub(super) enum RenderWriteOutcome {
 }
 
 impl<'a> RenderOutputFile<'a> {
-    /// Determines the kind of FILE, and closes the inherited descriptors unless FILE is one of
-    /// them.
+    /// Sets up the output, and closes the inherited descriptors unless the output is one of them.
     pub(super) fn new(args: &'a RenderArgs) -> Result<Self, CliError> {
         let path = &args.file;
         let destination = if path == Path::new("-") {
@@ -188,8 +187,8 @@ impl<'a> RenderOutputFile<'a> {
         Ok(exit)
     }
 
-    /// Replaces the regular file with `text` if it differs and `--check` accepts it. Returns the
-    /// check's exit code.
+    /// Replaces the regular file with `text` if its content or permissions differ, and `--check`
+    /// accepts the text. Returns the check's exit code.
     fn replace(
         &self,
         text: &[u8],

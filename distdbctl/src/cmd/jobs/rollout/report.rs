@@ -43,8 +43,7 @@ pub(super) struct RolloutReport {
     /// Whether `good` names the current keys.
     #[serde(skip)]
     is_good: bool,
-    /// This field and the next two combine those of [`ProgressLook`] over all the rollout's
-    /// prefixes.
+    /// This field and the next two combine the fields of each prefix's [`ProgressLook`].
     #[serde(skip)]
     pub(super) warnings: Vec<String>,
     #[serde(skip)]

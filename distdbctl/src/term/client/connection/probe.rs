@@ -40,8 +40,8 @@ pub(super) struct SshLivenessProbe {
 /// is sent, so that a probe can't interleave with a request.
 #[derive(Debug, Default)]
 pub(super) struct SshProbeState {
-    /// Whether probes may be sent. They may not while a request without an id is open, because the
-    /// node reads no further requests until it has answered that one.
+    /// Whether probes may be sent. This must be `false` while a request without an id is open,
+    /// because the node reads no further requests until it has answered that one.
     pub(super) is_active: bool,
     pub(super) silent_ticks: u32,
     has_given_up: bool,

@@ -30,7 +30,8 @@ pub(crate) enum SshBridgeGreeting {
     Failed(String),
 }
 
-/// When reconnecting, an SSH login that takes longer than this is abandoned and started again.
+/// The age at which an unfinished SSH login is no longer kept for the next attempt to connect. Once
+/// a connection has hung, this also limits each login.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// When a connection is dropped, its `ssh` process is killed if a request has been unanswered for
@@ -43,7 +44,7 @@ const UNANSWERED_MAX: Duration = Duration::from_secs(1);
 pub(super) struct SshProcess {
     logins: Arc<SshLogins>,
     child: Option<Child>,
-    /// When the oldest line was sent that no data from the node has followed.
+    /// When the first line was sent since data last arrived from the node.
     unanswered: Option<Instant>,
     /// The value of the shared count of hung connections when this one last received data. If the
     /// count has grown since, this connection is presumed hung too.
@@ -62,8 +63,8 @@ impl SshProcess {
         self.hangs = self.logins.lock().hangs;
     }
 
-    /// Counts this connection as hung, so that `ssh` processes that have been silent since are
-    /// killed when dropped.
+    /// Counts this connection as hung. Each `ssh` process that receives no data after this is
+    /// killed when its connection is dropped.
     pub(super) fn on_dead(&self) {
         self.logins.lock().hangs += 1;
     }

@@ -43,8 +43,7 @@ pub(super) struct ProcessFacts<'a> {
     pub(super) unrecorded: Option<(&'a RolloutTurn, &'a TurnResult)>,
     /// Why the current keys give no usable variables. Only a healthy process sets this.
     pub(super) objection: Option<String>,
-    /// Whether the process has run the current state healthily for long enough to mark it as
-    /// `good`.
+    /// Whether the process has run the current state healthily long enough to mark it as `good`.
     pub(super) has_proven_current: bool,
 }
 
@@ -82,8 +81,7 @@ pub(super) fn wanted_records(view: &RolloutView, facts: ProcessFacts<'_>) -> Rol
     records
 }
 
-/// Builds a record that names `state` and the process that writes it, such as the value of
-/// `trying`.
+/// Builds a `trying` or `failed` record that names `state` and the process that writes it.
 pub(super) fn marker(state: &PrefixState, turn: Option<u64>, process: &str) -> RolloutRecord {
     RolloutRecord { turn, process: Some(process.to_owned()), ..state.to_record() }
 }

@@ -30,8 +30,8 @@ impl CrashCounter {
         self.inherited.as_ref().is_some_and(|count| count.is_loop_of(state))
     }
 
-    /// Whether the command is expected to crash again with `state`: it was in a crash loop before
-    /// this process started, less than [`LOOP_PERIOD_MAX`] ago.
+    /// Whether the command is expected to crash again: earlier processes were in a crash loop with
+    /// `state`, and this process has run for less than [`LOOP_PERIOD_MAX`].
     pub(super) fn is_looping(&self, now: Time, state: &PrefixState) -> bool {
         self.has_looped_with(state) && now.since(self.started_at) < LOOP_PERIOD_MAX
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use common::time::Time;
 
-/// How long the check must keep passing before the command counts as healthy. This gives load
-/// balancers time to discover the command.
+/// How long the check must keep passing before the command counts as healthy, unless
+/// `--min-healthy` is shorter. This gives load balancers time to discover the command.
 const STEADY: Duration = Duration::from_secs(3);
 
 /// The pause between checks during a turn, or while the command has no verdict yet.

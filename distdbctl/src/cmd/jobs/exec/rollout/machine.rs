@@ -28,7 +28,7 @@ use crate::term::exit::CliExitCode;
 /// The lease TTL of the rollout's lock. Like that of the `lock` command, it outlasts a failover.
 pub(super) const LOCK_TTL: Duration = Duration::from_secs(10);
 
-/// How long `exec` delays its exit to record a result in the cluster; longer than an election.
+/// The longest that `exec` delays its exit to record a result; enough for a leader election.
 pub(super) const LEAVE_MAX: Duration = Duration::from_secs(5);
 
 /// The delay before a process repeats a turn that failed without halting the rollout.
@@ -65,8 +65,8 @@ pub(super) struct RolloutMachine {
     command: CommandPhase,
     health: CommandHealth,
     crashes: CrashCounter,
-    /// An exit before this time counts as a failure of the first start. While this is `None`,
-    /// before the first health verdict, every exit does.
+    /// Until this time, an exit of the command counts as a failure of its first start. `None`
+    /// before the first health verdict, which means that the start is not over.
     start_ends_at: Option<Time>,
     signalled_at: Option<Time>,
     phase: TurnPhase,
@@ -123,7 +123,7 @@ impl RolloutMachine {
     }
 
     /// Counts this run as a crash in advance if a newer state is waiting. A systemd unit that is
-    /// always killed before its turn is then seen as a crash loop, and starts with the newer state.
+    /// always killed before its turn then counts as a crash loop, and starts with the newer state.
     fn count_start(&mut self) {
         if self.may_take_current() && !self.crashes.counts(&self.view.current) {
             self.count_in_advance();
@@ -174,8 +174,8 @@ impl RolloutMachine {
 
     fn on_reply(&mut self, now: Time, reply: Result<StoreReply, CliError>) {
         let requested_at = self.requested_at.take().expect("only a request gets a reply");
-        // After so long, as when the process was frozen, the lock may have expired and the reply is
-        // outdated. Don't begin a turn on it.
+        // A reply this late, as after the process was frozen, may be outdated, and the lock may
+        // have expired. Don't begin a turn on it.
         if now.since(requested_at) >= LOCK_TTL {
             self.withdraw(now);
         }
@@ -280,8 +280,8 @@ impl RolloutMachine {
         self.view = view;
     }
 
-    /// Forgets the revisions and the lock token of a cluster that was replaced. The command keeps
-    /// its variables; they get a revision again once a view shows them in the new cluster.
+    /// Forgets a replaced cluster's revisions, lock token and crash count ([rule 8](super)). The
+    /// command keeps its variables, which get a revision again once the new cluster shows them.
     fn forget_cluster(&mut self) {
         self.own.forget_revision();
         if let TurnPhase::Trying(turn) = &mut self.phase {
@@ -323,7 +323,7 @@ impl RolloutMachine {
     fn facts(&self, now: Time) -> ProcessFacts<'_> {
         let is_current = self.own.is_same_as(&self.view.current);
         let is_healthy = self.is_running() && self.health.is_healthy();
-        // If no `good` record exists, don't wait for `--min-healthy`: any is better than none.
+        // Without a `good` record, skip `--min-healthy`: an unproven state is better than none.
         let is_proven = self.health.verdict() == Some(&HealthVerdict::Proven)
             || self.view.records().good.is_none();
         let is_trying = matches!(self.phase, TurnPhase::Trying(_));
@@ -342,8 +342,7 @@ impl RolloutMachine {
         }
     }
 
-    /// Returns why the current keys give no usable variables, if they differ from this process's
-    /// own.
+    /// Returns why the current state has no usable variables, unless this process already runs it.
     fn objection(&self) -> Option<String> {
         let current = Some(&self.view.current).filter(|state| !state.is_same_as(&self.own))?;
         usable(current.variables.clone()).err()
@@ -360,7 +359,7 @@ impl RolloutMachine {
         self.command == CommandPhase::Running && self.signalled_at.is_none()
     }
 
-    /// Schedules the next read of the rollout for what no watch reports: the lock, and timeouts.
+    /// Schedules the next read of the rollout, because watches report neither the lock nor timers.
     fn plan_next_look(&mut self, now: Time) {
         let may_become_good = self.own.is_same_as(&self.view.current)
             && self.health.is_healthy()
@@ -392,8 +391,7 @@ impl RolloutMachine {
         self.look_at = Some(now + RETRY_PAUSE);
     }
 
-    /// Gives up the lock or the place in its queue, unless the turn has already restarted the
-    /// command.
+    /// Releases the lock or leaves its queue, unless a turn has already restarted the command.
     fn withdraw(&mut self, now: Time) {
         match &self.phase {
             TurnPhase::Idle | TurnPhase::Trying(_) | TurnPhase::Closing => {}
@@ -620,8 +618,8 @@ impl RolloutMachine {
         if has_passed_turn || !has_crashed || is_no_repair {
             self.reset_crashes();
         }
-        // A command that fails at its start may get the current state. One that exits with 0 may
-        // have done its work, so it must not run a second time.
+        // After a failed start, try the current state. But a command that exits with 0 may have
+        // done its work, so it must not run a second time.
         if is_at_start && !is_signalled && code != CliExitCode::DONE {
             self.command = CommandPhase::AwaitingRepair(now + LEAVE_MAX);
             self.look_by(now);

@@ -29,7 +29,7 @@ pub(super) enum RolloutEvent {
     Refused(String),
     /// A signal has requested that `exec` stop. It was also forwarded to the command.
     Signalled,
-    /// The command has exited or could not be started. The text describes that for messages.
+    /// The command has exited or could not be started: its exit code, and a message for the user.
     Exited(CliExitCode, String),
 }
 
@@ -43,8 +43,8 @@ pub(super) enum RolloutAction {
     Check,
     /// Restarts the command with this state, unless it would not be able to start with it.
     Try(PrefixState),
-    /// Restarts the command with this state unconditionally. Like `Try`, a restart cancels a
-    /// running check, and its outcome is the next event.
+    /// Restarts the command with this state unconditionally. Any restart, also by `Try`, cancels a
+    /// running health check. The next event is the outcome of the restart.
     Restart(PrefixState),
     Report(OwnReport),
     /// Stores this host's crash count for the next start, or deletes it if `None`.
@@ -74,11 +74,10 @@ impl OwnReport {
 
 #[derive(Debug)]
 pub(super) enum StoreRequest {
-    /// Reads a view of the rollout. With `is_for_turn`, it includes the previous `good` state where
-    /// a failed turn may need to restore it.
+    /// Reads a view of the rollout. With `is_for_turn`, it also reads the previous `good` state if
+    /// a failed turn could move `good` back to it.
     Look { is_for_turn: bool },
-    /// Replaces the stored records with the new ones, unless they have changed since they were
-    /// read.
+    /// Replaces the stored records with the new ones, unless they changed after they were read.
     Replace(Box<(StoredRecords, RolloutRecords)>),
 }
 

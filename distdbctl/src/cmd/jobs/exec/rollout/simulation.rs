@@ -17,9 +17,9 @@
 //!    awaits the lock, and every listed process runs the current state. A sick process that is
 //!    behind is ignored, with a warning, once the lock has been free for 3 s. A process that leaves
 //!    the list while it is behind causes a warning.
-//! 6. **No needless wait.** A turn that can't halt the rollout ends once its check has passed for 3
-//!    s, or for `--min-healthy` if that is shorter. `good` still waits for `--min-healthy`. Only a
-//!    process whose last check failed skips the check before its turn.
+//! 6. **No needless wait.** A turn that can't halt the rollout ends once its check has passed for
+//!    3 s, or for `--min-healthy` if that is shorter. `good` still waits for `--min-healthy`. Only
+//!    a process whose last check failed skips the check before its turn.
 //! 7. **Records of an earlier cluster are ignored.** After the cluster was rebuilt, imported or
 //!    restored, commands start, and no process writes a revision of the earlier cluster.
 //! 8. **`good` moves back one step at most,** to the state that it named just before.

@@ -100,8 +100,8 @@ pub(super) fn watch(
 pub(super) struct RequestServer {
     pub(super) store: RolloutStore,
     pub(super) observer: RolloutObserver,
-    /// The last state that was checked for keys that give no variable, so that each warning is
-    /// printed once per state.
+    /// The last state for which warnings about unusable keys were printed, so that they are not
+    /// repeated.
     pub(super) warned_of: RolloutRecord,
     pub(super) has_reconnected: Arc<AtomicBool>,
     pub(super) style: StderrMessageStyle,

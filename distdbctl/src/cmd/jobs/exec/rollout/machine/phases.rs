@@ -17,8 +17,8 @@ pub(super) enum TurnPhase {
     /// The process is writing the `trying` record.
     Announcing(RolloutTurn),
     Trying(RolloutTurn),
-    /// The turn is over. The process keeps the lock until the result is recorded, and its command
-    /// has started again.
+    /// The turn is over. The process keeps the lock until the result is recorded, and a restarted
+    /// command has a health verdict. A sick process that has rolled back awaits no verdict.
     Closing,
 }
 
@@ -26,8 +26,8 @@ pub(super) enum TurnPhase {
 pub(super) enum CommandPhase {
     Running,
     Restarting,
-    /// The command exited right after its first start. Until this deadline, the process waits for a
-    /// fresh view, to see whether it can restart the command with the current state.
+    /// The command failed at its first start. Until this deadline, the process waits for a fresh
+    /// read, to see whether it can use the current state instead ([rule 1](super::super)).
     AwaitingRepair(Time),
     /// The command has exited. Until this deadline, the process tries to record a pending result.
     Exited(Time),

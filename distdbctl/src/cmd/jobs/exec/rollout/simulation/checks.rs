@@ -63,8 +63,7 @@ pub(super) struct ObservedProcess {
     is_looping: bool,
     has_exited_with_zero: bool,
     good_at_start: Option<RolloutRecord>,
-    /// When the process last got the lock, and whether it was sick then and has passed no check
-    /// since.
+    /// When the process last got the lock, and whether it has been sick ever since.
     grant: Option<(Time, bool)>,
     /// When the running check began, and when the last finished check began.
     check_begun_at: Time,
@@ -369,8 +368,7 @@ impl SimulatedFleet {
         self.checker.once_good.insert(good);
     }
 
-    /// Asserts that each failure is recorded in time, and forgets those that need no record any
-    /// more.
+    /// Asserts that each failure is recorded in time, and forgets those that no longer need it.
     pub(super) fn check_recorded(&mut self) {
         for (at, machine) in self.machines.iter_mut().enumerate() {
             let Some(process) = &mut machine.process else { continue };

@@ -287,8 +287,8 @@ impl SimulatedFleet {
         self.start_command(at, settings);
     }
 
-    /// Kills the machine's process. Unless its lock claim was released, that stays until its lease
-    /// expires.
+    /// Removes the machine's process after an exit or a kill. A lock claim that was not released
+    /// stays until its lease expires.
     pub(super) fn end_process(&mut self, at: usize, downtime: Duration) {
         self.agenda.retain(|_, (machine, _)| *machine != at);
         self.stop_renewing_report(at);
@@ -521,8 +521,7 @@ impl SimulatedFleet {
         };
         let ended = self.store.claims.remove(rank);
         if self.now.since(self.lock_wanted_since) > FINAL_POLL * 2 {
-            // `wait rollout` measures how long the lock is free from the first read that finds it
-            // so.
+            // `wait rollout` counts the lock as free only from the first read that shows this.
             self.lock_busy_at = self.now;
         }
         let next = self.store.claims.first().copied().filter(|_| rank == 0);

@@ -20,8 +20,8 @@ use crate::term::error::CliError;
 
 const PREFIX: &str = "app/";
 
-/// A restore skips revisions. A node still serves reads at skipped revisions that are this close to
-/// the next write. A real node's margin and gaps are larger.
+/// A restore skips a range of revisions. The model still serves reads in that range if they are
+/// this close to the next write, as a real node does with a larger margin and range.
 const GAP_MARGIN: u64 = 100;
 
 /// The model of the keys below the prefix. `value` selects how the simulated service behaves.
