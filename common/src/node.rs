@@ -1,13 +1,14 @@
-//! The node: it routes keys to their modes, and implements what all modes share: watches, waits and
-//! reports.
+//! A node routes each key to its consistency mode, and implements what all modes share: watches,
+//! waits and status reports.
 //!
-//! A cluster that was bootstrapped in raft or causal mode runs both over the same links. The mode
-//! table assigns keys to modes, and is part of the state that Raft replicates. A cluster that was
+//! A cluster that was bootstrapped in raft or causal mode runs both modes over the same links. The
+//! mode table, which Raft replicates, assigns each key prefix to a mode. A cluster that was
 //! bootstrapped in broadcast mode has only that mode and no log, and never needs a majority.
 //!
 //! Nodes exchange the members' addresses as soon as they are connected
-//! ([`crate::cluster::membership`]), so addresses may change without a majority. Where Raft runs,
-//! it alone decides who is a member; nodes that it removed are forgotten here as well.
+//! ([`crate::cluster::membership`]), so addresses may change without a majority. In a cluster with
+//! a log, only Raft decides who is a member, and the nodes that Raft removes also leave the
+//! exchanged member list.
 
 mod access_control;
 mod agents;
@@ -73,29 +74,31 @@ use crate::storage::{Capacity, FreeSpace};
 use crate::term::EntryId;
 use crate::time::Time;
 
-/// The highest Lamport clock: JSON readers can't represent larger numbers exactly.
+/// The upper limit of the Lamport clock. JSON readers can't represent larger numbers exactly.
 const CLOCK_MAX: u64 = 1 << 53;
 
-/// A message between nodes, for one of the protocols. Add variants only at the end.
+/// A message between nodes, for one of the protocols. The order of the variants is part of the wire
+/// format, so add new ones only at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     Broadcast(broadcast::message::Message),
     Raft(raft_mode::message::Message),
     Causal(causal::message::Message),
-    /// From cluster version 2 on.
+    /// A liveness probe. Probes are sent only from cluster version 2 on.
     Probe(cluster::probing::Probe),
 }
 
 impl Message {
-    /// Whether it is the heartbeat that members exchange in every mode, or the message that
-    /// replaces it while it waits for the disk.
+    /// Returns whether this is the heartbeat that members exchange in every mode, or the message
+    /// that replaces a heartbeat which has to wait for the disk.
     pub fn is_heartbeat(&self) -> bool {
         use broadcast::message::Message::{Compare, Heartbeat, SyncRefused};
         matches!(self, Self::Broadcast(Heartbeat(_) | Compare(..) | SyncRefused { .. }))
     }
 }
 
-/// What a restart reads back. `Identity` replaces the previous one, the others add to theirs.
+/// A record that a node persists, and reads back at a restart. An `Identity` record replaces the
+/// previous one; the other kinds are appended to the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
     Identity(Box<Identity>),
@@ -103,7 +106,8 @@ pub enum Record {
     Causal(causal::record::Record),
 }
 
-/// A complete state. It takes hardly any memory, as it shares the node's.
+/// The complete state of raft mode or of causal mode. A snapshot needs little memory, because it
+/// shares its data with the node's live state.
 #[derive(Debug, Clone)]
 pub enum Snapshot {
     Raft(Box<raft_mode::snapshot::Snapshot>),
@@ -111,7 +115,7 @@ pub enum Snapshot {
 }
 
 impl Snapshot {
-    /// The lab that it belongs to.
+    /// Returns the mode whose state this snapshot holds.
     pub fn kind(&self) -> Kind {
         match self {
             Self::Raft(_) => Kind::Raft,
@@ -120,25 +124,26 @@ impl Snapshot {
     }
 }
 
-/// An input of a node.
+/// An event that the driver passes to a node, such as a request, a message or a timer tick.
 pub type Input = protocol::Input<Message, Snapshot>;
 
-/// Work for the node's driver.
+/// Work that a node asks its driver to do, such as writing a snapshot.
 pub type Task = protocol::Task<Snapshot>;
 
-/// The identity of a node, and its peers.
+/// A node's persistent identity, with the members of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// The node, its cluster and its members, in every mode.
+    /// The node, its cluster and the members. Despite its name, this field is used in every mode.
     pub broadcast: membership::Record,
     /// The mode in which the cluster was created.
     pub mode: Mode,
-    /// Whether this node has created the cluster: its log begins with itself alone.
+    /// Whether this node created the cluster. If so, its log starts with itself as the only member.
     pub founder: bool,
 }
 
 impl Identity {
-    /// The identity of the first node of a new cluster, which starts at the newest version.
+    /// Creates the identity of the first node of a new cluster. New clusters start at the newest
+    /// cluster version.
     pub fn bootstrap(node: NodeId, name: NodeName, cluster: ClusterId, mode: Mode) -> Self {
         let mut broadcast = membership::Record::bootstrap(node, name, cluster);
         if !mode.has_log() {
@@ -148,22 +153,24 @@ impl Identity {
     }
 }
 
-/// What was found on a node's disk.
+/// The state that was read from a node's disk, from which [`Node::recover`] restores the node.
 #[derive(Debug, Default)]
 pub struct Found {
-    /// `None` before the node has been part of a cluster.
+    /// The node's identity, or `None` if the node has never been part of a cluster.
     pub identity: Option<Identity>,
-    /// The newest snapshot of Lab 3, then the records after it, and perhaps some before it.
+    /// The newest snapshot of raft mode. `records` has the log records after that snapshot, and
+    /// possibly some from before it.
     pub snapshot: Option<raft_mode::snapshot::Snapshot>,
     pub records: Vec<raft::record::Record>,
-    /// The newest snapshot of Lab 2, then the records after it, and perhaps some before it.
+    /// The newest snapshot of causal mode. `causal_records` has the log records after that
+    /// snapshot, and possibly some from before it.
     pub causal_snapshot: Option<causal::snapshot::Snapshot>,
     pub causal_records: Vec<causal::record::Record>,
-    /// The keys of Lab 1, if the node has just been restored from a backup.
+    /// The keys in broadcast mode. Empty unless the node has just been restored from a backup.
     pub broadcast: Store,
 }
 
-/// Why a node can't restart from what was found.
+/// The reason why a node can't restart from the snapshots and records on its disk.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecoverError {
     #[error(transparent)]
@@ -172,48 +179,54 @@ pub enum RecoverError {
     Causal(#[from] causal::RecoverError),
 }
 
-/// A node: the protocols side by side, and the clients that wait for a condition.
+/// A member of a cluster: the protocols of all modes, and the clients that watch keys or wait for a
+/// condition.
 #[derive(Debug)]
 pub struct Node {
     config: Config,
     founder: bool,
-    /// How long a member must be absent before a node with a secret may take its name.
+    /// How long a member must be absent before a node with the cluster secret may take its name.
     replace_after: Duration,
     membership: Membership,
-    /// `None` while all pairs exchange heartbeats.
+    /// `None` while each pair of members exchanges heartbeats, instead of using probes.
     probing: Option<PeerProbeDriver>,
     broadcast: BroadcastReplica,
     /// `None` in a cluster created in broadcast mode, or before the node has joined one.
     raft_mode: Option<RaftMode>,
-    /// Only if there is `raft`, which decides on members and modes.
+    /// Present only together with `raft_mode`, which decides on the members and the keys' modes.
     causal: Option<Causal>,
-    /// The last reading of the wall clock, and its time; a node that has just joined needs it.
-    wall: Option<(Time, u64)>,
-    /// The last backup of a cluster without a log, and when this node heard of it.
-    backed_up: Option<(Time, LastBackup)>,
+    /// When the wall clock was last read, and the Unix time in milliseconds that it showed. A node
+    /// that joins a cluster passes this reading to its new protocols.
+    wall_clock: Option<(Time, u64)>,
+    /// When this node heard of the last backup, and that backup. Used only without a log.
+    known_backup: Option<(Time, LastBackup)>,
     watches: Watches,
     /// The digest of the mode table when the watches were last compared with it.
-    modes_watched: u64,
+    watched_modes_digest: u64,
     waits: ClientWaitConditions,
-    /// See [`Self::delegate_replies`].
-    delegates: bool,
-    /// The replies for the driver since the last commit.
+    /// Whether the driver builds the replies to invitations and backups. Set by
+    /// [`Self::delegate_replies`].
+    delegates_replies: bool,
+    /// The replies that were delegated to the driver since the last commit, each with the state
+    /// that must be durable before it is sent.
     delegated: Vec<(DurabilityRequirement, Delegated)>,
-    guard: OpenReadAccessTracker,
-    /// Lamport's: counts steps, and is above that of every message received.
+    open_reads: OpenReadAccessTracker,
+    /// The Lamport clock. It counts this node's steps, and exceeds the clock of every received
+    /// message.
     clock: u64,
     /// The free disk space that was last reported to the protocols.
     free_space: FreeSpace,
-    /// The bytes that the last commit lacked.
-    lacked: usize,
-    /// The most bytes for log and next snapshots, and when the disk was last asked.
+    /// The size of the largest record that the last flush postponed for lack of disk space.
+    postponed_bytes: usize,
+    /// When the disk's capacity was last measured, and the result.
     capacity: Option<(Time, Capacity)>,
     syncing: DiskSyncState,
-    /// A change of modes for which this node has no keys, and causal mode's position at that time.
-    emptied: Option<(u64, u64)>,
-    /// The configuration whose members causal mode has.
+    /// The log index of a pending mode change for which this node has no keys, and causal mode's
+    /// position when that was first noticed. The node consents once that position is durable.
+    empty_mode_change: Option<(u64, u64)>,
+    /// The id of the Raft configuration whose members were last passed to causal mode.
     applied_configuration: Option<EntryId>,
-    /// The policy is kept here until the node has a log.
+    /// A policy that has yet to be passed to raft mode, which exists only once the node has a log.
     policy: Option<Policy>,
 }
 
@@ -234,7 +247,7 @@ impl Protocol for Node {
         self.tick_clock(&Input::Tick, effects);
         effects.needing(DurabilityRequirement::Visible, |effects| {
             self.send_probes(now, effects);
-            // The node's identity must precede its log.
+            // Broadcast mode goes first: it saves the node's identity, which must precede the log.
             self.with_broadcast(effects, |broadcast, inner| broadcast.flush(now, inner));
             if let Some(raft_mode) = &mut self.raft_mode {
                 if let Some(policy) = self.policy.take() {
@@ -246,10 +259,10 @@ impl Protocol for Node {
             self.propagate_members();
             self.broadcast.set_cluster_version(self.cluster_version());
             self.with_causal(effects, |causal, inner| causal.flush(now, inner));
-            self.lacked = effects.allowance.lacked;
-            self.note_state(now);
+            self.postponed_bytes = effects.allowance.lacked;
+            self.probe_if_state_changed(now);
             self.answer_waits(now, effects);
-            self.censor(effects);
+            self.filter_answers(effects);
         });
     }
 
@@ -278,7 +291,7 @@ impl Node {
             Input::Removed => self.on_removed(now, effects),
             Input::Room { connection } => self.on_writable(connection, effects),
             Input::Stop => self.on_stop(now, effects),
-            Input::SnapshotReceived(Snapshot::Causal(_)) => {} // These are never sent to peers.
+            Input::SnapshotReceived(Snapshot::Causal(_)) => {} // Causal snapshots are never sent.
             Input::SnapshotReceived(Snapshot::Raft(snapshot)) => {
                 self.step_raft_mode(now, protocol::Input::SnapshotReceived(snapshot), effects);
             }
@@ -288,18 +301,18 @@ impl Node {
             Input::Abandoned(request) => {
                 self.watches.forget(request);
                 self.waits.forget(request);
-                self.delegated.retain(|(_, it)| it.request != request);
-                self.guard.forget(request);
+                self.delegated.retain(|(_, reply)| reply.request != request);
+                self.open_reads.forget(request);
                 self.syncing.held.abandon(request);
                 self.step_all(now, &input, effects);
             }
             Input::Wall(unix_ms) => {
-                self.wall = Some((now, unix_ms));
+                self.wall_clock = Some((now, unix_ms));
                 self.step_all(now, &input, effects);
             }
             Input::Receiving(peer) if !self.is_connected(peer) => {}
             Input::Receiving(peer) => {
-                self.hear_traffic(now, peer, cluster::probing::InboundPeerTrafficKind::Bulk);
+                self.record_traffic(now, peer, cluster::probing::InboundPeerTrafficKind::Bulk);
                 self.step_all(now, &input, effects);
             }
             Input::Knocked(peer) => self.on_knocked(now, peer),
@@ -324,11 +337,12 @@ impl Node {
         }
     }
 
-    /// Restores the node that was `found`; if nothing was, the node has yet to join a cluster.
+    /// Restores a node from the state `found` on its disk. If that state has no identity, the node
+    /// has yet to join a cluster.
     ///
     /// # Errors
     ///
-    /// The files do not belong together.
+    /// Fails if a snapshot and the log records do not belong together.
     pub fn recover(config: Config, found: Found) -> Result<Self, RecoverError> {
         let Found { identity, snapshot, records, causal_snapshot, causal_records, broadcast: keys } =
             found;
@@ -342,11 +356,11 @@ impl Node {
             let found = (causal_snapshot, causal_records);
             causal = Some(Causal::recover(config.clone(), founder, found.0, found.1)?);
         }
-        Ok(Self::of(config, identity, keys, raft_mode, causal))
+        Ok(Self::from_parts(config, identity, keys, raft_mode, causal))
     }
 
-    /// The node with these restored parts; `config` has the mode of its identity.
-    fn of(
+    /// Builds a node from its restored parts. `config.mode` must be the mode of `identity`.
+    fn from_parts(
         config: Config,
         identity: Option<Identity>,
         keys: Store,
@@ -367,50 +381,53 @@ impl Node {
             broadcast,
             raft_mode,
             causal,
-            wall: None,
-            backed_up: None,
+            wall_clock: None,
+            known_backup: None,
             watches: Watches::default(),
-            modes_watched: 0,
+            watched_modes_digest: 0,
             waits: ClientWaitConditions::default(),
-            delegates: false,
+            delegates_replies: false,
             delegated: Vec::new(),
-            guard: OpenReadAccessTracker::default(),
+            open_reads: OpenReadAccessTracker::default(),
             clock: 0,
             free_space: FreeSpace::Free,
-            lacked: 0,
+            postponed_bytes: 0,
             capacity: None,
             syncing: DiskSyncState::default(),
-            emptied: None,
+            empty_mode_change: None,
             applied_configuration: None,
             policy: None,
         };
-        node.note_position();
+        node.skip_past_changes();
         node
     }
 
-    /// Adds the settings that [`Config`] lacks. A cluster without a log ignores them.
+    /// Sets the policy: the settings that [`Config`] has no fields for. A cluster without a log
+    /// ignores the policy.
     #[doc(hidden)]
     pub fn set_policy(&mut self, policy: Policy) {
         self.policy = Some(policy);
     }
 
-    /// Lets broadcast mode fetch only the differing keys when it repairs from `peer`. Call it after
-    /// each [`Input::PeerUp`] whose greeting has `repairs_incrementally`. Without this call, a repair
-    /// fetches the peer's whole copy.
+    /// Lets broadcast mode fetch only the differing keys when it repairs its copy from `peer`,
+    /// instead of the peer's whole copy. Call this after each [`Input::PeerUp`] whose greeting has
+    /// `repairs_incrementally`.
     #[doc(hidden)]
     pub fn allow_incremental_repair(&mut self, peer: NodeId) {
         self.broadcast.allow_incremental_repair(peer);
     }
 
-    /// Handles [`Input::SnapshotProgress`], and is its released form.
+    /// Records that `bytes` of a snapshot have been sent to the member `to`. This handler of
+    /// [`Input::SnapshotProgress`] is public because released programs call it.
     #[doc(hidden)]
     pub fn on_snapshot_progress(&mut self, now: Time, to: NodeId, bytes: u64) {
-        if let Some(it) = &mut self.raft_mode {
-            it.on_snapshot_progress(now, to, bytes);
+        if let Some(raft_mode) = &mut self.raft_mode {
+            raft_mode.on_snapshot_progress(now, to, bytes);
         }
     }
 
-    /// The released form of [`Input::OwnAddress`].
+    /// Changes the address that this node advertises. Kept for released programs; new code passes
+    /// [`Input::OwnAddress`].
     #[doc(hidden)]
     pub fn set_address(&mut self, address: String, effects: &mut Effects<Self>) {
         self.tick_clock(&Input::Tick, effects);
@@ -418,24 +435,24 @@ impl Node {
     }
 
     fn on_own_address(&mut self, address: String, effects: &mut Effects<Self>) {
-        self.with_membership(effects, |it| it.set_address(address));
+        self.with_membership(effects, |membership| membership.set_address(address));
     }
 
-    /// How this node introduces itself to a peer.
+    /// Returns the handshake message with which this node introduces itself to a peer.
     pub fn hello(&self) -> cluster::hello::Hello {
         let hello = self.membership.hello();
         let protocol_min = hello.protocol_min.max(self.raft().map_or(0, Raft::version));
         cluster::hello::Hello { mode: self.config.mode, protocol_min, ..hello }
     }
 
-    /// The version that all members know, as far as this node has heard: it writes and sends
-    /// nothing of a later one.
+    /// Returns the cluster version: the version that all members support, as far as this node
+    /// knows. The node stores and sends nothing that needs a later version.
     pub fn cluster_version(&self) -> u32 {
         self.raft().map(Raft::version).or(self.membership.version()).unwrap_or(0).max(1)
     }
 
-    /// The Lamport clock (Lamport 1978). Every message carries it, so that the events of several
-    /// nodes can be sorted with each cause before its effect.
+    /// Returns the node's Lamport clock (Lamport 1978). Every message carries this clock, so that
+    /// the events of several nodes can be sorted with each cause before its effect.
     pub fn clock(&self) -> u64 {
         self.clock
     }
@@ -450,78 +467,78 @@ impl Node {
         effects.set_clock(self.clock);
     }
 
-    /// Raises the clock above `clock`, that of a message. Values close to the maximum are ignored:
-    /// no real cluster reaches them.
+    /// Raises this node's Lamport clock to at least `clock`, which came with a message. Values of
+    /// 2^53 and above are ignored, because no real cluster reaches them.
     pub fn hear(&mut self, clock: u64) {
         if clock < CLOCK_MAX {
             self.clock = self.clock.max(clock);
         }
     }
 
-    /// `None` until the node has a cluster.
+    /// Returns the id of the node's cluster, or `None` until the node has joined or created one.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.membership.cluster()
     }
 
-    /// The members that this node should be connected with.
+    /// Iterates over all members except this node, whether they are connected or not.
     pub fn other_members(&self) -> impl Iterator<Item = &Member> {
         self.membership.other_members()
     }
 
-    /// Whether `peer` is connected.
+    /// Returns whether this node has a link to `peer`.
     pub fn is_connected(&self, peer: NodeId) -> bool {
         self.membership.is_connected(peer)
     }
 
-    /// Where a connected peer can be dialled.
+    /// Returns the address at which a connected peer accepts connections.
     pub fn address_of(&self, peer: NodeId) -> Option<&str> {
         self.membership.address_of(peer)
     }
 
-    /// The keys in broadcast mode.
+    /// Returns this node's copy of the keys in broadcast mode.
     pub fn store(&self) -> &Store {
         self.broadcast.store()
     }
 
-    /// This node's part in Lab 3; `None` if it has none.
+    /// Returns this node's raft mode, or `None` if the node has no log.
     pub fn raft_mode(&self) -> Option<&RaftMode> {
         self.raft_mode.as_ref()
     }
 
-    /// The released name of [`Self::raft_mode`].
+    /// The former name of [`Self::raft_mode`], kept for released programs.
     #[doc(hidden)]
     pub fn desk(&self) -> Option<&RaftMode> {
         self.raft_mode()
     }
 
-    /// The consensus part of raft mode.
+    /// Returns the Raft instance inside raft mode, or `None` if the node has no log.
     pub fn raft(&self) -> Option<&Raft> {
         self.raft_mode().map(RaftMode::raft)
     }
 
-    /// This node's part in Lab 2; `None` if it has none.
+    /// Returns this node's causal mode, or `None` if the node has no log.
     pub fn causal(&self) -> Option<&Causal> {
         self.causal.as_ref()
     }
 
-    /// Whether this node is the leader, and another one is about to take over.
+    /// Returns whether this node is the leader, and is transferring leadership to another member.
     pub fn is_handing_over(&self) -> bool {
         self.raft().is_some_and(Raft::is_transferring)
     }
 
-    /// Whether another node waits for the outcome of a write that it has forwarded to this one.
+    /// Returns whether another node awaits the outcome of a write that it forwarded to this node.
     #[doc(hidden)]
     pub fn owes_answers(&self) -> bool {
         self.raft_mode.as_ref().is_some_and(RaftMode::owes_answers)
     }
 
     fn on_tick(&mut self, now: Time, effects: &mut Effects<Self>) {
-        self.drop_removed(now, effects);
+        self.disconnect_removed(now, effects);
         self.expel_unknown(now, effects);
         self.probe_if_due(now, effects);
         self.step_broadcast(now, protocol::Input::Tick, effects);
         self.step_raft_mode(now, protocol::Input::Tick, effects);
-        self.answer_change(effects);
+        self.answer_mode_change(effects);
         self.step_causal(now, protocol::Input::Tick, effects);
         self.send_watch_progress(now, effects);
     }
@@ -540,13 +557,13 @@ impl Node {
         }
         self.step_broadcast(now, protocol::Input::PeerUp(hello.clone()), effects);
         if self.is_connected(peer) {
-            self.probe_new(now, &hello);
+            self.probe_new_peer(now, &hello);
             self.step_raft_mode(now, protocol::Input::PeerUp(hello.clone()), effects);
             self.step_causal(now, protocol::Input::PeerUp(hello), effects);
         }
     }
 
-    /// Passes an input on to each protocol.
+    /// Passes `input` to broadcast, raft and causal mode.
     fn step_all(&mut self, now: Time, input: &Input, effects: &mut Effects<Self>) {
         if let Some(input) = input.clone().inward() {
             self.step_broadcast(now, input, effects);
@@ -559,7 +576,7 @@ impl Node {
         }
     }
 
-    /// The header of an answer that is not about keys.
+    /// Returns the header for an answer that is not about keys. It names only this node.
     pub fn header(&self) -> Header {
         Header::of(self.config.name.clone())
     }

@@ -23,13 +23,15 @@ use crate::protocol::{Answer, Delegated, Effects, RequestId};
 use crate::raft_mode::{RaftMode, refused};
 use crate::time::Time;
 
-/// The open reads of users that rules may limit, now or later.
+/// Tracks the unanswered reads and open watches of unprivileged users, so that their answers can be
+/// checked against the access rules that apply when they are sent.
 #[derive(Debug, Default)]
 pub(super) struct OpenReadAccessTracker {
     open: BTreeMap<RequestId, AccessCheckedRead>,
-    /// The rules by which the watches were last judged.
-    judged_by: Arc<Rules>,
-    /// Requests that end with this commit, which may still have answers to them.
+    /// The access rules against which the open reads were last checked.
+    checked_rules: Arc<Rules>,
+    /// Requests to remove from `open` at the end of this commit. They stay until then, because the
+    /// commit may still contain answers to them.
     ended: Vec<RequestId>,
 }
 
@@ -37,24 +39,26 @@ pub(super) struct OpenReadAccessTracker {
 struct AccessCheckedRead {
     user: Arc<User>,
     request: Request,
-    /// What [`AccessCheckedRead::judge`] says by the present rules.
+    /// The cached result of [`Self::check_access`]. It is reset when the access rules change.
     verdict: Option<Result<Option<Visible>, Failure>>,
-    /// For a watch: the modes in which the client waits for a line without `more`.
+    /// For a watch: the modes in which the client awaits the last line of a batch of events (a line
+    /// without `more`). That line is sent even if all its events are hidden.
     unfinished: BTreeSet<Option<Mode>>,
 }
 
-/// The visible parts of a commit's events. Watches that share events share these, too: a copy for
-/// each would have no bound. The whole is kept, so that its address stays unique.
+/// Caches, for one commit, which events of a batch a user may see. Watches that share a batch also
+/// share the filtered batch, because a copy for each watch could take unbounded memory. The key is
+/// the batch's address, so the cache holds on to the batch to keep that address unique.
 #[derive(Default)]
 struct VisibleEventCache(BTreeMap<(*const WatchEvent, Visible), (Events, Option<Events>)>);
 
 impl VisibleEventCache {
-    /// `None` if all are visible.
-    fn of(&mut self, events: &Events, visible: &Visible) -> Option<Events> {
+    /// Returns those of `events` whose keys are `visible`, or `None` if no event is hidden.
+    fn visible_part(&mut self, events: &Events, visible: &Visible) -> Option<Events> {
         visible.first()?;
         let (_, part) = self.0.entry((events.as_ptr(), visible.clone())).or_insert_with(|| {
             let is_shown = |event: &WatchEvent| visible.shows(event.key.as_str());
-            let part = || events.complete().filter(|it| is_shown(&it.event)).collect();
+            let part = || events.complete().filter(|change| is_shown(&change.event)).collect();
             (events.clone(), (!events.iter().all(is_shown)).then(part))
         });
         part.clone()
@@ -68,11 +72,12 @@ impl OpenReadAccessTracker {
 }
 
 impl Node {
-    /// Checks that a call is allowed, and limits it to what its user may see.
+    /// Checks that the access rules allow `call`, and restricts it to the keys that its user may
+    /// see.
     ///
     /// # Errors
     ///
-    /// `denied`, or `not_ready` while this node does not know the current rules.
+    /// Fails with `denied`, or with `not_ready` while this node does not know the current rules.
     pub fn permit(&self, call: &mut Call) -> Result<(), Failure> {
         let Some(user) = call.user.as_deref().filter(|user| !user.is_privileged) else {
             return Ok(());
@@ -85,7 +90,7 @@ impl Node {
             return Err(Failure::new(ErrorCode::Denied, "only members have client URLs"));
         }
         let known = self.check_joined().and_then(|()| self.mode_of(""));
-        // A wait is judged when it is answered.
+        // A `wait` may begin before the rules are known, because its answer is checked later.
         if call.request.need() != Need::Nothing && !matches!(call.request, Request::Wait(_)) {
             known?;
         }
@@ -95,7 +100,7 @@ impl Node {
             let visible = limited.check(&call.request)?;
             call.request.show_only(visible);
             self.check_lease_contents(limited, call.request.unwrapped())?;
-            // A reader must not fill the tables that make writes happen only once.
+            // A user who may only read must not fill the tables that deduplicate writes.
             if call.request.need() == Need::Parts && rules.giving(user, Right::Write).count() == 0 {
                 call.tag = None;
                 if call.once.is_some() {
@@ -106,22 +111,27 @@ impl Node {
         self.check_rules_are_current(&call.request, user)
     }
 
-    /// Checks the keys and claims of the user's own lease. The log refuses the leases of others.
+    /// Checks that the rules let a user show or renew their own lease, given the keys and locks
+    /// that it holds. Ownership is not checked here: the state machine refuses changes to another
+    /// user's lease.
     fn check_lease_contents(&self, limited: Limited<'_>, request: &Request) -> Result<(), Failure> {
         let Limited { rules, user } = limited;
         let own = |id| {
             let lease = self.raft_mode.as_ref()?.state().leases.get(id)?;
             (lease.owner.as_ref()?.user() == user.actor.user()).then_some(lease)
         };
-        // All keys count, not those of the page: its start would reveal the hidden ones.
+        // Check all keys of the lease, not only the requested page: by choosing where the page
+        // starts, a user could discover hidden keys.
         if let Request::LeaseShow(show) = request
             && let Some(lease) = own(show.lease)
         {
             return limited.knows(lease.keys.iter());
         }
-        // Otherwise its registrations and locks would outlast the rule that has allowed them.
-        if let Request::LeaseKeepAlive(it) | Request::LeaseKeepAliveUnlogged(it) = request
-            && let Some(lease) = own(it.lease)
+        // Refuse to renew a lease that holds keys or locks, none of which the user may still write
+        // or take. Registrations and locks must not outlast the rule that allowed them.
+        if let Request::LeaseKeepAlive(keep_alive) | Request::LeaseKeepAliveUnlogged(keep_alive) =
+            request
+            && let Some(lease) = own(keep_alive.lease)
             && !(lease.keys.is_empty() && lease.locks.is_empty())
             && !rules.giving(user, Right::Write).any(|(_, prefix)| lease.has_key_below(prefix))
             && !rules.giving(user, Right::Lock).any(|(_, prefix)| lease.has_claim_below(prefix))
@@ -131,15 +141,18 @@ impl Node {
         Ok(())
     }
 
-    /// The answer to an `explain` of a key that the user may not use in the way that it asks about.
+    /// Returns the answer to an `explain` request if the access rules deny its user the read or
+    /// write that it asks about. Returns `None` for any other call.
     #[doc(hidden)]
     pub fn explain_denial(&self, now: Time, call: &Call, host: HostFacts) -> Option<Explain> {
         let Request::Explain(args) = &call.request else { return None };
         let key = args.key.as_ref()?;
         let user = call.user.as_deref()?;
-        let rules = Some(&*self.raft_mode.as_ref()?.state().rules).filter(|it| it.limit(user))?;
+        let rules =
+            Some(&*self.raft_mode.as_ref()?.state().rules).filter(|rules| rules.limit(user))?;
         let asked = [(Purpose::Read, Right::Read), (Purpose::Write, Right::Write)].into_iter();
-        let asked = asked.filter(|(purpose, _)| args.purpose.is_none_or(|it| it == *purpose));
+        let asked =
+            asked.filter(|(purpose, _)| args.purpose.is_none_or(|wanted| wanted == *purpose));
         let denied = asked.filter(|(_, right)| !rules.give(user, *right, key.as_str()));
         let denied = denied.map(|(_, right)| right.to_string());
         let denied = denied.reduce(|first, second| format!("{first} and {second}"))?;
@@ -150,20 +163,25 @@ impl Node {
         Some(Explain { ok: false, verdict, facts, next: hint.map(String::from) })
     }
 
-    /// Whether this node's state would allow the request of an etcd user. It decides nothing.
+    /// Returns whether this node's current state would allow the request of an etcd user. The audit
+    /// log uses this prediction; it does not decide whether the request is executed.
     #[doc(hidden)]
     pub fn would_authorize(&self, request: &Request) -> bool {
         let state = self.raft_mode.as_ref().map(RaftMode::state);
-        state.is_none_or(|it| it.authorize(request.etcd_user(), request.unwrapped()).is_ok())
+        state.is_none_or(|state| state.authorize(request.etcd_user(), request.unwrapped()).is_ok())
     }
 
-    /// Whether this node knows the etcd user, and would refuse the login.
+    /// Returns whether this node knows the etcd user `user`, and would refuse a login with the
+    /// password hash `hash`.
     #[doc(hidden)]
     pub fn is_wrong_password(&self, user: &str, hash: &str) -> bool {
-        self.raft_mode.as_ref().is_some_and(|it| it.state().accounts.is_wrong_password(user, hash))
+        self.raft_mode
+            .as_ref()
+            .is_some_and(|raft_mode| raft_mode.state().accounts.is_wrong_password(user, hash))
     }
 
-    /// As in etcd, the watch of an etcd user is checked only when it begins.
+    /// Authorizes the watch of an etcd user, and removes that user from `request`. As in etcd, a
+    /// watch is checked only when it begins.
     pub(super) fn authorize_watch(&self, request: &mut Request) -> Result<(), Failure> {
         let (Some(user), Some(raft_mode)) = (request.take_etcd_user(), &self.raft_mode) else {
             return Ok(());
@@ -172,12 +190,16 @@ impl Node {
         Ok(raft_mode.state().authorize(Some(&user), request)?)
     }
 
-    /// A node that can't apply entries may have missed the revocation of a permission. Without a
-    /// leader every node may have, and the other modes must stay writable all the same.
+    /// Refuses a write while this node can't apply committed entries, because it may have missed
+    /// the revocation of a permission.
+    ///
+    /// Causal and broadcast writes are still allowed while there is no leader. Any node may then
+    /// have outdated rules, and those modes must stay writable.
     fn check_rules_are_current(&self, request: &Request, user: &User) -> Result<(), Failure> {
         let Some(raft_mode) = &self.raft_mode else { return Ok(()) };
         let Err(failure) = raft_mode.check_applying() else { return Ok(()) };
-        // Only a node's own clients can free its disk of causal keys.
+        // Allow deletions by local users whom no rule limits: only a node's own clients can delete
+        // causal keys to free its disk.
         let frees_space = matches!(request, Request::Delete(_))
             && !raft_mode.state().rules.has_local()
             && !user.is_role();
@@ -187,9 +209,10 @@ impl Node {
         if is_refused { Err(failure) } else { Ok(()) }
     }
 
-    /// Remembers a request if its answers have to be judged. A change may have been made, so its
-    /// answer is never turned into a denial.
-    pub(super) fn guard(&mut self, id: RequestId, Call { user, request, .. }: &Call) {
+    /// Tracks a read of an unprivileged user, so that its answers are checked against the access
+    /// rules. Writes are not tracked: a write may have taken effect, so its answer must never
+    /// become a denial.
+    pub(super) fn track_read(&mut self, id: RequestId, Call { user, request, .. }: &Call) {
         if let Some(user) = user.as_ref().filter(|user| !user.is_privileged)
             && !request.may_change()
             && request.need() != Need::Nothing
@@ -197,37 +220,41 @@ impl Node {
         {
             let user = Arc::clone(user);
             let request = request.clone();
-            self.guard.open.insert(
+            self.open_reads.open.insert(
                 id,
                 AccessCheckedRead { user, request, verdict: None, unfinished: BTreeSet::new() },
             );
         }
     }
 
-    /// Takes out of this commit's answers what their users may not see.
-    pub(super) fn censor(&mut self, effects: &mut Effects<Self>) {
-        if self.guard.open.is_empty() {
+    /// Removes from this commit's answers whatever their users may not see, and ends the watches
+    /// that changed rules deny.
+    pub(super) fn filter_answers(&mut self, effects: &mut Effects<Self>) {
+        if self.open_reads.open.is_empty() {
             return;
         }
-        let rules =
-            self.raft_mode.as_ref().map_or(&self.guard.judged_by, |it| &it.state().rules).clone();
-        if !Arc::ptr_eq(&rules, &self.guard.judged_by) {
-            self.guard.judged_by = Arc::clone(&rules);
-            for it in self.guard.open.values_mut() {
-                it.verdict = None;
+        let rules = self
+            .raft_mode
+            .as_ref()
+            .map_or(&self.open_reads.checked_rules, |raft_mode| &raft_mode.state().rules)
+            .clone();
+        if !Arc::ptr_eq(&rules, &self.open_reads.checked_rules) {
+            self.open_reads.checked_rules = Arc::clone(&rules);
+            for read in self.open_reads.open.values_mut() {
+                read.verdict = None;
             }
             let denied = self
-                .guard
+                .open_reads
                 .open
                 .iter_mut()
-                .filter_map(|(id, it)| Some((*id, it.judge(&rules).err()?)));
+                .filter_map(|(id, read)| Some((*id, read.check_access(&rules).err()?)));
             for (watch, failure) in denied.collect::<Vec<_>>() {
                 self.end_watch(watch, Some(failure), effects);
             }
         }
-        let OpenReadAccessTracker { open, ended, .. } = &mut self.guard;
+        let OpenReadAccessTracker { open, ended, .. } = &mut self.open_reads;
         self.delegated.retain(|(needs, Delegated { request, header, .. })| {
-            let verdict = open.remove(request).map(|mut read| read.judge(&rules));
+            let verdict = open.remove(request).map(|mut read| read.check_access(&rules));
             let Some(Err(failure)) = verdict else { return true };
             let denial = Answer::Reply(header.clone(), Err(failure));
             effects.needing(*needs, |effects| effects.answer(*request, denial));
@@ -237,14 +264,14 @@ impl Node {
         effects.retain_answers(|id, answer| {
             let Some(read) = open.get_mut(&id) else { return true };
             ended.extend(answer.is_last().then_some(id));
-            read.censor(&rules, &mut parts, answer)
+            read.filter_answer(&rules, &mut parts, answer)
         });
         for id in ended.drain(..) {
             drop(open.remove(&id));
         }
     }
 
-    pub(super) fn inquire(&self, inquiry: &Inquiry) -> Result<Reply, Failure> {
+    pub(super) fn answer_access_check(&self, inquiry: &Inquiry) -> Result<Reply, Failure> {
         self.check_raft().and_then(|()| self.mode_of(""))?;
         let Inquiry { who, right, key, subject } = inquiry;
         let (Some(user), Some(raft_mode)) = (subject, &self.raft_mode) else {
@@ -273,30 +300,32 @@ impl Node {
 }
 
 impl AccessCheckedRead {
-    /// The keys that the user may see; `None` if the rules don't limit the user.
-    fn judge(&mut self, rules: &Rules) -> Result<Option<Visible>, Failure> {
+    /// Checks this read against `rules`. Returns the keys that its user may see, or `None` if the
+    /// rules don't limit that user.
+    fn check_access(&mut self, rules: &Rules) -> Result<Option<Visible>, Failure> {
         let Self { user, request, verdict, .. } = self;
-        let judge =
+        let check =
             || rules.limit(user).then(|| Limited { rules, user }.check(request)).transpose();
-        verdict.get_or_insert_with(judge).clone()
+        verdict.get_or_insert_with(check).clone()
     }
 
-    /// Returns whether anything is left to send.
-    fn censor(
+    /// Removes from `answer` what the user may not see, or turns it into a denial. Returns `false`
+    /// if nothing is left to send.
+    fn filter_answer(
         &mut self,
         rules: &Rules,
         parts: &mut VisibleEventCache,
         answer: &mut Answer,
     ) -> bool {
-        let verdict = self.judge(rules);
+        let verdict = self.check_access(rules);
         match answer {
-            // If it is denied by now, its last line says so.
+            // Always confirm that a watch has begun. If it is denied by now, its last line says so.
             Answer::Reply(_, Ok(Reply::Watch(begun))) => {
                 self.unfinished.extend(begun.state.iter().copied().map(Some));
             }
             Answer::Reply(_, outcome) => {
                 let checked = verdict.and_then(|visible| match (visible, &mut *outcome) {
-                    (Some(visible), Ok(reply)) => self.censor_reply(rules, visible, reply),
+                    (Some(visible), Ok(reply)) => self.filter_reply(rules, visible, reply),
                     (_, _) => Ok(()),
                 });
                 if let Err(failure) = checked {
@@ -305,7 +334,7 @@ impl AccessCheckedRead {
             }
             Answer::Watch(WatchLine::Events { events, more, mode, .. }) => {
                 let Ok(visible) = verdict.map(Option::unwrap_or_default) else { return false };
-                if let Some(part) = parts.of(events, &visible) {
+                if let Some(part) = parts.visible_part(events, &visible) {
                     *events = part;
                     if events.is_empty() && (*more || !self.unfinished.contains(mode)) {
                         return false;
@@ -319,7 +348,7 @@ impl AccessCheckedRead {
         true
     }
 
-    fn censor_reply(
+    fn filter_reply(
         &self,
         rules: &Rules,
         visible: Visible,

@@ -1,4 +1,4 @@
-//! What the daemon needs of a node to serve agents.
+//! The methods of a node that the daemon uses to serve agents.
 
 use std::sync::Arc;
 
@@ -11,24 +11,28 @@ use crate::protocol::Effects;
 use crate::term::Stamp;
 use crate::time::{Time, millis};
 
-/// The most agents that `explain` names.
+/// The maximum number of agents that `explain` lists by name.
 const NAMED_MAX: usize = 100;
 
 impl Node {
-    /// The agents, and the time by which they expire; `None` without a log.
+    /// Returns the table of agents, and the current time on the clock by which they expire. Returns
+    /// `None` if the node has no log.
     #[doc(hidden)]
     pub fn agents(&self) -> Option<(&Arc<Agents>, Stamp)> {
-        self.raft_mode.as_ref().map(|it| (&it.state().agents, it.read_stamp()))
+        self.raft_mode.as_ref().map(|raft_mode| (&raft_mode.state().agents, raft_mode.read_stamp()))
     }
 
-    /// The fact for `explain`, if agents have not enrolled since a restore.
+    /// Returns a warning for `explain` that lists the agents which have not enrolled again since
+    /// the cluster was restored, if there are any.
     pub(super) fn awaited_agents(&self) -> Option<Fact> {
         let (agents, now) = self.agents()?;
         let mut awaited = agents.awaited(now);
         let named =
             awaited.by_ref().take(NAMED_MAX).map(|(name, role)| format!("{name} ({ROLE}{role})"));
-        let named = Some(named.collect::<Vec<_>>()).filter(|it| !it.is_empty())?.join(", ");
-        let more = Some(awaited.count()).filter(|it| *it > 0).map(|it| format!(" and {it} more"));
+        let named = Some(named.collect::<Vec<_>>()).filter(|names| !names.is_empty())?.join(", ");
+        let more = Some(awaited.count())
+            .filter(|count| *count > 0)
+            .map(|count| format!(" and {count} more"));
         let is = format!(
             "not enrolled since the restore: {named}{}; restart each with a new token from \
              distdbctl member invite --agent ROLE, or run distdbctl member revoke NAME",
@@ -37,43 +41,48 @@ impl Node {
         Some(Fact { what: "agents".to_owned(), is, ok: false })
     }
 
-    /// Whether this node is ready, and hears from a leader.
+    /// Returns whether this node is ready, and hears from a leader.
     #[doc(hidden)]
     pub fn is_fresh(&self, now: Time) -> bool {
-        self.raft_mode.as_ref().is_some_and(|it| it.is_fresh(now))
+        self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.is_fresh(now))
             && self.ready(now, &HostFacts::default()).ok
     }
 
-    /// Whether this node, which was fresh until `fresh_at`, only waits for an ordinary election.
+    /// Returns whether this node merely waits for an ordinary election: it lost its leader less
+    /// than two election timeouts ago, and still reaches a majority. `fresh_at` is the last time at
+    /// which [`Self::is_fresh`] was true.
     #[doc(hidden)]
     pub fn awaits_election(&self, now: Time, fresh_at: Time) -> bool {
         now.since(fresh_at) < self.config.election_timeout * 2
-            && self.raft_mode.as_ref().is_some_and(|it| {
-                let raft = it.raft();
+            && self.raft_mode.as_ref().is_some_and(|raft_mode| {
+                let raft = raft_mode.raft();
                 let is_reached = |voter| voter == self.config.node || raft.is_connected(voter);
-                it.is_in_good_standing()
+                raft_mode.is_in_good_standing()
                     && (raft.leader().is_none() || !raft.is_fresh(now))
                     && raft.configuration().is_majority(is_reached)
             })
     }
 
-    /// Handles `Input::AgentLink`, and is its released form.
+    /// Records that the link to an agent went up or down. `index` is the log entry that enrolled
+    /// the agent. This handler of `Input::AgentLink` is public because released programs call it.
     #[doc(hidden)]
     pub fn on_agent_link(&mut self, now: Time, index: u64, is_up: bool) {
-        if let Some(it) = &mut self.raft_mode {
-            it.on_agent_link(now, index, is_up);
+        if let Some(raft_mode) = &mut self.raft_mode {
+            raft_mode.on_agent_link(now, index, is_up);
         }
     }
 
-    /// Handles `Input::PortClosed`, and is its released form.
+    /// Records that nothing listens at the address of `member`, which therefore serves no agents.
+    /// This handler of `Input::PortClosed` is public because released programs call it.
     #[doc(hidden)]
     pub fn on_port_closed(&mut self, now: Time, member: NodeId) {
-        if let Some(it) = &mut self.raft_mode {
-            it.on_port_closed(now, member);
+        if let Some(raft_mode) = &mut self.raft_mode {
+            raft_mode.on_port_closed(now, member);
         }
     }
 
-    /// Handles `Input::Enrol`, and is its released form. Without a leader, nothing is proposed.
+    /// Proposes to enrol an agent, unless there is no leader. This handler of `Input::Enrol` is
+    /// public because released programs call it.
     #[doc(hidden)]
     pub fn on_enrol_request(
         &mut self,
@@ -81,6 +90,8 @@ impl Node {
         effects: &mut Effects<Self>,
     ) {
         let replace_after_ms = millis(self.replace_after);
-        self.with_raft_mode(effects, |it, inner| it.enrol(enrol_request, replace_after_ms, inner));
+        self.with_raft_mode(effects, |raft_mode, inner| {
+            raft_mode.enrol(enrol_request, replace_after_ms, inner)
+        });
     }
 }

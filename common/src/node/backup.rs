@@ -1,5 +1,5 @@
-//! Provides a node's contents for a backup, and builds the surviving state after a majority is
-//! lost.
+//! Provides a node's contents for a backup. Also builds the snapshot with which one node continues
+//! alone after the cluster has lost its majority.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,15 +20,17 @@ use crate::raft_mode::snapshot::Snapshot;
 use crate::term::{EntryId, Index, Term};
 use crate::time::{Time, millis};
 
-// A restore may follow from a backup that was made before a recovery.
+// A backup from before a recovery may be restored later. The restore must then skip more revisions
+// than the recovery did.
 const _: () = assert!(RECOVERY_GAP < REVISION_GAP);
 
 impl Node {
-    /// All that this node holds now. It takes no time.
+    /// Returns this node's current keys and state in all modes. This is cheap, because the copies
+    /// share their data with the node.
     ///
     /// # Errors
     ///
-    /// `not_ready` if the node still lacks the keys of a mode.
+    /// Fails with `not_ready` if the node has yet to receive the keys of a mode.
     pub fn contents(&self, now: Time) -> Result<Contents, Failure> {
         self.check_joined()?;
         self.check_causal()?;
@@ -48,11 +50,12 @@ impl Node {
         })
     }
 
-    /// The node's [contents](Self::contents) with its journal.
+    /// Returns the node's [contents](Self::contents), with the journal of recent changes that
+    /// incremental backups read.
     ///
     /// # Errors
     ///
-    /// The errors of [`Self::contents`].
+    /// Fails as [`Self::contents`] does.
     pub fn backup_source(&mut self, now: Time) -> Result<Source, Failure> {
         let contents = self.contents(now)?;
         let journal = self.raft_mode.as_mut().map(|raft_mode| raft_mode.journal().clone());
@@ -60,25 +63,27 @@ impl Node {
         Ok(Source { contents, journal, now })
     }
 
-    /// Keeps the changes after a revision for backups, even if history is compacted. `None` if no
-    /// backup is connected.
+    /// Keeps the changes after `revision` for the connected backups, even if history is compacted.
+    /// Pass `None` when no backup is connected.
     pub fn keep_changes_after(&mut self, revision: Option<u64>) {
         if let Some(raft_mode) = &mut self.raft_mode {
             raft_mode.journal().keep_after(revision);
         }
     }
 
-    /// The snapshot with which this node goes on as the only member. `None` without a log, or if it
-    /// is not a member.
+    /// Returns the snapshot with which this node continues as the only member of its cluster.
+    /// Returns `None` if the node has no log, or is not a member.
     ///
-    /// The others count as removed, so they stop when they meet this node. They may have got
-    /// further: so no revision of theirs is used again, and no watch is resumed from one.
+    /// The snapshot marks the other members as removed, so they stop when they connect to this
+    /// node. They may have reached later revisions, so the snapshot skips ahead and compacts the
+    /// history: none of their revisions is reused, and no watch can resume from one.
     pub fn into_survivor(self) -> Option<Snapshot> {
-        self.survive(0)
+        self.into_survivor_snapshot(0)
     }
 
-    /// [`Self::into_survivor`] at a Unix time in microseconds.
-    pub(super) fn survive(self, unix_us: u64) -> Option<Snapshot> {
+    /// Implements [`Self::into_survivor`]. The new revision and log index are derived from
+    /// `unix_us`, the Unix time in microseconds, if that is far enough ahead.
+    pub(super) fn into_survivor_snapshot(self, unix_us: u64) -> Option<Snapshot> {
         let raft = self.raft()?;
         let others = self.other_members().map(|member| member.id);
         let configuration = raft.configuration().only(self.config.node, others)?;
@@ -87,13 +92,13 @@ impl Node {
         let mut state = self.raft_mode?.into_last_state();
         state.revision = revision_after(state.revision, RECOVERY_GAP, unix_us);
         state.history.compact(state.revision);
-        // The others may have used or withdrawn them.
+        // Forget the invitations: the other members may have used or withdrawn them.
         state.invitations.keep_only_removed_secrets();
         Arc::make_mut(&mut state.agents).forget_invitations();
         Some(Snapshot { last, configuration, state })
     }
 
-    /// The time since a backup was last stored.
+    /// Returns the time since a backup was last stored, or `None` if this node knows of no backup.
     pub fn backup_age(&self, now: Time) -> Option<Duration> {
         let age_ms = match &self.raft_mode {
             Some(raft_mode) => {
@@ -104,29 +109,32 @@ impl Node {
         Some(Duration::from_millis(age_ms))
     }
 
-    /// What to send to peers about the last backup. `None` if the log has it.
+    /// Returns the report of the last backup that this node sends to its peers. Returns `None` if
+    /// it knows of no backup, or if the cluster records backups in its log.
     pub fn last_backup(&self, now: Time) -> Option<LastBackup> {
-        let (heard, last) = self.backed_up?;
+        let (heard, last) = self.known_backup?;
         Some(LastBackup { age_ms: last.age_ms.saturating_add(millis(now.since(heard))), ..last })
     }
 
-    /// Handles what a peer has sent about the last backup.
+    /// Adopts a peer's report of the last backup if it is newer than the known one. A node with a
+    /// log ignores such reports.
     pub fn hear_of_backup(&mut self, now: Time, last: LastBackup) {
         if self.raft_mode.is_none()
-            && self.backed_up.is_none_or(|(_, known)| known.clock < last.clock)
+            && self.known_backup.is_none_or(|(_, known)| known.clock < last.clock)
         {
-            self.backed_up = Some((now, last));
+            self.known_backup = Some((now, last));
         }
     }
 
     /// Answers `backup_done` in a cluster without a log.
-    pub(super) fn note_backup(&mut self, now: Time) -> Reply {
+    pub(super) fn record_backup(&mut self, now: Time) -> Reply {
         self.hear_of_backup(now, LastBackup { clock: self.clock, age_ms: 0 });
         Reply::BackedUp(BackedUp { unix_ms: self.unix_ms(now) })
     }
 
-    /// The time by the leader's clock, which dates the changes in history. Its heartbeats are late
-    /// by the delay of the network, so this node's own clock counts if it is only a little ahead.
+    /// Estimates the Unix time on the leader's clock, which dates the changes in history. The
+    /// leader's heartbeats arrive with a network delay, so this node's own clock is used if it is
+    /// only slightly ahead of them.
     fn leader_unix_ms(&self, now: Time) -> u64 {
         let own = self.unix_ms(now);
         let leader = self.raft().and_then(Raft::leader).zip(self.causal.as_ref());
@@ -136,8 +144,9 @@ impl Node {
             .unwrap_or(own)
     }
 
-    /// The time by this node's wall clock.
+    /// Returns the Unix time in milliseconds on this node's wall clock, or 0 if the driver has not
+    /// reported that clock yet.
     pub fn unix_ms(&self, now: Time) -> u64 {
-        self.wall.map_or(0, |(at, unix_ms)| unix_ms.saturating_add(millis(now.since(at))))
+        self.wall_clock.map_or(0, |(at, unix_ms)| unix_ms.saturating_add(millis(now.since(at))))
     }
 }

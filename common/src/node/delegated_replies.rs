@@ -1,5 +1,5 @@
-//! Replies for which no single mode knows enough. Each is built once, by the node or by its driver,
-//! from what the modes contribute.
+//! Replies that no single mode can build, such as a list across several modes, or a backup. Each
+//! mode contributes its part, and the node or its driver assembles the reply.
 
 use crate::modes::Mode;
 use crate::node::Node;
@@ -11,27 +11,30 @@ use crate::raft::SendTiming;
 use crate::raft_mode::{BackgroundJob, RaftReplyPart, RaftReplyPartContent};
 
 impl Node {
-    /// Leaves the successful replies to `member_invite` and `backup` to the driver, which must use
-    /// [`Self::submit`], and answer [`super::Submitted::delegated`]. Without this call, the node
-    /// answers them itself, with no token and no data.
+    /// Makes the driver build the successful replies to `member_invite` and `backup`. The driver
+    /// must then use [`Self::submit`], and answer the requests in [`super::Submitted::delegated`].
+    /// By default the node answers these requests itself, with no token and no backup data.
     pub fn delegate_replies(&mut self) {
-        self.delegates = true;
+        self.delegates_replies = true;
     }
 
-    /// The long work that the driver has to run beside its loop. When a job has ended, the driver
-    /// submits again. From this call on, work is long if it costs more than looks at `cost_max`
-    /// keys; a node whose driver never calls it does all work itself.
+    /// Takes the long jobs that the driver must run outside its main loop. After a job ends, the
+    /// driver must call [`Self::submit`] again.
+    ///
+    /// From this call on, work becomes a job if it costs more than examining `cost_max` keys. If
+    /// the driver never calls this method, the node does all work itself.
     #[doc(hidden)]
     pub fn take_jobs(&mut self, cost_max: u64) -> Vec<BackgroundJob> {
-        self.raft_mode.as_mut().map(|it| it.take_jobs(cost_max)).unwrap_or_default()
+        self.raft_mode.as_mut().map(|raft_mode| raft_mode.take_jobs(cost_max)).unwrap_or_default()
     }
 
-    /// Whether raft mode only contributes to the reply.
+    /// Returns whether raft mode supplies only a part of the reply to `request`, which the node or
+    /// its driver then completes.
     pub(super) fn needs_contribution(&self, request: &Request) -> bool {
         if let Request::List(range) = request {
             return !request.takes_consensus() && self.may_span_modes(range);
         }
-        self.delegates
+        self.delegates_replies
             && matches!(
                 request,
                 Request::MemberInvite(_) | Request::AgentInvite(_) | Request::Backup(_)
@@ -49,7 +52,7 @@ impl Node {
             RaftReplyPartContent::Facts(facts) => {
                 self.delegated.push((needs, Delegated { request, header, facts }));
             }
-            // All its keys are still in raft mode.
+            // All keys with the prefix turned out to be in raft mode, so the page is complete.
             RaftReplyPartContent::Page(range, page)
                 if self.mode_of_all(&range.prefix) == Ok(Mode::Raft) =>
             {
@@ -57,20 +60,27 @@ impl Node {
                 match when {
                     SendTiming::Now => effects.answer_early(request, answer),
                     SendTiming::AfterSync => {
-                        effects.needing(needs, |it| it.answer(request, answer));
+                        effects.needing(needs, |effects| effects.answer(request, answer));
                     }
                 }
             }
             RaftReplyPartContent::Page(range, page) => {
                 let answer = self.mixed_list(header, &range, page);
-                effects.needing(DurabilityRequirement::Visible, |it| it.answer(request, answer));
+                effects.needing(DurabilityRequirement::Visible, |effects| {
+                    effects.answer(request, answer);
+                });
             }
         }
     }
 
-    /// The reply in a cluster without a log; `None` if the driver builds it.
-    pub(super) fn reply_from(&mut self, request: RequestId, facts: ReplyFacts) -> Option<Reply> {
-        if !self.delegates {
+    /// In a cluster without a log: builds the reply from `facts`, or delegates it to the driver and
+    /// returns `None`.
+    pub(super) fn reply_or_delegate(
+        &mut self,
+        request: RequestId,
+        facts: ReplyFacts,
+    ) -> Option<Reply> {
+        if !self.delegates_replies {
             return Some(facts.into_bare_reply());
         }
         self.delegated.push((

@@ -1,12 +1,12 @@
-//! Explains why reads and writes work, or why they don't: the facts that an operator would check,
-//! in order.
+//! Answers `explain`: says whether reads and writes work, lists the facts that an operator would
+//! check, and suggests the next step.
 
 use crate::causal::Causal;
 use crate::cluster::survey::Survey;
 use crate::modes::Mode;
 use crate::node::host_facts::HostFacts;
 use crate::node::recovery_advice::{Findings, RecoveryAdvice};
-use crate::node::syncing::hang;
+use crate::node::syncing::hang_warning;
 use crate::node::{Node, voter_warnings, zones};
 use crate::ops::admin::{self, Purpose};
 use crate::ops::cluster::{Explain, Fact};
@@ -17,13 +17,13 @@ use crate::raft_mode::RaftMode;
 use crate::time::Time;
 
 impl Node {
-    /// The explanation by this node's own knowledge.
+    /// Answers `explain` from this node's own knowledge, without querying the other members.
     pub fn explain(&self, now: Time, args: &admin::Explain, host: HostFacts) -> Explain {
         let findings = Findings { host, ..Findings::of(Survey::new(&self.knowledge())) };
         self.explain_with(now, args, &findings)
     }
 
-    /// The answer to `explain` after the other members were asked.
+    /// Answers `explain`, using the `findings` that the daemon collected from the other members.
     pub fn explain_with(&self, now: Time, args: &admin::Explain, findings: &Findings) -> Explain {
         let key = args.key.as_ref();
         let purpose = args.purpose;
@@ -37,7 +37,7 @@ impl Node {
         let mode = key.map_or(Ok(self.config.mode), |key| self.mode_to_write(key));
         let status = self.status(now);
         let Explain { ok, verdict, mut facts, mut next } = match (mode, &self.raft_mode) {
-            // Before it joins, its own mode is only that of a cluster it would found.
+            // Until the node has joined, its configured mode says nothing about any key.
             _ if self.cluster().is_none() => Explain {
                 ok: false,
                 verdict: format!("{subject} don't work"),
@@ -61,7 +61,10 @@ impl Node {
                 let mut facts = vec![fact("mode", "broadcast: writes need no quorum", true)];
                 facts.push(fact("node", &check.reason, check.ok));
                 facts.extend(
-                    status.peers.iter().map(|it| advice.host().about(it, peer_health(&status, it))),
+                    status
+                        .peers
+                        .iter()
+                        .map(|peer| advice.host().peer_fact(peer, peer_health(&status, peer))),
                 );
                 let verb = if check.ok { "work" } else { "don't work" };
                 let next = (!check.ok).then(|| "distdbctl wait synced".to_owned());
@@ -80,10 +83,10 @@ impl Node {
         facts.extend(self.awaited_agents());
         let has_leader = status.leader.is_some();
         if ok || !has_leader && self.raft_mode.as_ref().is_none_or(RaftMode::is_in_good_standing) {
-            next = advice.about_refusals(next, has_leader);
+            next = advice.with_refusal_advice(next, has_leader);
         }
-        // The requests that still work do so only until the backlog is full, or the term ends.
-        if let Some(hang) = hang(&self.config.name, self.syncing_for(now)).filter(|_| ok) {
+        // With a hanging disk, requests work only until the backlog is full or the term ends.
+        if let Some(hang) = hang_warning(&self.config.name, self.syncing_for(now)).filter(|_| ok) {
             let next = Some("check this node's disk, and use another node meanwhile".to_owned());
             let verdict = format!("{subject} may fail: {hang}");
             return findings.host.explanation(false, verdict, facts, next);
@@ -91,7 +94,8 @@ impl Node {
         findings.host.explanation(ok, verdict, facts, next)
     }
 
-    /// The other modes that have prefixes, if this node serves their keys.
+    /// Names the modes among causal and broadcast that have prefixes and currently work on this
+    /// node. Returns `None` if neither does.
     fn working_leaderless_modes(&self, status: &Status, purpose: Option<Purpose>) -> Option<&str> {
         let has_space = !status.disk_full || purpose == Some(Purpose::Read);
         let causal = self.has_causal_keys() && self.check_causal().is_ok() && has_space;
@@ -127,7 +131,10 @@ impl Node {
         let mode = "causal: writes need no quorum, and replicate in the background";
         let mut facts = vec![fact("mode", mode, true), fact("node", is, ready.is_ok())];
         facts.extend(
-            status.peers.iter().map(|it| advice.host().about(it, causal_peer_health(status, it))),
+            status
+                .peers
+                .iter()
+                .map(|peer| advice.host().peer_fact(peer, causal_peer_health(status, peer))),
         );
         let disk = if status.disk_full {
             "full: this node accepts only deletions"
@@ -156,7 +163,8 @@ fn causal_peer_health(status: &Status, peer: &PeerStatus) -> (String, bool) {
         is = format!("{is}; suspected to have failed (phi {level:.1})");
         ok = false;
     }
-    let is_deaf = peer.suspicion.as_ref().is_some_and(|it| it.hears_us == Some(false));
+    let is_deaf =
+        peer.suspicion.as_ref().is_some_and(|suspicion| suspicion.hears_us == Some(false));
     if is_deaf && peer.state != PeerState::Down {
         is = format!("{is}; one-way link: this node hears it, but it does not hear this node");
         ok = false;
@@ -203,7 +211,7 @@ fn explain_raft(
         Some(Purpose::Read) => !falls_behind,
         Some(Purpose::Write) => writable.is_ok(),
     };
-    let delay = delay(raft_mode, purpose);
+    let delay = delay_reason(raft_mode, purpose);
     let serves = has_space && delay.is_none();
     let disk = fact("disk", disk, !status.disk_full);
     let writable = match writable {
@@ -214,8 +222,8 @@ fn explain_raft(
     let takes_part = raft_mode.participation().is_ok();
     let ok = node.ok && leader.ok && serves && (quorum.ok || !leads) && takes_part;
     let next = if ok {
-        about_absence(raft_mode, advice)
-            .or_else(|| about_lag(status))
+        advice_on_absence(raft_mode, advice)
+            .or_else(|| advice_on_lag(status))
             .or_else(|| zones::advice(status, &raft_mode.raft().impaired_spares()))
     } else {
         next_step(raft_mode, status, advice, has_space)
@@ -224,7 +232,9 @@ fn explain_raft(
         vec![fact("mode", "raft: writes need a majority of the voters", true), node, leader];
     facts.extend([quorum, disk, writable]);
     facts.extend(delay.map(|is| fact("progress", &is, false)));
-    facts.extend(status.peers.iter().map(|it| advice.host().about(it, peer_health(status, it))));
+    facts.extend(
+        status.peers.iter().map(|peer| advice.host().peer_fact(peer, peer_health(status, peer))),
+    );
     facts.push(log_fact(raft_mode, status));
     let verdict = if ok {
         format!("{subject} work")
@@ -238,11 +248,13 @@ fn explain_raft(
     Explain { ok, verdict, facts, next }
 }
 
-/// Why requests wait for a member that is behind: reads for this node, and writes for a majority.
-fn delay(raft_mode: &RaftMode, purpose: Option<Purpose>) -> Option<String> {
+/// Returns why requests are delayed by a member that is behind, if they are. Reads wait for this
+/// node to catch up, and writes for a majority.
+fn delay_reason(raft_mode: &RaftMode, purpose: Option<Purpose>) -> Option<String> {
     raft_mode.participation().ok()?;
-    let own =
-        raft_mode.readiness().and_then(|_| raft_mode.check_applying().map_err(|it| it.message));
+    let own = raft_mode
+        .readiness()
+        .and_then(|_| raft_mode.check_applying().map_err(|failure| failure.message));
     let majority = raft_mode.commits_writes().map_err(str::to_owned);
     match purpose {
         None => own.and(majority).err(),
@@ -261,14 +273,15 @@ fn log_fact(raft_mode: &RaftMode, status: &Status) -> Fact {
             false,
         );
     }
-    match status.progress.filter(|it| *it != MemberProgress::CaughtUp && status.leader.is_some()) {
+    let lag = status.progress.filter(|progress| *progress != MemberProgress::CaughtUp);
+    match lag.filter(|_| status.leader.is_some()) {
         Some(progress) => fact("log", &format!("{is}; {}", progress.in_words()), false),
         None => fact("log", &is, true),
     }
 }
 
-/// What to do about members that are down while the cluster works.
-fn about_absence(raft_mode: &RaftMode, advice: &RecoveryAdvice<'_>) -> Option<String> {
+/// Returns advice about the members that are down while the cluster still works.
+fn advice_on_absence(raft_mode: &RaftMode, advice: &RecoveryAdvice<'_>) -> Option<String> {
     let raft = raft_mode.raft();
     let mut next = advice.reconnect()?;
     if raft.version() >= 3 && raft.absent_non_voters().next().is_some() {
@@ -277,11 +290,13 @@ fn about_absence(raft_mode: &RaftMode, advice: &RecoveryAdvice<'_>) -> Option<St
     Some(next)
 }
 
-/// What to do about the member that is connected, but works least; among equals, this node.
-fn about_lag(status: &Status) -> Option<String> {
+/// Returns advice about the connected member with the worst progress, if any member lags. In a tie,
+/// this node is chosen.
+fn advice_on_lag(status: &Status) -> Option<String> {
     let peers = status.peers.iter().map(|peer| (status.progress_of(peer), &peer.name));
     let all = peers.chain(status.progress.map(|own| (own, &status.node)));
-    match all.filter(|(progress, _)| *progress != MemberProgress::Down).max_by_key(|it| it.0)? {
+    let connected = all.filter(|(progress, _)| *progress != MemberProgress::Down);
+    match connected.max_by_key(|(progress, _)| *progress)? {
         (MemberProgress::Stalled, name) => {
             Some(format!("check the disk and the network of {name}"))
         }
@@ -292,7 +307,7 @@ fn about_lag(status: &Status) -> Option<String> {
     }
 }
 
-/// How a peer is, and whether that is well.
+/// Returns a description of a peer's state, and whether the peer is healthy.
 fn peer_health(status: &Status, peer: &PeerStatus) -> (String, bool) {
     let contact = match peer.last_contact_ms {
         Some(ms) => format!("last contact {ms} ms ago"),
@@ -341,7 +356,7 @@ fn next_step(
         return Some("delete keys or free disk space; writes resume automatically".to_owned());
     }
     if status.leader.is_some() {
-        let steps = [about_lag(status), advice.reconnect()].into_iter().flatten();
+        let steps = [advice_on_lag(status), advice.reconnect()].into_iter().flatten();
         let steps = steps.reduce(|first, second| format!("{first}; {second}"));
         return steps.or_else(|| Some("check this node's disk, and the leader's links".to_owned()));
     }

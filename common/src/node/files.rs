@@ -1,6 +1,6 @@
 //! The files from which a node restarts.
 //!
-//! - `node`: the node's identity and its peers. One small record, stored twice.
+//! - `node`: the identity record, with the node's identity and its peers. It is stored twice.
 //! - `wal-*`: the write-ahead log of causal and raft mode, with a frame for each commit.
 //! - `snapshot-*`, for raft mode: the state up to a log entry. The newest one is used.
 //! - `causal-*`, for causal mode: the state up to one of its steps. The newest one is used.
@@ -8,28 +8,30 @@
 //!
 //! # Why two snapshots
 //!
-//! With one snapshot of the node, a busy mode would write the state of a quiet one again and again.
-//! Measured with 110,000 keys of 256 bytes in raft mode, then 420,000 puts to 1,000 causal keys:
-//! six causal snapshots of 0.4 MB and one of Raft with 34 MB, 36 MB in all. Six of both would be
-//! 206 MB; fewer would need a longer log.
+//! With a single snapshot for both modes, a busy mode would rewrite the state of an idle mode again
+//! and again. In a measurement with 110,000 keys of 256 bytes in raft mode, then 420,000 puts to
+//! 1,000 causal keys, the node wrote six causal snapshots of 0.4 MB and one Raft snapshot of 34 MB,
+//! 36 MB in all. Six combined snapshots would take 206 MB, and fewer would need a longer log.
 //!
-//! Nor do the two states become durable at the same position in the log. Raft's snapshot may come
-//! from the leader, and causal mode takes none during a state transfer. Raft's state also lacks the
-//! entries that are logged but not applied, so a position in the log could not replace its mark.
+//! The states of raft and causal mode also become durable at different positions in the log. Raft's
+//! snapshot may come from the leader, and causal mode takes no snapshot during a state transfer.
+//! Raft's state omits the entries that are logged but not applied, so its snapshot must be
+//! identified by a Raft index, not by a position in the shared log.
 //!
 //! # Full disks
 //!
-//! The space that a node cannot do without is reserved in advance: the record is written in place,
-//! and the rest of the log file is kept for votes. Space for everything else is requested before
-//! the core accepts it ([`Storage::reserve`]): either it is available, or the core learns that the
-//! disk is full. What the core adds on its own never exceeds the reserved space
+//! The disk space that a node can't do without is reserved in advance: the identity record is
+//! overwritten in place, and the end of the log file is kept for votes. For everything else, the
+//! node requests space before it accepts the input ([`Storage::reserve`]), and so learns in time
+//! that the disk is full. Records that the node adds on its own never exceed the reserved space
 //! ([`Storage::reserved_bytes`]); see [`crate::protocol::allowance`].
 //!
 //! # The first start
 //!
-//! The record says whether there is a log. First it is written without one, then the log is
-//! created, then the record is written again. So if the record expects a log that is missing, the
-//! log was lost with its votes, and the node does not start.
+//! The identity record says whether the node has a log. At the first start, the node writes the
+//! record without a log, creates the log, and then updates the record. So if the record expects a
+//! log that is missing, the log was lost together with the node's votes, and the node refuses to
+//! start.
 
 mod commit;
 mod identity_record;
@@ -50,10 +52,10 @@ use crate::storage::snapshot::Kind;
 use crate::storage::wal::{self, Wal};
 use crate::storage::{Capacity, Disk, FreeSpace, Needed, Owner, TEMPORARY};
 
-/// The name of the record's file.
+/// The name of the file that holds the node's identity record.
 pub const RECORD: &str = "node";
 
-/// The content of the record's file.
+/// The content of the `node` file. `has_log` becomes true once the log has been created.
 #[derive(Debug, Serialize, Deserialize)]
 struct NodeIdentityRecord {
     identity: Identity,
@@ -62,38 +64,40 @@ struct NodeIdentityRecord {
 
 /// All files of a node on one disk.
 ///
-/// Invariants: there is a log if the identity says so; its newest frame has `vote`.
+/// Invariants: the log exists if the identity's mode needs one, and the log's newest frame contains
+/// the current term and vote.
 #[derive(Debug)]
 pub struct Storage<D: Disk> {
     disk: D,
     segment_bytes: u64,
     owner: Option<Owner>,
-    /// The slot size for a copy in the record's file, if that exists: updates that fit need no
-    /// more.
+    /// The bytes available to each copy in the identity file, or `None` if that file does not
+    /// exist. An update that fits needs no free disk space.
     record_slot: Option<usize>,
     log: Option<Wal>,
-    /// Term and vote; `None` before there are any.
+    /// Raft's last saved term and vote, which every log frame repeats. `None` until Raft saves one.
     vote: Option<raft::record::Record>,
 }
 
 impl<D: Disk> Storage<D> {
-    /// Reserves space for a commit of so many bytes, if the log may take `log_bytes_max` in all.
-    /// Returns what may be written; see [`crate::node::Node::check_free_space`].
+    /// Reserves log space for a commit of `bytes` bytes, without growing the log beyond
+    /// `log_bytes_max`. Returns which writes the remaining space allows; see
+    /// [`crate::node::Node::check_free_space`].
     ///
     /// # Errors
     ///
-    /// The disk has failed. A full disk is no error.
+    /// Fails on an I/O error. A full disk is not an error.
     pub fn reserve(&mut self, bytes: u64, log_bytes_max: u64) -> io::Result<FreeSpace> {
         let Some(log) = &mut self.log else { return Ok(FreeSpace::Free) };
         log.reserve(&mut self.disk, bytes, log_bytes_max)
     }
 
-    /// The most bytes that the log and all snapshots may take together, free space included, and
-    /// the size of the newest snapshots.
+    /// Measures the space available to the log and the snapshots (their current size plus the free
+    /// disk space), and the size of the newest snapshots.
     ///
     /// # Errors
     ///
-    /// The disk has failed.
+    /// Fails on an I/O error.
     pub fn capacity(&self) -> io::Result<Capacity> {
         let files = self.disk.files()?;
         let mut bytes = self.disk.free_bytes()?;
@@ -116,50 +120,53 @@ impl<D: Disk> Storage<D> {
         Ok(Capacity { bytes, newest })
     }
 
-    /// The files that a restart would need: somebody may have deleted them.
+    /// Lists the files that a restart would need, so that the caller can check that nobody has
+    /// deleted them.
     pub fn needed(&self) -> Needed {
         let mut needed = self.log.as_ref().map(Wal::needed).unwrap_or_default();
         needed.files.splice(..0, self.record_slot.map(|_| RECORD.to_owned()));
         needed
     }
 
-    /// How many bytes a commit may add to the log even if the disk is full.
+    /// Returns how many bytes a commit may add to the log even if the disk is full.
     pub fn reserved_bytes(&self) -> u64 {
         self.log.as_ref().map_or(u64::MAX, Wal::free_bytes)
     }
 
-    /// The released name of [`Self::reserved_bytes`].
+    /// The former name of [`Self::reserved_bytes`], kept for released programs.
     #[doc(hidden)]
     pub fn room(&self) -> u64 {
         self.reserved_bytes()
     }
 
-    /// A snapshot that covers at least `mark` is on the disk: removes the log and the snapshots
-    /// that it replaces.
+    /// Removes the log segments and older snapshots that a snapshot of `kind` has made obsolete.
+    /// That snapshot must be on the disk, and cover at least the position `mark`.
     ///
     /// # Errors
     ///
-    /// The disk has failed.
+    /// Fails on an I/O error.
     pub fn release(&mut self, kind: Kind, mark: u64) -> io::Result<()> {
         self.disk.remove_snapshots(kind, mark)?;
         self.log.as_mut().map_or(Ok(()), |log| log.release(&mut self.disk, kind, mark))
     }
 
-    /// The size of the log on the disk, in bytes.
+    /// Returns the size of the log on the disk, in bytes.
     pub fn wal_bytes(&self) -> u64 {
         self.log.as_ref().map_or(0, Wal::bytes)
     }
 
-    /// The node that the files belong to; `None` before it has been part of a cluster.
+    /// Returns the cluster and node that the files belong to, or `None` if the node has never been
+    /// part of a cluster.
     pub fn owner(&self) -> Option<Owner> {
         self.owner
     }
 
-    /// Reopens the files through another view of their disk, with what else `convert` returns.
+    /// Replaces the disk by the one that `convert` makes of it, such as a wrapper that writes in
+    /// the background. Also returns the second result of `convert`.
     ///
     /// # Errors
     ///
-    /// The error of `convert`.
+    /// Returns the error of `convert`.
     pub fn through<E: Disk, T>(
         self,
         convert: impl FnOnce(D) -> io::Result<(E, T)>,
@@ -169,12 +176,12 @@ impl<D: Disk> Storage<D> {
         Ok((Storage { disk, segment_bytes, owner, record_slot, log, vote }, rest))
     }
 
-    /// Where the files are.
+    /// Returns the disk that holds the files.
     pub fn disk(&self) -> &D {
         &self.disk
     }
 
-    /// Where the files are, to do something to them.
+    /// Returns the disk that holds the files, for modification.
     pub fn disk_mut(&mut self) -> &mut D {
         &mut self.disk
     }

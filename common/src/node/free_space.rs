@@ -1,7 +1,7 @@
 //! Checks the free disk space for a node's inputs, and for the records that it adds on its own.
 //!
-//! On a nearly full disk, a write fails with `quota`. In the first second, it may fail with
-//! `overloaded` instead.
+//! On a nearly full disk, a write fails with `quota`. During the first second of that state, it may
+//! fail with `overloaded` instead.
 
 use std::io;
 use std::time::Duration;
@@ -16,16 +16,17 @@ use crate::raft_mode::RaftMode;
 use crate::storage::{Disk, FreeSpace};
 use crate::time::Time;
 
-/// How long the disk's report of its capacity is used.
-const CAPACITY_AGE: Duration = Duration::from_millis(50);
+/// How long a measurement of the disk's capacity is reused.
+const CAPACITY_AGE_MAX: Duration = Duration::from_millis(50);
 
 impl Node {
-    /// Makes space in the log. Notifies the protocols when the disk is full, and when it has space
-    /// again. Must be called before each input, with the input's size, and before each flush.
+    /// Reserves space in the log, and notifies the protocols when the disk becomes full or has
+    /// space again. Call this before each input, with the input's size as `bytes`, and before each
+    /// flush.
     ///
     /// # Errors
     ///
-    /// The disk has failed. A full disk is no error.
+    /// Fails on an I/O error. A full disk is not an error.
     pub fn check_free_space<D: Disk>(
         &mut self,
         now: Time,
@@ -37,14 +38,14 @@ impl Node {
         let causal = self.causal.as_ref().map_or(0, Causal::unsaved_bytes);
         let unsaved = raft + causal;
         let taken = raft + causal + bytes as u64;
-        self.lacked = self.lacked.max(effects.allowance.lacked);
-        // Entries that the leader sends again count only once.
+        self.postponed_bytes = self.postponed_bytes.max(effects.allowance.lacked);
+        // The input may be a resend of entries that did not fit before, so count only the larger.
         let sent = self.raft().map_or(0, Raft::lacked_bytes).max(bytes as u64);
-        let needed = unsaved + sent + self.lacked as u64;
+        let needed = unsaved + sent + self.postponed_bytes as u64;
         let log_bytes_max = self.log_bytes_max(now, storage, bytes as u64)?;
         let free_space = match storage.reserve(needed, log_bytes_max)? {
             free_space @ (FreeSpace::Free | FreeSpace::Tight) => free_space,
-            // Inputs accepted before the disk was full need their space, too.
+            // Subtract the inputs that were accepted before the disk filled up, but are not saved.
             FreeSpace::Reserve(left) => FreeSpace::Reserve(left.saturating_sub(unsaved)),
         };
         effects.allowance = BatchLogSpaceBudget::of(storage.reserved_bytes().saturating_sub(taken));
@@ -55,7 +56,7 @@ impl Node {
         Ok(free_space)
     }
 
-    /// The released name of [`Self::check_free_space`].
+    /// The former name of [`Self::check_free_space`], kept for released programs.
     #[doc(hidden)]
     pub fn look_for_room<D: Disk>(
         &mut self,
@@ -67,15 +68,17 @@ impl Node {
         self.check_free_space(now, storage, bytes, effects)
     }
 
-    /// The most bytes for the log. There must be space for the next snapshots beside the newest, or
-    /// the log could never be cut; and then for the ones after them.
+    /// Returns the maximum size of the log. The log must leave space for two sets of snapshots,
+    /// because the old set stays until the new one is complete. Without space for a snapshot, the
+    /// log could never be truncated.
     fn log_bytes_max<D: Disk>(
         &mut self,
         now: Time,
         storage: &Storage<D>,
         input: u64,
     ) -> io::Result<u64> {
-        let known = self.capacity.filter(|(checked_at, _)| now.since(*checked_at) < CAPACITY_AGE);
+        let known =
+            self.capacity.filter(|(checked_at, _)| now.since(*checked_at) < CAPACITY_AGE_MAX);
         let (checked_at, capacity) = match known {
             Some(known) => known,
             None => (now, storage.capacity()?),
@@ -83,8 +86,9 @@ impl Node {
         self.capacity = Some((checked_at, capacity));
         let raft = self.raft_mode.as_ref().map_or(0, RaftMode::saved_bytes);
         let causal = self.causal.as_ref().map_or(0, Causal::saved_bytes);
-        // A leader asks for space before it proposes. Causal writes of peers come unasked.
-        let has_causal_keys = self.causal.as_ref().is_some_and(|it| it.store().keys() > 0);
+        // Causal writes of peers arrive unannounced, so the input may enlarge the next snapshot.
+        // Raft needs no such margin, because a leader checks for space before it proposes.
+        let has_causal_keys = self.causal.as_ref().is_some_and(|causal| causal.store().keys() > 0);
         let next = raft + causal + if has_causal_keys { input } else { 0 };
         Ok(capacity.bytes.saturating_sub(next + next.max(capacity.newest)))
     }

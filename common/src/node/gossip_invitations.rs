@@ -1,5 +1,6 @@
 //! Invitations in a cluster without a log. They spread by gossip, and each member checks their
-//! expiry by its own clock. Their uses cannot be counted.
+//! expiry by its own clock. Without a log, the members can't count how often an invitation was
+//! used.
 
 use crate::cluster::hello::Hello;
 use crate::cluster::joining::Refusal;
@@ -17,7 +18,8 @@ use crate::term::Stamp;
 use crate::time::{Time, millis};
 
 impl Node {
-    /// The invitations that this node has heard of, with or without a log.
+    /// Returns the invitations that this node knows: from Raft's state, or from gossip if the
+    /// cluster has no log.
     pub fn invitations(&self) -> &Invitations {
         self.raft_mode
             .as_ref()
@@ -25,7 +27,7 @@ impl Node {
     }
 
     fn stamp(&self, now: Time) -> Stamp {
-        let (at, unix_ms) = self.wall.unwrap_or_default();
+        let (at, unix_ms) = self.wall_clock.unwrap_or_default();
         Stamp { log_ms: 0, unix_ms: unix_ms.saturating_add(millis(now.since(at))) }
     }
 
@@ -36,10 +38,11 @@ impl Node {
         effects: &mut Effects<Self>,
     ) -> Result<ReplyFacts, Failure> {
         self.check_free_slot(now)?;
-        let tokens = self.invitations().iter().filter(|it| !it.is_secret());
-        let number = tokens.map(|it| it.number).max().unwrap_or(0).saturating_add(1);
+        let tokens = self.invitations().iter().filter(|invitation| !invitation.is_secret());
+        let number =
+            tokens.map(|invitation| invitation.number).max().unwrap_or(0).saturating_add(1);
         let made = invite.made(number, self.stamp(now));
-        self.with_membership(effects, |it| it.spread(made));
+        self.with_membership(effects, |membership| membership.spread(made));
         let invitation = invite.verifier.id();
         Ok(ReplyFacts::Invited { invitation, index: 0 })
     }
@@ -57,13 +60,14 @@ impl Node {
             if !change.is_withdrawn {
                 self.check_free_slot(now)?;
             }
-            self.with_membership(effects, |it| it.spread(change));
+            self.with_membership(effects, |membership| membership.spread(change));
         }
         Ok(Reply::Secrets(SecretList::from_fields(self.invitations().secrets(), changed)))
     }
 
+    /// Fails if storing another invitation would evict one that is still valid.
     fn check_free_slot(&self, now: Time) -> Result<(), Failure> {
-        let is_open = |it: &&Invitation| it.closed(self.stamp(now), None).is_none();
+        let is_open = |invitation: &&Invitation| invitation.closed(self.stamp(now), None).is_none();
         let Some(oldest) = self.invitations().next_dropped().filter(is_open) else { return Ok(()) };
         let hint = format!("distdbctl member withdraw {}", oldest.verifier.id());
         let message = "too many invitations are stored, and the oldest is still valid";
@@ -75,10 +79,10 @@ impl Node {
         Withdraw { invitation }: Withdraw,
         effects: &mut Effects<Self>,
     ) -> Result<Reply, Failure> {
-        let known = self.invitations().get(invitation).filter(|it| !it.is_secret());
+        let known = self.invitations().get(invitation).filter(|invitation| !invitation.is_secret());
         let known = known.ok_or(Refused::Trust(Distrust::NoInvitation));
         let closed = Invitation { is_withdrawn: true, ..known.map_err(refused)?.clone() };
-        self.with_membership(effects, |it| it.spread(closed));
+        self.with_membership(effects, |membership| membership.spread(closed));
         Ok(Reply::Withdrawn(Withdrawn { invitation }))
     }
 
@@ -86,7 +90,8 @@ impl Node {
         Reply::Invitations(OpenInvitations::of(self.invitations(), self.stamp(now), false))
     }
 
-    /// Whether a newcomer is invited; false if it has to prove that again.
+    /// Checks the invitation of a joining node. Returns `false` if the node has yet to prove that
+    /// it holds the invitation, and so must ask again.
     pub(super) fn is_invited(
         &self,
         now: Time,

@@ -1,33 +1,39 @@
 //! Group commit on a slow disk: a short pause between two syncs.
 //!
-//! The end of a sync answers clients, and many of them write again at once. If the next sync has
-//! just begun, each of these writes waits for two. So the next one waits until it covers as many
-//! entries as were in flight during the last one, but only for a fraction of a sync. Where that
-//! does not fill the group, because the clients are far away or do not wait for answers, the pause
-//! is skipped for a while.
+//! When a sync ends, its clients get their answers, and many write again at once. If the next sync
+//! has just begun, each of these writes waits for two syncs. So the next sync pauses until it
+//! covers as many entries as were in flight during the last one, but only for a fraction of the
+//! sync time.
+//!
+//! A pause may fail to collect that many entries, because the clients are far away or don't wait
+//! for answers. Pauses are then skipped for a while.
 
 use std::time::Duration;
 
 use crate::time::Time;
 
-/// A faster sync is shorter than the clients' way back, and than the loop's timer can measure.
+/// No pause follows a sync that is faster than this. The clients could not write again in so short
+/// a time, and the event loop's timer could not measure it.
 const SYNC_TIME_MIN: Duration = Duration::from_millis(4);
 
-/// A pause takes half a sync at most, and never longer than this.
+/// The longest pause between two syncs. A pause is also limited to half the last sync's duration.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
-/// The syncs without a pause after one that did not fill its group. Useless pauses then cost 3 %.
-const SKIPS: u32 = 16;
+/// How many syncs run without a pause after a pause that collected too few entries. This limits the
+/// cost of useless pauses to 3 % of the time.
+const SYNCS_WITHOUT_PAUSE: u32 = 16;
 
 /// Decides when the next sync of Raft's log begins.
 #[derive(Debug, Default)]
 pub(super) struct GroupCommitDelay {
     pause: Option<GroupCommitPause>,
-    /// The most uncommitted entries since the last sync ended.
+    /// The peak number of uncommitted entries since the last sync ended.
     in_flight: u64,
+    /// How many more syncs run without a pause.
     skips: u32,
 }
 
+/// A pause that ends at the time `until`, or as soon as `entries` entries wait to be saved.
 #[derive(Debug, Clone, Copy)]
 struct GroupCommitPause {
     until: Time,
@@ -39,7 +45,7 @@ impl GroupCommitDelay {
         self.in_flight = self.in_flight.max(entries);
     }
 
-    /// A sync that took so long has ended.
+    /// Handles the end of a sync that lasted `took`, and starts a pause if that is likely to help.
     pub(super) fn on_synced(&mut self, now: Time, took: Duration) {
         let entries = std::mem::take(&mut self.in_flight);
         if self.skips > 0 {
@@ -49,19 +55,20 @@ impl GroupCommitDelay {
         }
     }
 
-    /// Whether the next sync still waits. `unsaved` is the number of entries that it would cover,
-    /// or `None` if it would cover anything else.
-    pub(super) fn goes_on(&mut self, now: Time, unsaved: Option<u64>) -> bool {
+    /// Returns whether the next sync should keep waiting, and ends the pause if not. `unsaved` is
+    /// the number of Raft entries that wait to be saved. It is `None` if any other record waits,
+    /// which ends the pause.
+    pub(super) fn keeps_pausing(&mut self, now: Time, unsaved: Option<u64>) -> bool {
         let (Some(pause), Some(unsaved)) = (self.pause.take(), unsaved) else { return false };
         if now < pause.until && unsaved < pause.entries {
             self.pause = Some(pause);
         } else if unsaved * 4 < pause.entries * 3 {
-            self.skips = SKIPS;
+            self.skips = SYNCS_WITHOUT_PAUSE;
         }
         self.pause.is_some()
     }
 
-    /// The node is about to stop, and no timer will end a pause.
+    /// Disables pauses for a node that is stopping, because no timer would end them.
     pub(super) fn stop(&mut self) {
         self.pause = None;
         self.skips = u32::MAX;

@@ -8,32 +8,37 @@ use crate::identity::NodeName;
 use crate::ops::cluster::{Explain, Fact};
 use crate::ops::status::PeerStatus;
 
-/// What the daemon knows of its files and links. By default, nothing is known.
+/// What the daemon knows about its files and network links. The default value reports nothing.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct HostFacts {
     pub wal_bytes: u64,
     /// Whether the leader's last snapshot did not fit on the disk.
     pub lacks_space_for_snapshot: bool,
-    /// The disks and links that need attention.
+    /// Warnings about disks and links, which `explain` appends to its facts.
     pub warnings: Vec<Fact>,
-    /// Why members are not connected.
+    /// The connection error for each member that is not connected.
     pub link_errors: BTreeMap<NodeName, String>,
-    /// How long other members have been waiting for their disks.
+    /// For other members, how long their current disk sync has been running.
     pub running_syncs: BTreeMap<NodeName, Duration>,
-    /// A seed that claims to be in this cluster, and has a key that this node does not know.
+    /// The address of a seed node that claims to be in this cluster, but has a key that this node
+    /// does not know.
     #[doc(hidden)]
     pub unknown_member: Option<String>,
-    /// Why the node is not ready, whatever its core's state: it is stopping, or has fenced itself.
+    /// Why the daemon reports the node as not ready, whatever the protocols say: the daemon is
+    /// stopping, or has fenced itself.
     #[doc(hidden)]
     pub out_of_service: Option<String>,
-    /// The limits that the leader has announced; `None` if this node leads, or doesn't know them.
+    /// The storage limits that the leader has announced. `None` if this node is the leader, or has
+    /// not heard them.
     #[doc(hidden)]
     pub leader_limits: Option<StorageLimits>,
 }
 
 impl HostFacts {
-    /// An explanation with these `facts` first, and then those of the host.
+    /// Builds the answer to `explain` from the given parts, and appends the host's warnings to
+    /// `facts`. If `ok` is false and a snapshot did not fit on the disk, advice on that replaces
+    /// `next`.
     pub fn explanation(
         &self,
         ok: bool,
@@ -52,8 +57,9 @@ impl HostFacts {
         Explain { ok, verdict, facts, next }
     }
 
-    /// The fact about a peer. If it is not well, that includes the error of its link.
-    pub(super) fn about(&self, peer: &PeerStatus, (is, ok): (String, bool)) -> Fact {
+    /// Builds the `explain` fact for `peer` from its description `is`. If the peer is not `ok`, the
+    /// error of its link is appended.
+    pub(super) fn peer_fact(&self, peer: &PeerStatus, (is, ok): (String, bool)) -> Fact {
         let is = match self.link_errors.get(&peer.name).filter(|_| !ok) {
             Some(error) => format!("{is}: {error}"),
             None => is,

@@ -1,7 +1,7 @@
-//! Who belongs to the cluster, and how nodes join it ([`crate::cluster::joining`]).
+//! Decides which nodes are members, and handles requests to join ([`crate::cluster::joining`]).
 //!
-//! A node that is not a member may only ask to join. Links to it do not count, its messages are
-//! ignored, and it is sent no data.
+//! A node that is not a member may only ask to join. It does not count as connected, its messages
+//! are ignored, and it is sent no data.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ use crate::raft_mode::message::Newcomer;
 use crate::time::Time;
 
 impl Node {
-    /// What another node is to this one. Gossip announces new members before the log does.
+    /// Returns whether `node` is a member, a removed member or a stranger. A new member counts as
+    /// soon as gossip announces it, which may be before it appears in this node's log.
     pub fn relation(&self, node: NodeId) -> Relation {
         let gossiped = self.membership.member(node).map(|member| member.keys);
         match self.raft().and_then(|raft| raft.configuration().get(node)) {
@@ -30,14 +31,14 @@ impl Node {
         }
     }
 
-    /// Whether another node is a member.
+    /// Returns whether `node` is a member, according to the log or to gossip.
     pub fn is_member(&self, node: NodeId) -> bool {
         self.raft().is_some_and(|raft| raft.configuration().get(node).is_some())
             || matches!(self.relation(node), Relation::Member(_))
     }
 
-    /// Closes the links of removed members, even if they are silent.
-    pub(super) fn drop_removed(&mut self, now: Time, effects: &mut Effects<Self>) {
+    /// Closes the links to removed members, without waiting for them to send a message.
+    pub(super) fn disconnect_removed(&mut self, now: Time, effects: &mut Effects<Self>) {
         let removed = self.membership.peers().iter().filter(|peer| !self.is_member(**peer));
         for peer in removed.copied().collect::<Vec<_>>() {
             effects.disconnect(peer);
@@ -45,7 +46,8 @@ impl Node {
         }
     }
 
-    /// Members gossip only about nodes that the log has admitted. Any other is made up.
+    /// On the leader: expels a node that gossip lists as a member, but the log does not. Members
+    /// gossip only about nodes that the log has admitted, so such an entry must be forged.
     pub(super) fn expel_unknown(&mut self, now: Time, effects: &mut Effects<Self>) {
         let Some(raft) = self.raft().filter(|raft| raft.leads()) else { return };
         let is_unknown = |id: &NodeId| raft.configuration().get(*id).is_none();
@@ -60,26 +62,27 @@ impl Node {
         self.raft_mode.as_ref().map_or_else(|| self.membership.has_removed(node), has_removed)
     }
 
-    /// All members and removed ones.
+    /// Returns the [relation](Self::relation) of every current and removed member.
     pub fn relations(&self) -> BTreeMap<NodeId, Relation> {
         let removed = self.raft().map(|raft| raft.removed().to_vec());
         let removed = removed.unwrap_or_else(|| self.membership.removed().collect());
         let logged = self.raft().into_iter().flat_map(|raft| raft.configuration().members());
-        let members = logged.map(|(id, _)| id).chain(self.other_members().map(|it| it.id));
+        let members = logged.map(|(id, _)| id).chain(self.other_members().map(|member| member.id));
         let removed = removed.into_iter().map(|id| (id, Relation::Removed));
         removed.chain(members.map(|id| (id, self.relation(id)))).collect()
     }
 
-    /// Whether this node accepts a peer with the hello `theirs`.
+    /// Checks whether this node accepts a peer whose handshake message is `theirs`.
     ///
     /// # Errors
     ///
-    /// The reason for refusing it.
+    /// Returns the reason for refusing the peer.
     pub fn check(&self, theirs: &Hello) -> Result<(), HelloError> {
         self.hello().check(theirs, self.relation(theirs.node))
     }
 
-    /// A node wants to join, or is a member that has lost contact to all others.
+    /// Answers a request to join. It comes from a new node, or from a member that has lost contact
+    /// with all others.
     pub(super) fn on_newcomer(
         &mut self,
         now: Time,
@@ -88,12 +91,12 @@ impl Node {
         effects: &mut Effects<Self>,
     ) {
         let node = hello.node;
-        let reception = self.receive(now, hello, ticket, effects);
+        let reception = self.decide_admission(now, hello, ticket, effects);
         let task = Task::Receive(node, reception.unwrap_or_else(Reception::Refused));
         effects.needing(DurabilityRequirement::Identity, |effects| effects.task(task));
     }
 
-    fn receive(
+    fn decide_admission(
         &mut self,
         now: Time,
         hello: Hello,
@@ -113,7 +116,7 @@ impl Node {
             );
             return Err(Refusal { reason, is_final: true });
         }
-        ticket.map_or(Ok(()), |ticket| self.check_namesake(now, (node, &name), ticket))?;
+        ticket.map_or(Ok(()), |ticket| self.check_name_takeover(now, (node, &name), ticket))?;
         self.check(&hello).map_err(Refusal::for_now)?;
         if self.is_connected(node) {
             return Err(Refusal::for_now("it is already connected"));
@@ -137,11 +140,13 @@ impl Node {
         self.welcome(hello, effects)
     }
 
-    /// The name of a node that has joined for good.
+    /// Returns the name of `node` if its membership is committed in the log, or known from gossip.
     fn name_of(&self, node: NodeId) -> Option<&NodeName> {
         let raft = self.raft().filter(|raft| raft.has_taken_in(node));
         let logged = raft.and_then(|raft| raft.configuration().get(node));
-        logged.map(|it| &it.name).or(self.membership.member(node).map(|it| &it.name))
+        logged
+            .map(|member| &member.name)
+            .or(self.membership.member(node).map(|member| &member.name))
     }
 
     fn welcome(&mut self, hello: Hello, effects: &mut Effects<Self>) -> Result<Reception, Refusal> {
@@ -150,11 +155,13 @@ impl Node {
             return Err(Refusal::for_now(format!("a running member is already named {name}")));
         }
         if self.raft_mode.is_none()
-            && self.with_membership(effects, |it| it.look_at(&hello)).map_err(Refusal::for_now)?
+            && self
+                .with_membership(effects, |membership| membership.look_at(&hello))
+                .map_err(Refusal::for_now)?
         {
             return Ok(Reception::Wait);
         }
-        self.with_membership(effects, |it| it.admit(hello));
+        self.with_membership(effects, |membership| membership.admit(hello));
         let cluster = self.cluster();
         let mode = self.config.mode;
         let welcome = cluster.zip(self.membership.own_record().cloned());
@@ -163,7 +170,7 @@ impl Node {
         Ok(Reception::Welcome(Box::new(Welcome { cluster, mode, host })))
     }
 
-    /// A member has answered this node's request to join.
+    /// Handles a member's answer to this node's request to join.
     pub(super) fn on_reception(
         &mut self,
         now: Time,
@@ -176,7 +183,7 @@ impl Node {
             Reception::Removed => return self.on_removed(now, effects),
             Reception::Refused(Refusal { reason, .. }) => {
                 if self.cluster().is_none()
-                    && self.with_membership(effects, |it| it.set_refusal(&reason))
+                    && self.with_membership(effects, |membership| membership.set_refusal(&reason))
                 {
                     effects.observe(Event::JoinRefused { reason });
                 }
@@ -192,26 +199,29 @@ impl Node {
         if is_new {
             self.config.mode = mode;
         }
-        self.with_membership(effects, |it| it.join(now, welcome));
+        self.with_membership(effects, |membership| membership.join(now, welcome));
         if is_new && mode.has_log() {
             self.begin_log(now, effects);
         }
     }
 
+    /// Starts raft mode and causal mode with empty state, after this node has created or joined a
+    /// cluster.
     pub(super) fn begin_log(&mut self, now: Time, effects: &mut Effects<Self>) {
         let raft_mode = RaftMode::recover(self.config.clone(), self.founder, None, Vec::new());
         self.raft_mode = Some(raft_mode.expect("nothing was found that could contradict itself"));
         let causal = Causal::recover(self.config.clone(), self.founder, None, Vec::new());
         self.causal = Some(causal.expect("nothing was found that could contradict itself"));
         self.step_raft_mode(now, Input::Start, effects);
-        if let Some((at, unix_ms)) = self.wall {
+        if let Some((at, unix_ms)) = self.wall_clock {
             self.step_raft_mode(at, Input::Wall(unix_ms), effects);
             self.step_causal(at, Input::Wall(unix_ms), effects);
         }
         self.step_causal(now, Input::Start, effects);
     }
 
-    /// A member says that this node was removed. It can only come back with an empty directory.
+    /// Handles a member's notice that this node was removed. The node can rejoin only with an empty
+    /// data directory.
     pub(super) fn on_removed(&mut self, now: Time, effects: &mut Effects<Self>) {
         if self.cluster().is_none() {
             effects.observe(Event::Removed);

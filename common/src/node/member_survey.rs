@@ -1,4 +1,5 @@
-//! A node's part in a survey ([`crate::cluster::survey`]).
+//! A node's part in a survey ([`crate::cluster::survey`]), in which `explain` and `recover` ask the
+//! running members what they know about the cluster.
 
 use crate::cluster::generation::Generation;
 use crate::cluster::members::Member;
@@ -10,7 +11,8 @@ use crate::raft::Raft;
 use crate::raft_mode::snapshot::Snapshot;
 
 impl Node {
-    /// What this node knows of its log and its cluster.
+    /// Returns this node's answer to a survey: the end of its log, its leader, and the members that
+    /// it knows.
     pub fn knowledge(&self) -> Knowledge {
         let logged = |votes: bool| {
             let members = self.raft().into_iter().flat_map(|raft| raft.configuration().members());
@@ -19,7 +21,8 @@ impl Node {
         };
         let leader = self.raft().and_then(Raft::leader).and_then(|id| self.membership.member(id));
         let members = self.other_members().chain(self.membership.own_record());
-        let rates = |it: &Member| Some((it.name.clone(), self.raft()?.outpaced_rates(it.id)?));
+        let rates =
+            |member: &Member| Some((member.name.clone(), self.raft()?.outpaced_rates(member.id)?));
         Knowledge {
             node: self.config.node,
             name: self.config.name.clone(),
@@ -36,7 +39,7 @@ impl Node {
         }
     }
 
-    /// The configurations in this node's log.
+    /// Returns the membership configurations in this node's log, and the id of its last entry.
     #[doc(hidden)]
     pub fn configuration_history(&self) -> History {
         self.raft().map_or_else(History::default, |raft| History {
@@ -45,33 +48,37 @@ impl Node {
         })
     }
 
-    /// The generation of this node's log, if it has one.
+    /// Returns the generation of this node's log, a number that every recovery raises. Returns
+    /// `None` if the node has no log.
     pub fn generation(&self) -> Option<Generation> {
         Generation::of(self.raft()?.log().last().index)
     }
 
-    /// [`Self::into_survivor`], which also shuts out the members that only others have heard of.
+    /// Like [`Self::into_survivor`], but also marks as removed the members that this node knows
+    /// only from `survey`.
     pub fn into_survivor_of(self, survey: &Survey) -> Option<Snapshot> {
         self.into_survivor_at(survey, 0)
     }
 
-    /// [`Self::into_survivor_of`], whose revision follows from the Unix time, if that can be
-    /// right. So it is above those of earlier recoveries and restores.
+    /// Like [`Self::into_survivor_of`], but derives the new revision from `unix_us`, the Unix time
+    /// in microseconds, if that time is plausible. The revision then exceeds those of earlier
+    /// recoveries and restores.
     #[doc(hidden)]
     pub fn into_survivor_at(self, survey: &Survey, unix_us: u64) -> Option<Snapshot> {
         let own = self.config.node;
         let running = survey.running(&self.knowledge());
         let named = survey.knowledge().flat_map(Knowledge::names).map(|(id, _)| id);
-        let mut snapshot = self.survive(unix_us)?;
+        let mut snapshot = self.into_survivor_snapshot(unix_us)?;
         snapshot.configuration =
             snapshot.configuration.only(own, named.chain(running.into_keys()))?;
         Some(snapshot)
     }
 
-    /// Whether `explain` should ask the other members first.
+    /// Returns whether `explain` should query the other members first: the leader is unknown, or a
+    /// member is disconnected or catching up.
     pub fn wants_survey(&self) -> bool {
         let lacks_leader = self.raft().is_some_and(|raft| raft.leader().is_none());
-        // Only the leader knows whether such a member gains on the writes.
+        // Only the leader knows whether a lagging member catches up faster than writes arrive.
         let has_lagging_member = self.raft().filter(|raft| !raft.leads()).is_some_and(|raft| {
             let mut members = raft.configuration().members();
             members.any(|(id, _)| raft.progress_of(id) == MemberProgress::CatchingUp)

@@ -1,4 +1,4 @@
-//! Lists of keys that belong to several modes: their pages are merged into one.
+//! Answers a `list` whose keys belong to several modes, by merging one page from each mode.
 
 use crate::key::Key;
 use crate::kv::page::{LIST_BYTES_MAX, line_bytes};
@@ -10,13 +10,16 @@ use crate::ops::keys::{Range, at_most};
 use crate::ops::reply::{Header, Item, List, Reply, Served};
 use crate::protocol::Answer;
 
-/// How long a client should wait for a node that lacks writes of its session.
+/// How long a client should wait before it retries on a node that lacks writes which the client's
+/// session has seen.
 const BEHIND_RETRY_MS: u64 = 20;
 
 impl Node {
-    /// Whether the keys of a range may be in several modes when its list is answered.
+    /// Returns whether the keys of `range` may be in several modes by the time the list is
+    /// answered.
     pub(super) fn may_span_modes(&self, range: &Range) -> bool {
-        // The session may have seen that these keys are now in another mode.
+        // If the client has seen a later revision than this node, that revision may have moved some
+        // of the keys to another mode.
         let known = self.raft_mode.as_ref().map(|raft_mode| raft_mode.state().revision);
         match self.mode_of_all(&range.prefix) {
             Ok(mode) => mode == Mode::Raft && range.min_revision > known,
@@ -24,15 +27,15 @@ impl Node {
         }
     }
 
-    /// The answer to a list, from the header and the page of raft mode.
+    /// Builds the answer to a list across modes from raft mode's header and its page, `replicated`.
     pub(super) fn mixed_list(&self, header: Header, range: &Range, replicated: List) -> Answer {
-        // The answer is only as fresh as its oldest part.
+        // Mark the answer as a local read: the keys of the other modes may be stale.
         let header = Header { mode: None, served: Some(Served::Local), ..header };
-        Answer::Reply(header, self.add_own(range, replicated).map(Reply::List))
+        Answer::Reply(header, self.add_local_keys(range, replicated).map(Reply::List))
     }
 
-    /// The page of Raft's keys, with this node's keys in the other modes added.
-    fn add_own(&self, range: &Range, replicated: List) -> Result<List, Failure> {
+    /// Merges this node's broadcast and causal keys in `range` into raft mode's page, `replicated`.
+    fn add_local_keys(&self, range: &Range, replicated: List) -> Result<List, Failure> {
         let mut list = replicated;
         let is_of = |mode| move |key: &Key| self.mode_of(key.as_str()) == Ok(mode);
         if self.has_broadcast_keys() {
@@ -55,8 +58,8 @@ impl Node {
     }
 }
 
-/// Both pages begin at the start of the range, and have no key in common. The result ends where the
-/// shorter page ends: after that, keys of one of them would be missing.
+/// Merges two pages that begin at the start of `range` and have no key in common. The result stops
+/// no later than the first `next` key of either page, because keys after that may be missing.
 fn merge(range: &Range, one: List, other: List) -> List {
     if range.count_only {
         let count = one.count + other.count;

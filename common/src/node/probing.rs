@@ -1,8 +1,8 @@
 //! Drives the [prober](crate::cluster::probing), and sends the modes' heartbeats with its probes.
 //!
-//! A node begins to probe when its cluster has the version and the size for it, or when a peer has.
-//! It never goes back to heartbeats. Until a peer has answered, it is probed at each interval, so
-//! one that still expects heartbeats misses none.
+//! A node switches from heartbeats to probes when its cluster is large enough and its cluster
+//! version supports them, or when a peer probes it. The node never switches back. A peer is probed
+//! at every interval until it answers, so a peer that still expects heartbeats misses none.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,21 +19,24 @@ use crate::raft_mode::RaftMode;
 use crate::time::Time;
 use crate::{broadcast, causal, raft, raft_mode};
 
-/// Peers learn the time of this node's syncs from its probes. They all do so at once when it crosses
-/// this line, from which on `explain` names a slow disk, but at most once in so many timeouts.
+/// From this sync time on, `explain` reports a slow disk. Peers learn a node's sync time from its
+/// probes, so the node probes all peers at once when its sync time crosses this threshold.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
+/// The minimum time between two reports that the disk has become slow or fast, in election
+/// timeouts.
 const SLOW_REPORT_TIMEOUTS: u32 = 3;
 
 #[derive(Debug)]
 pub(super) struct PeerProbeDriver {
     prober: Prober,
-    /// The modes' states at the last flush.
+    /// The state of broadcast and causal mode at the last flush, to detect changes.
     state: Option<LastHeartbeatModeState>,
     /// Whether a slow disk was last reported to peers, and when the next report may be sent.
     slow: (bool, Time),
 }
 
-/// The states of broadcast mode and causal mode, and whether a client of causal mode waits.
+/// A summary of broadcast and causal mode. When it changes, peers need a heartbeat soon.
+/// `is_waiting` says whether a client waits in causal mode.
 #[derive(Debug, PartialEq, Eq)]
 struct LastHeartbeatModeState {
     broadcast: (u64, u64),
@@ -62,21 +65,24 @@ impl Node {
         &mut probing.prober
     }
 
-    pub(super) fn probe_new(&mut self, now: Time, hello: &Hello) {
+    pub(super) fn probe_new_peer(&mut self, now: Time, hello: &Hello) {
         if let Some(PeerProbeDriver { prober, .. }) = &mut self.probing {
             prober.on_peer_up(now, hello.node, self.membership.pace_of(hello));
         }
     }
 
-    pub(super) fn forget_links(&mut self, now: Time) {
+    pub(super) fn forget_ended_links(&mut self, now: Time) {
         if let Some(PeerProbeDriver { prober, .. }) = &mut self.probing {
             let membership = &self.membership;
-            prober.retain(|it| membership.is_connected(it), |it| membership.member(it).is_some());
+            prober.retain(
+                |peer| membership.is_connected(peer),
+                |peer| membership.member(peer).is_some(),
+            );
             prober.hurry(now);
         }
     }
 
-    pub(super) fn hear_traffic(
+    pub(super) fn record_traffic(
         &mut self,
         now: Time,
         from: NodeId,
@@ -87,6 +93,7 @@ impl Node {
         }
     }
 
+    /// Probes a connected peer that has dialled again, because its old link may be dead.
     pub(super) fn on_knocked(&mut self, now: Time, peer: NodeId) {
         if let Some(PeerProbeDriver { prober, .. }) = &mut self.probing {
             prober.check(now, peer);
@@ -98,17 +105,21 @@ impl Node {
         self.broadcast.on_acknowledged(from, probe.state);
     }
 
-    /// Whether a member has reported that it does not hear this node.
+    /// Returns whether `member` has reported that it does not hear this node.
     pub(super) fn is_deaf(&self, member: NodeId) -> bool {
-        self.probing.as_ref().is_some_and(|it| it.prober.is_deaf(member))
+        self.probing.as_ref().is_some_and(|probing| probing.prober.is_deaf(member))
     }
 
     pub(super) fn probe_if_due(&mut self, now: Time, effects: &mut Effects<Self>) {
-        // The steps below need the whole node, and none of them ends a link.
-        let Some(mut probing) = self.probing.take_if(|it| it.deadline() <= now) else { return };
-        self.with_membership(effects, |it| it.on_round(now));
+        // Take the prober out, because the calls below borrow the whole node. That is safe, since
+        // none of them ends a link, which the prober would have to know.
+        let Some(mut probing) = self.probing.take_if(|probing| probing.deadline() <= now) else {
+            return;
+        };
+        self.with_membership(effects, |membership| membership.on_round(now));
         let prober = &mut probing.prober;
-        // An observer hears of the leader through its feeder, even if its own link to it is dead.
+        // Probe the leader if it owes an answer. An observer may get the log through another
+        // member, and so would not notice that its own link to the leader is dead.
         if let Some(leader) = self.raft_mode.as_ref().and_then(RaftMode::awaited_leader) {
             prober.check_if_silent(now, leader);
         }
@@ -136,12 +147,13 @@ impl Node {
         }
         self.probing = Some(probing);
         if !lost.is_empty() {
-            self.with_membership(effects, |it| it.give_up(now, &lost));
+            self.with_membership(effects, |membership| membership.give_up(now, &lost));
             self.notify_unlinked(now, effects);
         }
     }
 
-    /// Probes and answers do not wait for the disk; the heartbeats that go with them do.
+    /// Sends the prober's pending probes, and starts probing once the cluster is large enough.
+    /// Probes are sent at once; the heartbeats that accompany them wait for the disk.
     pub(super) fn send_probes(&mut self, now: Time, effects: &mut Effects<Self>) {
         let has_heartbeats = self.membership.deadline().is_some();
         if has_heartbeats
@@ -153,7 +165,8 @@ impl Node {
         let Some(PeerProbeDriver { prober, .. }) = &mut self.probing else { return };
         let mut with_state = Vec::new();
         for OutgoingProbe { to, probe, has_state } in prober.take_outgoing(now) {
-            // After a finalization that was not committed, an older program may connect again.
+            // Check the peer's version: if the finalization of an upgrade was never committed, a
+            // peer that does not understand probes may have connected again.
             if self.membership.knows_version(to, VERSION) && !self.membership.is_stalled(now) {
                 let probe = Probe { state: self.broadcast.state_of(to), ..probe };
                 effects.send_early(Recipients::One(to), Message::Probe(probe));
@@ -167,8 +180,9 @@ impl Node {
         }
     }
 
-    /// Plans a round if peers have to hear of a change.
-    pub(super) fn note_state(&mut self, now: Time) {
+    /// Schedules an extra round of probes if the state of broadcast or causal mode has changed, so
+    /// that peers learn of the change soon.
+    pub(super) fn probe_if_state_changed(&mut self, now: Time) {
         let Some(probing) = &mut self.probing else { return };
         let state = Some(LastHeartbeatModeState {
             broadcast: self.broadcast.state(),

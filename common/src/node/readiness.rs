@@ -1,7 +1,7 @@
-//! Whether a node is live, ready and healthy.
+//! Decides whether a node is live, ready and healthy.
 //!
-//! [`Node::readiness`] decides for `ready`, `health`, `status`, the probe `/readyz` and the metric
-//! `distdb_ready`. The daemon adds its reasons through [`HostFacts`].
+//! [`Node::readiness`] is the one source for `ready`, `health`, `status`, the probe `/readyz` and
+//! the metric `distdb_ready`. The daemon adds its own reasons through [`HostFacts`].
 
 use std::time::Duration;
 
@@ -9,16 +9,18 @@ use crate::causal::Causal;
 use crate::modes::Mode;
 use crate::node::Node;
 use crate::node::host_facts::HostFacts;
-use crate::node::syncing::hang;
+use crate::node::syncing::hang_warning;
 use crate::ops::reply::Reply;
 use crate::ops::status::{Check, Health, MemberProgress};
 use crate::raft::Raft;
 use crate::raft_mode::RaftMode;
 use crate::time::{Time, millis};
 
-/// The two degrees of readiness. They differ while a node is stalled, or its disk hangs.
+/// Whether a node can serve its existing clients, and whether it should get new ones. The two
+/// differ while the node is stalled or its disk hangs.
 pub(super) struct Readiness {
-    /// Whether it serves the clients that it has. `status` reports this, and gateways rely on it.
+    /// Whether the node serves its existing clients. `status` reports this, and gateways rely on
+    /// it.
     pub(super) serves: Check,
     pub(super) takes_new_clients: Check,
 }
@@ -26,23 +28,23 @@ pub(super) struct Readiness {
 impl Node {
     pub(super) fn live(&self, now: Time) -> Reply {
         let check = Check { ok: true, reason: format!("{} answers", self.config.name) };
-        Reply::Check(self.unless_hanging(now, check))
+        Reply::Check(self.fail_if_disk_hangs(now, check))
     }
 
-    /// The answer to `ready`: whether the node should get new clients.
+    /// Returns the answer to `ready`: whether this node should get new clients.
     #[doc(hidden)]
     pub fn ready(&self, now: Time, host: &HostFacts) -> Check {
         self.readiness(now, host).takes_new_clients
     }
 
-    /// The answer to `health`, with the facts of the host.
+    /// Returns the answer to `health`, taking the daemon's facts in `host` into account.
     pub fn health_with(&self, now: Time, host: &HostFacts) -> Health {
         let Readiness { serves, takes_new_clients } = self.readiness(now, host);
         if host.out_of_service.is_some() {
             return Health { ok: false, reason: takes_new_clients.reason, backup_age_ms: None };
         }
         let Check { ok, mut reason } =
-            self.unless_hanging(now, self.check_members(now, host, serves));
+            self.fail_if_disk_hangs(now, self.check_members(now, host, serves));
         let age = self.backup_age(now);
         if let Some(age) = age {
             let age = humantime::format_duration(Duration::from_secs(age.as_secs()));
@@ -63,10 +65,10 @@ impl Node {
         } else {
             serves.clone()
         };
-        Readiness { serves, takes_new_clients: self.unless_hanging(now, check) }
+        Readiness { serves, takes_new_clients: self.fail_if_disk_hangs(now, check) }
     }
 
-    /// Whether each mode that has keys serves them.
+    /// Checks that every mode which may have keys is ready to serve them.
     fn check_modes(&self) -> Check {
         let broadcast = self.broadcast.readiness();
         let Some(raft_mode) = &self.raft_mode else { return broadcast };
@@ -85,8 +87,9 @@ impl Node {
         }
     }
 
-    /// Whether Raft is ready. If no key can be in raft mode, only changes of members and modes need
-    /// a majority, so that is no condition.
+    /// Checks whether raft mode is ready; both variants carry the reason. If no key can be in raft
+    /// mode, the node is ready even without a leader, because only changes of members and modes
+    /// then need a majority.
     pub(super) fn raft_readiness(&self, raft_mode: &RaftMode) -> Result<String, String> {
         let needs_no_leader = !raft_mode.state().modes.has(Mode::Raft)
             && raft_mode.knows_modes()
@@ -97,9 +100,11 @@ impl Node {
             .or_else(|reason| if needs_no_leader { Ok(reason) } else { Err(reason) })
     }
 
-    /// Healthy means: this node and all other members have caught up and can store writes, the
-    /// voters reach each other, no vote is still to move, and no member is the only one with some
-    /// writes. So the next planned stop is as safe as the members allow.
+    /// Checks that the cluster is healthy, so that the next planned stop is as safe as it can be:
+    ///
+    /// - All members, including this node, have caught up and can store writes.
+    /// - The voters reach each other, and no change of voters is pending.
+    /// - No member has the only copy of some writes.
     fn check_members(&self, now: Time, host: &HostFacts, serves: Check) -> Check {
         let Check { ok, reason } = serves;
         let (up, all) = self.members_up();
@@ -108,7 +113,9 @@ impl Node {
             let reason = format!("disk full on {}; {reason}", full.join(", "));
             return Check { ok: false, reason };
         }
-        if let Some(hang) = host.running_syncs.iter().find_map(|(name, took)| hang(name, *took)) {
+        if let Some(hang) =
+            host.running_syncs.iter().find_map(|(name, took)| hang_warning(name, *took))
+        {
             return Check { ok: false, reason: format!("{hang}; {reason}") };
         }
         let differing = self.causal.as_ref().and_then(Causal::differing_peer);
@@ -119,11 +126,15 @@ impl Node {
         if !ok {
             return Check { ok, reason };
         }
-        let led = self.raft_mode.as_ref().filter(|it| it.raft().write_blocker().is_some());
-        let refusal = led.and_then(|it| {
-            it.takes_writes(now).and_then(|()| it.commits_writes().map_err(str::to_owned)).err()
+        let led =
+            self.raft_mode.as_ref().filter(|raft_mode| raft_mode.raft().write_blocker().is_some());
+        let refusal = led.and_then(|raft_mode| {
+            raft_mode
+                .takes_writes(now)
+                .and_then(|()| raft_mode.commits_writes().map_err(str::to_owned))
+                .err()
         });
-        let votes = self.raft().and_then(|it| it.pending_vote(now));
+        let votes = self.raft().and_then(|raft| raft.pending_vote(now));
         let links = self.raft().and_then(Raft::unlinked_voters);
         let faults = self.stopping_members().chain(refusal).chain(links).chain(votes);
         let faults = faults.chain(self.members_with_unsent_writes(now));
@@ -136,7 +147,7 @@ impl Node {
         Check { ok, reason: reasons.join("; ") }
     }
 
-    /// The connected members that are about to stop, in words.
+    /// Describes each connected member that is about to stop.
     fn stopping_members(&self) -> impl Iterator<Item = String> {
         let is_stopping =
             |id| self.raft().is_some_and(|raft| raft.is_stopping(id) && raft.is_connected(id));
@@ -144,11 +155,12 @@ impl Node {
         stopping.map(|member| format!("{} is stopping", member.name))
     }
 
-    /// The connected members that do not work, in words. This node is among them.
+    /// Describes each connected member, including this node, that is stalled or catching up.
     fn lagging_members(&self) -> impl Iterator<Item = String> {
         let members = self.raft().into_iter().flat_map(|raft| raft.configuration().members());
-        members.filter(|(id, _)| !self.works(*id)).filter_map(|(id, member)| {
-            let progress = self.progress_of(id).filter(|it| *it != MemberProgress::Down)?;
+        members.filter(|(id, _)| !self.is_working(*id)).filter_map(|(id, member)| {
+            let progress =
+                self.progress_of(id).filter(|progress| *progress != MemberProgress::Down)?;
             Some(format!("{} is {}", member.name, progress.in_words()))
         })
     }

@@ -11,32 +11,34 @@ use crate::node::host_facts::HostFacts;
 use crate::ops::cluster::Fact;
 use crate::ops::status::{PeerState, PeerStatus, Status};
 
-/// A machine that was heard within this time may just be restarting.
-const RECENT_MS: u64 = 10 * 60 * 1_000;
+/// A member that was last heard within this time may just be restarting, so `explain` advises
+/// waiting rather than a recovery.
+const RECENT_CONTACT_MS: u64 = 10 * 60 * 1_000;
 
-/// What the daemon has found out for an `explain`.
+/// The information that the daemon collects before it answers `explain`.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Findings {
     pub survey: Survey,
     /// The command line of this daemon, without `--join`.
     pub command: Option<String>,
-    /// Whether members that it does not know had no time yet to dial it.
+    /// Whether the daemon started so recently that members unknown to it may not have dialled it
+    /// yet.
     pub has_just_started: bool,
-    /// Whether the request had no time to wait for all answers.
+    /// Whether the request's timeout ended the survey before all members could answer.
     pub is_cut_short: bool,
     pub host: HostFacts,
 }
 
 impl Findings {
-    /// A survey, and nothing else.
+    /// Creates findings that contain only `survey`.
     pub fn of(survey: Survey) -> Self {
         let host = HostFacts::default();
         Self { survey, command: None, has_just_started: false, is_cut_short: false, host }
     }
 }
 
-/// This node's knowledge beside that of the others.
+/// Derives the advice of `explain` from this node's knowledge and the other members' answers.
 pub(super) struct RecoveryAdvice<'a> {
     own: Knowledge,
     findings: &'a Findings,
@@ -52,10 +54,11 @@ impl<'a> RecoveryAdvice<'a> {
         &self.findings.host
     }
 
-    /// A fact for each member that the writes outpace, by the leader's measurement.
+    /// Returns a warning for each member that can't catch up, because it receives data more slowly
+    /// than the cluster writes. The leader measures both rates.
     pub(super) fn outpaced_members(&self) -> impl Iterator<Item = Fact> {
         let all = self.findings.survey.knowledge().chain([&self.own]);
-        all.flat_map(|it| &it.outpaced).map(|(name, (received, written))| {
+        all.flat_map(|known| &known.outpaced).map(|(name, (received, written))| {
             let [received, written] = [received, written].map(|bytes| *bytes as f64 / 1e6);
             let is = format!(
                 "{name} receives {received:.2} MB/s, but the cluster writes {written:.2} MB/s, so it \
@@ -73,7 +76,8 @@ impl<'a> RecoveryAdvice<'a> {
         node == self.own.node || self.own.connected.contains(&node)
     }
 
-    /// Whether this node has links to a majority, and whose list of voters says so.
+    /// Returns the fact that says whether this node is connected to a majority of the voters. The
+    /// voters are taken from the newest log in the survey.
     pub(super) fn quorum(&self) -> Fact {
         let newest = self.newest();
         let missing = newest.voters.iter().filter(|(id, _)| !self.is_linked(**id));
@@ -94,19 +98,24 @@ impl<'a> RecoveryAdvice<'a> {
         Fact { what: "quorum".to_owned(), is, ok: reachable >= needed }
     }
 
-    /// The `usual` advice, unless members refuse each other: they stay apart, whatever else is done.
-    pub(super) fn about_refusals(&self, usual: Option<String>, has_leader: bool) -> Option<String> {
+    /// Replaces or extends the `usual` advice if members refuse each other's connections, because a
+    /// recovery has split the cluster or they don't know each other. No other step would help then.
+    pub(super) fn with_refusal_advice(
+        &self,
+        usual: Option<String>,
+        has_leader: bool,
+    ) -> Option<String> {
         const UNDO: &str = "see \"A recovery was a mistake\" in distdbctl help recover";
         let survey = &self.findings.survey;
-        let survivors = listed(survey.responding(Response::Recovered).map(|it| &it.name));
+        let survivors = listed(survey.responding(Response::Recovered).map(|member| &member.name));
         if !survivors.is_empty() {
             return Some(format!(
                 "a recovery has split the cluster: {survivors} continued without this node, and \
                  the data has diverged. Keep only one side. To undo the recovery, {UNDO}"
             ));
         }
-        let next = self.introduction(has_leader).or(usual);
-        let left_behind = listed(survey.left_behind().map(|it| &it.name));
+        let next = self.introduction_advice(has_leader).or(usual);
+        let left_behind = listed(survey.left_behind().map(|member| &member.name));
         if left_behind.is_empty() {
             return next;
         }
@@ -117,14 +126,17 @@ impl<'a> RecoveryAdvice<'a> {
         ))
     }
 
-    /// The command that makes this node and a running member know each other, if they don't. A
-    /// node that `has_leader` hears of all members, so it ignores strangers.
-    fn introduction(&self, has_leader: bool) -> Option<String> {
+    /// If this node and a running member don't know each other, returns advice with the command
+    /// that introduces them. With `has_leader`, this node knows all members, so it ignores unknown
+    /// nodes that claim to be one.
+    fn introduction_advice(&self, has_leader: bool) -> Option<String> {
         let Findings { survey, command, .. } = self.findings;
         let own = self.own.members.iter().find(|member| member.id == self.own.node)?;
-        let is_apart = |it: &&Member| !self.is_linked(it.id) && is_plain(&it.address);
-        // This node may have learned of a stranger since its last call.
-        let is_unknown = |it: &&Member| self.own.members.iter().all(|known| known.id != it.id);
+        let is_apart =
+            |member: &&Member| !self.is_linked(member.id) && is_shell_safe(&member.address);
+        // Skip a stranger that this node has come to know as a member since it last connected.
+        let is_unknown =
+            |member: &&Member| self.own.members.iter().all(|known| known.id != member.id);
         let stranger = survey.strangers().filter(is_unknown).find(is_apart);
         if let Some(stranger) = stranger.filter(|_| !has_leader) {
             let name = &stranger.name;
@@ -148,7 +160,7 @@ impl<'a> RecoveryAdvice<'a> {
         ))
     }
 
-    /// What to do about members without a link, if there are any.
+    /// Returns advice about the members that are not connected, or `None` if all are connected.
     pub(super) fn reconnect(&self) -> Option<String> {
         let members = self.own.members.iter().map(|member| (member.id, &member.name));
         let voters = self.newest().voters.iter().map(|(id, name)| (*id, name));
@@ -167,27 +179,29 @@ impl<'a> RecoveryAdvice<'a> {
         let names = |runs: bool| {
             let those = unlinked.iter().filter(|(id, _)| self.running.contains_key(id) == runs);
             let those: Vec<_> = those.map(|(_, name)| *name).collect();
-            let it = if those.len() == 1 { "it" } else { "them" };
-            (!those.is_empty()).then(|| (listed(those), it))
+            let pronoun = if those.len() == 1 { "it" } else { "them" };
+            (!those.is_empty()).then(|| (listed(those), pronoun))
         };
-        let start = names(false)
-            .map(|(down, it)| format!("start {down}, or check the network connection to {it}"));
-        let check = names(true).map(|(apart, it)| {
+        let start = names(false).map(|(down, pronoun)| {
+            format!("start {down}, or check the network connection to {pronoun}")
+        });
+        let check = names(true).map(|(apart, pronoun)| {
             format!(
                 "running, but not connected: {apart}; run distdbctl explain there, or check the \
-                 network connection to {it}"
+                 network connection to {pronoun}"
             )
         });
         [slow, check, start].into_iter().flatten().reduce(|all, next| format!("{all}; {next}"))
     }
 
-    /// What to do while this node has no links to a majority.
+    /// Returns advice for a node that is not connected to a majority of the voters.
     pub(super) fn without_quorum(&self, status: &Status) -> Option<String> {
         let newest = self.newest();
         let runs = |id: &&NodeId| **id == self.own.node || self.running.contains_key(id);
-        let leaders = self.findings.survey.knowledge().filter_map(|it| it.leader.as_ref());
-        let is_recent = |it: &PeerStatus| {
-            it.state == PeerState::Down && it.last_contact_ms.is_some_and(|ms| ms < RECENT_MS)
+        let leaders = self.findings.survey.knowledge().filter_map(|known| known.leader.as_ref());
+        let is_recent = |peer: &PeerStatus| {
+            peer.state == PeerState::Down
+                && peer.last_contact_ms.is_some_and(|ms| ms < RECENT_CONTACT_MS)
         };
         let outlook = if let Some(leader) = { leaders }.find(|name| **name != self.own.name) {
             format!("the others have a leader, {leader}")
@@ -213,9 +227,10 @@ impl<'a> RecoveryAdvice<'a> {
         self.reconnect().map(|reconnect| format!("{reconnect}; {outlook}"))
     }
 
-    /// What to do if this node has links to a majority, and yet no leader.
+    /// Returns advice for a node that is connected to a majority of the voters, but has no leader.
     pub(super) fn without_leader(&self) -> String {
-        let mut leaders = self.findings.survey.knowledge().filter_map(|it| it.leader.as_ref());
+        let mut leaders =
+            self.findings.survey.knowledge().filter_map(|known| known.leader.as_ref());
         let is_apart = |leader: &&NodeName| {
             self.running.iter().any(|(id, name)| name == *leader && !self.is_linked(*id))
         };
@@ -233,19 +248,20 @@ impl<'a> RecoveryAdvice<'a> {
         }
     }
 
-    /// Whether all running members have answered, and none of them can become the leader.
+    /// Returns whether all running members have answered the survey, and none can win an election.
     fn is_deadlocked(&self) -> bool {
         let answered = || self.findings.survey.knowledge().chain([&self.own]);
         let all: BTreeMap<_, _> =
-            answered().map(|it| (it.node, NodeElectionKnowledge::knowing(it))).collect();
-        answered().all(|it| it.leader.is_none() && !it.is_estimate)
+            answered().map(|known| (known.node, NodeElectionKnowledge::knowing(known))).collect();
+        answered().all(|known| known.leader.is_none() && !known.is_estimate)
             && self.running.keys().all(|id| all.contains_key(id))
             && ElectionForecast::of(&all) == ElectionForecast::Deadlocked
     }
 }
 
-/// Whether an address is safe in a command that an operator pastes. A stranger chooses its own.
-fn is_plain(address: &str) -> bool {
+/// Returns whether `address` is safe in a shell command that an operator will paste.
+/// Unauthenticated nodes report their own addresses, so an address may be malicious.
+fn is_shell_safe(address: &str) -> bool {
     address.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".:-_[]%".contains(&byte))
 }
 
@@ -257,7 +273,7 @@ fn join_argument(member: &Member) -> String {
     quoted(format!("{}.{}@{}", member.id, member.keys.current, member.address))
 }
 
-/// A shell would take the brackets of an IPv6 address for a pattern.
+/// Quotes `word` if it contains an IPv6 address, whose brackets a shell would treat as a pattern.
 fn quoted(word: String) -> String {
     if word.contains('[') { format!("'{word}'") } else { word }
 }
@@ -269,10 +285,10 @@ mod tests {
     #[test]
     fn an_address_that_a_shell_would_interpret_is_not_plain() {
         for plain in ["10.0.0.1:7101", "[fe80::1%eth0]:7101", "db-1.example:1"] {
-            assert!(is_plain(plain), "{plain}");
+            assert!(is_shell_safe(plain), "{plain}");
         }
         for other in ["$(id):1", "a;b:1", "a'b:1", "a,b:1", "a\u{1b}:1"] {
-            assert!(!is_plain(other), "{other}");
+            assert!(!is_shell_safe(other), "{other}");
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Restarts a node with no more memory than the running node needs.
 //!
-//! The log may be as large as the state, so it is never held in memory at once. [`Storage::scan`]
-//! checks and repairs it, and identifies its owner. Then it is read again, and each record is
-//! applied and dropped.
+//! The log may be as large as the state, so it is read twice instead of being held in memory.
+//! [`Storage::scan`] first checks and repairs the log, and identifies its owner. [`Node::replay`]
+//! then reads it again, and drops each record after applying it.
 
 use crate::config::Config;
 use crate::node::files::{Scanned, Storage};
@@ -10,36 +10,39 @@ use crate::node::{Identity, Node, RecoverError};
 use crate::storage::{Disk, StorageError};
 use crate::{causal, raft_mode};
 
-/// Why a node can't restart from its files.
+/// The reason why a node can't restart from its files.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReplayError {
     /// The log can't be read.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The files do not belong together.
+    /// A snapshot and the log do not belong together.
     #[error(transparent)]
     Recover(#[from] RecoverError),
 }
 
 impl Node {
-    /// Does the same as [`Self::recover`] with what [`Storage::scan`] has returned. Nothing may
-    /// have been saved in between.
+    /// Restores a node like [`Self::recover`], but from the result of [`Storage::scan`], reading
+    /// the log's records one at a time. Nothing may be saved between the scan and this call.
     ///
     /// # Errors
     ///
-    /// [`ReplayError`]
+    /// Fails if the log can't be read, or does not match the snapshots.
     pub fn replay<D: Disk>(
         config: Config,
         scanned: Scanned,
         storage: &Storage<D>,
     ) -> Result<Self, ReplayError> {
         let Scanned { identity, snapshot, causal_snapshot, broadcast: keys } = scanned;
-        let config = Config { mode: identity.as_ref().map_or(config.mode, |it| it.mode), ..config };
-        let Some(known) = identity.as_ref().filter(|it| it.mode.has_log()) else {
-            return Ok(Self::of(config, identity, keys, None, None));
+        let config = Config {
+            mode: identity.as_ref().map_or(config.mode, |identity| identity.mode),
+            ..config
         };
-        // A trace shows the whole log at a restart.
+        let Some(known) = identity.as_ref().filter(|identity| identity.mode.has_log()) else {
+            return Ok(Self::from_parts(config, identity, keys, None, None));
+        };
+        // A traced node keeps its log in memory, because the trace records all of it at a restart.
         let keeps_log = config.is_traced || is_log_needed(known, storage)?;
         let mut raft_mode =
             raft_mode::RaftModeLogReplay::new(config.clone(), known.founder, snapshot, keeps_log);
@@ -53,13 +56,13 @@ impl Node {
         })?;
         let raft_mode = raft_mode.finish().map_err(RecoverError::from)?;
         let causal = causal.finish(known.founder);
-        Ok(Self::of(config, identity, keys, Some(raft_mode), Some(causal)))
+        Ok(Self::from_parts(config, identity, keys, Some(raft_mode), Some(causal)))
     }
 }
 
-/// Whether the entries after the snapshot must stay in memory. A restarted node does not know which
-/// of them the other members lack, and can send a snapshot instead only if it has free space to
-/// write one.
+/// Returns whether the log entries after the snapshot must stay in memory. A restarted node does
+/// not know which entries the other members lack. It can send them a snapshot instead only if it
+/// has the disk space to write one.
 fn is_log_needed<D: Disk>(known: &Identity, storage: &Storage<D>) -> Result<bool, StorageError> {
     if known.broadcast.members.len() <= 1 {
         return Ok(false);

@@ -18,7 +18,8 @@ use crate::sizes;
 use crate::time::Time;
 
 impl Node {
-    /// The answer to `hello` for the client `peer`. With `has_faults`, the driver can inject them.
+    /// Returns the answer to `hello`. `peer` has the client's credentials, and `has_faults` says
+    /// whether the driver supports fault injection.
     pub fn greet(&self, has_faults: bool, peer: Option<PeerCredentials>) -> Hello {
         let features = match self.raft_mode {
             Some(_) => [Mode::Broadcast, Mode::Causal, Mode::Raft].as_slice(),
@@ -46,12 +47,12 @@ impl Node {
         }
     }
 
-    /// The answers to `status`, `members` and `explain`.
+    /// Returns the answers to `status`, `members` and `explain`, each with the operation's name.
     pub fn overview(&self, now: Time) -> [(&'static str, Result<Reply, Failure>); 3] {
         self.overview_with(now, HostFacts::default())
     }
 
-    /// Like [`Self::overview`], with the facts of the host.
+    /// Like [`Self::overview`], but includes the daemon's facts in `host`.
     pub fn overview_with(
         &self,
         now: Time,
@@ -66,7 +67,7 @@ impl Node {
         ]
     }
 
-    /// The answer to `status`, with the facts of the host.
+    /// Returns the answer to `status`, including the daemon's facts in `host`.
     pub fn status_with(&self, now: Time, host: &HostFacts) -> Status {
         let Check { ok: ready, reason } = self.readiness(now, host).serves;
         let mut status =
@@ -81,8 +82,10 @@ impl Node {
         for peer in status.peers.iter_mut().filter(|peer| peer.state == PeerState::Down) {
             peer.reason = peer.reason.take().or_else(|| host.link_errors.get(&peer.name).cloned());
         }
-        let deaf =
-            self.other_members().zip(&mut status.peers).filter(|(it, _)| self.is_deaf(it.id));
+        let deaf = self
+            .other_members()
+            .zip(&mut status.peers)
+            .filter(|(member, _)| self.is_deaf(member.id));
         for (_, peer) in deaf {
             let calm = Suspicion { level: 0.0, suspected: false, since_ms: None, hears_us: None };
             peer.suspicion.get_or_insert(calm).hears_us = Some(false);
@@ -90,13 +93,14 @@ impl Node {
         status
     }
 
-    /// This node's own limits for history and quota, which apply to all members while it leads.
+    /// Returns this node's configured limits for history and quota. They apply to all members while
+    /// this node is the leader.
     #[doc(hidden)]
     pub fn storage_limits(&self) -> StorageLimits {
         StorageLimits::from(&self.config.keeping)
     }
 
-    /// The status as far as the core knows it.
+    /// Returns the answer to `status`, without the facts that only the daemon knows.
     pub fn status(&self, now: Time) -> Status {
         self.status_with(now, &HostFacts::default())
     }
@@ -109,12 +113,12 @@ impl Node {
         let members = raft_mode.raft().configuration();
         status.zone = members.zone_of(own).map(Into::into);
         status.zones = zones::list(members);
-        status.progress = if self.is_ready() && self.works(own) {
+        status.progress = if self.is_ready() && self.is_working(own) {
             Some(MemberProgress::CaughtUp)
         } else {
             self.progress_of(own)
         };
-        // Without keys, the hash of broadcast mode is zero.
+        // An empty broadcast store has the hash zero, so it does not change the combined hash.
         let causal_hash = self.causal.as_ref().map_or(0, |causal| causal.store().hash());
         let hash = raft_mode.state_hash() ^ self.broadcast.state_hash() ^ causal_hash;
         status.state_hash = format!("{hash:016x}");
@@ -145,7 +149,7 @@ impl Node {
                 raft_mode.raft().role_of(member.id).clone_into(&mut member.role);
                 member.state = if member.id != self.config.node {
                     self.peer_state(raft_mode, member.id)
-                } else if self.is_ready() && self.works(member.id) {
+                } else if self.is_ready() && self.is_working(member.id) {
                     PeerState::Up
                 } else {
                     PeerState::Syncing
@@ -155,14 +159,17 @@ impl Node {
         members
     }
 
-    /// The answer to `members`. It keeps the released variant if that can hold everything.
+    /// Returns the answer to `members`. It is the older [`Reply::Members`], which released programs
+    /// expect, unless a member has a zone, client URLs or a one-way link.
     pub fn member_list(&self) -> Reply {
         let urls = self.raft_mode.as_ref().map(|raft_mode| &raft_mode.state().client_urls);
         let listed = self.members().members.into_iter().map(|member| {
-            let client_urls = urls.and_then(|it| it.get(&member.id)).cloned().unwrap_or_default();
+            let client_urls =
+                urls.and_then(|urls| urls.get(&member.id)).cloned().unwrap_or_default();
             let was_deaf = self.causal.as_ref().is_some_and(|causal| causal.was_deaf(member.id));
             let one_way = member.state == PeerState::Down && (was_deaf || self.is_deaf(member.id));
-            let has_left = self.raft_mode.as_ref().is_some_and(|it| it.has_left(member.id));
+            let has_left =
+                self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.has_left(member.id));
             let stale_urls = has_left && !client_urls.is_empty();
             let zone = self.raft().and_then(|raft| raft.configuration().zone_of(member.id));
             ListedMember::from_fields(
@@ -174,30 +181,39 @@ impl Node {
             )
         });
         let members: Vec<ListedMember> = listed.collect();
-        if members.iter().any(|it| it.one_way || it.zone.is_some() || !it.client_urls.is_empty()) {
+        if members
+            .iter()
+            .any(|listed| listed.one_way || listed.zone.is_some() || !listed.client_urls.is_empty())
+        {
             return Reply::MemberList(MemberList::from_fields(members));
         }
-        Reply::Members(Members { members: members.into_iter().map(|it| it.member).collect() })
+        Reply::Members(Members {
+            members: members.into_iter().map(|listed| listed.member).collect(),
+        })
     }
 
     pub(super) fn progress_of(&self, member: NodeId) -> Option<MemberProgress> {
         Some(self.raft()?.progress_of(member))
     }
 
-    /// Whether a member's progress leaves nothing to wait for. Without a leader, nobody can catch
-    /// up; without keys in raft mode, nobody has to.
-    pub(super) fn works(&self, member: NodeId) -> bool {
-        self.raft_mode.as_ref().is_none_or(|it| match it.raft().progress_of(member) {
+    /// Returns whether `member` has caught up with Raft's log, or need not. A member that is still
+    /// catching up counts as working if there is no leader to catch up with, or no key can be in
+    /// raft mode.
+    pub(super) fn is_working(&self, member: NodeId) -> bool {
+        self.raft_mode.as_ref().is_none_or(|raft_mode| match raft_mode.raft().progress_of(member) {
             MemberProgress::CaughtUp => true,
-            MemberProgress::CatchingUp => it.raft().leader().is_none() || !self.uses_raft_mode(),
+            MemberProgress::CatchingUp => {
+                raft_mode.raft().leader().is_none() || !self.uses_raft_mode()
+            }
             MemberProgress::Stalled | MemberProgress::Down => false,
         })
     }
 
-    /// The state of another member where Raft runs: it is up if it works, and is no learner.
+    /// Returns the state of another member in a cluster with a log. A connected member is `Syncing`
+    /// while it is behind or still a learner, and `Up` otherwise.
     pub(super) fn peer_state(&self, raft_mode: &RaftMode, node: NodeId) -> PeerState {
-        let is_behind =
-            !self.works(node) || self.has_broadcast_keys() && !self.broadcast.is_peer_ready(node);
+        let is_behind = !self.is_working(node)
+            || self.has_broadcast_keys() && !self.broadcast.is_peer_ready(node);
         if !self.is_connected(node) {
             PeerState::Down
         } else if is_behind || !raft_mode.raft().configuration().is_voter_or_observer(node) {
@@ -207,7 +223,7 @@ impl Node {
         }
     }
 
-    /// The state in one line, for `systemctl status`.
+    /// Returns a one-line summary of the node's state, for `systemctl status`.
     pub fn summary(&self) -> String {
         if let Some(reason) = self.membership.wait_reason() {
             return format!("not ready yet: {reason}");

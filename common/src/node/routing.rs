@@ -5,7 +5,7 @@ use crate::causal::Causal;
 use crate::modes::{Mode, Rule};
 use crate::node::Node;
 use crate::node::host_facts::HostFacts;
-use crate::node::unsupported_in_mode::{check_once, check_short, check_text};
+use crate::node::unsupported_in_mode::{check_key_is_text, check_once, check_value_length};
 use crate::ops::access::{Allow, Disallow};
 use crate::ops::admin::Cancel;
 use crate::ops::failure::{ErrorCode, Failure};
@@ -31,9 +31,9 @@ impl Node {
         if let Err(failure) = permitted.and_then(|()| self.check_removal(now, &mut call.request)) {
             return effects.answer(id, Answer::Reply(self.header(), Err(failure)));
         }
-        self.guard(id, &call);
-        if let Request::MemberUrls(it) = &mut call.request {
-            it.member = Some(self.config.node);
+        self.track_read(id, &call);
+        if let Request::MemberUrls(urls) = &mut call.request {
+            urls.member = Some(self.config.node);
         }
         if let Request::AccessAllow(Allow { who, yes, .. })
         | Request::AccessRemove(Disallow { who, yes, .. }) = &mut call.request
@@ -41,16 +41,17 @@ impl Node {
             *yes |= who.starts_with(ROLE);
         }
         if let Some(target) = self.route(&call.request) {
-            return self.pass_on(now, id, call, target, effects);
+            return self.dispatch_to_mode(now, id, call, target, effects);
         }
-        let needs = needs_of(&call.request);
-        if let Some(outcome) = self.answer_itself(now, id, call, effects) {
+        let needs = required_durability(&call.request);
+        if let Some(outcome) = self.answer_locally(now, id, call, effects) {
             let answer = Answer::Reply(self.header(), outcome);
             effects.needing(needs, |effects| effects.answer(id, answer));
         }
     }
 
-    /// The mode that serves a request; `None` if no protocol does. See [`crate::ops::served`].
+    /// Returns the mode that serves `request`, or the reason why none can. Returns `None` if the
+    /// node or the daemon answers the request itself; see [`crate::ops::served`].
     fn route(&self, request: &Request) -> Option<Result<Mode, Failure>> {
         use Request as R;
         let has_log = self.raft_mode.is_some();
@@ -75,7 +76,7 @@ impl Node {
             R::Add(Element { key, .. })
             | R::Remove(Element { key, .. })
             | R::Resolve(Resolve { key, .. }) => self.mode_to_merge(request.name(), key),
-            R::Conflicts(it) => self.mode_to_merge_all("conflicts", &it.prefix),
+            R::Conflicts(conflicts) => self.mode_to_merge_all("conflicts", &conflicts.prefix),
             R::List(range) => self.mode_to_list(range),
             R::Sync(sync) => self.mode_to_sync(sync.prefix.as_deref(), sync.dry_run),
             R::ModeSet(set) => self.check_mode_set(&set.prefix, set.rule).map(|()| Mode::Raft),
@@ -99,11 +100,11 @@ impl Node {
             | R::AccessRemove(_)
             | R::AccessList
             | R::Modes => self.check_raft().map(|()| Mode::Raft),
-            // The node's own.
+            // The node answers these requests itself.
             R::Hello | R::Status | R::Members | R::Live | R::Ready | R::Health => return None,
             R::Explain(_) | R::AccessCheck(_) | R::Wait(_) | R::Cancel(_) => return None,
             R::Watch(_) | R::FilteredWatch(_) | R::WatchRange(_) | R::Progress(_) => return None,
-            // The daemon's.
+            // The daemon answers these requests.
             R::Init(_) => return None,
             R::Metrics | R::Fault(_) | R::Trace(_) | R::Inspect(_) | R::BackupMore(_) => {
                 return None;
@@ -111,7 +112,7 @@ impl Node {
         })
     }
 
-    fn pass_on(
+    fn dispatch_to_mode(
         &mut self,
         now: Time,
         id: RequestId,
@@ -120,19 +121,19 @@ impl Node {
         effects: &mut Effects<Self>,
     ) {
         let target = target.and_then(|mode| check_once(mode, call.once.is_some()));
-        // Raft mode checks the version itself, since its leader knows it best.
+        // Raft mode checks the cluster version itself, because the leader has the current one.
         let target = target.and_then(|mode| match mode {
             Mode::Raft => Ok(mode),
             Mode::Broadcast | Mode::Causal => {
-                check_text(&call.request, mode)?;
+                check_key_is_text(&call.request, mode)?;
                 self.check_version(&call.request).map(|()| mode)
             }
         });
         match target {
             Ok(Mode::Broadcast) => self.step_broadcast(now, Input::Request { id, call }, effects),
             Ok(Mode::Raft) if self.needs_contribution(&call.request) => {
-                self.with_raft_mode(effects, |it, inner| {
-                    it.request_partial_reply(now, id, call, inner);
+                self.with_raft_mode(effects, |raft_mode, inner| {
+                    raft_mode.request_partial_reply(now, id, call, inner);
                 });
             }
             Ok(Mode::Raft) => self.step_raft_mode(now, Input::Request { id, call }, effects),
@@ -142,11 +143,12 @@ impl Node {
     }
 
     fn check_version(&self, request: &Request) -> Result<(), Failure> {
-        check_short(request)?;
+        check_value_length(request)?;
         request.newest_feature().map_or(Ok(()), |feature| feature.check(self.cluster_version()))
     }
 
-    /// The mode that serves a list. If there may be several, raft mode contributes first.
+    /// Returns the mode that serves a list. A list that may span several modes goes to raft mode
+    /// first, and the keys of the other modes are added to its page.
     fn mode_to_list(&self, range: &Range) -> Result<Mode, Failure> {
         if self.may_span_modes(range) {
             return Ok(Mode::Raft);
@@ -154,7 +156,8 @@ impl Node {
         self.mode_of(&range.prefix).and_then(|_| self.mode_to_read(&range.prefix, range.read))
     }
 
-    /// The mode that would do a write. One that would be refused may get any.
+    /// Returns the mode that would execute the write `request`. For a write that would be refused,
+    /// the result may be any mode.
     pub fn mode_of_write(&self, request: &Request) -> Mode {
         let mode = match request.selections().first() {
             _ if request.takes_consensus() => return Mode::Raft,
@@ -165,7 +168,7 @@ impl Node {
         mode.unwrap_or(Mode::Raft)
     }
 
-    /// The mode of a key, if it is known.
+    /// Returns the mode of `key`. Fails while this node does not know the mode table.
     pub(super) fn mode_of(&self, key: &str) -> Result<Mode, Failure> {
         match &self.raft_mode {
             None => Ok(Mode::Broadcast),
@@ -174,7 +177,7 @@ impl Node {
         }
     }
 
-    /// The common mode of all keys with a prefix.
+    /// Returns the mode of all keys with `prefix`. Fails if they may be in several modes.
     pub(super) fn mode_of_all(&self, prefix: &str) -> Result<Mode, Failure> {
         let mode = self.mode_of(prefix)?;
         let is_uniform = |raft_mode: &RaftMode| raft_mode.state().modes.is_uniform(prefix);
@@ -186,7 +189,8 @@ impl Node {
             .with_hint("use one of the prefixes in distdbctl mode list"))
     }
 
-    /// Fails if there is no Raft, for operations that need it.
+    /// Fails unless this node runs Raft: it may not have joined yet, or its cluster may have no
+    /// log.
     pub(super) fn check_raft(&self) -> Result<(), Failure> {
         if self.raft_mode.is_some() {
             return Ok(());
@@ -198,7 +202,7 @@ impl Node {
         ))
     }
 
-    /// Fails until the node has a cluster, since it does not know the modes.
+    /// Fails with `not_ready` until the node has joined or created a cluster.
     pub(super) fn check_joined(&self) -> Result<(), Failure> {
         if self.cluster().is_some() {
             return Ok(());
@@ -208,9 +212,11 @@ impl Node {
         Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(100))
     }
 
-    /// Checks a change of the mode table. In causal and broadcast mode each node has its own keys,
-    /// and a new row must not hide them. So all members are asked through the log, and all must be
-    /// connected. Raft checks its own keys.
+    /// Checks whether `prefix` may be switched to `rule`.
+    ///
+    /// In causal and broadcast mode, each node has its own keys, which the change must not hide. So
+    /// every member must confirm through the log that it has no such keys, and all members must be
+    /// connected. Raft mode checks its own keys.
     fn check_mode_set(&self, prefix: &str, rule: Rule) -> Result<(), Failure> {
         self.check_raft()?;
         if prefix.is_empty() {
@@ -222,7 +228,7 @@ impl Node {
         if !raft_mode.state().modes.needs_consent(prefix, rule) {
             return Ok(());
         }
-        if self.holds_keys(prefix) {
+        if self.has_local_keys(prefix) {
             return Err(raft_mode::has_keys(self.config.name.as_str()));
         }
         let is_away = |member| member != self.config.node && !self.is_connected(member);
@@ -232,30 +238,33 @@ impl Node {
         if away.is_empty() { Ok(()) } else { Err(raft_mode::awaits(prefix, &away)) }
     }
 
-    /// Whether this node has keys with a prefix that are not in the log.
-    fn holds_keys(&self, prefix: &str) -> bool {
+    /// Returns whether this node has causal or broadcast keys whose mode would change with that of
+    /// `prefix`.
+    fn has_local_keys(&self, prefix: &str) -> bool {
         let Some(modes) = self.raft_mode.as_ref().map(|raft_mode| &raft_mode.state().modes) else {
             return false;
         };
-        let spread = self.broadcast.store();
-        modes.has_key_in_row(prefix, |from| spread.range(prefix, Some(from)).next().map(|it| it.0))
-            || self.causal.as_ref().is_some_and(|causal| {
-                modes.has_key_in_row(prefix, |from| causal.keys(prefix, from).next())
-            })
+        let broadcast = self.broadcast.store();
+        modes.has_key_in_row(prefix, |from| {
+            broadcast.range(prefix, Some(from)).next().map(|entry| entry.0)
+        }) || self.causal.as_ref().is_some_and(|causal| {
+            modes.has_key_in_row(prefix, |from| causal.keys(prefix, from).next())
+        })
     }
 
-    /// If the members are asked about a change, reports whether this node has keys with its prefix.
-    pub(super) fn answer_change(&mut self, effects: &mut Effects<Self>) {
+    /// If a mode change awaits this node's consent, reports whether the node has keys with the
+    /// change's prefix.
+    pub(super) fn answer_mode_change(&mut self, effects: &mut Effects<Self>) {
         let change = self.raft_mode.as_ref().and_then(RaftMode::change_to_answer);
         let Some((index, prefix)) = change.map(|change| (change.index, &change.prefix)) else {
             return;
         };
-        let has_keys = self.holds_keys(prefix);
-        // A crash would bring back keys whose deletion is not durable.
+        let has_keys = self.has_local_keys(prefix);
+        // Report "no keys" only once the deletions are durable, or a crash could restore the keys.
         let (position, durable) = self.causal.as_ref().map_or((0, 0), Causal::positions);
-        let emptied = self.emptied.filter(|(change, _)| *change == index);
-        self.emptied = (!has_keys).then(|| emptied.unwrap_or((index, position)));
-        if self.emptied.is_some_and(|(_, position)| position > durable) {
+        let emptied = self.empty_mode_change.filter(|(change, _)| *change == index);
+        self.empty_mode_change = (!has_keys).then(|| emptied.unwrap_or((index, position)));
+        if self.empty_mode_change.is_some_and(|(_, position)| position > durable) {
             return;
         }
         self.with_raft_mode(effects, |raft_mode, inner| {
@@ -263,8 +272,9 @@ impl Node {
         });
     }
 
-    /// Answers what the node knows itself. `None` if the answer comes later.
-    fn answer_itself(
+    /// Answers a request that no mode serves. Returns `None` if the answer is sent separately, as
+    /// for a `wait` or a reply that the driver builds.
+    fn answer_locally(
         &mut self,
         now: Time,
         id: RequestId,
@@ -279,17 +289,18 @@ impl Node {
         let Some(op) = NodeLocalRequest::of(call.request) else { return Some(Err(unknown(name))) };
         Some(match op {
             NodeLocalRequest::Hello => Ok(Reply::Hello(Box::new(self.greet(false, None)))),
-            NodeLocalRequest::MemberInvite(invite) => {
-                self.invite(now, &invite, effects).map(|it| self.reply_from(id, it)).transpose()?
-            }
+            NodeLocalRequest::MemberInvite(invite) => self
+                .invite(now, &invite, effects)
+                .map(|facts| self.reply_or_delegate(id, facts))
+                .transpose()?,
             NodeLocalRequest::MemberWithdraw(withdraw) => self.withdraw(withdraw, effects),
             NodeLocalRequest::Secrets(args) => self.change_secrets(now, &args, effects),
             NodeLocalRequest::Invitations => Ok(self.open_invitations(now)),
-            NodeLocalRequest::AccessCheck(inquiry) => self.inquire(&inquiry),
+            NodeLocalRequest::AccessCheck(inquiry) => self.answer_access_check(&inquiry),
             NodeLocalRequest::Backup(args) => {
-                Ok(self.reply_from(id, ReplyFacts::BackupAllowed(args))?)
+                Ok(self.reply_or_delegate(id, ReplyFacts::BackupAllowed(args))?)
             }
-            NodeLocalRequest::BackupDone => self.check_joined().map(|()| self.note_backup(now)),
+            NodeLocalRequest::BackupDone => self.check_joined().map(|()| self.record_backup(now)),
             NodeLocalRequest::Live => Ok(self.live(now)),
             NodeLocalRequest::Cancel(Cancel { target }) => {
                 Ok(self.cancel(now, id.connection, &target, effects))
@@ -297,11 +308,11 @@ impl Node {
             NodeLocalRequest::Watch(watch) => {
                 self.watch(now, id, call.id, watch, (EventKinds::ALL, None), false)
             }
-            NodeLocalRequest::FilteredWatch(it) => {
-                self.watch(now, id, call.id, it.watch, (it.events, None), false)
+            NodeLocalRequest::FilteredWatch(args) => {
+                self.watch(now, id, call.id, args.watch, (args.events, None), false)
             }
-            NodeLocalRequest::WatchRange(it) => self.watch_range(now, id, call.id, it),
-            NodeLocalRequest::Progress(it) => self.progress(now, id.connection, &it),
+            NodeLocalRequest::WatchRange(args) => self.watch_range(now, id, call.id, args),
+            NodeLocalRequest::Progress(args) => self.progress(now, id.connection, &args),
             NodeLocalRequest::Wait(condition) => {
                 return self.wait(now, id, call.id, condition, call.timeout, effects);
             }
@@ -311,15 +322,16 @@ impl Node {
             NodeLocalRequest::Health => {
                 Ok(Reply::Health(self.health_with(now, &HostFacts::default())))
             }
-            NodeLocalRequest::Explain(it) => {
-                Ok(Reply::Explain(Box::new(self.explain(now, &it, HostFacts::default()))))
+            NodeLocalRequest::Explain(args) => {
+                Ok(Reply::Explain(Box::new(self.explain(now, &args, HostFacts::default()))))
             }
         })
     }
 }
 
-/// What the node's own answer waits for. Reports must come when the disk hangs, too.
-fn needs_of(request: &Request) -> DurabilityRequirement {
+/// Returns what must be durable before the node's own answer to `request` is sent. Status reports
+/// and health checks wait for nothing, so that they work while the disk hangs.
+fn required_durability(request: &Request) -> DurabilityRequirement {
     let is_report = matches!(request, Request::Status | Request::Members | Request::Explain(_));
     let is_check = matches!(request, Request::Ready | Request::Health | Request::Live);
     if is_report || is_check || matches!(request, Request::Hello | Request::Progress(_)) {

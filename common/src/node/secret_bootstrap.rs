@@ -1,4 +1,4 @@
-//! What a node does with a cluster secret: it creates a cluster, gives it the secret, and lets a
+//! A node's uses of a cluster secret: it creates a cluster, registers the secret there, and lets a
 //! reinstalled machine take the name of a member that stays absent.
 
 use std::time::Duration;
@@ -13,7 +13,8 @@ use crate::protocol::Effects;
 use crate::time::Time;
 
 impl Node {
-    /// Sets the value of `--replace-after`.
+    /// Sets how long a member must be absent before a node with the cluster secret may take its
+    /// name (`--replace-after`).
     #[doc(hidden)]
     #[must_use]
     pub fn replacing_after(self, replace_after: Duration) -> Self {
@@ -22,35 +23,43 @@ impl Node {
 
     pub(super) fn on_forming(&mut self, now: Time, step: Step, effects: &mut Effects<Self>) {
         match (step, self.cluster()) {
-            (Step::Create(cluster), None) => self.create(now, cluster, effects),
-            (Step::Wait(reason), None) => self.with_membership(effects, |it| it.wait_for(reason)),
-            (Step::Offer(secret), Some(_)) => self.offer(secret, effects),
+            (Step::Create(cluster), None) => self.create_cluster(now, cluster, effects),
+            (Step::Wait(reason), None) => {
+                self.with_membership(effects, |membership| membership.wait_for(reason));
+            }
+            (Step::Offer(secret), Some(_)) => self.offer_secret(secret, effects),
             (Step::Create(_) | Step::Wait(_), Some(_)) | (Step::Offer(_), None) => {}
         }
     }
 
-    fn create(&mut self, now: Time, cluster: ClusterId, effects: &mut Effects<Self>) {
+    fn create_cluster(&mut self, now: Time, cluster: ClusterId, effects: &mut Effects<Self>) {
         self.founder = true;
-        self.with_membership(effects, |it| it.create(now, cluster));
+        self.with_membership(effects, |membership| membership.create(now, cluster));
         if self.config.mode.has_log() {
             self.begin_log(now, effects);
         }
     }
 
-    fn offer(&mut self, secret: Verifier, effects: &mut Effects<Self>) {
+    /// Makes `secret` the cluster's secret, if the cluster has none and has never removed this one.
+    fn offer_secret(&mut self, secret: Verifier, effects: &mut Effects<Self>) {
         let is_wanted = self.is_ready() && self.invitations().would_adopt(secret.id());
         if !is_wanted || self.cluster_version() < SECRETS_VERSION {
             return;
         }
         let command = Command::AdoptSecret(secret);
-        if self.with_raft_mode(effects, |it, inner| it.submit_own(&command, inner)).is_none() {
-            self.with_membership(effects, |it| it.spread(Invitation::of_secret(secret)));
+        let submitted =
+            self.with_raft_mode(effects, |raft_mode, inner| raft_mode.submit_own(&command, inner));
+        if submitted.is_none() {
+            self.with_membership(effects, |membership| {
+                membership.spread(Invitation::of_secret(secret));
+            });
         }
     }
 
-    /// Checks that a node with a secret does not take a member's name too early. Otherwise two
-    /// machines of one name would evict each other. Both the contacted member and the leader check.
-    pub(super) fn check_namesake(
+    /// Refuses a node that joins with the cluster secret under a member's name, until that member
+    /// has been absent for long enough. Without this delay, two machines with the same name would
+    /// keep evicting each other. Both the contacted member and the leader run this check.
+    pub(super) fn check_name_takeover(
         &mut self,
         now: Time,
         (node, name): (NodeId, &NodeName),
@@ -62,7 +71,9 @@ impl Node {
             Some(raft) => raft.configuration().named(name),
             None => self.membership.members().named(name).map(|member| member.id),
         };
-        let Some(holder) = holder.filter(|it| ticket.is_proven && has_secret && *it != node) else {
+        let Some(holder) =
+            holder.filter(|holder| ticket.is_proven && has_secret && *holder != node)
+        else {
             return Ok(());
         };
         let connected = self.membership.peers().len() + 1;

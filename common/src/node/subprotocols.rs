@@ -1,4 +1,5 @@
-//! Steps the protocols inside a node, and passes information between them.
+//! Passes inputs to the protocols of the three modes inside a node, and forwards each protocol's
+//! changes to the others and to watching clients.
 
 use std::convert::Infallible;
 
@@ -25,7 +26,7 @@ impl Node {
         effects: &mut Effects<Self>,
     ) {
         if !self.is_connected(from) {
-            return; // It was sent before we disconnected.
+            return; // The message was sent before the link was closed.
         }
         if !self.is_member(from) {
             effects.disconnect(from);
@@ -33,7 +34,7 @@ impl Node {
             return;
         }
         self.membership.touch(now, from);
-        self.hear_traffic(now, from, probing::traffic_of(&message));
+        self.record_traffic(now, from, probing::traffic_of(&message));
         if matches!(message, Message::Broadcast(_) | Message::Probe(_))
             && self.causal.as_ref().is_some_and(|causal| causal.is_beat_overdue(now, from))
         {
@@ -46,9 +47,11 @@ impl Node {
             Message::Broadcast(message) => {
                 self.step_broadcast(now, Input::Message { from, message }, effects);
             }
-            // The newcomer asks again.
-            Message::Raft(raft_mode::message::Message::Join(it))
-                if self.check_namesake(now, (it.node, &it.name), it.ticket).is_err() => {}
+            // Drop a forwarded join that may not take its name yet. The newcomer will retry.
+            Message::Raft(raft_mode::message::Message::Join(newcomer))
+                if self
+                    .check_name_takeover(now, (newcomer.node, &newcomer.name), newcomer.ticket)
+                    .is_err() => {}
             Message::Raft(message)
                 if message.is_plausible() && message.is_believable(self.raft_term()) =>
             {
@@ -84,7 +87,7 @@ impl Node {
 
     /// Notifies the prober and the other modes of the links that have ended.
     pub(super) fn notify_unlinked(&mut self, now: Time, effects: &mut Effects<Self>) {
-        self.forget_links(now);
+        self.forget_ended_links(now);
         let gone = self.raft_mode.as_ref().map_or(Vec::new(), |raft_mode| {
             raft_mode.raft().peers().filter(|peer| !self.membership.is_connected(*peer)).collect()
         });
@@ -135,7 +138,8 @@ impl Node {
         self.with_raft_mode(effects, |raft_mode, inner| raft_mode.step(now, input, inner));
     }
 
-    /// `None` without raft mode.
+    /// Runs `step` on raft mode, and passes the resulting changes on to causal mode, the watches
+    /// and the waiting clients. Returns `None` if this node has no log.
     pub(super) fn with_raft_mode<T>(
         &mut self,
         effects: &mut Effects<Self>,
@@ -143,7 +147,7 @@ impl Node {
     ) -> Option<T> {
         let raft_mode = self.raft_mode.as_mut()?;
         let step = |inner: &mut Effects<RaftMode>| {
-            inner.needing(DurabilityRequirement::Raft, |it| step(raft_mode, it))
+            inner.needing(DurabilityRequirement::Raft, |inner| step(raft_mode, inner))
         };
         let (result, _) = effects.nested(Message::Raft, Record::Raft, Snapshot::Raft, step);
         let removed = raft_mode.take_removed();
@@ -156,14 +160,14 @@ impl Node {
         let state = raft_mode.state();
         let sent_up_to = self.watches.position();
         self.waits.on_advance(sent_up_to, state);
-        // A majority has these changes.
+        // These changes are committed on a majority, so watches need not wait for this node's disk.
         effects.needing(DurabilityRequirement::Nothing, |effects| {
             let send = |to, answer| effects.answer(to, answer);
             self.watches.advance(state.revision, &state.history, send);
         });
-        self.end_other_modes(sent_up_to, effects);
-        for it in partial_replies {
-            self.on_partial_reply(it, effects);
+        self.update_watch_modes(sent_up_to, effects);
+        for partial in partial_replies {
+            self.on_partial_reply(partial, effects);
         }
         if let Some(removed) = removed {
             self.membership.retire(&removed);
@@ -188,7 +192,7 @@ impl Node {
         let Some(causal) = &mut self.causal else { return };
         causal.set_watched(!self.watches.is_empty() || self.waits.has_keys());
         let step = |inner: &mut Effects<Causal>| {
-            inner.needing(DurabilityRequirement::Causal, |it| step(causal, it));
+            inner.needing(DurabilityRequirement::Causal, |inner| step(causal, inner));
         };
         let ((), changes) = effects.nested(Message::Causal, Record::Causal, Snapshot::Causal, step);
         let taken_over = causal.take_jump();
@@ -201,8 +205,8 @@ impl Node {
         }
     }
 
-    /// Raft decides on the members: passes on changes to the other protocols and to waiting
-    /// clients.
+    /// Passes the members of Raft's configuration to causal mode, if that configuration has
+    /// changed.
     pub(super) fn propagate_members(&mut self) {
         let (Some(raft_mode), Some(causal)) = (&self.raft_mode, &mut self.causal) else { return };
         let source = Some(raft_mode.raft().configuration_id());

@@ -1,4 +1,5 @@
-//! Commits that do not wait for the disk.
+//! Lets a node keep working while its records are synced to the disk. Records are saved in groups,
+//! and only one group is synced at a time.
 //!
 //! ```text
 //!  driver                    node                        log writer
@@ -9,8 +10,8 @@
 //!    │◀─ what waited for 1 ────│
 //! ```
 //!
-//! An effect waits only for the records of its own mode. So a slow sync of Raft's log does not
-//! delay broadcast mode, and neither delays a read of committed data.
+//! A message or answer waits only for the records of its own mode. So a slow sync of Raft's log
+//! does not delay broadcast mode, and no sync delays a read of committed data.
 
 #[cfg(test)]
 mod tests;
@@ -32,33 +33,33 @@ use crate::raft::{HANG_TIME, Raft};
 use crate::storage::Save;
 use crate::time::Time;
 
-/// An older sync says nothing about the disk.
-const RECENT: Duration = Duration::from_secs(10);
+/// How long after its end a sync still counts as evidence of the disk's speed.
+const SYNC_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// The result of [`Node::submit`].
 #[derive(Debug)]
 #[non_exhaustive]
 #[must_use]
 pub struct Submitted {
-    /// What may leave now.
+    /// The effects that the driver may carry out now, because they wait for no unsynced record.
     pub outbox: Outbox<Node>,
-    /// The requests that the driver answers now; see [`Node::delegate_replies`].
+    /// The requests whose replies the driver must now build; see [`Node::delegate_replies`].
     pub delegated: Vec<Delegated>,
-    /// The records that were given to the storage, if any. The driver passes this to
-    /// [`Input::Durable`] when they are synced, and then calls [`Node::submit`] again.
+    /// The group of records that was given to the storage, if any. Once the group is synced, the
+    /// driver passes it to [`Input::Durable`], and calls [`Node::submit`] again.
     pub group: Option<Group>,
 }
 
-/// The group that is being synced, and what waits for it.
+/// The group of records that is being synced, and the effects that wait for a sync.
 #[derive(Debug, Default)]
 pub(super) struct DiskSyncState {
     pub(super) held: EffectsAwaitingSync<Node>,
     pub(super) group_commit: GroupCommitDelay,
     running: Option<RunningSync>,
-    /// The number of groups so far.
+    /// The number of groups saved so far, which is also the id of the latest.
     groups: u64,
-    /// When the last one ended, and how long it took.
-    last: (Time, Duration),
+    /// When the last sync ended, and how long it took.
+    last_sync: (Time, Duration),
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -68,26 +69,28 @@ struct RunningSync {
 }
 
 impl Node {
-    /// Ends a batch of steps, like [`Protocol::flush`] with [`Effects::commit`], but `storage` only
-    /// has to begin saving. The node can take further steps meanwhile. A driver uses either this
-    /// or the other two, never both.
+    /// Ends a batch of steps, and begins to save its records without waiting for the sync. The node
+    /// can take further steps meanwhile.
+    ///
+    /// This is the non-blocking alternative to [`Protocol::flush`] followed by [`Effects::commit`].
+    /// A driver must not mix the two ways.
     ///
     /// # Errors
     ///
-    /// The disk has failed: nothing may leave, and the node must not go on.
+    /// Fails on an I/O error. The driver must then send nothing more, and stop the node.
     pub fn submit(
         &mut self,
         now: Time,
         mut effects: Effects<Self>,
         storage: &mut impl Save<Record>,
     ) -> io::Result<Submitted> {
-        let is_gathering = self.is_gathering(now);
-        let mut is_busy = is_gathering || self.syncing.running.is_some();
+        let awaits_more_entries = self.awaits_more_entries(now);
+        let mut is_busy = awaits_more_entries || self.syncing.running.is_some();
         effects.saving = if is_busy { FlushSaveMode::Postponed } else { FlushSaveMode::Begun };
         self.end_held_watches(&mut effects);
         self.flush(now, &mut effects);
-        if is_gathering && !self.is_gathering(now) {
-            // The flush has added what ends the pause.
+        if awaits_more_entries && !self.awaits_more_entries(now) {
+            // The flush added records that end the group commit's pause, so save them now.
             is_busy = false;
             effects.saving = FlushSaveMode::Begun;
             self.flush(now, &mut effects);
@@ -121,26 +124,28 @@ impl Node {
         Ok(Submitted { outbox, delegated, group })
     }
 
-    /// Whether the next sync waits for more entries of Raft's log. Nothing else waits for company.
-    fn is_gathering(&mut self, now: Time) -> bool {
+    /// Returns whether the next sync is delayed to collect more Raft entries (group commit). It is
+    /// never delayed while any other kind of record is unsaved.
+    fn awaits_more_entries(&mut self, now: Time) -> bool {
         let causal = self.causal.as_ref().map_or(AwaitedSyncGroup::Over, Causal::wait);
         let is_only_raft = causal == AwaitedSyncGroup::Over
             && AwaitedSyncGroup::of(&self.membership) == AwaitedSyncGroup::Over;
         let unsaved = self.raft().filter(|_| is_only_raft).and_then(Raft::unsaved_entries);
-        self.syncing.group_commit.goes_on(now, unsaved)
+        self.syncing.group_commit.keeps_pausing(now, unsaved)
     }
 
     pub(super) fn on_durable(&mut self, now: Time, group: Group, effects: &mut Effects<Self>) {
         let Some(running) = self.syncing.running.take_if(|running| running.group == group) else {
             return;
         };
-        self.syncing.last = (now, now.since(running.since));
+        self.syncing.last_sync = (now, now.since(running.since));
         self.syncing.group_commit.on_synced(now, now.since(running.since));
         self.syncing.held.release();
         self.step_all(now, &Input::Durable(group), effects);
     }
 
-    /// Ends the watches whose lines pile up behind a disk that hangs.
+    /// Ends the watches whose events wait for a sync, once a hanging disk has filled the queue of
+    /// waiting answers.
     fn end_held_watches(&mut self, effects: &mut Effects<Self>) {
         if !self.syncing.held.is_full() {
             return;
@@ -155,42 +160,45 @@ impl Node {
         }
     }
 
-    /// Whether a group of records is being synced.
+    /// Returns whether a group of records is being synced.
     pub fn is_syncing(&self) -> bool {
         self.syncing.running.is_some()
     }
 
-    /// Whether no group is being synced, and none is waiting for more entries.
+    /// Returns whether no sync is running, and none is being delayed to collect more entries.
     pub fn is_disk_idle(&self) -> bool {
         !self.is_syncing() && self.syncing.group_commit.deadline().is_none()
     }
 
-    /// How long the running sync has taken so far.
+    /// Returns how long the running sync has taken so far, or zero if none is running.
     pub fn syncing_for(&self, now: Time) -> Duration {
         self.syncing.running.map_or(Duration::ZERO, |running| now.since(running.since))
     }
 
-    /// How long the running sync has taken, or a recent sync before it if that took longer.
+    /// Returns the disk's current sync time: the duration of the running sync so far, or of the
+    /// last sync if that was recent and took longer.
     pub fn sync_time(&self, now: Time) -> Duration {
-        let (ended, took) = self.syncing.last;
-        let last = if now.since(ended) < RECENT { took } else { Duration::ZERO };
+        let (ended, took) = self.syncing.last_sync;
+        let last = if now.since(ended) < SYNC_AGE_MAX { took } else { Duration::ZERO };
         last.max(self.syncing_for(now))
     }
 
-    /// Returns `check`, or a failed check if the disk hangs.
-    pub(super) fn unless_hanging(&self, now: Time, check: Check) -> Check {
-        let own = hang(&self.config.name, self.syncing_for(now));
+    /// Returns a failed check if this node's disk hangs, and `check` otherwise.
+    pub(super) fn fail_if_disk_hangs(&self, now: Time, check: Check) -> Check {
+        let own = hang_warning(&self.config.name, self.syncing_for(now));
         own.map_or(check, |reason| Check { ok: false, reason })
     }
 
-    /// Whether [`Self::hello`] has only what is on the disk. If not, peers must not hear it yet.
+    /// Returns whether everything that [`Self::hello`] reports is on the disk. Until then, the
+    /// driver must not send that handshake message to peers.
     pub fn is_identity_durable(&self) -> bool {
         AwaitedSyncGroup::of(&self.membership) == AwaitedSyncGroup::Over
     }
 }
 
-/// Says that a member's disk hangs, if its running sync has taken that long.
-pub(super) fn hang(name: &NodeName, waited: Duration) -> Option<String> {
+/// Returns a warning that the disk of the member `name` hangs, if its running sync has `waited` for
+/// at least [`HANG_TIME`].
+pub(super) fn hang_warning(name: &NodeName, waited: Duration) -> Option<String> {
     let seconds = waited.as_secs();
     (waited >= HANG_TIME).then(|| format!("{name} has been waiting for its disk for {seconds} s"))
 }

@@ -1,4 +1,4 @@
-//! What a node reports and refuses while a member is the only one that has some causal writes.
+//! Reports causal writes that exist on only one member, and refuses to remove such a member.
 
 use crate::causal::Causal;
 use crate::node::Node;
@@ -7,38 +7,43 @@ use crate::ops::request::Request;
 use crate::time::Time;
 
 impl Node {
-    /// The most causal writes that this node has, and no other member.
+    /// Returns an upper bound on the number of causal writes that only this node has.
     #[doc(hidden)]
     pub fn unsent_causal_writes(&self) -> u64 {
         self.causal.as_ref().map_or(0, Causal::unsent_writes)
     }
 
-    /// Those of them that are older than five seconds, or were made without a connection.
+    /// Returns how many of this node's [unsent causal writes](Self::unsent_causal_writes) are
+    /// overdue: older than five seconds, or made without a connection.
     #[doc(hidden)]
     pub fn overdue_causal_writes(&self, now: Time) -> u64 {
         self.causal.as_ref().map_or(0, |causal| causal.overdue_writes(now, self.config.node))
     }
 
-    /// The most causal writes that the cluster lacks, now that it has removed this node.
+    /// Returns an upper bound on the number of causal writes that the cluster lost by removing this
+    /// node.
     #[doc(hidden)]
     pub fn causal_writes_lost_by_removal(&self) -> u64 {
         self.causal.as_ref().map_or(0, |causal| causal.writes_lost_by_removal(|_| true))
     }
 
-    /// The part of [`Self::causal_writes_lost_by_removal`] that this node has written itself.
+    /// Returns how many of the [writes lost by this node's
+    /// removal](Self::causal_writes_lost_by_removal) this node made itself.
     #[doc(hidden)]
     pub fn own_causal_writes_lost_by_removal(&self) -> u64 {
         let is_own = |writer| writer == self.config.node;
         self.causal.as_ref().map_or(0, |causal| causal.writes_lost_by_removal(is_own))
     }
 
-    /// This node and the connected members, if they have overdue writes, in words.
+    /// Describes each connected member, including this node, that has overdue causal writes: writes
+    /// that should have reached another member by now.
     pub(super) fn members_with_unsent_writes(&self, now: Time) -> impl Iterator<Item = String> {
         let members = self.causal.iter().flat_map(move |causal| causal.overdue_members(now));
-        members.map(|(name, writes)| in_words(name.as_str(), writes))
+        members.map(|(name, writes)| describe_unsent(name.as_str(), writes))
     }
 
-    /// Refuses the removal of a member with overdue writes. A forced one becomes an ordinary one.
+    /// Refuses to remove a member that has the only copy of overdue causal writes. A forced removal
+    /// skips this check, and is rewritten to an ordinary removal.
     pub(super) fn check_removal(&self, now: Time, request: &mut Request) -> Result<(), Failure> {
         if let Request::ForcedMemberRemove(removal) = request {
             *request = Request::MemberRemove(removal.clone());
@@ -52,13 +57,13 @@ impl Node {
         if writes == 0 {
             return Ok(());
         }
-        let message = format!("refused: {}", in_words(member.name.as_str(), writes));
+        let message = format!("refused: {}", describe_unsent(member.name.as_str(), writes));
         Err(Failure::new(ErrorCode::ConditionFailed, message)
             .with_hint("wait until distdbctl health succeeds, or discard them with --force"))
     }
 }
 
-fn in_words(member: &str, writes: u64) -> String {
+fn describe_unsent(member: &str, writes: u64) -> String {
     let noun = if writes == 1 { "write" } else { "writes" };
     format!("{member} has {writes} unsent causal {noun} that no other connected member has")
 }

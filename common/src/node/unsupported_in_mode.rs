@@ -1,4 +1,4 @@
-//! Requests that a key's mode does not support, and their failures.
+//! Finds the mode for each kind of request, and refuses requests that this mode does not support.
 
 use std::fmt::Debug;
 
@@ -14,7 +14,8 @@ use crate::ops::span::Span;
 use crate::ops::view::{Action, KeyAccess, Keys};
 
 impl Node {
-    /// The mode that a read uses: that of the key, or the common one of all keys with a prefix.
+    /// Returns the mode that serves a read of `key`, which may also be a prefix whose keys share
+    /// one mode.
     pub(super) fn mode_to_read(&self, key: &str, read: Option<Read>) -> Result<Mode, Failure> {
         let mode = self.mode_of(key)?;
         if let (true, Some(raft_mode)) = (read != Some(Read::Stale), &self.raft_mode) {
@@ -23,17 +24,18 @@ impl Node {
         Ok(mode)
     }
 
-    /// The mode of a key to be written, if it supports the put.
+    /// Returns the mode that serves a put of `key`. Fails if that mode can't guarantee `acks`.
     pub(super) fn mode_to_put(&self, key: &Key, acks: Acks) -> Result<Mode, Failure> {
         let mode = match self.mode_of(key.as_str())? {
-            // Raft checks this itself, since its requests may have to wait first.
+            // Causal mode checks for a pending mode change itself, because its requests may have to
+            // wait first.
             Mode::Causal => Mode::Causal,
             Mode::Raft | Mode::Broadcast => self.mode_to_write(key)?,
         };
         self.check_acks(mode, acks).map(|()| mode)
     }
 
-    /// The mode of a key, unless it is changing.
+    /// Returns the mode that serves a write of `key`. Fails while the key's mode is changing.
     pub(super) fn mode_to_write(&self, key: &Key) -> Result<Mode, Failure> {
         let mode = self.mode_of(key.as_str())?;
         if let Some(raft_mode) = &self.raft_mode {
@@ -42,7 +44,8 @@ impl Node {
         Ok(mode)
     }
 
-    /// The common mode of keys to be deleted, if it supports the deletion.
+    /// Returns the mode of the keys to delete. Fails if they span several modes, or if their mode
+    /// can't guarantee `acks`.
     pub(super) fn mode_to_delete(
         &self,
         selection: &Selection,
@@ -71,10 +74,11 @@ impl Node {
         Err(self.mode_mismatch(message, hint))
     }
 
-    /// The failure for a request that its key's mode does not support. `hint` names a `mode`
-    /// command, so it is replaced in a cluster created in broadcast mode, which refuses those.
+    /// Builds the failure for a request that its key's mode does not support. `hint` suggests a
+    /// `distdbctl mode` command. A cluster created in broadcast mode refuses those commands, so it
+    /// gives another hint.
     fn mode_mismatch(&self, message: impl Into<String>, hint: &str) -> Failure {
-        let hint = if self.raft_mode.is_some() { hint } else { ONLY_BROADCAST };
+        let hint = if self.raft_mode.is_some() { hint } else { ONLY_BROADCAST_HINT };
         Failure::new(ErrorCode::ModeMismatch, message).with_hint(hint)
     }
 
@@ -82,7 +86,8 @@ impl Node {
         self.raft_mode.as_ref().map_or(0, |raft_mode| raft_mode.raft().configuration().majority())
     }
 
-    /// The mode of a counter. Broadcast mode has no counters.
+    /// Returns the mode that serves an `incr` of `key`. Fails in broadcast mode, which has no
+    /// counters.
     pub(super) fn mode_to_count(&self, key: &Key, acks: Acks) -> Result<Mode, Failure> {
         match self.mode_of(key.as_str())? {
             Mode::Raft => self.check_acks(Mode::Raft, acks).map(|()| Mode::Raft),
@@ -90,7 +95,7 @@ impl Node {
         }
     }
 
-    /// Checks that a key is in causal mode, for operations that only this mode has.
+    /// Checks that `key` is in causal mode, the only mode that supports the operation `op`.
     pub(super) fn mode_to_merge(&self, op: &str, key: &Key) -> Result<Mode, Failure> {
         self.check_joined()?;
         match self.mode_of(key.as_str())? {
@@ -98,13 +103,13 @@ impl Node {
             other @ (Mode::Broadcast | Mode::Raft) => {
                 let other = other.as_str();
                 let message = format!("{op} needs a key in causal mode; {key} is in {other} mode");
-                Err(self.mode_mismatch(message, TO_CAUSAL))
+                Err(self.mode_mismatch(message, USE_CAUSAL_HINT))
             }
         }
     }
 
-    /// Checks that keys with a prefix may be in causal mode, for operations that only this mode
-    /// has.
+    /// Checks that some keys with `prefix` may be in causal mode, the only mode that supports the
+    /// operation `op`.
     pub(super) fn mode_to_merge_all(&self, op: &str, prefix: &str) -> Result<Mode, Failure> {
         self.check_joined()?;
         self.mode_of(prefix)?;
@@ -116,11 +121,12 @@ impl Node {
             return Ok(Mode::Causal);
         }
         let message = format!("{op} needs causal mode, but no key with that prefix is in it");
-        Err(self.mode_mismatch(message, TO_CAUSAL))
+        Err(self.mode_mismatch(message, USE_CAUSAL_HINT))
     }
 
-    /// The mode to sync: causal mode with a prefix or in a dry run; if not, broadcast mode if keys
-    /// may be in it.
+    /// Returns the mode that serves a `sync` request. Only causal mode supports a prefix or a dry
+    /// run. A plain `sync` goes to broadcast mode, unless the cluster has causal prefixes and no
+    /// broadcast prefixes.
     pub(super) fn mode_to_sync(
         &self,
         prefix: Option<&str>,
@@ -133,12 +139,13 @@ impl Node {
         self.mode_to_merge_all("sync of a prefix", prefix.unwrap_or_default())
     }
 
-    /// Checks that all keys of a request are in raft mode, for operations that only this mode has.
+    /// Checks that the keys of `request` are in raft mode, for operations that no other mode
+    /// supports.
     pub(super) fn check_consensus(&self, request: &Request) -> Result<(), Failure> {
-        // Only keys in raft mode have a history, so a read of all keys in the past reads only
-        // these.
+        // Only keys in raft mode have a history. So a read of a past revision may name a prefix
+        // with several modes, and returns only the keys in raft mode.
         let looks_back = matches!(request, Request::Diff(_) | Request::List(_));
-        for selection in named_by(request) {
+        for selection in selections_needing_raft(request) {
             if let Selection::Prefix(prefix) = &selection
                 && looks_back
                 && self.has_raft_keys(prefix)?
@@ -166,7 +173,7 @@ impl Node {
         Ok(modes.is_some_and(|modes| modes.may_have(prefix, Mode::Raft)))
     }
 
-    /// This node's part in Lab 2, or the failure if it has none.
+    /// Returns this node's causal mode. Fails with `not_ready` if the node has no log.
     pub(super) fn require_causal(&self) -> Result<&Causal, Failure> {
         self.causal.as_ref().ok_or_else(|| {
             let message = format!("{} does not serve keys in causal mode", self.config.name);
@@ -181,14 +188,15 @@ impl Node {
 }
 
 /// The hint for a key that is not in causal mode.
-const TO_CAUSAL: &str = "run distdbctl mode set PREFIX causal on an unused prefix; add --resolver \
-                         set for sets, --resolver counter for counters";
+const USE_CAUSAL_HINT: &str = "run distdbctl mode set PREFIX causal on an unused prefix; add \
+                               --resolver set for sets, --resolver counter for counters";
 
-/// The hint in a cluster that has no other mode than broadcast mode.
-const ONLY_BROADCAST: &str = "this cluster was created in broadcast mode, and has no other; for \
-                              this operation, create a cluster without --mode broadcast";
+/// The hint for an unsupported operation in a cluster that has only broadcast mode.
+const ONLY_BROADCAST_HINT: &str = "this cluster was created in broadcast mode, and has no \
+                                   other; for this operation, create a cluster without --mode \
+                                   broadcast";
 
-/// Only raft mode can guarantee that a write happens once.
+/// Refuses a `once` request outside raft mode, the only mode that can deduplicate writes.
 pub(super) fn check_once(mode: Mode, is_once: bool) -> Result<Mode, Failure> {
     match mode {
         Mode::Broadcast | Mode::Causal if is_once => {
@@ -200,10 +208,12 @@ pub(super) fn check_once(mode: Mode, is_once: bool) -> Result<Mode, Failure> {
     }
 }
 
-/// The keys that must be in raft mode. Ranges leave out all others, and so do scans of one key.
-fn named_by(request: &Request) -> Vec<Selection> {
-    // A fence must not turn what a `txn` refuses into an empty result.
-    let is_fenced = matches!(request, Request::TransactFenced(it) if it.fence.is_some());
+/// Returns the keys and prefixes of `request` that must be in raft mode. Ranges and scans of a
+/// single key are normally not among them, because they simply skip keys in other modes.
+fn selections_needing_raft(request: &Request) -> Vec<Selection> {
+    // In a fenced transaction, a range that equals a key or a prefix must be in raft mode, too.
+    // Otherwise adding a fence to a `txn` would turn its refusal into an empty result.
+    let is_fenced = matches!(request, Request::TransactFenced(txn) if txn.fence.is_some());
     let mut named = Vec::new();
     request.view().each(|KeyAccess { keys, action, .. }| {
         let is_named = match keys {
@@ -216,8 +226,8 @@ fn named_by(request: &Request) -> Vec<Selection> {
     named
 }
 
-/// Checks the values of a request that is not for raft mode.
-pub(super) fn check_short(request: &Request) -> Result<(), Failure> {
+/// Refuses a value that exceeds the size limit of causal and broadcast mode.
+pub(super) fn check_value_length(request: &Request) -> Result<(), Failure> {
     if !request.has_long_value() {
         return Ok(());
     }
@@ -225,8 +235,8 @@ pub(super) fn check_short(request: &Request) -> Result<(), Failure> {
     Err(Failure::new(ErrorCode::TooLarge, message))
 }
 
-/// Checks the key of such a request.
-pub(super) fn check_text(request: &Request, mode: Mode) -> Result<(), Failure> {
+/// Refuses a binary key in causal or broadcast `mode`. Only raft mode supports binary keys.
+pub(super) fn check_key_is_text(request: &Request, mode: Mode) -> Result<(), Failure> {
     let Some(key) = request.key().filter(|key| key.is_binary()) else { return Ok(()) };
     let message = format!("a binary key needs raft mode, not {} mode: {key:?}", mode.as_str());
     Err(Failure::new(ErrorCode::ModeMismatch, message))
@@ -258,7 +268,7 @@ pub(super) mod tests {
         }
     }
 
-    /// The only node of a cluster created in `mode`.
+    /// Creates the only node of a cluster that was bootstrapped in `mode`.
     pub(in crate::node) fn founder(mode: Mode) -> Node {
         let name = || "n1".parse().expect("a name");
         let config = Config {
@@ -282,7 +292,7 @@ pub(super) mod tests {
         Node::recover(config, Found { identity, ..Found::default() }).expect("nothing contradicts")
     }
 
-    /// The code with which the request fails.
+    /// Sends `request` to `node`, and returns the error code of its refusal.
     fn refused(node: &mut Node, request: Request) -> ErrorCode {
         let mut effects = Effects::default();
         let id = RequestId { connection: 1, sequence: 1 };

@@ -1,5 +1,5 @@
-//! What `explain` says about votes, and about the settings that decide who keeps a vote or stays a
-//! member.
+//! The warnings of `explain` about the voters, and about members that disagree on `--seat-after` or
+//! `--forget-after`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,11 +11,13 @@ use crate::raft::Raft;
 use crate::raft::configuration::Configuration;
 use crate::time::Time;
 
-/// The warnings; none if all is well.
+/// Returns the warnings about voters and settings. There are none in a healthy cluster.
 pub(super) fn facts(now: Time, raft: &Raft) -> impl Iterator<Item = Fact> {
     let members = raft.configuration();
-    let pending = raft.pending_vote(now).map(|it| format!("{it}; wait for distdbctl health"));
-    let unlinked = raft.unlinked_voters().map(|it| format!("{it}; check the network between them"));
+    let pending =
+        raft.pending_vote(now).map(|reason| format!("{reason}; wait for distdbctl health"));
+    let unlinked =
+        raft.unlinked_voters().map(|reason| format!("{reason}; check the network between them"));
     let votes = [unlinked, pending.or_else(|| voting_observer(members)), raft.observer_warning()];
     let settings = [differing_forget_after(members), differing_seat_after(members)];
     let all = votes.map(|is| ("votes", is)).into_iter().chain(settings.map(|is| ("settings", is)));
@@ -23,32 +25,35 @@ pub(super) fn facts(now: Time, raft: &Raft) -> impl Iterator<Item = Fact> {
 }
 
 fn voting_observer(members: &Configuration) -> Option<String> {
-    let (_, member) = members.members().find(|(_, it)| it.votes && it.is_observer)?;
+    let (_, member) = members.members().find(|(_, member)| member.votes && member.is_observer)?;
     Some(format!("{} runs with --observer, but votes until a member can replace it", member.name))
 }
 
 fn differing_forget_after(members: &Configuration) -> Option<String> {
-    let values =
-        differences(members, |it| it.forget_after_ms.filter(|ms| *ms != u64::MAX), "never")?;
+    let values = differences(
+        members,
+        |profile| profile.forget_after_ms.filter(|ms| *ms != u64::MAX),
+        "never",
+    )?;
     let all = members.members().filter(|(id, _)| members.profile_of(*id).forget_after_ms.is_none());
     let exposed: Vec<_> = all.map(|(_, member)| &member.name).collect();
     (!exposed.is_empty()).then(|| {
         format!(
             "--forget-after differs ({values}), and the leader's applies to {}; give each member \
              its own, which may be never",
-            few_of(exposed)
+            abbreviated_list(exposed)
         )
     })
 }
 
 fn differing_seat_after(members: &Configuration) -> Option<String> {
     members.spares().next()?;
-    let values = differences(members, |it| it.voting.seat_after_ms, "the default")?;
+    let values = differences(members, |profile| profile.voting.seat_after_ms, "the default")?;
     Some(format!("--seat-after differs ({values}), and the leader's applies; use one value"))
 }
 
-/// The values of a duration among the members that may lead, if they differ. `unset` is the word
-/// for none.
+/// Describes which members have which value of a duration `setting`, or returns `None` if they
+/// agree. Only members that may become leader count. `unset` is printed for a missing value.
 fn differences(
     members: &Configuration,
     setting: fn(&Profile) -> Option<u64>,
@@ -60,16 +65,17 @@ fn differences(
     }
     let in_words = |ms| humantime::format_duration(Duration::from_millis(ms)).to_string();
     let values = by_value.into_iter().map(|(ms, names)| {
-        format!("{} on {}", ms.map_or(unset.to_owned(), in_words), few_of(names))
+        format!("{} on {}", ms.map_or(unset.to_owned(), in_words), abbreviated_list(names))
     });
     let values: Vec<_> = values.collect();
     (values.len() > 1).then(|| values.join("; "))
 }
 
-/// A fleet's names would fill the screen.
+/// The maximum number of members that a warning lists by name, so that a large cluster does not
+/// fill the screen.
 const NAMES_MAX: usize = 3;
 
-fn few_of(mut names: Vec<&NodeName>) -> String {
+fn abbreviated_list(mut names: Vec<&NodeName>) -> String {
     names.sort();
     let first: Vec<_> = names.iter().take(NAMES_MAX).map(|name| name.as_str()).collect();
     match names.len() - first.len() {

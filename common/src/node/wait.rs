@@ -1,8 +1,8 @@
-//! Clients that wait for a condition.
+//! Serves `wait` requests, in which a client waits for a condition.
 //!
-//! Waiting costs nothing until the condition holds. Clients with the same condition are checked
-//! together. A key is checked only when it changes, and of several numeric thresholds only the
-//! lowest is checked, because it is reached first.
+//! Waiting is cheap even with many clients. Clients with the same condition are checked together,
+//! and a key is checked only when it changes. Of several numeric thresholds, only the lowest is
+//! checked, because it is reached first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
@@ -32,18 +32,17 @@ pub(super) struct ClientWaitConditions {
     waiting: BTreeMap<Condition, BTreeSet<RequestId>>,
     /// Awaited keys that have changed since they were last checked.
     changed: BTreeSet<Key>,
-    /// What the visibility of keys depended on when all were last checked.
+    /// The mode table and readiness at the time when all awaited keys were last checked.
     checked_under: Option<KeyVisibilityInputs>,
 }
 
-/// A waiting client.
 #[derive(Debug)]
 struct ConditionWaiter {
     id: Option<Id>,
     condition: Condition,
 }
 
-/// Whether a key is there depends on these, apart from its own changes.
+/// The state whose change can make a key appear without a write to that key.
 #[derive(Debug, PartialEq, Eq)]
 struct KeyVisibilityInputs {
     /// The digest of the mode table; `None` while it is not known.
@@ -57,7 +56,7 @@ impl ClientWaitConditions {
         self.all.add(request, wait, deadline);
     }
 
-    /// Removes a request. Returns its condition, if there was one.
+    /// Removes a waiting request. Returns its condition, or `None` if the request was not waiting.
     pub(super) fn forget(&mut self, request: RequestId) -> Option<Condition> {
         let ConditionWaiter { condition, .. } = self.all.take(request)?;
         if let Some(requests) = self.waiting.get_mut(&condition) {
@@ -77,25 +76,27 @@ impl ClientWaitConditions {
         std::mem::take(self).all.take_all().map(|(request, _)| request)
     }
 
-    /// Ends the wait that the client of `connection` calls `id`.
+    /// Removes the wait with the client-chosen `id` on `connection`, and returns its request.
     pub(super) fn cancel(&mut self, connection: u64, id: &Id) -> Option<RequestId> {
         let (request, _) = self.all.find(connection, |wait| wait.id.as_ref() == Some(id))?;
         self.forget(request);
         Some(request)
     }
 
-    /// Whether there is nothing to check. A gateway waits for `stopping` all the time.
+    /// Returns whether no wait needs checking. Waits for `stopping` without a deadline don't count,
+    /// because a gateway keeps one open all the time.
     fn is_idle(&self) -> bool {
         self.all.is_empty()
             || self.deadline().is_none() && self.waiting.keys().eq([&Condition::Stopping])
     }
 
-    /// Whether any client waits for a key.
+    /// Returns whether any client waits for a key.
     pub(super) fn has_keys(&self) -> bool {
         self.keys().next().is_some()
     }
 
-    /// The awaited keys. Only `stopping` follows them in the order of conditions.
+    /// Iterates over the awaited keys. This relies on `Key` sorting directly before `Stopping` in
+    /// [`Condition`].
     fn keys(&self) -> impl Iterator<Item = &Key> {
         self.waiting.range(..Condition::Stopping).rev().map_while(
             |(condition, _)| match condition {
@@ -109,14 +110,14 @@ impl ClientWaitConditions {
         )
     }
 
-    /// The value of `key` has changed.
+    /// Marks the changed `key` for the next check, if a client waits for it.
     pub(super) fn on_change(&mut self, key: &Key) {
         if self.waiting.contains_key(&Condition::Key(key.clone())) {
             self.changed.insert(key.clone());
         }
     }
 
-    /// The state of raft mode has advanced from `position`.
+    /// Marks the awaited keys that raft mode has changed since the revision `position`.
     pub(super) fn on_advance(&mut self, position: u64, state: &State) {
         if position == state.revision || !self.has_keys() {
             return;
@@ -129,13 +130,14 @@ impl ClientWaitConditions {
         }
     }
 
-    /// Any key may have changed.
+    /// Marks all awaited keys for the next check, when it is unknown which keys have changed.
     pub(super) fn on_jump(&mut self) {
         self.changed = self.keys().cloned().collect();
     }
 
-    /// Removes and returns the conditions for which `holds` is true.
-    fn take_true(&mut self, holds: impl Fn(&Condition) -> bool) -> Vec<Condition> {
+    /// Returns the awaited conditions for which `holds` is true, and clears the set of changed
+    /// keys. The caller removes the waits.
+    fn take_satisfied(&mut self, holds: impl Fn(&Condition) -> bool) -> Vec<Condition> {
         let changed = std::mem::take(&mut self.changed).into_iter().map(Condition::Key);
         let mut all: Vec<_> = changed.filter(&holds).collect();
         let least =
@@ -150,7 +152,8 @@ impl ClientWaitConditions {
 }
 
 impl Node {
-    /// Returns the outcome if it is known at once.
+    /// Begins a wait, and answers it at once if its condition already holds. Returns `Some` only to
+    /// refuse the wait.
     pub(super) fn wait(
         &mut self,
         now: Time,
@@ -164,8 +167,8 @@ impl Node {
             let message = "broadcast mode has no leader to wait for";
             return Some(Err(Failure::new(ErrorCode::ModeMismatch, message)));
         }
-        if self.holds(&condition) {
-            let (header, reply) = self.waited(&condition);
+        if self.condition_holds(&condition) {
+            let (header, reply) = self.wait_reply(&condition);
             effects.answer(request, Answer::Reply(header, Ok(reply)));
             return None;
         }
@@ -174,7 +177,8 @@ impl Node {
         None
     }
 
-    /// The released form of `Input::AnnounceStop`. Returns the [`Self::stop_waiters`].
+    /// Announces that the node will stop, and returns the [`Self::stop_waiters`] that were
+    /// notified. Kept for released programs; new code passes `Input::AnnounceStop`.
     #[doc(hidden)]
     pub fn announce_stop(&mut self, effects: &mut Effects<Self>) -> BTreeSet<u64> {
         let connections = self.stop_waiters();
@@ -182,7 +186,7 @@ impl Node {
         connections
     }
 
-    /// The connections that wait for `stopping`.
+    /// Returns the connections whose clients wait for the condition `stopping`.
     #[doc(hidden)]
     pub fn stop_waiters(&self) -> BTreeSet<u64> {
         let requests = self.waits.waiting.get(&Condition::Stopping).into_iter().flatten();
@@ -194,20 +198,21 @@ impl Node {
         let requests = self.waits.waiting.get(&Condition::Stopping).cloned().unwrap_or_default();
         for request in requests {
             self.waits.forget(request);
-            let (header, reply) = self.waited(&Condition::Stopping);
+            let (header, reply) = self.wait_reply(&Condition::Stopping);
             effects.answer(request, Answer::Reply(header, Ok(reply)));
         }
     }
 
-    fn holds(&self, condition: &Condition) -> bool {
+    fn condition_holds(&self, condition: &Condition) -> bool {
         match condition {
-            // Scripts expect a node that lacks little to be ready afterwards.
+            // A node that has just met its leader must catch up first, because scripts expect it to
+            // be ready after `wait leader`.
             Condition::Leader => {
-                self.raft().is_some_and(|it| it.leader().is_some() && !it.is_settling())
+                self.raft().is_some_and(|raft| raft.leader().is_some() && !raft.is_settling())
             }
             Condition::Stopping => false,
             Condition::Synced => {
-                self.is_ready() && (self.works(self.config.node) || !self.uses_raft_mode())
+                self.is_ready() && (self.is_working(self.config.node) || !self.uses_raft_mode())
             }
             Condition::Members(n) => self.is_ready() && self.members_up().0 >= *n,
             Condition::Key(key) => match (self.mode_of(key.as_str()), &self.raft_mode) {
@@ -225,9 +230,9 @@ impl Node {
         }
     }
 
-    /// The answer to a wait. For a key or a revision, the client has now seen this node's state,
-    /// and its session continues from there.
-    fn waited(&self, condition: &Condition) -> (Header, Reply) {
+    /// Builds the answer to a wait whose condition holds. For a key or a revision, the answer
+    /// carries this node's position, so that the client's session never reads an older state.
+    fn wait_reply(&self, condition: &Condition) -> (Header, Reply) {
         let mode = match condition {
             Condition::Key(key) => self.mode_of(key.as_str()).ok(),
             Condition::Revision(_) => self.raft_mode.is_some().then_some(Mode::Raft),
@@ -248,17 +253,18 @@ impl Node {
         }
         self.recheck_if_visibility_changed();
         let mut waits = std::mem::take(&mut self.waits);
-        for condition in waits.take_true(|condition| self.holds(condition)) {
+        for condition in waits.take_satisfied(|condition| self.condition_holds(condition)) {
             for request in waits.waiting[&condition].clone() {
                 waits.forget(request);
-                let (header, reply) = self.waited(&condition);
+                let (header, reply) = self.wait_reply(&condition);
                 effects.answer(request, Answer::Reply(header, Ok(reply)));
             }
         }
         while let Some(request) = waits.all.next_late(now) {
             let condition = waits.forget(request).expect("who has a deadline waits");
-            let stall = self.raft_mode.as_ref().and_then(|it| it.check_applying().err());
-            let cause = stall.map_or(String::new(), |it| format!(": {}", it.message));
+            let stall =
+                self.raft_mode.as_ref().and_then(|raft_mode| raft_mode.check_applying().err());
+            let cause = stall.map_or(String::new(), |failure| format!(": {}", failure.message));
             let message = format!("timed out waiting for {condition}{cause}");
             let failure = Failure::new(ErrorCode::Timeout, message);
             effects.answer(request, Answer::Reply(self.header(), Err(failure)));
@@ -266,7 +272,8 @@ impl Node {
         self.waits = waits;
     }
 
-    /// Checks all awaited keys if more than a single key has changed.
+    /// Marks all awaited keys for the next check if the mode table or the readiness of broadcast
+    /// mode has changed.
     fn recheck_if_visibility_changed(&mut self) {
         let raft_mode = self.raft_mode.as_ref().filter(|raft_mode| raft_mode.knows_modes());
         let visibility = KeyVisibilityInputs {
@@ -279,7 +286,7 @@ impl Node {
         }
     }
 
-    /// Whether the node serves all keys: if they belong to both modes, both must be ready.
+    /// Returns whether this node serves all keys: every mode that may have keys must be ready.
     pub fn is_ready(&self) -> bool {
         let has_joined = self.raft_mode.is_some() || !self.config.mode.has_log();
         has_joined
@@ -291,30 +298,30 @@ impl Node {
             && (!self.has_causal_keys() || self.causal.as_ref().is_some_and(Causal::is_ready))
     }
 
-    /// Whether any key may be in broadcast mode.
+    /// Returns whether any key may be in broadcast mode.
     pub(super) fn has_broadcast_keys(&self) -> bool {
         let of_broadcast = |raft_mode: &RaftMode| raft_mode.state().modes.has(Mode::Broadcast);
         self.raft_mode.as_ref().is_none_or(of_broadcast)
     }
 
-    /// Whether any key may be in raft mode.
+    /// Returns whether any key may be in raft mode.
     pub(super) fn uses_raft_mode(&self) -> bool {
         self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.state().modes.has(Mode::Raft))
     }
 
-    /// Whether any key may be in causal mode.
+    /// Returns whether any key may be in causal mode.
     pub(super) fn has_causal_keys(&self) -> bool {
         self.raft_mode.as_ref().is_some_and(|raft_mode| raft_mode.state().modes.has(Mode::Causal))
     }
 
-    /// The number of ready members, as far as this node knows, and the number of all members. Where
-    /// Raft runs, only those count that have caught up and are no learners.
+    /// Returns the number of members that this node knows to be up, and the number of all members.
+    /// In a cluster with a log, learners and members that are behind don't count as up.
     pub fn members_up(&self) -> (usize, usize) {
         let all = self.other_members().count() + 1;
         let Some(raft_mode) = &self.raft_mode else { return (self.broadcast.members_up(), all) };
         let is_up = |node| {
             raft_mode.raft().configuration().is_voter_or_observer(node)
-                && self.works(node)
+                && self.is_working(node)
                 && (node == self.config.node || self.peer_state(raft_mode, node) == PeerState::Up)
         };
         let nodes = self.other_members().map(|member| member.id).chain([self.config.node]);

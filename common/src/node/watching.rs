@@ -1,4 +1,4 @@
-//! The parts of watches that need the whole node.
+//! Starts, feeds and ends watches, whose keys may be in any of the node's modes.
 
 use crate::kv::watch::Watch;
 use crate::modes::Mode;
@@ -16,8 +16,8 @@ use crate::raft_mode::{compacted, refused};
 use crate::time::Time;
 
 impl Node {
-    /// Begins a watch. In raft mode it may begin in the past, as far back as history is kept, or in
-    /// the future. The other modes can't tell what the client has missed, so the watch first sends
+    /// Begins a watch. In raft mode, the watch may start at any revision that history still has, or
+    /// at a future one. The other modes keep no history, so a watch that resumes there first sends
     /// all existing keys.
     pub(super) fn watch(
         &mut self,
@@ -29,7 +29,8 @@ impl Node {
         continues: bool,
     ) -> Result<Reply, Failure> {
         let admin::Watch { selection, from, previous, progress } = args;
-        let modes = if span.is_some() { vec![Mode::Raft] } else { self.modes_watched(&selection)? };
+        let modes =
+            if span.is_some() { vec![Mode::Raft] } else { self.modes_of_selection(&selection)? };
         let watch = Watch { id, selection, modes, previous, progress };
         let name = watch.id.as_ref();
         if name.is_some_and(|id| self.watches.find(request.connection, id).is_some()) {
@@ -69,7 +70,7 @@ impl Node {
         Ok(Reply::Watch(WatchBegun { from, state, mode, revision: Some(next - 1), cluster }))
     }
 
-    /// Begins a watch of those keys of a range that are in raft mode.
+    /// Begins a watch of a key range. Keys in the range that are not in raft mode are ignored.
     pub(super) fn watch_range(
         &mut self,
         now: Time,
@@ -83,7 +84,8 @@ impl Node {
         self.watch(now, request, id, args, filters, continues)
     }
 
-    /// The answer to `progress`. Answers to a connection keep their order, so it follows the events.
+    /// Answers `progress` with the revision up to which a connection's watches have been sent their
+    /// events. Answers on a connection keep their order, so the client gets those events first.
     pub(super) fn progress(
         &self,
         now: Time,
@@ -98,8 +100,9 @@ impl Node {
         )))
     }
 
-    /// The modes of a watch's keys. If raft is one of them, its revisions count.
-    fn modes_watched(&self, selection: &Selection) -> Result<Vec<Mode>, Failure> {
+    /// Returns the modes that the keys of `selection` may be in. The watch reports the revisions of
+    /// the first mode, which is raft mode if that is among them.
+    fn modes_of_selection(&self, selection: &Selection) -> Result<Vec<Mode>, Failure> {
         let (text, has_more) = match selection {
             Selection::Key(key) => (key.as_str(), false),
             Selection::Prefix(prefix) => (prefix.as_str(), true),
@@ -112,15 +115,16 @@ impl Node {
         Ok([Mode::Raft, Mode::Causal, Mode::Broadcast].into_iter().filter(may_have).collect())
     }
 
-    /// Changes from before the first watch are not reported.
-    pub(super) fn note_position(&mut self) {
+    /// Moves the watches' position to raft mode's current revision, so that the changes from before
+    /// a restart are not reported as new.
+    pub(super) fn skip_past_changes(&mut self) {
         if let Some(raft_mode) = &self.raft_mode {
             let state = raft_mode.state();
             self.watches.advance(state.revision, &state.history, |_, _| {});
         }
     }
 
-    /// The last revision that was sent to the live watches of a mode.
+    /// Returns the last revision of `mode` that was sent to the watches which have caught up.
     fn revision_of(&self, mode: Mode) -> u64 {
         match (mode, &self.causal) {
             (Mode::Raft, _) => self.watches.position(),
@@ -129,8 +133,9 @@ impl Node {
         }
     }
 
-    /// Sends the current revision to quiet watches, but not to those in raft mode while the node
-    /// may be cut off: there may be changes that it has not heard of (W8).
+    /// Sends the current revision to watches that have been idle for their progress interval. Skips
+    /// watches in raft mode while this node may be cut off from the leader, because it may have
+    /// missed changes (property W8).
     pub(super) fn send_watch_progress(&mut self, now: Time, effects: &mut Effects<Self>) {
         let is_fresh = self.raft_mode.as_ref().is_none_or(|raft_mode| raft_mode.is_fresh(now));
         for request in self.watches.take_quiet(now) {
@@ -138,8 +143,8 @@ impl Node {
                 continue;
             };
             let revision = self.revision_of(mode);
-            let may = mode != Mode::Raft || is_fresh;
-            if may && let Some(line) = self.watches.progress(request, revision) {
+            let may_report = mode != Mode::Raft || is_fresh;
+            if may_report && let Some(line) = self.watches.progress(request, revision) {
                 let needs = if mode == Mode::Raft {
                     DurabilityRequirement::Nothing
                 } else {
@@ -150,8 +155,8 @@ impl Node {
         }
     }
 
-    /// The connections of watches that still have changes to read, unless their last lines wait for
-    /// the disk.
+    /// Returns the connections with a watch that still has changes to send. Omits connections whose
+    /// earlier answers still wait for the disk.
     pub fn catching_up(&self) -> impl Iterator<Item = u64> + use<> {
         let all = self.watches.catching_up().into_iter();
         let free = all
@@ -159,7 +164,8 @@ impl Node {
         free.collect::<Vec<_>>().into_iter()
     }
 
-    /// A client has read enough to get more.
+    /// Sends more events to the watches of `connection`, whose client has read the earlier ones.
+    /// Ends the watches that have fallen too far behind.
     pub(super) fn on_writable(&mut self, connection: u64, effects: &mut Effects<Self>) {
         self.watches.on_read(connection);
         if let Some(raft_mode) = &self.raft_mode {
@@ -187,19 +193,21 @@ impl Node {
         }
     }
 
-    /// Keys have changed their mode, so their watches would miss further changes, and are ended. If
-    /// only some keys of a watch have changed, it continues with the new mode as well. The watches
-    /// of raft mode were sent everything up to the earlier revision `sent_up_to`.
-    pub(super) fn end_other_modes(&mut self, sent_up_to: u64, effects: &mut Effects<Self>) {
+    /// Updates the watches after a change of the mode table. A watch whose revisions would now come
+    /// from another mode is ended, because it would miss changes. Any other watch continues, and
+    /// also covers the new modes of its keys.
+    ///
+    /// `sent_up_to` is the revision that raft mode's watches had been sent before this step.
+    pub(super) fn update_watch_modes(&mut self, sent_up_to: u64, effects: &mut Effects<Self>) {
         let Some(raft_mode) = &self.raft_mode else { return };
         let digest = raft_mode.state().modes.digest();
-        if std::mem::replace(&mut self.modes_watched, digest) == digest {
+        if std::mem::replace(&mut self.watched_modes_digest, digest) == digest {
             return;
         }
         for request in self.watches.requests() {
             let watch = self.watches.get(request).filter(|_| !self.watches.is_of_range(request));
             let Some(watch) = watch else { continue };
-            let modes = self.modes_watched(&watch.selection).unwrap_or_default();
+            let modes = self.modes_of_selection(&watch.selection).unwrap_or_default();
             if modes.first() == watch.modes.first() {
                 self.watches.widen(request, &modes);
                 continue;
@@ -207,7 +215,7 @@ impl Node {
             let message = "the watched keys have changed mode";
             let failure = Failure::new(ErrorCode::ModeMismatch, message);
             let failure = failure.with_hint("start a new watch");
-            // A watch that continues in raft mode misses none of its changes.
+            // Report a revision from which a new watch in raft mode would miss no change.
             let was_raft = watch.modes[0] == Mode::Raft;
             let sent_up_to = if was_raft { self.watches.position() } else { sent_up_to };
             if let Some(end) = self.watches.end(request, sent_up_to, Some(failure)) {

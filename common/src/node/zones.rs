@@ -1,4 +1,4 @@
-//! What `status` and `explain` say about zones.
+//! Reports in `status` and `explain` how the voters are spread over zones.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,8 @@ use crate::ops::placement::ZoneStatus;
 use crate::ops::status::{MemberProgress, Status};
 use crate::raft::configuration::Configuration;
 
-/// The zones in the order of their names; none unless a member has one.
+/// Lists the zones with their members and voters, sorted by name. The list is empty if no member
+/// has a zone.
 pub(super) fn list(members: &Configuration) -> Vec<ZoneStatus> {
     if !members.has_zones() {
         return Vec::new();
@@ -27,20 +28,23 @@ pub(super) fn list(members: &Configuration) -> Vec<ZoneStatus> {
     zones.into_values().collect()
 }
 
-/// Whether the voters that work would keep a majority without any one zone.
+/// Returns the `explain` fact that says whether the working voters would keep a majority after the
+/// loss of any one zone.
 pub(super) fn fact(status: &Status) -> Option<Fact> {
     let works = |name: &&NodeName| {
         let peer = status.peers.iter().find(|peer| peer.name == **name);
-        peer.map(|it| status.progress_of(it)).or(status.progress) < Some(MemberProgress::Stalled)
+        peer.map(|peer| status.progress_of(peer)).or(status.progress)
+            < Some(MemberProgress::Stalled)
     };
     let working = |zone: &ZoneStatus| zone.voters.iter().filter(works).count();
     let all = status.zones.iter().map(working).sum::<usize>();
     let needed = voters(status) / 2 + 1;
-    // Without zones, or without a majority, there is nothing to lose.
+    // Report nothing if there are no zones, or if the majority is already lost.
     let spare = all.checked_sub(needed)?;
-    let counts = status.zones.iter().map(|it| format!("{} in {}", working(it), name(it)));
+    let counts = status.zones.iter().map(|zone| format!("{} in {}", working(zone), name(zone)));
     let counts = counts.collect::<Vec<_>>().join(", ");
-    let critical: Vec<_> = status.zones.iter().filter(|it| working(it) > spare).map(name).collect();
+    let critical: Vec<_> =
+        status.zones.iter().filter(|zone| working(zone) > spare).map(name).collect();
     let outlook = match critical.as_slice() {
         [] => "writes go on without any one zone".to_owned(),
         zones => format!("the loss of zone {} would stop writes", zones.join(" or ")),
@@ -49,13 +53,14 @@ pub(super) fn fact(status: &Status) -> Option<Fact> {
     Some(Fact { what: "zones".to_owned(), is, ok: critical.is_empty() })
 }
 
-/// What to do if that fact is a warning although all members work.
+/// Returns advice if the loss of one zone would stop writes. `impaired_spares` are the observers
+/// that could vote, but are passed over because of a slow disk or a missing link.
 pub(super) fn advice(status: &Status, impaired_spares: &[&NodeName]) -> Option<String> {
     fact(status).filter(|fact| !fact.ok)?;
     let most = status.zones.iter().map(|zone| zone.voters.len()).max()?;
     let lacking = status.zones.iter().filter(|zone| zone.voters.len() + 2 <= most);
     let passed_over =
-        lacking.flat_map(|zone| &zone.members).filter(|it| impaired_spares.contains(it));
+        lacking.flat_map(|zone| &zone.members).filter(|member| impaired_spares.contains(member));
     let names: Vec<_> = passed_over.map(NodeName::as_str).collect();
     let what = match (status.zones.len(), voters(status)) {
         (..3, _) => "add a member in a third zone, since one or two zones can't be made safe",

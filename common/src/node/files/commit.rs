@@ -1,4 +1,4 @@
-//! The payload of a log frame: what one commit adds.
+//! The payload of a log frame: the records that one commit adds.
 
 use std::borrow::Borrow;
 
@@ -9,8 +9,8 @@ use crate::{causal, raft};
 
 /// The records of a commit: borrowed for writing, owned after reading.
 ///
-/// Every commit has term and vote, as soon as there are any; one without a record of Raft repeats
-/// the last ones. So the newest frame always has them, whatever older frames are deleted.
+/// Once Raft has a term and vote, every commit contains them: a commit without a Raft record
+/// repeats the last ones. So deleting older frames never loses the vote.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct WalCommitRecords<R, C> {
     pub(super) raft: Option<R>,
@@ -18,7 +18,7 @@ pub(super) struct WalCommitRecords<R, C> {
 }
 
 impl<R: Borrow<raft::record::Record>, C: Borrow<causal::record::Record>> WalCommitRecords<R, C> {
-    /// The range of both logs that it covers.
+    /// Returns the positions that these records cover in Raft's log and in causal mode's log.
     pub(super) fn extent(&self) -> WalIndexCoverage {
         let raft = self.raft.as_ref().map(Borrow::borrow);
         let causal = self.causal.as_ref().map(Borrow::borrow);

@@ -1,14 +1,16 @@
-//! The record: one small file with the node's identity.
+//! The format of the `node` file, which holds the node's identity record.
 //!
-//! It has two copies of the same record, which are overwritten one after the other. So an update
-//! needs no free space, and a crash damages at most one of them. Nothing that depends on an update
-//! is promised before both are durable, so the first intact copy is used.
+//! The file has two copies of the record, which are overwritten one after the other. So an update
+//! needs no free space, and a crash damages at most one copy. The node acts on an update only once
+//! both copies are durable, so a reader can use the first intact copy.
 //!
-//! Each copy has one half of the file. Hundreds of members with very long names and addresses can
-//! outgrow that. Then the file is replaced by a larger one, which needs free space once.
+//! Each copy has one half of the file, called its slot. Hundreds of members with very long names
+//! and addresses can outgrow a slot. The file is then replaced by a larger one, which needs free
+//! space once.
 //!
-//! Format 4 is format 3 with the cluster's version before the record. Only clusters without a log
-//! write it, from version 2 on; so the release that knows only version 1 refuses their files.
+//! Format 4 is format 3 with the cluster version before the record. Only clusters without a log
+//! write format 4, from cluster version 2 on. This makes the release that supports only version 1
+//! refuse their files.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -23,15 +25,15 @@ const FORMAT: u8 = 3;
 const FORMAT_WITH_VERSION: u8 = 4;
 const HEADER_BYTES: usize = MAGIC.len() + 1 + 4 + 4;
 
-/// The slot size for a copy in a new file. It is enough for any cluster at version 1, and for 256
-/// members whose name and address have 100 bytes together.
+/// The space for each of the two copies in a new file. It suffices for any cluster at version 1,
+/// and for 256 members whose name and address have 100 bytes together.
 const COPY_BYTES: usize = 128 * 1024;
 
-/// The slot size for a copy in a file that has grown.
+/// The space for each of the two copies, once the record has outgrown [`COPY_BYTES`].
 const LARGE_COPY_BYTES: usize = 2 * COPY_BYTES;
 
-/// The size of a record with so many members, the longest names and addresses, and the most removed
-/// members and invitations.
+/// Returns the maximum size of a record with `members` members: with the longest names and
+/// addresses, and full tables of removed members and invitations.
 const fn bytes_max(members: usize) -> usize {
     HEADER_BYTES
         + (members + 1) * MEMBER_BYTES_MAX
@@ -41,12 +43,14 @@ const fn bytes_max(members: usize) -> usize {
 
 const _: () = assert!(bytes_max(128) <= COPY_BYTES && bytes_max(MEMBERS_MAX) <= LARGE_COPY_BYTES);
 
-/// The slot size for each copy in a file of this size, and so the offset of the second.
+/// Returns the space for each copy in a file of `file_bytes`, which is also the offset of the
+/// second copy.
 pub(super) fn slot_bytes(file_bytes: usize) -> usize {
     if file_bytes > 2 * COPY_BYTES { LARGE_COPY_BYTES } else { COPY_BYTES }
 }
 
-/// Encodes `record` of a cluster at `version` as magic, format, CRC-32, length, postcard.
+/// Encodes one copy of `record` for a cluster at `version`: magic bytes, format number, CRC-32,
+/// length, and the body in postcard encoding.
 pub(super) fn encode<R: Serialize>(record: &R, version: u32) -> Vec<u8> {
     let (format, body) = match version {
         1 => (FORMAT, postcard::to_stdvec(record)),
@@ -63,7 +67,7 @@ pub(super) fn encode<R: Serialize>(record: &R, version: u32) -> Vec<u8> {
     bytes
 }
 
-/// The content of the file: the copy, twice.
+/// Returns the content of a new file: two slots, each with `copy` padded by zeros.
 pub(super) fn file(copy: &[u8]) -> Vec<u8> {
     let slot = slot_bytes(2 * copy.len());
     let mut bytes = vec![0; 2 * slot];
@@ -72,7 +76,7 @@ pub(super) fn file(copy: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Reads the version and the record of the first intact copy in a file.
+/// Returns the cluster version and the record from the first intact copy in `file`.
 pub(super) fn read<R: DeserializeOwned>(file: &[u8]) -> Result<(u32, R), StorageCorruption> {
     match (decode(file), file.get(slot_bytes(file.len())..)) {
         (Err(StorageCorruption::Damaged(what)), Some(second)) => {
@@ -82,7 +86,8 @@ pub(super) fn read<R: DeserializeOwned>(file: &[u8]) -> Result<(u32, R), Storage
     }
 }
 
-/// Decodes a copy. Damaged ones are refused, never repaired.
+/// Decodes one copy into the cluster version and the record. A damaged copy is refused, never
+/// repaired.
 fn decode<R: DeserializeOwned>(bytes: &[u8]) -> Result<(u32, R), StorageCorruption> {
     let is_ours = bytes.starts_with(&MAGIC);
     let Some((format, rest)) = bytes.get(MAGIC.len()..).and_then(<[u8]>::split_first) else {

@@ -13,39 +13,42 @@ use crate::storage::wal::{self, Wal};
 use crate::storage::{Disk, Owner, StorageCorruption, StorageError, TEMPORARY, read};
 use crate::{causal, raft, raft_mode};
 
-/// What [`Storage::scan`] has found: the same as [`Found`], but the records of the log are still on
-/// the disk. [`crate::node::Node::replay`] makes a node of it.
+/// The result of [`Storage::scan`]: like [`Found`], but without the log's records, which stay on
+/// the disk. [`crate::node::Node::replay`] builds a node from it.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Scanned {
-    /// `None` before the node has been part of a cluster.
+    /// The node's identity, or `None` if the node has never been part of a cluster.
     pub identity: Option<Identity>,
-    /// The newest snapshot of Lab 3.
+    /// The newest snapshot of raft mode.
     pub snapshot: Option<raft_mode::snapshot::Snapshot>,
-    /// The newest snapshot of Lab 2.
+    /// The newest snapshot of causal mode.
     pub causal_snapshot: Option<causal::snapshot::Snapshot>,
-    /// The keys of Lab 1, if the node has just been restored from a backup.
+    /// The keys in broadcast mode. Empty unless the node has just been restored from a backup.
     pub broadcast: Store,
 }
 
-/// The name of the node that wrote these bytes to [`RECORD`]; `None` if they are damaged.
+/// Returns the node name in `bytes`, the content of a [`RECORD`] file, or `None` if the content
+/// can't be decoded.
 pub fn name_in_record(bytes: &[u8]) -> Option<NodeName> {
     identity_record::read::<NodeIdentityRecord>(bytes)
         .ok()
-        .map(|(_, held)| held.identity.broadcast.name)
+        .map(|(_, stored)| stored.identity.broadcast.name)
 }
 
-/// The content of a frame of the log.
+/// The decoded records of one log frame.
 type WalFrameRecords = WalCommitRecords<raft::record::Record, causal::record::Record>;
 
 impl<D: Disk> Storage<D> {
-    /// Reads the files of the node called `name`, and repairs what a crash has left. Segments of
-    /// the log have `segment_bytes`. [`crate::node::Node::recover`] checks whether log and snapshot
-    /// belong together. Also returns lines for the operator about the repairs.
+    /// Reads the files of the node called `name`, and repairs the effects of a crash. Returns the
+    /// storage, the state that was read, and warnings about the repairs for the operator.
+    ///
+    /// `segment_bytes` is the size of a log segment. Whether log and snapshots belong together is
+    /// checked later, by [`crate::node::Node::recover`].
     ///
     /// # Errors
     ///
-    /// [`StorageError`]
+    /// Fails if a file can't be read or repaired, is damaged, or belongs to another node.
     pub fn open(
         disk: D,
         name: &NodeName,
@@ -63,12 +66,12 @@ impl<D: Disk> Storage<D> {
         Ok((storage, found, warnings))
     }
 
-    /// Does the same as [`Self::open`], but only checks the records of the log: together they may
-    /// be as large as the state.
+    /// Like [`Self::open`], but checks the log's records without keeping them in memory. Together
+    /// they may be as large as the whole state.
     ///
     /// # Errors
     ///
-    /// [`StorageError`]
+    /// Fails if a file can't be read or repaired, is damaged, or belongs to another node.
     pub fn scan(
         disk: D,
         name: &NodeName,
@@ -77,11 +80,11 @@ impl<D: Disk> Storage<D> {
         Self::open_with(disk, name, segment_bytes, drop)
     }
 
-    /// Whether the log has no frame, as before the node's first start.
+    /// Returns whether the log has no frame, as is the case before the node's first start.
     ///
     /// # Errors
     ///
-    /// [`StorageError`]
+    /// Fails if the log can't be read.
     #[doc(hidden)]
     pub fn is_log_empty(&self) -> Result<bool, StorageError> {
         let mut is_empty = true;
@@ -92,7 +95,8 @@ impl<D: Disk> Storage<D> {
         Ok(is_empty)
     }
 
-    /// Passes the records of each frame to `each`, in order, until it fails.
+    /// Reads the log again, and calls `each` with the records of every frame, in order. Stops at
+    /// the first error.
     pub(in crate::node) fn read_records<E: From<StorageError>>(
         &self,
         mut each: impl FnMut(
@@ -121,23 +125,23 @@ impl<D: Disk> Storage<D> {
         let log = None;
         let mut storage = Self { disk, segment_bytes, owner, record_slot: None, log, vote: None };
         let mut files = storage.disk.files().map_err(StorageError::of("the directory"))?;
-        let Some(held) = storage.read_record(&files)? else {
+        let Some(stored) = storage.read_record(&files)? else {
             storage
-                .clean(&files, SnapshotCoverage::default())
+                .remove_obsolete_files(&files, SnapshotCoverage::default())
                 .map_err(StorageError::of("a temporary file"))?;
             return Ok((storage, Scanned::default(), Vec::new()));
         };
-        if held.identity.broadcast.name != *name {
-            return Err(StorageError::OtherName(held.identity.broadcast.name));
+        if stored.identity.broadcast.name != *name {
+            return Err(StorageError::OtherName(stored.identity.broadcast.name));
         }
-        let Identity { broadcast, mode, .. } = &held.identity;
+        let Identity { broadcast, mode, .. } = &stored.identity;
         let owner = Owner { cluster: broadcast.cluster, node: broadcast.node };
         storage.owner = Some(owner);
         let mut found = Scanned::default();
         let mut warnings = Vec::new();
         let mut newest = SnapshotCoverage::default();
-        if mode.has_log() && !held.has_log {
-            let created = storage.create_log(owner, &held.identity);
+        if mode.has_log() && !stored.has_log {
+            let created = storage.create_log(owner, &stored.identity);
             created.map_err(StorageError::of("the log"))?;
             files = storage.disk.files().map_err(StorageError::of("the directory"))?;
         }
@@ -147,11 +151,11 @@ impl<D: Disk> Storage<D> {
             newest.raft = found.snapshot.as_ref().map_or(0, Content::mark);
             newest.causal = found.causal_snapshot.as_ref().map_or(0, Content::mark);
         }
-        if held.has_log {
+        if stored.has_log {
             storage.read_log(owner, newest, keep, &mut warnings)?;
         }
-        storage.clean(&files, newest).map_err(StorageError::of("an old file"))?;
-        found.identity = Some(held.identity);
+        storage.remove_obsolete_files(&files, newest).map_err(StorageError::of("an old file"))?;
+        found.identity = Some(stored.identity);
         Ok((storage, found, warnings))
     }
 
@@ -162,10 +166,10 @@ impl<D: Disk> Storage<D> {
         if files.iter().any(|file| file == RECORD) {
             let bytes = read(&self.disk, RECORD).map_err(StorageError::of(RECORD))?;
             let read = identity_record::read::<NodeIdentityRecord>(&bytes);
-            let (version, mut held) = read.map_err(|wrong| wrong.at(RECORD, 0))?;
-            held.identity.broadcast.members.raise_version(version);
+            let (version, mut stored) = read.map_err(|wrong| wrong.at(RECORD, 0))?;
+            stored.identity.broadcast.members.raise_version(version);
             self.record_slot = Some(identity_record::slot_bytes(bytes.len()));
-            return Ok(Some(held));
+            return Ok(Some(stored));
         }
         if files.iter().any(|file| wal::number_of(file).is_some()) {
             return Err(
@@ -175,7 +179,7 @@ impl<D: Disk> Storage<D> {
         Ok(None)
     }
 
-    /// The newest snapshot of its kind.
+    /// Reads the newest snapshot of type `S` among `files`. Returns `None` if there is none.
     fn read_snapshot<S: Content>(
         &self,
         owner: Owner,
@@ -215,7 +219,7 @@ impl<D: Disk> Storage<D> {
         let mut each = |payload: &[u8]| {
             let mut commit: WalFrameRecords = postcard::from_bytes(payload).ok()?;
             let extent = commit.extent();
-            // A repetition of the previous vote says nothing new.
+            // Skip a Raft record that only repeats the previous term and vote.
             commit.raft.take_if(|record| vote.as_ref() == Some(record));
             if let Some(record) = &commit.raft {
                 vote = Some(record.without_tail());
@@ -235,10 +239,15 @@ impl<D: Disk> Storage<D> {
         Ok(())
     }
 
-    /// Removes unfinished files, and all snapshots but the newest.
-    fn clean(&mut self, files: &[String], newest: SnapshotCoverage) -> io::Result<()> {
+    /// Removes temporary files, and all snapshots but the newest of each kind.
+    fn remove_obsolete_files(
+        &mut self,
+        files: &[String],
+        newest: SnapshotCoverage,
+    ) -> io::Result<()> {
         for file in files {
-            let is_older = |kind: Kind, newest| kind.mark_of(file).is_some_and(|it| it < newest);
+            let is_older =
+                |kind: Kind, newest| kind.mark_of(file).is_some_and(|mark| mark < newest);
             let is_old = is_older(Kind::Raft, newest.raft) || is_older(Kind::Causal, newest.causal);
             if is_old || is_temporary(file) {
                 self.disk.remove(file)?;
@@ -248,17 +257,17 @@ impl<D: Disk> Storage<D> {
     }
 }
 
-/// Whether it is one of our files that was not finished.
+/// Returns whether `file` names an unfinished identity record, log segment or snapshot.
 fn is_temporary(file: &str) -> bool {
     let is_snapshot = |name: &str| Kind::ALL.iter().any(|kind| name.starts_with(kind.prefix()));
     let named = file.strip_suffix(TEMPORARY);
     named.is_some_and(|n| n == RECORD || n.starts_with("wal-") || is_snapshot(n))
 }
 
-/// The bytes that are read at a time from a snapshot.
+/// The size of the buffer for reading a snapshot.
 const READ_BYTES: usize = 256 * 1024;
 
-/// Counts the bytes that are read.
+/// Counts the bytes read so far, so that an error can report the offset of the damage.
 struct CountingReader<R> {
     inner: R,
     bytes: u64,

@@ -1,4 +1,4 @@
-//! Updates the record, and appends a frame to the log for each commit.
+//! Saves a node's records: updates the identity file, and appends a log frame for each commit.
 
 use std::io;
 
@@ -21,7 +21,7 @@ impl<D: Disk> Save<Record> for Storage<D> {
                 Record::Causal(record) => causal.push(record),
             }
         }
-        // A frame holds one record of each protocol; a long commit needs several frames.
+        // A frame holds at most one record of each protocol, so a long commit needs several frames.
         for at in 0..raft.len().max(causal.len()) {
             self.append(raft.get(at).copied(), causal.get(at).copied())?;
         }
@@ -66,7 +66,7 @@ impl<D: Disk> Storage<D> {
     pub(super) fn create_log(&mut self, owner: Owner, identity: &Identity) -> io::Result<()> {
         self.write_record(identity, false)?;
         for file in self.disk.files()? {
-            // Its own snapshots come from a backup.
+            // Keep this node's own snapshots, which a restore from a backup has written.
             let is_foreign = match Kind::ALL.iter().find(|kind| kind.mark_of(&file).is_some()) {
                 Some(kind) => kind.check_header(&mut self.disk.reader(&file)?, owner).is_err(),
                 None => false,
@@ -80,8 +80,8 @@ impl<D: Disk> Storage<D> {
     }
 
     fn write_record(&mut self, identity: &Identity, has_log: bool) -> io::Result<()> {
-        let held = NodeIdentityRecord { identity: identity.clone(), has_log };
-        let copy = identity_record::encode(&held, identity.broadcast.members.version());
+        let stored = NodeIdentityRecord { identity: identity.clone(), has_log };
+        let copy = identity_record::encode(&stored, identity.broadcast.members.version());
         let Some(slot) = self.record_slot.filter(|slot| copy.len() <= *slot) else {
             let file = identity_record::file(&copy);
             self.disk.replace(RECORD, &file)?;

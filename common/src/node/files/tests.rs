@@ -262,7 +262,7 @@ fn m4_another_name_is_refused() {
     assert!(matches!(outcome, Err(StorageError::OtherName(owner)) if owner == name()));
 }
 
-/// D3: what was removed is reported to the operator.
+/// D3: the operator is warned when an unsynced end of the log is truncated.
 #[test]
 fn d3_a_cut_is_reported() {
     let mut storage = with_entries(1);

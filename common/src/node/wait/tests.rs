@@ -22,7 +22,7 @@ fn answers(node: &mut Node, sequence: u64, line: &str) -> Vec<u64> {
     early.into_iter().chain(late).map(|(request, _)| request.sequence).collect()
 }
 
-/// In each mode, whatever else is written first.
+/// A wait for a key ends in each mode, even if other keys are written first.
 #[test]
 fn who_waits_for_a_key_hears_of_it_when_it_comes() {
     for mode in [Mode::Broadcast, Mode::Causal, Mode::Raft] {
@@ -55,7 +55,7 @@ fn who_waits_costs_nothing_until_it_comes() {
     waits.on_change(&key(1));
     waits.on_change(&key(20_001));
     let checks = Cell::new(0);
-    let come = waits.take_true(|condition| {
+    let come = waits.take_satisfied(|condition| {
         checks.set(checks.get() + 1);
         matches!(condition, Condition::Key(_) | Condition::Revision(..=100))
     });

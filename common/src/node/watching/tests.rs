@@ -49,11 +49,11 @@ impl WatchTestNode {
             match answer {
                 Answer::Watch(line) => self.lines.push(line),
                 Answer::Reply(_, Ok(Reply::Watch(begun))) => self.begun = Some(begun),
-                Answer::Reply(_, Ok(Reply::Progressed(it))) => {
-                    self.progressed = Some((it.revision, it.latest));
+                Answer::Reply(_, Ok(Reply::Progressed(progress))) => {
+                    self.progressed = Some((progress.revision, progress.latest));
                 }
                 Answer::Reply(_, Ok(Reply::Page(page))) => self.pages.push(Some(page)),
-                Answer::Reply(_, Err(it)) if it.code == ErrorCode::Compacted => {
+                Answer::Reply(_, Err(failure)) if failure.code == ErrorCode::Compacted => {
                     self.pages.push(None);
                 }
                 Answer::Reply(_, outcome) => assert!(outcome.is_ok(), "{outcome:?}"),
@@ -233,7 +233,8 @@ fn a_filter_applies_to_resumed_and_lagging_watches_without_history() {
     }
 }
 
-/// Permissions and limits are decided by these properties.
+/// A filtered watch has the same properties as a plain one, since they decide permissions and
+/// limits.
 #[test]
 fn a_filtered_watch_is_a_watch_in_every_other_way() {
     for keys in [r#""key":"a""#, r#""prefix":"a""#] {
@@ -242,9 +243,17 @@ fn a_filtered_watch_is_a_watch_in_every_other_way() {
         let filtered = parse(r#","events":["expire","put"]"#).expect("valid");
         assert_eq!(Call::parse(filtered.to_line().trim_ascii_end()).as_ref(), Ok(&filtered));
         let [plain, filtered] = [parse("").expect("valid"), filtered].map(|call| {
-            let it = call.request;
-            let flags = [it.is_watch(), it.is_long(), it.tells(), it.may_change()];
-            (it.name(), it.kind(), it.need(), it.selections(), it.key().cloned(), flags)
+            let request = call.request;
+            let flags =
+                [request.is_watch(), request.is_long(), request.tells(), request.may_change()];
+            (
+                request.name(),
+                request.kind(),
+                request.need(),
+                request.selections(),
+                request.key().cloned(),
+                flags,
+            )
         });
         assert_eq!(plain, filtered);
         for wrong in [r#"["create"]"#, r#""put""#, r#"["put"],"progress_ms":1"#] {
@@ -275,9 +284,10 @@ fn a_watch_of_a_range_gets_complete_keys_in_raft_mode_live_and_from_history() {
         line.append_to(&mut json);
         let read = serde_json::from_slice(&json).expect("a line");
         let WatchLine::Events { events, .. } = read else { panic!("{line:?}") };
-        received.extend(events.complete().map(|it| {
-            assert_eq!(it.event.key.as_str(), "b");
-            [it.previous_item(), it.item()].map(|it| it.map(|it| (it.create_revision, it.version)))
+        received.extend(events.complete().map(|change| {
+            assert_eq!(change.event.key.as_str(), "b");
+            [change.previous_item(), change.item()]
+                .map(|item| item.map(|item| (item.create_revision, item.version)))
         }));
     }
     let [first, second] = [1, 2].map(|version| Some((4, version)));

@@ -139,7 +139,7 @@ impl IsolatedDaemon {
         let raft_mode = self.node.raft_mode();
         let causal = self.node.causal();
         raft_mode.map_or(0, |raft_mode| raft_mode.state().store.keys())
-            + causal.map_or(0, |it| it.store().keys())
+            + causal.map_or(0, |causal| causal.store().keys())
     }
 
     fn put(&mut self, key: &str, bytes: usize) {
@@ -198,7 +198,7 @@ fn a_restart_holds_no_more_than_the_running_node() {
     };
     let replayed = replay(&storage, &identity);
     let [recovered, replayed] =
-        [&recovered, &replayed].map(|it| it.raft_mode().expect("raft mode"));
+        [&recovered, &replayed].map(|node| node.raft_mode().expect("raft mode"));
     assert_eq!(replayed.state(), recovered.state());
     assert_eq!(replayed.raft().log().last(), recovered.raft().log().last());
     // The last entries are not known to be committed, and come on top of the limit.

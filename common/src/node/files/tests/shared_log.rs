@@ -88,8 +88,9 @@ fn a_commit_may_have_several_records_of_a_protocol() {
     assert_eq!(found.causal_records, [written(1)]);
 }
 
-/// What is found of a commit of both protocols if only some of its sectors have survived, after
-/// others that were synced; and the number of its sectors.
+/// Saves `before` synced commits, then crashes while saving `records`, of which only the sectors in
+/// the bit mask `kept` survive. Returns the numbers of Raft and causal records found after a
+/// restart, and the number of unsynced sectors.
 fn crashed(before: u64, records: &[Record; 2], kept: u64) -> ((usize, usize), u32) {
     let mut storage = founded();
     for n in 1..=before {
@@ -235,7 +236,7 @@ fn d7_what_was_saved_anew_holds_up_nothing_where_it_was() {
     }
 }
 
-/// D7: after a start it is known again how far snapshots go.
+/// D7: a restarted node knows again which log frames its snapshots cover.
 #[test]
 fn d7_a_snapshot_on_the_disk_counts_after_a_start() {
     for kinds in [Kind::ALL, [Kind::Causal, Kind::Raft]] {

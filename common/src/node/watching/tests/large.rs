@@ -1,4 +1,5 @@
-//! Long histories and large ranges in raft mode. Growth is counted in looks, not timed.
+//! Long histories and large ranges in raft mode. The tests count the keys and versions that a
+//! request examines ("looks"), instead of timing it.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use crate::kv::state::State;
 use crate::work_counter;
 
 impl WatchTestNode {
-    /// Stores the keys from `prefix` + 00000 on, 50 at a revision.
+    /// Stores `count` keys, numbered from `prefix` + 00000 on, with 50 keys in each revision.
     fn fill(&mut self, prefix: &str, count: usize, value: &str) {
         let put = |n| format!(r#"{{"op":"put","key":"{prefix}{n:05}","value":"{value}"}}"#);
         for puts in (0..count).map(put).collect::<Vec<_>>().chunks(50) {
@@ -19,7 +20,7 @@ impl WatchTestNode {
         self.node.raft_mode().expect("it has a log").state()
     }
 
-    /// `None` if it was compacted.
+    /// Runs a scan, and returns its page, or `None` if its revision was compacted.
     fn scan(&mut self, fields: &str) -> Option<Page> {
         self.submit(&format!(r#"{{"op":"scan",{fields}}}"#));
         self.pages.pop().expect("it is answered at once")
@@ -31,7 +32,7 @@ impl WatchTestNode {
         self.step(Input::Tick);
     }
 
-    /// Returns how many there were.
+    /// Runs the node's background jobs, and returns their number.
     fn run_jobs(&mut self) -> usize {
         let count = self
             .node
@@ -44,7 +45,7 @@ impl WatchTestNode {
     }
 }
 
-/// `looks` gets a size, and then ten times that.
+/// Asserts that the work which `looks` counts less than doubles when `size` grows tenfold.
 fn assert_flat(size: usize, looks: impl Fn(&mut WatchTestNode, usize) -> usize) {
     let [small, large] =
         [size, 10 * size].map(|size| looks(&mut WatchTestNode::by(Mode::Raft), size));
@@ -59,7 +60,7 @@ fn a_read_of_the_past_does_not_pay_for_later_versions() {
         }
         work_counter::of(|| {
             let page = served.scan(r#""prefix":"k","revision":2"#).expect("it is kept");
-            assert_eq!(page.items.iter().map(|it| it.version).collect::<Vec<_>>(), [1; 10]);
+            assert_eq!(page.items.iter().map(|item| item.version).collect::<Vec<_>>(), [1; 10]);
         })
     });
 }
@@ -88,7 +89,7 @@ fn a_page_does_not_pay_for_the_rest_of_its_range() {
         served.put("k00400/new");
         served.scan(&format!(r#"{page},"sort":"mod","after":"k00001""#));
         work_counter::of(|| {
-            assert_eq!(served.scan(&page).and_then(|it| it.count), Some(keys as u64));
+            assert_eq!(served.scan(&page).and_then(|page| page.count), Some(keys as u64));
             for (order, next) in [(r#""descending":true"#, "k00300"), (r#""sort":"mod""#, "k00302")]
             {
                 let rest = served.scan(&format!(r#"{page},{order},"after":"k00301""#));
@@ -138,8 +139,8 @@ fn a_paused_watch_continues_after_a_compaction_but_a_new_one_does_not_begin() {
 #[test]
 fn a_list_under_way_outlasts_a_compaction_until_it_pauses() {
     let mut served = WatchTestNode::by(Mode::Raft);
-    for it in &["k1", "k2", "k3"] {
-        served.fill(it, 1, &"v".repeat(900_000));
+    for prefix in &["k1", "k2", "k3"] {
+        served.fill(prefix, 1, &"v".repeat(900_000));
     }
     assert!(served.scan(r#""prefix":"k""#).is_some_and(|page| page.cut));
     served.submit(r#"{"op":"delete","prefix":"k"}"#);
@@ -167,7 +168,7 @@ fn a_large_deletion_is_a_job_and_becomes_visible_at_once() {
         served.submit(deletion);
         served.put("k");
         let local = served.scan(r#""prefix":"k","limit":1,"read":"stale""#);
-        assert_eq!(local.map(|it| (it.count, it.revision)), Some((Some(100), Some(3))));
+        assert_eq!(local.map(|page| (page.count, page.revision)), Some((Some(100), Some(3))));
         served.submit(r#"{"op":"scan","prefix":"k"}"#);
         assert!(served.pages.is_empty(), "a linearizable read waits");
         assert_eq!(served.run_jobs(), 1);
