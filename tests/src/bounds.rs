@@ -1,8 +1,8 @@
 //! Generates requests of all kinds with boundary sizes and numbers: zero, one, the maximum, and one
 //! more where the type allows it.
 //!
-//! The simulator and the storm tests of real clusters both use them. Operations come from the
-//! protocol's own list, so none can be forgotten: an unknown one causes a panic.
+//! Both the simulator and the stress tests of real clusters use these requests. The operations come
+//! from the protocol's own list, so none can be forgotten: one without a generator causes a panic.
 
 mod accounts;
 mod keys;
@@ -36,21 +36,22 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Keys of a folder: few, so that requests meet.
 const KEYS: usize = 6;
 
-/// Draws requests.
+/// A generator of random requests whose sizes and numbers are at the protocol's limits.
 #[derive(Debug)]
 pub struct Bounds<'a> {
-    /// Decides.
+    /// The random generator that makes all choices.
     pub dice: &'a mut Dice,
-    /// What keys begin with.
+    /// The prefixes of the generated keys.
     pub folders: &'a [&'a str],
-    /// Who writes in causal mode.
+    /// The node ids that may appear in a request's causal context.
     pub nodes: &'a [NodeId],
-    /// A length for values that is drawn often.
+    /// A value size that is drawn often, besides the sizes at the limits.
     pub value_bytes: usize,
 }
 
 impl Bounds<'_> {
-    /// Any request.
+    /// Returns a call of a random operation, with a timeout and sometimes a request id or `once`
+    /// id.
     pub fn call(&mut self) -> Call {
         // Half of all are those with the most in them.
         let op = match self.dice.below(4) {
@@ -71,6 +72,7 @@ impl Bounds<'_> {
         Call { timeout, tag, once: once.flatten(), ..Call::new(request) }
     }
 
+    /// Returns a random request for the operation named `op`. Panics if `op` is unknown.
     pub fn request(&mut self, op: &str) -> Request {
         match op {
             "put" | "get" | "delete" | "list" | "incr" | "add" | "remove" | "conflicts"

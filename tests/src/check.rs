@@ -1,12 +1,13 @@
 //! The checkers: properties that must hold in every simulation and every script.
 //!
-//! A checker sees a node from outside: its inputs, its outputs, and its store afterwards. It knows
-//! neither the network nor the faults, and does not trust the node about anything that it can
-//! observe directly. Each file checks one property, and names its source and its counterpart in the
-//! specification. `spec/PROPERTIES.md` lists all guarantees and their checkers.
+//! A checker sees a node from outside: its inputs, its outputs, and its store after each commit.
+//! The checker knows neither the network nor the faults, and relies on the node's own reports only
+//! for what it can't observe directly. Each file checks one property, and names the property's
+//! source and its counterpart in the TLA+ specification. `spec/PROPERTIES.md` lists all guarantees
+//! and their checkers, and explains the numbered pitfalls that the files cite.
 //!
-//! [`Checks`] feeds the checkers of broadcast mode, and [`convergence`] checks a cluster that has
-//! become quiet. The two checkers in [`common::check`] see only the answers that clients got.
+//! [`Checks`] runs the checkers of broadcast mode, and [`convergence`] checks a cluster that has
+//! become idle. The two checkers in [`common::check`] see only the answers that clients got.
 
 mod answers;
 pub mod causal;
@@ -38,22 +39,22 @@ use common::node::Node;
 use common::observe::Event;
 use common::protocol::Outbox;
 
-/// One commit of one node.
+/// One commit of one node, as the checkers see it: a batch of inputs and their results.
 #[derive(Debug)]
 pub struct Batch<'a> {
-    /// Whose.
+    /// The id of the node that made the commit.
     pub node: NodeId,
-    /// What went in, in order.
+    /// The inputs that the node handled, in order.
     pub inputs: &'a [common::node::Input],
-    /// What came out.
+    /// The messages, answers and events that the commit produced.
     pub outbox: &'a Outbox<Node>,
-    /// The node afterwards.
+    /// The node after the commit.
     pub state: &'a Node,
     /// The node's store before the commit.
     pub before: &'a BTreeMap<Key, Entry>,
-    /// What is different in its store since then.
+    /// The keys whose entries the commit changed.
     pub changes: &'a [ChangedKey<'a>],
-    /// Whether it was ready before.
+    /// Whether the node was ready before the commit.
     pub was_ready: bool,
 }
 
@@ -79,13 +80,13 @@ impl Batch<'_> {
     }
 }
 
-/// A key whose entry is not what it was.
+/// A key whose entry a commit has changed.
 #[derive(Debug)]
 pub struct ChangedKey<'a> {
     pub key: &'a Key,
-    /// What it held.
+    /// The key's entry before the commit, if it had one.
     pub before: Option<&'a Entry>,
-    /// What it holds.
+    /// The key's entry after the commit, if it has one.
     pub after: Option<&'a Entry>,
 }
 
@@ -102,9 +103,9 @@ trait Check: fmt::Debug {
     fn on_crash(&mut self, _node: NodeId) {}
 }
 
-/// All checkers.
+/// The checkers of broadcast mode.
 ///
-/// Invariant: `nodes` has how each running node was after its last commit.
+/// Invariant: `nodes` holds the state of each running node after its last commit.
 #[derive(Debug)]
 pub struct Checks {
     checks: Vec<(&'static str, Box<dyn Check>)>,
@@ -119,17 +120,17 @@ struct LastNodeState {
     is_ready: bool,
 }
 
-/// What the run promises, which decides what it may show.
+/// Says whether a run may lose messages, and so whether the checkers tolerate missed writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Network {
-    /// No connection breaks and no message gets lost: nothing may be missed.
+    /// No connection breaks and no message is lost, so no node may miss a write.
     Lossless,
-    /// Anything may happen.
+    /// Connections may break, and messages may be lost.
     Lossy,
 }
 
 impl Checks {
-    /// Checkers that have seen nothing.
+    /// Creates the checkers for a new run.
     pub fn new(network: Network) -> Self {
         let checks: Vec<(&'static str, Box<dyn Check>)> = vec![
             ("nothing invented", Box::<invention::NothingInvented>::default()),
@@ -148,7 +149,7 @@ impl Checks {
         Self { checks, nodes: BTreeMap::new() }
     }
 
-    /// Adds the checkers that need right wall clocks on all nodes.
+    /// Adds the checkers that apply only if all nodes have correct wall clocks.
     #[must_use]
     pub fn with_right_clocks(mut self) -> Self {
         let check = Box::<restart::RestartUndoesNothing>::default();
@@ -156,11 +157,11 @@ impl Checks {
         self
     }
 
-    /// Shows a commit to all checkers.
+    /// Runs all checkers on one commit of `node`. `state` is the node after that commit.
     ///
     /// # Errors
     ///
-    /// The first violation.
+    /// Returns the first violated property.
     pub fn on_batch(
         &mut self,
         node: NodeId,
@@ -195,7 +196,7 @@ impl Checks {
         Ok(())
     }
 
-    /// The process of `node` has ended.
+    /// Tells the checkers that the process of `node` has ended, and lost its memory.
     pub fn on_crash(&mut self, node: NodeId) {
         self.nodes.remove(&node);
         for (_, check) in &mut self.checks {

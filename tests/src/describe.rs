@@ -1,4 +1,5 @@
-//! Describes events and messages as text, for the lines before a violation and for the scripts.
+//! Formats inputs, events, messages and answers as text, for the simulator's log and the output of
+//! scripts.
 
 mod causal;
 mod raft;
@@ -25,24 +26,25 @@ use common::value::Value;
 /// Values are cut to this for people; a seed tells the rest.
 const VALUE_BYTES_SHOWN: usize = 12;
 
-/// What people call the nodes.
+/// Maps node ids to readable names, and formats events and messages with those names.
 #[derive(Debug, Default, Clone)]
 pub struct Names {
     names: BTreeMap<NodeId, String>,
 }
 
 impl Names {
-    /// `id` is called `name`.
+    /// Registers `name` for the node `id`.
     pub fn insert(&mut self, id: NodeId, name: String) {
         self.names.insert(id, name);
     }
 
-    /// The name of a node, or its id.
+    /// Returns the name of the node `id`, or the id as text if it has no name.
     pub fn of(&self, id: NodeId) -> String {
         self.names.get(&id).cloned().unwrap_or_else(|| id.to_string())
     }
 
-    /// `5.n1`, and in a later start than the first `5.n1/2`.
+    /// Formats a version as clock and writer, such as `5.n1`. A write from the second start of n1
+    /// is shown as `5.n1/2`.
     pub fn version(&self, version: Version) -> String {
         let Version { clock, node, incarnation } = version;
         let node = self.of(node);
@@ -53,13 +55,13 @@ impl Names {
         }
     }
 
-    /// `value@5.n1`, or `deleted@5.n1`.
+    /// Formats an entry with its version, as `value@5.n1` or `deleted@5.n1`.
     pub fn entry(&self, entry: &Entry) -> String {
         let held = entry.value.as_ref().map_or("deleted".to_owned(), value);
         format!("{held}@{}", self.version(entry.version))
     }
 
-    /// What a node was given.
+    /// Describes an input of a node.
     pub fn input(&self, input: &common::node::Input) -> String {
         match input {
             Input::Start => "start".to_owned(),
@@ -110,7 +112,9 @@ impl Names {
             }
             Input::Reception(Reception::Wait) => "told to wait".to_owned(),
             Input::Reception(Reception::Removed) => "told that it was removed".to_owned(),
-            Input::Reception(Reception::Refused(it)) => format!("not taken in: {}", it.reason),
+            Input::Reception(Reception::Refused(refusal)) => {
+                format!("not taken in: {}", refusal.reason)
+            }
             Input::Removed => "removed, says a member".to_owned(),
             Input::Verified { node, outcome } => {
                 format!("{} answers at its address: {}", self.of(*node), outcome.is_ok())
@@ -118,7 +122,7 @@ impl Names {
         }
     }
 
-    /// What a node says to another.
+    /// Describes a message between nodes.
     pub fn message(&self, message: &Message) -> String {
         let message = match message {
             Message::Broadcast(message) => message,
@@ -188,7 +192,7 @@ impl Names {
         format!("{}={}", write.key, self.entry(&write.entry))
     }
 
-    /// What a node says that it did.
+    /// Describes an event that a node has reported.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the rest is Raft's")]
     pub fn event(&self, event: &Event) -> String {
         match event {
@@ -230,7 +234,7 @@ impl Names {
         }
     }
 
-    /// What a client hears.
+    /// Describes an answer to a client.
     pub fn answer(&self, answer: &Answer) -> String {
         match answer {
             Answer::Reply(_, Ok(reply)) => self.reply(reply),

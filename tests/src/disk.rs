@@ -5,7 +5,7 @@
 //! creating a file is durable on return, as [`Disk`] requires, and also makes all earlier removals
 //! durable. Until then, a crash may bring back the most recently removed files.
 //!
-//! Like the daemon's log writer, it can queue writes and syncs, and perform them later.
+//! Like the daemon's log writer, the disk can queue writes and syncs, and perform them later.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Read};
@@ -15,9 +15,9 @@ use common::storage::Disk;
 /// What a disk writes as a whole, or not at all.
 const SECTOR_BYTES: usize = 512;
 
-/// The disk of one host.
+/// The simulated disk of one host, held in memory.
 ///
-/// Invariant: `used` is what the files take.
+/// Invariant: `used` is the total size of the files.
 #[derive(Debug, Clone)]
 pub struct SimulatedDisk {
     files: BTreeMap<String, SimulatedFile>,
@@ -38,12 +38,12 @@ enum QueuedDiskWrite {
     Sync(String),
 }
 
-/// When an operation that changes something fails; the node can't tell the two apart.
+/// Whether a failing disk operation takes effect. The node gets the same error in both cases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DiskFailure {
-    /// Nothing has changed.
+    /// The operation fails before it has changed anything.
     Before,
-    /// All has changed.
+    /// The operation takes full effect, and then reports an error.
     After,
 }
 
@@ -69,13 +69,13 @@ impl Default for SimulatedDisk {
 }
 
 impl SimulatedDisk {
-    /// Whether there is no file.
+    /// Returns whether the disk has no files.
     pub fn is_empty(&self) -> bool {
         self.files.is_empty()
     }
 
-    /// The power fails: `keep` is asked for each sector and each removal that was not synced whether it
-    /// survives.
+    /// Simulates a power failure. `keep` is called for each unsynced sector and file removal, and
+    /// decides whether that change survives.
     pub fn crash(&mut self, mut keep: impl FnMut() -> bool) {
         while let Some((name, file)) = self.removed.pop()
             && !keep()
@@ -94,17 +94,18 @@ impl SimulatedDisk {
         }
     }
 
-    /// Whether writes and syncs wait for [`Self::work`]. Those that were waiting are lost.
+    /// Sets whether writes and syncs are queued until [`Self::work`] is called. Discards the
+    /// operations that are already queued.
     pub fn set_queueing(&mut self, is_queueing: bool) {
         self.is_queueing = is_queueing;
         self.queue.clear();
     }
 
-    /// Makes up to so many of the queued changes.
+    /// Performs up to `changes` of the queued writes and syncs.
     ///
     /// # Errors
     ///
-    /// One has failed.
+    /// Fails if an operation fails. The rest of the queue is then discarded.
     pub fn work(&mut self, changes: usize) -> io::Result<()> {
         for _ in 0..changes {
             let Some(queued) = self.queue.pop_front() else { break };
@@ -126,34 +127,36 @@ impl SimulatedDisk {
         if self.is_queueing { Ok(()) } else { self.work(1) }
     }
 
-    /// Loses all files.
+    /// Deletes all files, as if the disk had been replaced.
     pub fn wipe(&mut self) {
         self.files.clear();
         self.removed.clear();
         self.used = 0;
     }
 
-    /// Lets the next operation that changes something fail, and only that; or none.
+    /// Makes only the next modifying operation fail. `None` cancels a pending failure.
     pub fn set_failure(&mut self, failure: Option<DiskFailure>) {
         self.failure = failure.map(|failure| (0, failure));
     }
 
-    /// Lets one operation fail after so many that change something and succeed.
+    /// Makes one modifying operation fail, after `changes` others have succeeded.
     pub fn set_failure_after(&mut self, changes: u32, failure: DiskFailure) {
         self.failure = Some((changes, failure));
     }
 
-    /// How many bytes all files may take; files that take more already stay.
+    /// Limits the total size of the files to `bytes`. Existing files stay, even if they exceed the
+    /// limit.
     pub fn set_capacity(&mut self, bytes: u64) {
         self.capacity = bytes;
     }
 
-    /// Leaves space for so many bytes beside the files that there are.
+    /// Sets the capacity so that exactly `bytes` are free.
     pub fn leave_free(&mut self, bytes: u64) {
         self.capacity = self.used + bytes;
     }
 
-    /// Flips bits of a byte of a file, durably and behind the node's back.
+    /// Corrupts `file` by flipping `bits` in the byte at `offset`. The change is durable, and the
+    /// node is not notified.
     pub fn flip(&mut self, file: &str, offset: usize, bits: u8) {
         let file = self.files.get_mut(file).expect("the test names a file that there is");
         file.bytes[offset] ^= bits;

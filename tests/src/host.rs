@@ -19,7 +19,8 @@ use common::time::Time;
 use crate::disk::SimulatedDisk;
 use crate::host::jobs::BackgroundJobs;
 
-/// A place where a node can run. The node in it dies with its process; the disk stays.
+/// A simulated machine that runs one node. The node's memory is lost when its process ends; the
+/// disk stays.
 #[derive(Debug)]
 pub struct Host {
     name: NodeName,
@@ -56,7 +57,7 @@ struct NodeProcess {
     jobs: BackgroundJobs,
 }
 
-/// A key for each number.
+/// Returns a fake public key that is derived from `number`.
 pub fn key_of(number: u64) -> PublicKey {
     PublicKey(std::array::from_fn(|at| number.to_be_bytes()[at % 8]))
 }
@@ -72,14 +73,14 @@ fn bytes_of(input: &common::node::Input) -> usize {
     }
 }
 
-/// How nodes are set up: the daemon's flags.
+/// The settings of a simulated node, which correspond to the daemon's flags.
 #[derive(Debug, Clone, Copy)]
 pub struct Setup {
-    /// Heartbeats.
+    /// The heartbeat interval and election timeout.
     pub pace: HeartbeatTiming,
-    /// In which mode a cluster is founded.
+    /// The mode in which a new cluster is created.
     pub mode: Mode,
-    /// How many vote.
+    /// The number of voters, and how soon an absent voter is replaced.
     pub seating: Seating,
     /// See [`Config::snapshot_every`].
     pub snapshot_every: u64,
@@ -87,15 +88,15 @@ pub struct Setup {
     pub log_kept_bytes: usize,
     /// See [`Config::causal_log_bytes`].
     pub causal_log_bytes: usize,
-    /// Of a segment of the log.
+    /// The size of a log segment, in bytes.
     pub segment_bytes: u64,
     /// See [`Config::is_traced`].
     pub is_traced: bool,
-    /// The node's clients read their answers after one in so many commits.
+    /// Simulates slow clients: they read their watches only once in this many commits.
     pub reads_every: u32,
 }
 
-/// How often nodes say that they live, and when they are taken for dead.
+/// How often nodes send heartbeats, and how soon a silent node counts as failed.
 #[derive(Debug, Clone, Copy)]
 pub struct HeartbeatTiming {
     /// See [`Config::heartbeat_interval`].
@@ -104,12 +105,12 @@ pub struct HeartbeatTiming {
     pub election_timeout: Duration,
 }
 
-/// Why a process can't start.
+/// The reason why a host can't start its node.
 #[derive(Debug)]
 pub enum StartError {
-    /// There is no space for what it must write before.
+    /// The disk has no space for the files that the node must write at its start.
     Full,
-    /// What its disk has can't be read: a disk that only crashes makes no such thing.
+    /// The node can't recover from its files. Crashes alone must never cause this.
     Broken(String),
 }
 
@@ -134,7 +135,7 @@ impl StartError {
 }
 
 impl Host {
-    /// An empty one: nothing on disk, no process.
+    /// Creates a host with an empty disk and no running process.
     pub fn new(name: NodeName, address: String, setup: Setup) -> Self {
         let state = State::Down(SimulatedDisk::default());
         let id = NodeId(0);
@@ -155,13 +156,15 @@ impl Host {
         }
     }
 
-    /// This host with a zone, and with times for members that leave.
+    /// Sets the policy for the host's nodes, such as their zone and the timeouts for absent
+    /// members.
     #[must_use]
     pub fn with_policy(self, policy: Policy) -> Self {
         Self { policy, ..self }
     }
 
-    /// This host with a rule for the pairs of nodes that repair incrementally. By default, all do.
+    /// Sets the function that decides which pairs of nodes repair incrementally in broadcast mode.
+    /// By default, all pairs do.
     #[must_use]
     pub fn with_incremental_repair(
         self,
@@ -170,37 +173,37 @@ impl Host {
         Self { repairs_incrementally, ..self }
     }
 
-    /// Whether its nodes run with `--observer`.
+    /// Returns whether the host's nodes run with `--observer`.
     pub fn is_observer(&self) -> bool {
         self.policy.profile.voting.is_observer
     }
 
-    /// The host's name, which is that of every node that ever runs here.
+    /// Returns the host's name, which every node that runs on it uses.
     pub fn name(&self) -> &NodeName {
         &self.name
     }
 
-    /// Where peers dial it.
+    /// Returns the address at which peers dial this host.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// The next process is dialled there.
+    /// Changes the host's address. A node reads the address when it starts.
     pub fn move_to(&mut self, address: String) {
         self.address = address;
     }
 
-    /// Somebody sets its wall clock.
+    /// Sets the host's wall clock to run `ahead` of its default reading.
     pub fn set_wall(&mut self, ahead: Duration) {
         self.wall_ahead = ahead;
     }
 
-    /// The id of the node that runs here, or was the last to.
+    /// Returns the id of the node that is running on this host, or last ran on it.
     pub fn id(&self) -> NodeId {
         self.id
     }
 
-    /// The node, while the process is up.
+    /// Returns the node, or `None` while its process is down.
     pub fn node(&self) -> Option<&Node> {
         match &self.state {
             State::Up(process) => Some(&process.node),
@@ -208,21 +211,22 @@ impl Host {
         }
     }
 
-    /// Gives the running node its zone and its times for members that leave.
+    /// Sets the policy of the running node, such as its zone. A restart reverts to the host's
+    /// policy.
     pub fn set_policy(&mut self, policy: Policy) {
         if let State::Up(process) = &mut self.state {
             process.node.set_policy(policy);
         }
     }
 
-    /// What was sent at `clock` has come.
+    /// Advances the running node's Lamport clock for a message that was sent at `clock`.
     pub fn hear(&mut self, clock: u64) {
         if let State::Up(process) = &mut self.state {
             process.node.hear(clock);
         }
     }
 
-    /// Whether a restart would find something.
+    /// Returns whether the disk has any files from which a node could restart.
     pub fn has_record(&self) -> bool {
         !self.disk().is_empty()
     }
@@ -234,7 +238,7 @@ impl Host {
         }
     }
 
-    /// The disk, to do something to it.
+    /// Returns the host's disk, for example to inject a fault.
     pub fn disk_mut(&mut self) -> &mut SimulatedDisk {
         match &mut self.state {
             State::Up(process) => process.storage.disk_mut(),
@@ -242,8 +246,8 @@ impl Host {
         }
     }
 
-    /// Lets the first start found a cluster, as `distdbd --bootstrap` does. One without a log
-    /// begins at version 1, so that it can be finalized.
+    /// Makes the first start create a cluster, as `distdbd --bootstrap` does. A cluster without a
+    /// log begins at cluster version 1, so that tests can finalize an upgrade.
     pub fn bootstrap(&mut self, id: NodeId, cluster: ClusterId) {
         let broadcast = broadcast::Record::bootstrap(id, self.name.clone(), cluster);
         self.founding = Some(Identity { broadcast, mode: self.setup.mode, founder: true });
@@ -254,12 +258,12 @@ impl Host {
         self.founding = Some(Identity::bootstrap(id, self.name.clone(), cluster, self.setup.mode));
     }
 
-    /// Starts a process. Where nothing is on the disk it is a new node under the id `fresh`. No
-    /// two starts have the same `seed`.
+    /// Starts the node's process. On an empty disk, a new node starts with the id `fresh`, unless
+    /// the host was told to bootstrap. Each start needs a different `seed`.
     ///
     /// # Errors
     ///
-    /// [`StartError`]; there is no process then.
+    /// Fails if the disk is full or the node can't recover from it. The host then stays down.
     pub fn start(&mut self, fresh: NodeId, seed: u64) -> Result<(), StartError> {
         let State::Down(disk) = &self.state else { panic!("a host has one process") };
         let opened = Storage::scan(disk.clone(), &self.name, self.setup.segment_bytes);
@@ -301,8 +305,8 @@ impl Host {
         Ok(())
     }
 
-    /// Ends the process, and with it all that was in memory. What it has written stays, but is no
-    /// more durable than it was.
+    /// Kills the process, which loses its memory and its queued writes. Data that it has written
+    /// stays on the disk, but is not synced.
     pub fn end(&mut self) {
         if let State::Up(process) = &mut self.state {
             self.clock = process.node.clock();
@@ -312,34 +316,38 @@ impl Host {
         }
     }
 
-    /// Ends the process amid a sync: after so many of the queued changes of the disk.
+    /// Kills the process during a sync, after the disk has performed `changes` of its queued
+    /// operations.
     pub fn end_amid(&mut self, changes: usize) {
         let _ = self.disk_mut().work(changes); // A failure ends it a little earlier.
         self.end();
     }
 
-    /// Cuts the power: `keep` is asked for each sector that was not synced whether it survives.
+    /// Kills the process by a power failure. `keep` decides for each unsynced change whether it
+    /// survives.
     pub fn cut_power(&mut self, keep: impl FnMut() -> bool) {
         self.end();
         self.disk_mut().crash(keep);
     }
 
-    /// Loses the data directory.
+    /// Deletes the data directory, so that the next start is that of a new node.
     pub fn wipe(&mut self) {
         self.founding = None;
         self.disk_mut().wipe();
     }
 
-    /// The client of this connection reads nothing, so its watches do not catch up.
+    /// Makes the client on `connection` stop reading, so that its watches don't catch up. `None`
+    /// lets all clients read again.
     pub fn set_stalled_client(&mut self, connection: Option<u64>) {
         self.stalled_client = connection;
     }
 
-    /// [`Self::submit`] with a disk whose syncs take no time. Returns all that leaves the node.
+    /// Like [`Self::submit`], but completes all disk syncs at once. Returns everything that the
+    /// node sends.
     ///
     /// # Errors
     ///
-    /// The disk has failed. The process must end, and nothing has left it.
+    /// Fails if the disk has failed. The caller must then end the process, which has sent nothing.
     pub fn submit_and_sync(
         &mut self,
         now: Time,
@@ -356,16 +364,16 @@ impl Host {
         Ok(outbox)
     }
 
-    /// Steps the node through `inputs`, as the daemon does with all that has arrived. The records
-    /// that it returns are on the disk after [`SimulatedDisk::work`].
+    /// Passes `inputs` to the node as one batch, as the daemon's event loop does. The returned
+    /// records reach the disk when [`SimulatedDisk::work`] is called.
     ///
     /// # Errors
     ///
-    /// The disk has failed. The process must end, and nothing has left it.
+    /// Fails if the disk has failed. The caller must then end the process, which has sent nothing.
     ///
     /// # Panics
     ///
-    /// A node that has a log took something for which there is no space.
+    /// Panics if a node with a log has accepted an input for which its disk has no space.
     pub fn submit(
         &mut self,
         now: Time,
@@ -382,13 +390,14 @@ impl Host {
         outcome.map(|submitted| (submitted, copying.records))
     }
 
-    /// Lets the node's long work run beside its steps.
+    /// Starts the node's pending background jobs, each of which takes up to `longest`.
     pub fn take_jobs(&mut self, now: Time, longest: Duration) {
         let NodeProcess { node, jobs, .. } = self.process();
         jobs.take_from(node, now, longest);
     }
 
-    /// When the node has a timer, or a job ends.
+    /// Returns the time of the node's next timer or the end of a background job, whichever is
+    /// first.
     pub fn deadline(&self) -> Option<Time> {
         let State::Up(process) = &self.state else { return None };
         process.node.deadline().into_iter().chain(process.jobs.deadline()).min()
@@ -424,7 +433,7 @@ impl Host {
             }
         }
         if clients_read {
-            for connection in node.catching_up().filter(|it| Some(*it) != stalled) {
+            for connection in node.catching_up().filter(|connection| Some(*connection) != stalled) {
                 node.step(now, Input::Room { connection }, &mut effects);
             }
         }

@@ -1,6 +1,6 @@
 //! The test kit of distdb.
 //!
-//! It tests the same core in four ways:
+//! It tests the protocol code of `common` in four ways:
 //!
 //! - [`sim`] runs thousands of whole clusters in virtual time, with faults drawn from a seed. Any
 //!   failure can be replayed from its seed.
@@ -10,10 +10,10 @@
 //! - [`cluster`] starts real daemons on this machine, and kills, pauses and partitions them;
 //!   [`soak`] combines all faults in a long run; [`etcd`] compares distdb with a real etcd.
 //!
-//! The drivers do not decide what is correct. [`check`] verifies the inputs and outputs of nodes,
-//! in both simulations and scripts. [`common::check`] verifies a [`common::history`] of client
-//! answers, so it also works for real clusters. Simulations and scripts drive a [`host`]: a node
-//! with its [`disk`]. [`describe`] formats what happened as text.
+//! Running nodes and checking them are separate jobs. In simulations and scripts, [`check`]
+//! verifies the inputs and outputs of the nodes. [`common::check`] verifies a [`common::history`]
+//! of client answers, so it also works for real clusters. Simulations and scripts drive a [`host`]:
+//! a node with its simulated [`disk`]. [`describe`] formats what happened as text.
 
 pub mod bounds;
 pub mod check;

@@ -1,6 +1,8 @@
-//! A naive reference model of the state: plain maps, and a full copy of the keys for each revision.
-//! Changes are computed by comparing two copies. The keys of a lease and the holders of a lock are
-//! found by searching.
+//! A naive reference model of raft mode's state machine, against which tests compare the real one.
+//!
+//! The model uses plain maps, and keeps a full copy of the keys for each revision. It computes
+//! changes by comparing two copies, and finds the keys of a lease and the holders of a lock by
+//! searching.
 
 mod commands;
 mod leases;
@@ -31,7 +33,7 @@ type Keys = BTreeMap<Key, Item>;
 
 type ModelOutcome = Result<Outcome, Refused>;
 
-/// A change of a key.
+/// A change of one key in the model's history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ModelEvent {
     pub revision: u64,
@@ -43,6 +45,7 @@ pub struct ModelEvent {
     pub after: Option<Item>,
 }
 
+/// A lease in the model. It expires when the log's clock reaches `ends_ms`.
 #[derive(Debug, Clone)]
 pub struct ModelLease {
     pub ttl_ms: u64,
@@ -50,16 +53,18 @@ pub struct ModelLease {
     is_own: bool,
 }
 
+/// The reference implementation of raft mode's state machine.
 #[derive(Debug, Clone)]
 pub struct Model {
     pub keys: Keys,
-    /// What there was at each revision, from 1 on.
+    /// A copy of all keys for each revision, starting with revision 1.
     pub states: Vec<Arc<Keys>>,
     pub events: Vec<ModelEvent>,
     pub leases: BTreeMap<LeaseId, ModelLease>,
-    /// Claims in the order they came.
+    /// For each lock, the requests that hold or await it, with their tokens, in order of arrival.
     pub claims: BTreeMap<Key, Vec<(u64, Claim)>>,
-    /// Tokens whose holder has, or had last, what it claimed.
+    /// For each lock, the fencing tokens that are valid: those of its current or most recent
+    /// holders.
     pub valid: BTreeMap<Key, BTreeSet<u64>>,
     pub once: BTreeMap<OnceId, (Bytes, Outcome, u64)>,
     tags: BTreeMap<Tag, (Bytes, Outcome)>,
@@ -68,7 +73,7 @@ pub struct Model {
     pub modes: ModeTable,
     pub floor: u64,
     pub log_ms: u64,
-    /// Of the command that is being done.
+    /// The log index of the command that is being applied.
     pub index: u64,
     pub author: Author,
     turns: Vec<GrantEvent>,
@@ -97,10 +102,12 @@ impl Default for Model {
 }
 
 impl Model {
+    /// Returns the current revision.
     pub fn revision(&self) -> u64 {
         self.states.len() as u64
     }
 
+    /// Applies the log entry at `index`, and returns what the real state machine should return.
     pub fn apply(&mut self, index: u64, stamp: Stamp, payload: &[u8]) -> Applied {
         self.log_ms = self.log_ms.max(stamp.log_ms);
         self.index = index;
@@ -229,6 +236,7 @@ impl Model {
         self.claims.iter().map(|(name, claims)| (name.clone(), of(claims))).collect()
     }
 
+    /// Returns the tokens of the current holders of the lock `name`.
     pub fn holders_of(&self, name: &Key) -> BTreeSet<u64> {
         self.holders().remove(name).unwrap_or_default()
     }
@@ -375,7 +383,8 @@ impl Model {
     }
 }
 
-/// What was done, whoever was told first of their turn.
+/// Sorts the lock grants in `applied` by name and token, so that two results compare equal whatever
+/// the order of their grants.
 pub fn in_order(mut applied: Applied) -> Applied {
     applied.turns.sort_by(|one, next| (&one.name, one.token).cmp(&(&next.name, next.token)));
     applied

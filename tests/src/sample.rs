@@ -1,4 +1,4 @@
-//! Selects how much of a random test runs.
+//! Selects which seeds a randomized test runs.
 //!
 //! A number in `TEST_PART` selects a tenth of each test's seeds; `.cargo/config.toml` has the
 //! default. With `TEST_PART=all`, all seeds run. `TEST_SEEDS=N` runs seeds 1 to N.
@@ -7,7 +7,8 @@ use std::ops::Range;
 
 const PARTS: u64 = 10;
 
-/// The seeds to play of a test that has `count` in all. A test names the seed that fails.
+/// Returns the seeds to run for a test that has `count` seeds in all, as selected by `TEST_PART`
+/// and `TEST_SEEDS`. The test should print the seed that fails.
 pub fn seeds(count: u64) -> Range<u64> {
     match (number("TEST_SEEDS"), number("TEST_PART")) {
         (Some(count), _) => 1..count + 1,

@@ -13,8 +13,8 @@
 //! n1 = ok, revision 1, sent to 2       what it answered
 //! ```
 //!
-//! That is the format of `tests/scripts/broadcast`. [`durable`] describes the one for raft and
-//! causal mode.
+//! This example has the format of `tests/scripts/broadcast`. [`durable`] describes the format for
+//! raft and causal mode.
 //!
 //! After an intended change of behaviour, regenerate the scripts with `UPDATE_GOLDENFILES=1 cargo
 //! test -p tests --test all scripts::`, and review the diff.
@@ -36,100 +36,103 @@ use common::value::Value;
 
 use harness::BroadcastHarness;
 
-/// What a script can say.
+/// A command in a script for broadcast mode.
 #[derive(Debug, goldenscript::Command)]
 pub enum Command {
-    /// `cluster n1 n2 n3`: the first bootstraps, the others join; then all are ready and linked.
+    /// `cluster n1 n2 n3`: bootstraps the first node, joins the others, and waits until all are
+    /// connected and ready.
     Cluster(Vec<String>),
     /// `bootstrap n1`: starts the first node of a new cluster.
     Bootstrap(String),
-    /// `start n2`: starts a process; without a record it has yet to join.
+    /// `start n2`: starts a process. With an empty disk, the node has yet to join.
     Start(String),
-    /// `crash n1`: ends the process. What it has sent is still on its way.
+    /// `crash n1`: ends the process. The messages that it has sent stay in flight.
     Crash(String),
-    /// `wipe n1`: loses the data directory of a node that is down.
+    /// `wipe n1`: deletes the data directory of a node that is down.
     Wipe(String),
-    /// `connect n1 n2`: shakes hands, and tells both.
+    /// `connect n1 n2`: performs the handshake, and notifies both nodes of the connection.
     Connect(String, String),
-    /// `disconnect n1 n2`: breaks the connection, with what is on its way, and tells both.
+    /// `disconnect n1 n2`: breaks the connection, drops its messages in flight, and notifies both
+    /// nodes.
     Disconnect(String, String),
-    /// `deliver n1 n2 3`: what n1 has sent first arrives at n2; `all` or a number for more.
+    /// `deliver n1 n2 3`: delivers the oldest messages in flight from n1 to n2.
     Deliver {
-        /// Who sent it.
+        /// The sender.
         from: String,
-        /// Whom it reaches.
+        /// The receiver.
         to: String,
-        /// How much of it.
+        /// The number of messages, or `all`. The default is one.
         count: Option<String>,
     },
-    /// `drop n1 n2`: what n1 has sent first is lost.
+    /// `drop n1 n2`: loses the oldest message in flight from n1 to n2.
     Drop(String, String),
-    /// `copy n1 n2`: of what n1 has sent first, a copy is made that will come late.
+    /// `copy n1 n2`: copies the oldest message in flight from n1 to n2, for `late` to deliver.
     Copy(String, String),
-    /// `late n1 n2`: the copies arrive.
+    /// `late n1 n2`: delivers the messages that `copy` has kept.
     Late(String, String),
-    /// `settle`: all arrives, and what is sent upon it. Tells no messages.
+    /// `settle`: delivers messages until none is in flight. The output omits the messages.
     Settle,
-    /// `advance 300`: milliseconds pass, and nodes are ticked when they want to be. Nothing arrives.
+    /// `advance 300`: lets 300 ms pass, and fires the nodes' timers. No message is delivered.
     Advance(u64),
-    /// `live 300`: milliseconds pass, and all arrives at once.
+    /// `live 300`: lets 300 ms pass, and delivers every message at once.
     Live(u64),
-    /// `put n1 key value`.
+    /// `put n1 key value`: writes a key at n1.
     Put(String, String, String),
-    /// `delete n1 key`, or `delete n1 prefix=a/`.
+    /// `delete n1 key` or `delete n1 prefix=a/`: deletes a key, or all keys with a prefix.
     Delete {
-        /// Where.
+        /// The node that gets the request.
         node: String,
-        /// What.
+        /// The key to delete.
         key: Option<String>,
-        /// Or all of these.
+        /// The prefix of the keys to delete, if no key is given.
         #[arg(key)]
         prefix: Option<String>,
     },
-    /// `get n1 key`.
+    /// `get n1 key`: reads a key at n1.
     Get(String, String),
-    /// `list n1`, or `list n1 a/`.
+    /// `list n1` or `list n1 a/`: lists all keys at n1, or those with a prefix.
     List(String, Option<String>),
-    /// `watch n1 prefix=a/`.
+    /// `watch n1 prefix=a/`: begins a watch at n1.
     Watch {
-        /// Where.
+        /// The node that gets the request.
         node: String,
         /// The prefix of the watched keys.
         #[arg(key)]
         prefix: Option<String>,
     },
-    /// `wait n1 "key a"`.
+    /// `wait n1 "key a"`: waits at n1 for a condition.
     Wait(String, String),
-    /// `sync n1`.
+    /// `sync n1`: makes n1 fetch its peers' keys.
     Sync(String),
-    /// `remove n1 n3`: at n1.
+    /// `remove n1 n3`: asks n1 to remove the member n3.
     Remove(String, String),
-    /// `finalize n1`: raises the version. The clusters of scripts begin at 1, as after an upgrade.
+    /// `finalize n1`: raises the cluster version. A script's cluster begins at version 1, as if its
+    /// nodes had just been upgraded.
     Finalize(String),
-    /// `status n1`.
+    /// `status n1`: requests the status of n1.
     Status(String),
-    /// `members n1`: with their ids.
+    /// `members n1`: shows the members that n1 knows, with their ids.
     Members(String),
-    /// `fill n1 keys=30 bytes=20000`: puts many keys, and tells nothing but how many.
+    /// `fill n1 keys=30 bytes=20000`: writes many keys, and shows only their number and size.
     Fill {
-        /// Where.
+        /// The node that gets the request.
         node: String,
-        /// How many.
+        /// The number of keys.
         #[arg(key)]
         keys: usize,
-        /// How long each value is.
+        /// The size of each value, in bytes.
         #[arg(key)]
         bytes: usize,
     },
-    /// `store n1`: all entries, deletions included.
+    /// `store n1`: shows all entries of n1, including tombstones.
     Store(String),
-    /// `compare`: whether all stores are equal.
+    /// `compare`: shows whether the stores of all running nodes are equal.
     Compare,
-    /// `flight`: what is on its way.
+    /// `flight`: shows the messages in flight.
     Flight,
 }
 
-/// Runs scripts. Each has its own stage.
+/// Runs one script for broadcast mode, with its own hosts and network.
 #[derive(Debug, Default)]
 pub struct Runner {
     harness: BroadcastHarness,

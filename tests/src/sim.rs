@@ -1,8 +1,8 @@
 //! The deterministic simulator: it runs whole clusters in virtual time, from one seed.
 //!
-//! The nodes run the same code as `distdbd`, on simulated machines. A run is one loop over an
-//! agenda of timed events, each of which may schedule more. Nothing else advances time, and one
-//! random stream makes all choices, so a seed gives the same run on every machine. A run has three
+//! The nodes run the same code as `distdbd`, on simulated machines. A run is one loop over a queue
+//! of timed events, each of which may schedule more. Nothing else advances time, and one random
+//! generator makes all choices, so a seed gives the same run on every machine. A run has three
 //! phases.
 //!
 //! 1. **Chaos.** Machines start, one after another or at once; the first has bootstrapped the
@@ -26,9 +26,10 @@
 //!                    └── connect.rs ◀── network.rs: delay, loss ◀─┘
 //! ```
 //!
-//! A machine models the real daemon: inputs that arrive while the node is busy go into one commit,
-//! and only committed effects leave. Two nodes have one connection, which the smaller id dials.
-//! Every closed connection causes a `PeerDown`, whichever side closed it.
+//! A simulated machine behaves like the real daemon: inputs that arrive while the node is busy go
+//! into one commit, and messages and answers are sent only after their commit. Each pair of nodes
+//! has one connection, which the node with the smaller id dials. Every closed connection causes a
+//! `PeerDown`, whichever side closed it.
 //!
 //! # Not done
 //!
@@ -81,24 +82,25 @@ use recorder::Recording;
 use statistics::Statistics;
 use world::World;
 
-/// What came of a run.
+/// The result of simulating one seed.
 #[derive(Debug)]
 pub struct Outcome {
-    /// What the seed brought.
+    /// The settings and faults that the seed selected.
     pub profile: Profile,
-    /// What happened.
+    /// The counts of requests, faults and other events.
     pub statistics: Statistics,
-    /// What should not have.
+    /// The first violated property, or `None` if the run passed.
     pub violation: Option<Violation>,
-    /// A hash of all that happened, if it was recorded.
+    /// A hash of `lines`, to check that the run is deterministic. `None` unless the run used
+    /// [`Recording::Everything`].
     pub hash: Option<u64>,
-    /// All that happened in words, if it was recorded.
+    /// A readable log of the run. Empty unless the run used [`Recording::Everything`].
     pub lines: Vec<String>,
-    /// What the nodes observed, if that was.
+    /// The nodes' events, for trace validation. Empty unless the run used [`Recording::Trace`].
     pub trace: Vec<Line>,
 }
 
-/// Runs a seed.
+/// Simulates the run that `seed` determines, for a cluster in the mode `lab`.
 pub fn run(lab: Lab, seed: u64, recording: Recording) -> Outcome {
     let mut world = World::new(lab, seed, recording);
     let profile = world.profile.clone();

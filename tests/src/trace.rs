@@ -8,10 +8,10 @@
 //!                                       a record a step                     the step that is not
 //! ```
 //!
-//! Each mode has a converter that turns events into steps of its specification. It maps ids to
-//! short names and keys to numbers, and looks ahead for facts that the specification needs at once,
-//! such as which messages are ever received and which nodes crashed. Only TLC decides whether a
-//! step is allowed.
+//! Each mode has a converter that turns events into steps of its TLA+ specification. The converter
+//! maps ids to short names and keys to numbers. It also looks ahead for facts that the
+//! specification needs early, such as which messages are ever received and which nodes crashed.
+//! Only the model checker, TLC, decides whether a step is allowed.
 
 mod broadcast;
 mod causal;
@@ -33,14 +33,14 @@ use crate::sim::lab::Lab;
 
 pub use corrupted::Corrupted;
 
-/// A line of a trace; see [`observe::Line`].
+/// One event in a trace file, parsed from the JSON of an [`observe::Line`].
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 pub struct Line {
-    /// The protocol whose event it is.
+    /// The mode that the event belongs to: 1 for broadcast, 2 for causal and 3 for raft.
     pub lab: u64,
     /// The node's Lamport clock.
     pub lc: u64,
-    /// The count of the process's lines.
+    /// The sequence number of this line among those of its process.
     pub seq: u64,
     /// The node's name.
     pub node: String,
@@ -49,22 +49,22 @@ pub struct Line {
     pub id: Value,
     /// The event's name.
     pub ev: String,
-    /// What belongs to the event.
+    /// The event's own fields.
     #[serde(flatten)]
     pub fields: Map<String, Value>,
 }
 
-/// What TLC is asked to allow.
+/// A trace converted to steps of a TLA+ specification, for the model checker TLC to validate.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Behaviour {
-    /// What holds for all steps: the nodes, the keys.
+    /// The constants of the behaviour, such as its nodes and keys.
     pub header: Map<String, Value>,
-    /// A record for each step. A member `ev` is the action's name.
+    /// One JSON object for each step. Its field `ev` names the specification's action.
     pub steps: Vec<Value>,
 }
 
 impl Line {
-    /// What a node has observed.
+    /// Builds the line that a daemon would write for the event `observed` of `node`.
     pub fn of(
         node: (&NodeName, NodeId),
         seq: u64,
@@ -77,19 +77,20 @@ impl Line {
     }
 }
 
-/// Sorts lines such that none comes before what caused it. Those of a node must be in its order.
+/// Sorts the lines of several nodes by Lamport clock, so that each cause precedes its effects. The
+/// lines of each node must already be in order.
 pub fn merge(mut lines: Vec<Line>) -> Vec<Line> {
     lines.sort_by(|one, other| (one.lc, &one.node).cmp(&(other.lc, &other.node)));
     lines
 }
 
-/// All lines of the traces in `folder`: files whose names end with `.ndjson`, one for each node; or
-/// of a file that has the lines of all. A last line that is not whole, of a process that was killed,
-/// is left out.
+/// Reads and [merges](merge) the `.ndjson` trace files in `folder`, one for each node. `folder` may
+/// also be a single file with the lines of all nodes. An incomplete last line, as a killed process
+/// leaves it, is ignored.
 ///
 /// # Errors
 ///
-/// A file can't be read, or has something else.
+/// Fails if a file can't be read, or contains a line that is not a trace event.
 pub fn read(folder: &Path) -> io::Result<Vec<Line>> {
     let mut files = Vec::new();
     if folder.is_file() {
@@ -113,11 +114,11 @@ pub fn read(folder: &Path) -> io::Result<Vec<Line>> {
     Ok(merge(lines))
 }
 
-/// What the lab's specification must allow, if these merged lines are a trace of it.
+/// Converts merged trace lines into the steps that the specification of `lab` must allow.
 ///
 /// # Errors
 ///
-/// Events that make no sense one after another.
+/// Fails if an event is malformed, or inconsistent with the events before it.
 pub fn behaviour(lab: Lab, lines: &[Line]) -> Result<Behaviour, String> {
     match lab {
         Lab::Broadcast => broadcast::behaviour(lines),
@@ -126,8 +127,8 @@ pub fn behaviour(lab: Lab, lines: &[Line]) -> Result<Behaviour, String> {
     }
 }
 
-/// The ways in which one line of a trace can be wrong; the lab's specification must allow none of
-/// them, or its check checks nothing.
+/// Returns copies of a trace, each with one falsified line. The specification of `lab` must reject
+/// them all, which shows that the validation can detect errors.
 pub fn corruptions(lab: Lab, lines: &[Line]) -> Vec<Corrupted> {
     match lab {
         Lab::Broadcast => broadcast::corruptions(lines),

@@ -1,4 +1,4 @@
-//! Requests about the users and roles of etcd's clients.
+//! Generates requests at the size limits for etcd users and roles.
 
 use common::ops::etcd_auth::{AuthChange, AuthQuery, AuthQuestion, Binary, NAME_BYTES_MAX};
 use common::ops::etcd_auth::{EtcdAccess, EtcdPermission};

@@ -1,4 +1,4 @@
-//! Key operations that all modes support.
+//! Generates requests at the size limits for the basic operations on keys.
 
 use common::clock::COUNTER_MAX;
 use common::clock::context::Context;

@@ -1,4 +1,4 @@
-//! Operations that only raft mode supports.
+//! Generates requests at the size limits for operations that only raft mode supports.
 
 use common::identity::LeaseId;
 use common::key::Key;

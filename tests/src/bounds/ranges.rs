@@ -1,4 +1,4 @@
-//! Operations on ranges, and general transactions.
+//! Generates requests at the size limits for key ranges and nested transactions.
 
 use common::ops::compare::{Relation, Target};
 use common::ops::fenced::{FencedTransaction, KeyCount};

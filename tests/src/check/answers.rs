@@ -1,5 +1,6 @@
-//! Answered once: each request gets exactly one final answer, and nothing is sent for an id that is
-//! not open. A request that does not wait for something is answered in the commit that received it.
+//! Answered once: each request gets exactly one final answer, and nothing is sent for a request id
+//! that is not open. A request other than a watch, a wait or a sync is answered in the commit that
+//! received it.
 //!
 //! Source: pitfalls P12, P13. Not in the specification, which has no clients that wait.
 

@@ -1,8 +1,9 @@
 //! The checkers of causal mode.
 //!
 //! Each file checks one property, and names its source. The checkers follow each node's disk step
-//! by step, and keep a `ledger` of every write that was ever durable, with its causal past. So they
-//! can compute any key's versions for any clock, without relying on messages.
+//! by step, and keep a `ledger` of every write that was ever durable, with the writes that it
+//! depends on. So they can compute any key's versions at any vector clock, without relying on
+//! messages.
 
 mod answers;
 mod buffers;
@@ -27,7 +28,7 @@ use ledger::WriteLedger;
 use origins::WriteOriginsCheck;
 use replicas::ReplicasCheck;
 
-/// All checkers.
+/// The checkers of causal mode.
 #[derive(Debug)]
 pub struct CausalChecks {
     ledger: WriteLedger,
@@ -38,7 +39,8 @@ pub struct CausalChecks {
 }
 
 impl CausalChecks {
-    /// Checkers that have seen nothing, of nodes whose logs are bounded so.
+    /// Creates the checkers for a new run, in which each node's causal log may hold up to
+    /// `log_bytes_max` bytes.
     pub fn new(log_bytes_max: usize) -> Self {
         Self {
             ledger: WriteLedger::default(),
@@ -49,21 +51,22 @@ impl CausalChecks {
         }
     }
 
-    /// A process has started from what its disk had.
+    /// Checks that a node which has just started recovered exactly the writes on its disk.
     ///
     /// # Errors
     ///
-    /// The first violation.
+    /// Returns the first violated property.
     pub fn on_start(&mut self, node: NodeId, state: &Node) -> Result<(), Violation> {
         let Some(causal) = state.causal() else { return Ok(()) };
         named("durable", self.replicas.on_start(node, &mut self.ledger, causal))
     }
 
-    /// A round is done: `records` are on their way to the disk, and `outbox` is about to leave.
+    /// Checks one round of a node's event loop, after which `records` are being synced and `outbox`
+    /// is about to be sent.
     ///
     /// # Errors
     ///
-    /// The first violation.
+    /// Returns the first violated property.
     pub fn on_round(
         &mut self,
         node: NodeId,
@@ -91,11 +94,11 @@ impl CausalChecks {
         named("no alarm", judge_events(outbox.events()))
     }
 
-    /// The disk of `node` has the records of its last group.
+    /// Checks the records of the last group of `node`, which have just been synced to its disk.
     ///
     /// # Errors
     ///
-    /// The first violation.
+    /// Returns the first violated property.
     pub fn on_synced(&mut self, node: NodeId) -> Result<(), Violation> {
         self.answers.on_synced(node);
         let progress = self.replicas.on_synced(node, &mut self.ledger);
@@ -106,12 +109,12 @@ impl CausalChecks {
         Ok(())
     }
 
-    /// The process of `node` has ended.
+    /// Tells the checkers that the process of `node` has ended, and lost its open requests.
     pub fn on_crash(&mut self, node: NodeId) {
         self.answers.forget(node);
     }
 
-    /// All that the disks of these nodes have, together.
+    /// Returns the vector clock of all writes that are durable on at least one of `nodes`.
     pub fn clock_of_all(&self, nodes: impl Iterator<Item = NodeId>) -> VectorClock {
         let mut all = VectorClock::default();
         for node in nodes {
@@ -120,7 +123,7 @@ impl CausalChecks {
         all
     }
 
-    /// Each write that `clock` lacks, with all nodes that have ever had it on their disks.
+    /// Returns each write that `clock` lacks, with all nodes that have ever had it on their disks.
     pub fn holders_of_writes_beyond(&self, clock: &VectorClock) -> BTreeMap<Dot, Vec<NodeId>> {
         let mut holders: BTreeMap<Dot, Vec<NodeId>> = BTreeMap::new();
         for holder in self.replicas.nodes() {
@@ -133,11 +136,11 @@ impl CausalChecks {
         holders
     }
 
-    /// Judges a cluster that has come to rest.
+    /// Checks that each node of an idle cluster has exactly the versions that its clock implies.
     ///
     /// # Errors
     ///
-    /// The first violation.
+    /// Returns the first violated property.
     pub fn judge<'a>(&self, nodes: impl Iterator<Item = &'a Node>) -> Result<(), Violation> {
         for node in nodes {
             if let Some(causal) = node.causal() {

@@ -1,17 +1,18 @@
 //! Convergence: nodes that have received the same writes hold the same state, entry by entry.
 //!
-//! Source: Lab 1; pitfalls S1, S7. TLA+: `QuiescentConverged`, `Convergence`. Unlike the other
-//! properties it applies to a quiet cluster, and the driver decides when to check it.
+//! Source: broadcast mode (lab 1); pitfalls S1, S7. TLA+: `QuiescentConverged`, `Convergence`.
+//! Unlike the other properties, this one holds only in an idle cluster, so the simulator or script
+//! decides when to check it.
 
 use common::node::Node;
 
 use common::check::Violation;
 
-/// Judges whether all `nodes` hold the same.
+/// Checks that all `nodes`, each given with its name, have the same entries in broadcast mode.
 ///
 /// # Errors
 ///
-/// The first difference between two of them.
+/// Returns the first difference between two nodes.
 pub fn check<'a>(mut nodes: impl Iterator<Item = (&'a str, &'a Node)>) -> Result<(), Violation> {
     let Some((first_name, first)) = nodes.next() else {
         return Ok(());

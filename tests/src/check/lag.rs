@@ -54,7 +54,10 @@ impl Check for LagCheck {
             }
             self.follow(batch.node, event)?;
         }
-        let is_repairing = |envelope: &Envelope<Message>| matches!(&envelope.message, Message::Broadcast(Compare(_, it)) if it.is_repairing);
+        let is_repairing = |envelope: &Envelope<Message>| {
+            let Message::Broadcast(Compare(_, report)) = &envelope.message else { return false };
+            report.is_repairing
+        };
         if self.network == Network::Lossless && batch.outbox.messages.iter().any(is_repairing) {
             return Err("it repairs its copy, and nothing was lost".to_owned());
         }

@@ -23,7 +23,7 @@ impl Check for MonotoneCheck {
         for changed in batch.changes {
             let before = changed.before.map(|entry| entry.version);
             let after = changed.after.map(|entry| entry.version);
-            let is_dropped = before.is_some_and(|it| batch.has_dropped(changed.key, it));
+            let is_dropped = before.is_some_and(|version| batch.has_dropped(changed.key, version));
             if after <= before && !batch.may_forget() && !is_dropped {
                 return Err(format!("{} went from {before:?} to {after:?}", changed.key));
             }

@@ -1,8 +1,8 @@
 //! The checkers of raft mode.
 //!
 //! Each file checks one property, and names its source. The checkers see each node's state after
-//! each round, and the clients' requests and answers. They also keep the `ledger`: every entry that
-//! was ever committed, with an independent copy of the resulting state.
+//! each round of its event loop, and the clients' requests and answers. They also keep the
+//! `ledger`: every entry that was ever committed, with an independent copy of the resulting state.
 
 mod answers;
 pub mod clients;
@@ -38,7 +38,7 @@ use persistence::PersistenceCheck;
 use streams::WatchStreamsCheck;
 use watches::WatchSegment;
 
-/// All checkers.
+/// The checkers of raft mode.
 #[derive(Debug)]
 pub struct RaftChecks {
     ledger: CommittedLedger,
@@ -50,7 +50,7 @@ pub struct RaftChecks {
 }
 
 impl RaftChecks {
-    /// Checkers that have seen nothing of a cluster that was founded in that mode.
+    /// Creates the checkers for a new cluster that is created in `mode`.
     pub fn new(mode: Mode) -> Self {
         Self {
             ledger: CommittedLedger::new(mode),
@@ -62,33 +62,35 @@ impl RaftChecks {
         }
     }
 
-    /// The state is held against the plain model as well: that takes many times as long.
+    /// Also compares each command's result with the [reference model](crate::model). This makes a
+    /// run many times slower.
     #[must_use]
     pub fn with_model(mut self) -> Self {
         self.ledger.follow_model();
         self
     }
 
-    /// What a key holds, as far as that is committed.
+    /// Returns the value of `key` after all committed entries.
     pub fn held(&self, key: &Key) -> Option<&Value> {
         self.ledger.value_at(key, self.ledger.revision())
     }
 
-    /// A process has started from what its disk had.
+    /// Checks that a node which has just started recovered everything that it had synced.
     ///
     /// # Errors
     ///
-    /// The first violation.
+    /// Returns the first violated property.
     pub fn on_start(&mut self, node: NodeId, state: &Node) -> Result<(), Violation> {
         let Some(raft) = state.raft() else { return Ok(()) };
         named("persistent over restarts", self.persistence.on_start(node, raft))
     }
 
-    /// A round is done: `records` are on their way to the disk, and `outbox` is about to leave.
+    /// Checks one round of a node's event loop, after which `records` are being synced and `outbox`
+    /// is about to be sent.
     ///
     /// # Errors
     ///
-    /// The first violation.
+    /// Returns the first violated property.
     pub fn on_round(
         &mut self,
         node: NodeId,
@@ -120,12 +122,12 @@ impl RaftChecks {
         named("lines of watches", self.streams.on_round(&self.ledger, node, inputs, answers, state))
     }
 
-    /// The disk of `node` has the records of its last group.
+    /// Tells the checkers that the last group of records of `node` has been synced to its disk.
     pub fn on_synced(&mut self, node: NodeId) {
         self.persistence.on_synced(node);
     }
 
-    /// The process of `node` has ended.
+    /// Tells the checkers that the process of `node` has ended, and lost its memory.
     pub fn on_crash(&mut self, node: NodeId) {
         self.matching.forget(node);
         self.ledger.forget(node);
@@ -134,31 +136,33 @@ impl RaftChecks {
         self.streams.forget(node);
     }
 
-    /// Judges what a client believes at this moment.
+    /// Checks that a client still has the lease and the lock that it believes to have.
     ///
     /// # Errors
     ///
-    /// The cluster has ended its lease or its lock.
+    /// Fails if the cluster has ended that lease or released that lock.
     pub fn judge_belief(&self, belief: &leases::LeaseBelief) -> Result<(), Violation> {
         named("leases outlast their holders' deadlines", leases::judge(self.ledger.state(), belief))
     }
 
-    /// A lease of at most this TTL whose end is not committed, if there is one.
+    /// Returns a lease with a TTL of at most `ttl` that still exists in the committed state.
     pub fn lease_within(&self, ttl: Duration) -> Option<LeaseId> {
         let mut leases = self.ledger.state().leases.iter();
         leases.find(|(_, lease)| Duration::from_millis(lease.ttl_ms) <= ttl).map(|(id, _)| id)
     }
 
-    /// A request that has not been answered, if there is one.
+    /// Describes a request, other than a watch, that is still unanswered. Returns `None` if there
+    /// is none.
     pub fn waiting(&self) -> Option<String> {
         self.answers.waiting()
     }
 
-    /// Judges a cluster that has come to rest, and what its clients were told.
+    /// Checks an idle cluster at the end of a run: the states of its `nodes`, the `recorded` client
+    /// calls, and the events that the `followed` watches delivered.
     ///
     /// # Errors
     ///
-    /// The first violation.
+    /// Returns the first violated property.
     pub fn judge<'a>(
         &self,
         nodes: impl Iterator<Item = &'a RaftMode>,

@@ -1,5 +1,5 @@
-//! Served only when ready: a node answers reads, accepts writes and acts as a donor only after it
-//! has become ready, and it stays ready while it runs.
+//! Served only when ready: a node answers reads, accepts writes and gives its state to a syncing
+//! peer only after it has become ready, and it stays ready while it runs.
 //!
 //! Source: pitfalls S2, S8. TLA+: `ServesOnlyWhenSynced`. Within the commit in which a node becomes
 //! ready, either behaviour is accepted, because the order of answers and events is unknown.

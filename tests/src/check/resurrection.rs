@@ -1,11 +1,13 @@
 //! No resurrection: an older write never brings back a key that a node knows to be deleted, even
-//! after it has dropped the tombstone. No member has an older value when a tombstone is dropped.
+//! after the node has dropped the tombstone. When a tombstone is dropped, no member still has an
+//! older value of its key.
 //!
 //! Source: pitfall S5. TLA+: `NoResurrection`. It is separate from [`super::monotone`], because it
 //! must hold even for a store that drops tombstones: this checker remembers the deletions itself.
 //!
-//! A process that started after a deletion, and found no member to sync from, writes with low
-//! clocks. Such a write is not older than a dropped tombstone, whatever its version says.
+//! One case is exempt. A process that started after a deletion, and found no member to sync from,
+//! writes with low clocks. Its writes are newer than the dropped tombstone, although their versions
+//! are lower.
 
 use std::collections::BTreeMap;
 

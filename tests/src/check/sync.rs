@@ -1,5 +1,6 @@
-//! Sync complete: a node that has merged a donor's last chunk holds at least what the donor held
-//! when it sent the first one. Only such a node becomes ready through a sync.
+//! Sync complete: a syncing node copies the store of a peer, its donor, in chunks. After the last
+//! chunk, the node holds at least what the donor held when it sent the first one. A sync makes a
+//! node ready only after that last chunk.
 //!
 //! Source: pitfalls S1, S3, S5. TLA+: `SyncedHasDonors`. Deletions count as entries with a version,
 //! unless the donor has dropped them meanwhile.

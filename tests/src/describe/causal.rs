@@ -7,7 +7,7 @@ use common::clock::{Dot, VectorClock};
 use super::{Names, value};
 
 impl Names {
-    /// `5.n1`: the fifth write of n1.
+    /// Formats the id of a causal write, such as `5.n1` for the fifth write of n1.
     pub fn dot(&self, dot: Dot) -> String {
         format!("{}.{}", dot.counter, self.of(dot.node))
     }
@@ -17,7 +17,7 @@ impl Names {
         format!("[{}]", dots.join(" "))
     }
 
-    /// `[5.n1 7.n2]`.
+    /// Formats a vector clock as the last write of each node, such as `[5.n1 7.n2]`.
     pub fn clock(&self, clock: &VectorClock) -> String {
         self.dots(clock.iter())
     }

@@ -106,8 +106,11 @@ fn consensus(message: &Message) -> String {
         Message::Diverged { index } => format!("Diverged at {}", index.0),
         Message::FeedFrom(voter) => format!("FeedFrom {voter}"),
         Message::Hungry(index) => format!("Hungry after {}", index.0),
-        Message::Relayed(it) => {
-            format!("Relayed term {}, round {}, commit {}", it.term.0, it.round, it.commit.0)
+        Message::Relayed(relayed) => {
+            format!(
+                "Relayed term {}, round {}, commit {}",
+                relayed.term.0, relayed.round, relayed.commit.0
+            )
         }
         Message::Health(report) => format!("{report:?}"),
         Message::Volunteer => "Volunteer".to_owned(),

@@ -1,4 +1,4 @@
-//! The threads on which a daemon runs long work.
+//! Simulates the background threads on which a daemon runs long jobs.
 
 use std::time::Duration;
 

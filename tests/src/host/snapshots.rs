@@ -1,4 +1,5 @@
-//! Snapshots on a host's disk: the work that the daemon does outside of its event loop.
+//! Writes, sends and receives the snapshots on a host's disk, as the daemon does outside its event
+//! loop.
 
 use std::io::{self, Read};
 
@@ -14,11 +15,11 @@ impl Host {
         self.process().storage.owner().expect("a node with a log belongs to a cluster")
     }
 
-    /// Writes a snapshot of the node's own.
+    /// Writes a snapshot that this host's node has taken.
     ///
     /// # Errors
     ///
-    /// The disk has failed. If it is full, nothing has changed.
+    /// Fails on a disk error. If the disk is full, nothing has changed.
     pub fn write_snapshot<C: Content>(&mut self, snapshot: &C) -> io::Result<()> {
         let frames: Vec<u8> = snapshot.frames().flatten().collect();
         self.write_frames(C::KIND, snapshot.mark(), &frames)
@@ -29,7 +30,8 @@ impl Host {
         self.process().storage.disk_mut().replace(&kind.name(mark), &bytes)
     }
 
-    /// The newest snapshot of Lab 3: its index, and its frames as they go to another node.
+    /// Returns the log index of raft mode's newest snapshot, and its frames as they are sent to a
+    /// peer.
     pub fn newest_snapshot(&self) -> Option<(u64, Vec<u8>)> {
         let disk = self.disk();
         let files = disk.files().expect("in memory");
@@ -40,11 +42,11 @@ impl Host {
         Some((index, bytes.split_off(HEADER_BYTES)))
     }
 
-    /// Takes the frames of another node's snapshot, and reads them back.
+    /// Stores the frames of a snapshot from another node, and returns the decoded snapshot.
     ///
     /// # Errors
     ///
-    /// The disk has failed.
+    /// Fails if the frames can't be decoded, or on a disk error.
     pub fn receive_snapshot(&mut self, frames: &[u8]) -> io::Result<Snapshot> {
         let snapshot = Snapshot::read(&mut &*frames).map_err(io::Error::other)?;
         self.write_frames(Kind::Raft, snapshot.mark(), frames)?;
@@ -55,7 +57,7 @@ impl Host {
     ///
     /// # Errors
     ///
-    /// The disk has failed.
+    /// Fails on a disk error.
     pub fn become_survivor(&mut self, survey: &Survey) -> io::Result<()> {
         let header = Kind::Raft.header(self.owner());
         let State::Up(process) =
@@ -70,11 +72,11 @@ impl Host {
         self.disk_mut().replace(&Kind::Raft.name(snapshot.mark()), &bytes)
     }
 
-    /// Removes what a snapshot up to `mark` stands for.
+    /// Removes the log segments and older snapshots that a snapshot up to `mark` has made obsolete.
     ///
     /// # Errors
     ///
-    /// The disk has failed.
+    /// Fails on a disk error.
     pub fn release(&mut self, kind: Kind, mark: u64) -> io::Result<()> {
         self.process().storage.release(kind, mark)
     }

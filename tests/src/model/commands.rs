@@ -1,4 +1,4 @@
-//! What commands do in the [`Model`].
+//! Applies the log's commands to the [`Model`].
 
 use super::Model;
 use common::key::Key;
@@ -70,7 +70,7 @@ impl Model {
                 let lease = self.grant(*lease, *ttl_ms, false)?;
                 self.keep_alive(lease, true)
             }
-            Request::LeaseKeepAliveUnlogged(it) => self.keep_alive(it.lease, true),
+            Request::LeaseKeepAliveUnlogged(keep_alive) => self.keep_alive(keep_alive.lease, true),
             Request::LeaseRevoke(NamedLease { lease }) => self.revoke(*lease),
             Request::LeaseKeepAlive(NamedLease { lease }) => self.keep_alive(*lease, false),
             Request::Lock(lock) | Request::Elect(lock) => self.lock(lock),
@@ -78,7 +78,7 @@ impl Model {
                 self.unlock(name, *by)
             }
             Request::ModeSet(ModeSet { prefix, rule, .. }) => self.set_mode(prefix, *rule),
-            Request::MemberInvite(it) => Ok(Outcome::Invited(it.verifier.id(), self.index)),
+            Request::MemberInvite(invite) => Ok(Outcome::Invited(invite.verifier.id(), self.index)),
             _ => Err(Refused::Unreadable),
         }
     }

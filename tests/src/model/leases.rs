@@ -54,7 +54,9 @@ impl Model {
 
     pub(crate) fn expire_unlogged(&mut self, named: &[(LeaseId, u64)]) -> Outcome {
         let is_named = |(id, lease): &(&LeaseId, &ModelLease)| {
-            named.iter().any(|(it, index)| it == *id && lease.ends_ms == NEVER_MS + index)
+            named
+                .iter()
+                .any(|(named_id, index)| named_id == *id && lease.ends_ms == NEVER_MS + index)
         };
         let due: Vec<_> = self.leases.iter().filter(is_named).map(|(id, _)| *id).collect();
         self.end_leases(&due);
@@ -105,6 +107,7 @@ impl Model {
         self.unlock(name, Claimant::Token(token))
     }
 
+    /// Returns whether a write that is fenced with `token` would be accepted.
     pub fn is_valid(&self, token: u64) -> bool {
         self.valid.values().any(|tokens| tokens.contains(&token))
     }

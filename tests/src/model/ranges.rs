@@ -1,4 +1,4 @@
-//! What general transactions do in the [`Model`]. The model has no size limits.
+//! Applies nested transactions and range operations to the [`Model`]. The model has no size limits.
 
 use std::cmp::Reverse;
 
@@ -28,9 +28,9 @@ impl Model {
         for chosen in path.into_iter().skip(1) {
             results.push(chosen.map_or_else(Ok, |step| self.step(step))?);
         }
-        let writes = |it: &StepOutcome| {
+        let writes = |outcome: &StepOutcome| {
             use StepOutcome::{Counted, Deleted, Put};
-            matches!(it, Put { .. } | Counted(_) | Deleted { deleted: 1.., .. })
+            matches!(outcome, Put { .. } | Counted(_) | Deleted { deleted: 1.., .. })
         };
         if results.iter().any(writes) {
             self.close_with_deletions();
@@ -48,14 +48,14 @@ impl Model {
 
     fn choose<'a>(
         &self,
-        it: &'a Transaction,
+        transaction: &'a Transaction,
         path: &mut Vec<ChosenStep<'a>>,
     ) -> Result<bool, Refused> {
         let mut succeeded = true;
-        for comparison in &it.compares {
+        for comparison in &transaction.compares {
             succeeded = succeeded && self.holds_for_all(comparison)?;
         }
-        let branch = if succeeded { &it.then } else { &it.otherwise };
+        let branch = if succeeded { &transaction.then } else { &transaction.otherwise };
         path.push(Err(StepOutcome::Branch { succeeded, steps: branch.len() }));
         for step in branch {
             if let Step::Transact(inner) = step {
@@ -67,12 +67,13 @@ impl Model {
         Ok(succeeded)
     }
 
-    fn holds_for_all(&self, it: &Comparison) -> Result<bool, Refused> {
-        it.span.key().map_or(Ok(()), |key| self.check_mode(key))?;
-        let all = within(&self.keys, &it.span);
-        let mut holds = !all.is_empty() || Self::relates(None, it.relation, &it.target)?;
+    fn holds_for_all(&self, comparison: &Comparison) -> Result<bool, Refused> {
+        comparison.span.key().map_or(Ok(()), |key| self.check_mode(key))?;
+        let all = within(&self.keys, &comparison.span);
+        let mut holds =
+            !all.is_empty() || Self::relates(None, comparison.relation, &comparison.target)?;
         for (_, item) in &all {
-            holds = holds && Self::relates(Some(item), it.relation, &it.target)?;
+            holds = holds && Self::relates(Some(item), comparison.relation, &comparison.target)?;
         }
         Ok(holds)
     }
@@ -146,8 +147,8 @@ impl Model {
         let most = |bound: u64| if bound == 0 { u64::MAX } else { bound };
         let created = scan.min_create_revision..=most(scan.max_create_revision);
         let modified = scan.min_mod_revision..=most(scan.max_mod_revision);
-        items.retain(|(_, it)| created.contains(&it.create_revision) && !scan.count_only);
-        items.retain(|(_, it)| modified.contains(&it.mod_revision));
+        items.retain(|(_, item)| created.contains(&item.create_revision) && !scan.count_only);
+        items.retain(|(_, item)| modified.contains(&item.mod_revision));
         let more = items.len() as u64 > most(scan.limit);
         items.truncate(usize::try_from(most(scan.limit)).unwrap_or(usize::MAX));
         for (_, item) in items.iter_mut().filter(|_| scan.keys_only) {

@@ -1,8 +1,9 @@
 //! Scripts of the modes that keep their data on disk: `tests/scripts/raft` and `causal`.
 //!
-//! Nothing moves unless the script moves it. A message stays in flight until it is delivered, and
-//! time stands still except in `live` and `timeout`. A sync ends at once unless its disk is
-//! stalled. The checkers of [`crate::check::raft`] and [`crate::check::causal`] verify every step.
+//! Nothing happens unless the script causes it. A message stays in flight until it is delivered,
+//! and time stands still except in `live` and `timeout`. A disk sync ends at once unless the script
+//! has stalled that disk. The checkers of [`crate::check::raft`] and [`crate::check::causal`]
+//! verify every step.
 //!
 //! ```text
 //! put n1 color blue
@@ -15,12 +16,13 @@
 //! n1 = put color blue: ok             what it answered, and to which request
 //! ```
 //!
-//! A log entry is `TERM.INDEX`, counted so that the cluster's bootstrap ends with 1.0. A write of
-//! causal mode is `COUNTER.WRITER`.
+//! A log entry is shown as `TERM.INDEX`, renumbered so that the cluster's bootstrap ends with 1.0.
+//! A write of causal mode is shown as `COUNTER.WRITER`.
 //!
-//! Heartbeats travel like all messages, but are never shown. Neither are times, or the wording of
-//! errors. Commands that move much at once show only outcomes, and `live` sorts them by node. So a
-//! script does not depend on timers, as long as only one node can win an election during `live`.
+//! Heartbeats are delivered like other messages, but are never shown. Neither are times, or the
+//! wording of errors. Commands that deliver many messages show only outcomes, such as elections and
+//! answers, and `live` sorts those by node. So a script does not depend on timers, as long as only
+//! one node can win an election during `live`.
 
 mod clients;
 mod harness;
@@ -37,64 +39,66 @@ use harness::DurableHarness;
 /// The result of a command. An error fails the script.
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
-/// What a script can say.
+/// A command in a script for raft or causal mode.
 #[derive(Debug, goldenscript::Command)]
 pub enum Command {
     /// `cluster n1 n2 n3`: forms a cluster of voters, led by the first. In causal mode, keys below
     /// `l/` are last-writer-wins, those below `n/` counters, and those below `s/` sets.
     Cluster {
         nodes: Vec<String>,
-        /// Raft takes a snapshot, and drops its log, after so many entries.
+        /// The number of entries after which Raft takes a snapshot and truncates its log.
         #[arg(key)]
         snapshot_every: Option<u64>,
-        /// Causal mode keeps so many bytes of the writes that a member lacks.
+        /// The maximum size of the writes that causal mode keeps for members that lack them.
         #[arg(key)]
         log_bytes: Option<usize>,
     },
-    /// `crash n1`: cuts the power. What is not synced is lost, and so is what is in flight.
+    /// `crash n1`: cuts the power. Unsynced data and the node's messages in flight are lost.
     Crash(String),
     /// `start n1`: starts the node from its disk, and connects it.
     Start(String),
-    /// `stall n1`: its syncs no longer end by themselves.
+    /// `stall n1`: makes the node's disk syncs wait for `sync` or `resume`.
     Stall(String),
     /// `sync n1`: ends the one sync that is running on a stalled disk.
     Sync(String),
-    /// `resume n1`: ends the stall.
+    /// `resume n1`: ends the running sync, and lets later syncs end at once again.
     Resume(String),
     /// `disconnect n1 n2`: breaks the connection until `connect` or `heal`. Both ends notice.
     Disconnect(String, String),
-    /// `isolate n1`: disconnects it from all others.
+    /// `isolate n1`: disconnects n1 from all other nodes.
     Isolate(String),
-    /// `connect n1 n2`.
+    /// `connect n1 n2`: restores the connection between two nodes.
     Connect(String, String),
     /// `heal`: connects all members that are up.
     Heal,
-    /// `deliver n1 n2`: all that is in flight from n1 arrives at n2.
+    /// `deliver n1 n2`: delivers all messages in flight from n1 to n2.
     Deliver(String, String),
-    /// `drop n1 n2`: it is lost instead, and the connection stays.
+    /// `drop n1 n2`: loses all messages in flight from n1 to n2. The connection stays open.
     Drop(String, String),
-    /// `copy n1 n2`: a copy of it is kept for `late`.
+    /// `copy n1 n2`: copies the messages in flight from n1 to n2, for `late` to deliver.
     Copy(String, String),
-    /// `delay n1 n2`: it is taken out and kept for `late`.
+    /// `delay n1 n2`: holds back the messages in flight from n1 to n2, for `late` to deliver.
     Delay(String, String),
-    /// `late n1 n2`: what was kept arrives.
+    /// `late n1 n2`: delivers the messages that `copy` or `delay` has kept.
     Late(String, String),
-    /// `settle`: all messages arrive, until no more are sent. No time passes.
+    /// `settle`: delivers messages until none is in flight. No time passes.
     Settle,
-    /// `live 300`: milliseconds pass, and all messages arrive at once.
+    /// `live 300`: lets 300 ms pass, and delivers every message at once.
     Live(u64),
-    /// `timeout n2`: its election timeout passes. The clocks of the others stand still.
+    /// `timeout n2`: advances the clock of n2 past its election timeout. The other clocks stand
+    /// still.
     Timeout(String),
-    /// `elect n2`: it times out until it wins. Its first entry is then in flight.
+    /// `elect n2`: lets n2 time out and win an election. Its first entry is then in flight.
     Elect(String),
-    /// `brief`: from here on, all commands show only outcomes.
+    /// `brief`: makes all later commands show only outcomes, such as elections and answers.
     Brief,
-    /// `logs`: the role, the log and the commit index of each node.
+    /// `logs`: shows the role, the log and the commit index of each node.
     Logs,
-    /// `versions`: what each node stores in causal mode.
+    /// `versions`: shows the versions that each node stores in causal mode.
     Versions,
-    /// `put n1 color blue acks=2`: a request of the control protocol, to a node. Besides its fields,
-    /// it may have `session=NAME`, `id=NUMBER` for a request id, and `bytes=N` to pad its value.
+    /// `put n1 color blue acks=2`: sends a request of the control protocol to a node. Besides the
+    /// request's own fields, the command accepts `session=NAME`, `id=NUMBER` for a request id, and
+    /// `bytes=N` to pad the value.
     #[command(other)]
     Request(goldenscript::Command),
 }
@@ -106,14 +110,14 @@ impl Command {
     }
 }
 
-/// Runs one script.
+/// Runs one script for raft or causal mode.
 #[derive(Debug)]
 pub struct Runner {
     harness: DurableHarness,
 }
 
 impl Runner {
-    /// For a cluster that is created in `mode`.
+    /// Creates a runner whose cluster is created in `mode`.
     pub fn new(mode: Mode) -> Self {
         Self { harness: DurableHarness::new(mode) }
     }

@@ -1,4 +1,5 @@
-//! The environment of a script: its hosts, and the messages in flight between them.
+//! The environment of a script in broadcast mode: its hosts, and the messages in flight between
+//! them.
 
 mod inspect;
 mod link;

@@ -1,5 +1,5 @@
-//! The work that daemons do outside of their event loop: they write, send and receive snapshots,
-//! probe other nodes, and exit when they are no longer needed.
+//! Simulates the work that a daemon does outside its event loop: it writes, sends and receives
+//! snapshots, verifies other nodes' addresses, and exits when it is stopped or removed.
 
 use std::time::Duration;
 
@@ -84,7 +84,8 @@ impl World {
         let machine = &self.machines[index];
         let clock = machine.clock.read(self.now);
         let raft = machine.host.node().and_then(Node::raft);
-        let is_needed = raft.is_some_and(|it| it.must_delay_stop(clock) || it.is_transferring());
+        let is_needed =
+            raft.is_some_and(|raft| raft.must_delay_stop(clock) || raft.is_transferring());
         if is_needed && self.now < deadline {
             self.await_exit(index, self.profile.pace.heartbeat_interval / 4, deadline);
             return;

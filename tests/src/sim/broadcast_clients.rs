@@ -1,4 +1,4 @@
-//! The requests of clients in broadcast mode.
+//! The simulated clients of broadcast mode, and the random requests that they send.
 
 use std::time::Duration;
 

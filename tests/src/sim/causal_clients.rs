@@ -1,7 +1,7 @@
 //! The clients of causal mode. Each sends one request at a time, to any node.
 //!
 //! Most requests belong to a session of the client library, `common::client::session`. Some writes
-//! use its retries, which stay at the same node, possibly across a restart.
+//! also use the library's retries, which go to the same node, even after it has restarted.
 //! [`crate::check::causal`] checks the requests and answers.
 
 use std::time::Duration;
@@ -217,7 +217,8 @@ impl World {
     /// No answer comes. A request without retries ends without an outcome.
     fn on_causal_loss(&mut self, session: usize, mut open: OpenCausalCall, applied: Applied) {
         let ids = self.sessions.ids(session);
-        let step = open.attempts.as_mut().map(|it| it.on_error(self.now, lost(applied), ids));
+        let step =
+            open.attempts.as_mut().map(|attempts| attempts.on_error(self.now, lost(applied), ids));
         self.follow_causal_step(session, open, step);
     }
 
@@ -260,7 +261,7 @@ impl World {
         }
         let line = line_of(None, answer);
         let ids = self.sessions.ids(session);
-        let step = open.attempts.as_mut().map(|it| it.on_line(self.now, &line, ids));
+        let step = open.attempts.as_mut().map(|attempts| attempts.on_line(self.now, &line, ids));
         let is_last = !matches!(step, Some(Step::Retry(_) | Step::Continue));
         if is_last && open.is_of_session && !matches!(outcome, Ok(Reply::Status(_))) {
             self.sessions.all[session].note(answer, &line)?;

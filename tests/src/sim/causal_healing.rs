@@ -122,7 +122,8 @@ impl World {
             self.statistics.lost_by_removal += 1;
         }
         let until = self.now + self.profile.pace.election_timeout * HEALING_TIMEOUTS_MAX;
-        let is_all_sent = |world: &Self| world.live().all(|(_, it)| it.unsent_causal_writes() == 0);
+        let is_all_sent =
+            |world: &Self| world.live().all(|(_, node)| node.unsent_causal_writes() == 0);
         if self.run(until, is_all_sent)? {
             return Ok(());
         }
@@ -154,7 +155,8 @@ impl World {
         let until = self.now + self.profile.pace.election_timeout * DETECTION;
         let is_suspected = |world: &Self| {
             // `--forget-after` may remove it first.
-            let knowing = world.live().filter(|(_, it)| it.other_members().any(|it| it.id == id));
+            let knowing =
+                world.live().filter(|(_, node)| node.other_members().any(|member| member.id == id));
             knowing.filter_map(|(_, node)| node.causal()).all(|causal| causal.is_suspected(id))
         };
         if !self.run(until, is_suspected)? {

@@ -1,6 +1,6 @@
-//! One round of a daemon's event loop, and its log writer. The node keeps running while a group of
-//! records is synced, which may take any time. A crash loses that group or a part of it, and all
-//! later changes.
+//! Simulates a daemon's event loop and its log writer. The node keeps running while a group of
+//! records is synced, which may take any time. A crash may lose all or part of that group, and
+//! loses all later changes.
 
 use std::time::Duration;
 

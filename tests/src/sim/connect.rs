@@ -37,7 +37,7 @@ impl World {
         if !machine.is_paused && machine.has_begun() {
             let members = node.other_members();
             let missing: Vec<_> =
-                members.filter(|it| !machine.connections.contains_key(&it.id)).collect();
+                members.filter(|member| !machine.connections.contains_key(&member.id)).collect();
             targets.extend(missing.iter().filter_map(|member| self.machine_at(&member.address)));
             if node.cluster().is_none() || !missing.is_empty() {
                 seeds.clone_from(&machine.seeds);
@@ -77,8 +77,9 @@ impl World {
     pub(super) fn receive(&mut self, by: usize, node: NodeId, reception: Reception) {
         let asker = self.machines.iter().position(|machine| machine.host.id() == node);
         // To a member, the operator gives a token together with an introduction.
-        let is_believed =
-            |asker| self.knows(asker, by) || self.ticket(asker, by).is_some_and(|it| it.is_proven);
+        let is_believed = |asker| {
+            self.knows(asker, by) || self.ticket(asker, by).is_some_and(|ticket| ticket.is_proven)
+        };
         if let Some(asker) = asker.filter(|asker| self.can_talk(by, *asker) && is_believed(*asker))
         {
             let delay = self.dice.between(self.profile.delay_max / 4, self.profile.delay_max);

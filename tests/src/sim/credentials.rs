@@ -1,7 +1,8 @@
-//! An operator who invites nodes and rotates keys, and intruders who try to get in.
+//! Simulates an operator who invites nodes and rotates keys, and intruders who try to join.
 //!
-//! There is no cryptography here: a node with a ticket has its secret, and a hello has the key that
-//! its sender can prove. No intruder may ever become a member, be welcomed or be linked.
+//! Cryptography is not simulated. A node with a ticket is assumed to know the invitation's secret,
+//! and the sender of a hello to own the key in it. No intruder may ever become a member, be
+//! welcomed or be connected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,10 +51,11 @@ pub(super) struct Credentials {
 impl Credentials {
     /// Takes an answer, if it is the operator's.
     pub(super) fn hear(&mut self, id: RequestId, answer: &Answer) -> bool {
-        if let (Some(machine), Answer::Reply(_, Ok(Reply::Invited(it)))) =
+        if let (Some(machine), Answer::Reply(_, Ok(Reply::Invited(invited)))) =
             (self.asked.remove(&id), answer)
         {
-            let ticket = Ticket { invitation: it.invitation, index: it.index, is_proven: true };
+            let ticket =
+                Ticket { invitation: invited.invitation, index: invited.index, is_proven: true };
             match machine {
                 Some(machine) => drop(self.tickets.insert(machine, ticket)),
                 None => self.expired = Some(ticket),
@@ -70,9 +72,10 @@ impl Credentials {
             let mut members = raft.configuration().members();
             members.any(|(id, member)| member.key == INTRUDER && raft.has_taken_in(id))
         });
-        let is_known = node.other_members().any(|it| it.keys.contains(INTRUDER));
-        let is_back = self.removed.as_ref().is_some_and(|it| {
-            node.raft().is_some_and(|raft| raft.has_removed(it.node) && raft.has_taken_in(it.node))
+        let is_known = node.other_members().any(|member| member.keys.contains(INTRUDER));
+        let is_back = self.removed.as_ref().is_some_and(|hello| {
+            node.raft()
+                .is_some_and(|raft| raft.has_removed(hello.node) && raft.has_taken_in(hello.node))
         });
         if is_taken_in || is_known || is_back || outbox.tasks.iter().any(is_welcomed) {
             let what = format!("{} has let an intruder in", node.hello().name);
@@ -130,7 +133,9 @@ impl World {
     /// Whether one machine knows the key that the other uses.
     pub(super) fn knows(&self, one: usize, other: usize) -> bool {
         let hello = self.machines[other].hello.as_ref();
-        hello.is_some_and(|it| self.machines[one].relation(it.node).has_key(it.keys.current))
+        hello.is_some_and(|hello| {
+            self.machines[one].relation(hello.node).has_key(hello.keys.current)
+        })
     }
 
     /// What the daemon of `member` makes of the token of `newcomer`.
@@ -161,7 +166,7 @@ impl World {
         let stranger = Hello { node, cluster: None, ..impostor.clone() };
         let nameless = Hello { name: "intruder".parse().expect("a name"), ..stranger.clone() };
         let guessed = Ticket { invitation: InvitationId(node.0), index: 0, is_proven: false };
-        let overheard = self.ticket(other, at).map(|it| Ticket { is_proven: false, ..it });
+        let overheard = self.ticket(other, at).map(|ticket| Ticket { is_proven: false, ..ticket });
         let (hello, ticket) = match (self.dice.below(7), self.trust.used.clone()) {
             (0, _) => (nameless, Some(guessed)),
             (1, _) => (stranger, overheard),
@@ -181,11 +186,16 @@ impl World {
 
     fn note_used(&mut self, at: usize) {
         let Some(node) = self.machines[at].host.node() else { return };
-        let used: Vec<_> = node.invitations().iter().filter(|it| !it.used_by.is_empty()).collect();
+        let used: Vec<_> =
+            node.invitations().iter().filter(|invitation| !invitation.used_by.is_empty()).collect();
         if !used.is_empty() {
-            let it = self.dice.pick(&used);
-            let ticket = Ticket { invitation: it.verifier.id(), index: it.number, is_proven: true };
-            self.trust.used = Some((ticket, it.name.clone()));
+            let invitation = self.dice.pick(&used);
+            let ticket = Ticket {
+                invitation: invitation.verifier.id(),
+                index: invitation.number,
+                is_proven: true,
+            };
+            self.trust.used = Some((ticket, invitation.name.clone()));
         }
     }
 }

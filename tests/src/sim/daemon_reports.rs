@@ -1,8 +1,8 @@
-//! What a daemon reports to its node of agents, backups and snapshots under way. The reports may be
-//! late or pointless, and must break none of the properties.
+//! Simulates the daemon's reports to its node about agents, backups and snapshot transfers. The
+//! reports may be late or irrelevant, and must not break any property.
 //!
-//! They have their own dice, and join rounds that happen anyway. So they do not change the faults
-//! of a seed.
+//! The reports use their own random generator, and are added to rounds of the event loop that
+//! happen anyway. So they do not change the faults of a seed.
 
 use common::identity::{InvitationId, NodeId};
 use common::kv::agents::{AgentEnrolRequest, AgentSharedSecret};

@@ -1,4 +1,4 @@
-//! Injects the faults of the profile.
+//! Injects the faults that the seed's profile enables, such as crashes, partitions and pauses.
 
 use std::time::Duration;
 

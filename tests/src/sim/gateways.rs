@@ -1,8 +1,9 @@
-//! Clients that watch as an etcd gateway does. They add and cancel watches on a running connection,
-//! ask for their `progress`, and sometimes stop reading. `check::raft::streams` judges the answers.
+//! Simulated clients that watch as an etcd gateway does. They add and cancel watches on an open
+//! connection, request `progress`, and sometimes stop reading. `check::raft::streams` checks the
+//! answers.
 //!
-//! They have their own dice, and add their requests to rounds that happen anyway. So they do not
-//! change the faults of a seed.
+//! These clients use their own random generator, and add their requests to rounds of the event loop
+//! that happen anyway. So they do not change the faults of a seed.
 
 use std::collections::BTreeMap;
 
@@ -136,7 +137,7 @@ impl Gateways {
     fn draw_span(&mut self) -> Span {
         let folder = self.dice.pick(&FOLDERS);
         let other = if self.dice.chance(0.6) { folder } else { self.dice.pick(&FOLDERS) };
-        let mut bounds = [folder, other].map(|it| format!("{it}{}", self.dice.below(4)));
+        let mut bounds = [folder, other].map(|prefix| format!("{prefix}{}", self.dice.below(4)));
         bounds.sort();
         let [start, end] = bounds;
         match self.dice.below(10) {
@@ -160,8 +161,8 @@ pub(super) fn count(statistics: &mut Statistics, id: RequestId, answer: &Answer)
         Answer::Watch(WatchLine::End { error: Some(failure), .. }) => {
             statistics.watches_compacted += u64::from(failure.code == ErrorCode::Compacted);
         }
-        Answer::Reply(_, Ok(Reply::Progressed(it))) => {
-            statistics.watches_behind += u64::from(it.revision < it.latest);
+        Answer::Reply(_, Ok(Reply::Progressed(progress))) => {
+            statistics.watches_behind += u64::from(progress.revision < progress.latest);
         }
         Answer::Reply(..) | Answer::Watch(_) => {}
     }

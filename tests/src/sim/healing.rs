@@ -1,4 +1,5 @@
-//! The final phase of a run: faults stop, and the liveness guarantees are checked.
+//! The final phase of a run in broadcast mode: faults stop, and the liveness guarantees are
+//! checked. The other modes reuse some of these steps.
 
 use common::cluster::hello::PROTOCOL;
 use common::node::{HostFacts, Node};
@@ -27,7 +28,8 @@ impl World {
     /// Ends all faults and all clients, waits until all is well, and looks whether it is.
     pub(super) fn heal_and_judge(&mut self) -> Result<(), Violation> {
         let has_dropped = |node: &Node| node.store().dropped_through() > 0;
-        let has_any_dropped = self.ours().filter_map(|it| it.host.node()).any(has_dropped);
+        let has_any_dropped =
+            self.ours().filter_map(|machine| machine.host.node()).any(has_dropped);
         self.statistics.tombstone_drops += u64::from(has_any_dropped);
         let may_miss_writes = !self.profile.is_lossless();
         self.end_chaos()?;

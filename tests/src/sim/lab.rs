@@ -1,21 +1,22 @@
-//! The mode (lab) that a run tests.
+//! Selects the consistency mode that a run tests. The tests call a mode a "lab".
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A mode in which clusters are founded, and all that goes with it.
+/// The mode in which a simulated cluster is created. It also selects the clients and the checkers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lab {
-    /// Lab 1: stores that are told of writes, and may differ.
+    /// Broadcast mode (lab 1): writes are sent without acknowledgement, so the copies may differ.
     Broadcast,
-    /// Lab 2: stores that are told of every write once, behind its past.
+    /// Causal mode (lab 2): each node applies every write once, after the writes that it depends
+    /// on.
     Causal,
-    /// Lab 3: one log, and as many copies of its state.
+    /// Raft mode (lab 3): all nodes apply the same replicated log.
     Raft,
 }
 
 impl Lab {
-    /// All of them.
+    /// All three modes.
     pub const ALL: [Self; 3] = [Self::Broadcast, Self::Causal, Self::Raft];
 }
 

@@ -1,8 +1,8 @@
-//! Failure detection in large clusters: what an idle member sends, how soon all know of a failure,
-//! and how often a healthy member is suspected.
+//! Measures failure detection in large clusters: how many messages an idle member sends, how soon
+//! all members notice a failure, and how often a healthy member is suspected.
 //!
-//! These are real nodes with the daemon's default timeouts, but without disks, clients and the
-//! checkers of the other runs, whose cost grows with the square of the members.
+//! The simulation uses real nodes with the daemon's default timeouts. It omits disks, clients and
+//! the usual checkers, whose cost grows with the square of the number of members.
 
 mod network;
 mod seed;
@@ -20,7 +20,7 @@ use network::{LargeCluster, TrafficCounts, id_of};
 /// How long each of the scenes lasts that count messages or mistakes.
 const SCENE: Duration = Duration::from_secs(10);
 
-/// Every member must know of a failure within this time.
+/// The time within which every member must notice a failure.
 pub const DETECTION_MAX: Duration = Duration::from_secs(5);
 
 /// A rotation of probes takes less than this for each member.
@@ -35,43 +35,46 @@ const LOSS: f64 = 0.05;
 /// A pause that must close no link.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The results of a run. Each time is that until the last member has closed its link.
+/// The measurements of one run. A detection time lasts from the fault until the last member has
+/// closed the affected link.
 #[derive(Debug, Clone)]
 pub struct DetectionResults {
-    /// Messages that a member sends in a second: the median, and the most.
+    /// The messages per second that an idle member sends: the median and the maximum over all
+    /// members.
     pub idle: (f64, f64),
-    /// The last member hangs: an observer, if there are any.
+    /// The time to detect that the last member hangs. That member is an observer, if there are any.
     pub hung: Duration,
-    /// The leader hangs, or the first member of a cluster without one.
+    /// The time to detect that the leader hangs. In a cluster without a leader, the first member
+    /// hangs.
     pub hung_leader: Duration,
-    /// Up to ten neighbours hang together.
+    /// The time to detect that up to ten members with adjacent ids hang at once.
     pub hung_group: Duration,
-    /// A tenth of the members is cut off; the time is that on both sides.
+    /// The time until both sides detect a partition that cuts off a tenth of the members.
     pub partition: Duration,
-    /// The time until a member names a link that has begun to work in one direction only.
+    /// The time until a link that works in only one direction is reported and closed.
     pub one_way: Duration,
-    /// The mistakes while messages are lost, and the median of messages in a second.
+    /// The false suspicions under message loss, and the median member's messages per second.
     pub lossy: (FalseSuspicions, f64),
-    /// The mistakes while one member after another pauses.
+    /// The false suspicions while one member after another pauses briefly.
     pub paused: FalseSuspicions,
 }
 
-/// What members have concluded of healthy ones.
+/// Counts how often healthy members were probed, suspected or disconnected.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct FalseSuspicions {
-    /// The questions, repetitions included.
+    /// The probes that asked for an answer, including repeated ones.
     pub probes: u64,
-    /// How often a member was shown as suspected. Only clusters with a log show that.
+    /// How often a member was reported as suspected. Only clusters with a log report suspicions.
     pub suspicions: u64,
-    /// The ends of links that were closed.
+    /// How often a member closed its end of a link.
     pub closed: u64,
 }
 
-/// Plays all scenes with at least four members.
+/// Runs all failure scenarios on a cluster of `members` members, which must be at least four.
 ///
 /// # Errors
 ///
-/// A failure was not detected in time, or the cluster did not heal.
+/// Fails if a failure was not detected in time, or the cluster did not recover.
 pub fn run(lab: Lab, members: usize, seed: u64) -> Result<DetectionResults, Violation> {
     let mut sim = LargeCluster::new(seed::nodes(lab, members, seed), seed);
     sim.connect_all();
@@ -98,12 +101,14 @@ pub fn run(lab: Lab, members: usize, seed: u64) -> Result<DetectionResults, Viol
     })
 }
 
-/// In turn, three observers lose all packets to and from the leader, and then get a read. Returns the
-/// longest time until one has closed that link, so that it can dial again.
+/// Measures how soon an observer notices a dead link when it forwards a request. One after another,
+/// three observers lose all packets to and from the leader, and then receive a read. Returns the
+/// longest time that an observer took to close the link, so that it can dial again.
 ///
 /// # Errors
 ///
-/// One kept its link for a whole rotation of probes, or the cluster did not heal.
+/// Fails if an observer kept the dead link for as long as it takes to probe every member, or the
+/// cluster did not recover.
 pub fn forward_over_dead_links(members: usize, seed: u64) -> Result<Duration, Violation> {
     let mut sim = LargeCluster::new(seed::nodes(Lab::Raft, members, seed), seed);
     sim.connect_all();
@@ -157,7 +162,8 @@ fn one_way(sim: &mut LargeCluster, from: usize, to: usize) -> Result<Duration, V
         !sim.is_linked(to, from)
     })?;
     let peers = sim.status(from).peers;
-    let suspicion = peers.into_iter().find(|peer| peer.name == name).and_then(|it| it.suspicion);
+    let suspicion =
+        peers.into_iter().find(|peer| peer.name == name).and_then(|peer| peer.suspicion);
     if suspicion.as_ref().is_none_or(|suspicion| suspicion.hears_us != Some(false)) {
         let what = format!("{} shows {suspicion:?} for {name}", id_of(from));
         return Err(Violation { property: "a one-way link is named", what });

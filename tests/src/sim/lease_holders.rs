@@ -2,9 +2,9 @@
 //! lease, `KeepAlive` renews it, `Claim` waits for the lock, and `Validity` says how long both may
 //! be relied on. The steps are those of `lease` and `lock` in `distdb-client`.
 //!
-//! A holder's answers come late, its process is paused or killed, and its clock is as slow as the
-//! library allows. [`crate::check::raft::leases`] checks what it believes, whenever it wakes, and
-//! at the last instant of its deadline.
+//! A holder may get its answers late, or be paused or killed, and its clock runs as slowly as the
+//! library allows. [`crate::check::raft::leases`] checks that the holder really has the lease and
+//! lock that it believes to have: whenever it wakes, and at the last instant before its deadline.
 
 mod link;
 
@@ -186,9 +186,11 @@ impl LeaseHolder {
         let timers = match &self.phase {
             HolderPhase::Idle { until } => [Some(*until), None, None],
             HolderPhase::Granting(granting) => [Some(granting.due), None, None],
-            HolderPhase::Keeping(it) => {
-                [it.keep_alive.wake_at(), it.claim.as_ref().and_then(Claim::wake_at), it.done_at]
-            }
+            HolderPhase::Keeping(keeping) => [
+                keeping.keep_alive.wake_at(),
+                keeping.claim.as_ref().and_then(Claim::wake_at),
+                keeping.done_at,
+            ],
         };
         let timers = timers.into_iter().flatten().map(|at| self.clock.when(at));
         let arrivals = [self.lease_link.arrives_at(), self.claim_link.arrives_at()];
@@ -235,28 +237,28 @@ impl LeaseHolder {
     /// Returns `None` if there is no lease to keep.
     fn grant(
         &mut self,
-        mut it: Box<GrantingLease>,
+        mut granting: Box<GrantingLease>,
         now: Time,
         world: &mut World,
     ) -> Option<HolderPhase> {
         let mut sent = Ok(());
-        if !it.is_open && now >= it.due {
-            let (call, due) = it.attempts.next_call(now, None);
+        if !granting.is_open && now >= granting.due {
+            let (call, due) = granting.attempts.next_call(now, None);
             sent = self.lease_link.send(call.clone(), world);
-            it.due = due;
-            it.is_open = true;
+            granting.due = due;
+            granting.is_open = true;
         }
         let step = match sent.and_then(|()| self.lease_link.receive(world)) {
-            Ok(Some(line)) => it.attempts.on_line::<Lease>(now, &line, &mut self.ids),
-            Ok(None) if now < it.due => return Some(HolderPhase::Granting(it)),
-            Ok(None) => it.attempts.on_error(now, lost(Applied::Unknown), &mut self.ids),
-            Err(error) => it.attempts.on_error(now, error, &mut self.ids),
+            Ok(Some(line)) => granting.attempts.on_line::<Lease>(now, &line, &mut self.ids),
+            Ok(None) if now < granting.due => return Some(HolderPhase::Granting(granting)),
+            Ok(None) => granting.attempts.on_error(now, lost(Applied::Unknown), &mut self.ids),
+            Err(error) => granting.attempts.on_error(now, error, &mut self.ids),
         };
         match step {
             Step::Done(reply) => {
                 // Other clients revoke the leases with small ids; no deadline can foresee that.
                 let granted = reply.result.filter(|granted| granted.lease.0 > LEASES as u64)?;
-                let keep_alive = KeepAlive::new(it.first_sent, &granted, policy(self.seed));
+                let keep_alive = KeepAlive::new(granting.first_sent, &granted, policy(self.seed));
                 let claim = world.dice.chance(0.7).then(|| self.claim(&granted, now, world));
                 let keeping = KeepingLease {
                     keep_alive,
@@ -268,15 +270,15 @@ impl LeaseHolder {
                 };
                 return self.keep(Box::new(keeping), now, world);
             }
-            Step::Continue => it.due = now,
+            Step::Continue => granting.due = now,
             Step::Retry(pause) => {
                 self.lease_link.close(world);
-                it.due = now + pause;
+                granting.due = now + pause;
             }
             Step::Failed(_) => return None,
         }
-        it.is_open = false;
-        Some(HolderPhase::Granting(it))
+        granting.is_open = false;
+        Some(HolderPhase::Granting(granting))
     }
 
     fn claim(&mut self, granted: &Lease, now: Time, world: &mut World) -> Claim {
@@ -290,23 +292,23 @@ impl LeaseHolder {
     /// Returns `None` if the holder has lost its lease, or no longer wants it.
     fn keep(
         &mut self,
-        mut it: Box<KeepingLease>,
+        mut keeping: Box<KeepingLease>,
         now: Time,
         world: &mut World,
     ) -> Option<HolderPhase> {
-        let deadline = self.renew(&mut it, now, world);
-        let lasts = match &mut it.validity {
+        let deadline = self.renew(&mut keeping, now, world);
+        let lasts = match &mut keeping.validity {
             Some(validity) => validity.update(now, deadline),
-            None => deadline.and_then(|_| self.acquire(&mut it, now, world)).is_ok(),
+            None => deadline.and_then(|_| self.acquire(&mut keeping, now, world)).is_ok(),
         };
-        world.statistics.leases_lost += u64::from(!lasts && it.validity.is_some());
-        if lasts && it.done_at.is_none_or(|at| now < at) {
-            return Some(HolderPhase::Keeping(it));
+        world.statistics.leases_lost += u64::from(!lasts && keeping.validity.is_some());
+        if lasts && keeping.done_at.is_none_or(|at| now < at) {
+            return Some(HolderPhase::Keeping(keeping));
         }
         // Unless the process is killed, it revokes the lease. If that fails, the lease expires.
         self.stop(world);
         if world.dice.chance(0.7) {
-            let revoke = Request::LeaseRevoke(NamedLease::new(it.keep_alive.lease()));
+            let revoke = Request::LeaseRevoke(NamedLease::new(keeping.keep_alive.lease()));
             let _ = HolderConnection::default().send(Call::new(revoke), world);
         }
         None
@@ -314,35 +316,35 @@ impl LeaseHolder {
 
     fn renew(
         &mut self,
-        it: &mut KeepingLease,
+        keeping: &mut KeepingLease,
         now: Time,
         world: &mut World,
     ) -> Result<Time, Error> {
-        while self.lease_link.turn(&mut it.keep_alive, now, world)?.is_some() {}
-        Ok(it.keep_alive.deadline())
+        while self.lease_link.turn(&mut keeping.keep_alive, now, world)?.is_some() {}
+        Ok(keeping.keep_alive.deadline())
     }
 
     /// Waits for the lock, if one is wanted, and then until enough of the lease is left.
     fn acquire(
         &mut self,
-        it: &mut KeepingLease,
+        keeping: &mut KeepingLease,
         now: Time,
         world: &mut World,
     ) -> Result<(), Error> {
-        if let Some(claim) = &mut it.claim {
-            if it.reconnects != it.keep_alive.reconnects() {
-                it.reconnects = it.keep_alive.reconnects();
+        if let Some(claim) = &mut keeping.claim {
+            if keeping.reconnects != keeping.keep_alive.reconnects() {
+                keeping.reconnects = keeping.keep_alive.reconnects();
                 self.claim_link.follow(&self.lease_link, world);
                 claim.on_moved(now);
             }
             let Some(claimed) = self.claim_link.turn(claim, now, world)? else { return Ok(()) };
-            it.claim = None;
-            it.token = Some(claimed.token);
+            keeping.claim = None;
+            keeping.token = Some(claimed.token);
         }
-        if it.keep_alive.is_fresh(now) {
-            it.validity = Some(Validity::of(&it.keep_alive));
-            it.done_at = Some(now + world.dice.about(TTL * 2));
-            world.statistics.locks_held += u64::from(it.token.is_some());
+        if keeping.keep_alive.is_fresh(now) {
+            keeping.validity = Some(Validity::of(&keeping.keep_alive));
+            keeping.done_at = Some(now + world.dice.about(TTL * 2));
+            world.statistics.locks_held += u64::from(keeping.token.is_some());
         }
         Ok(())
     }

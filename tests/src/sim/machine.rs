@@ -1,4 +1,5 @@
-//! A machine of the simulation: a host, and the part of the daemon around its node.
+//! A simulated machine: a host with its node and disk, and the daemon's state around that node,
+//! such as its clock, inbox and connections.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,5 +1,6 @@
-//! A scene at the end of a run in broadcast mode: a member restarts without links, and writes again
-//! what it wrote before. The random partitions are too short for a node to become ready alone.
+//! A scenario at the end of a run in broadcast mode: a member restarts while it is cut off from all
+//! others, and overwrites keys that it wrote before. It is scripted, because the random partitions
+//! are too short for a node to become ready alone.
 
 use common::broadcast::FOUND_PATIENCE;
 use common::check::Violation;

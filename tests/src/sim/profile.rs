@@ -20,65 +20,73 @@ mod traced;
 
 pub use placement::Placement;
 
-/// What one seed brings. A kind of fault that has a period happens once in about that time.
+/// The settings and faults of one simulated run, drawn from its seed.
+///
+/// A fault with an `Option<Duration>` occurs about once per that duration, or never if it is
+/// `None`. Probabilities range from 0 to 1.
 #[derive(Debug, Clone)]
 pub struct Profile {
-    /// How many machines there are.
+    /// The number of machines in the cluster.
     pub machines: usize,
-    /// Heartbeats.
+    /// The nodes' heartbeat interval and election timeout.
     pub pace: HeartbeatTiming,
-    /// How long faults happen and clients ask.
+    /// The length of the first phase, in which faults occur and clients send requests.
     pub chaos: Duration,
-    /// Between starts of the machines at the beginning.
+    /// The time span over which the machines' first starts are spread.
     pub start_spread: Duration,
-    /// How long a packet takes, at most.
+    /// The maximum network delay of a packet.
     pub delay_max: Duration,
-    /// How long a node takes to look at its inbox, at most. What comes meanwhile is one commit.
+    /// The maximum delay before a node handles an input. Inputs that arrive meanwhile can share a
+    /// commit.
     pub think_max: Duration,
-    /// How much of its inbox a node takes into one commit, at most.
+    /// The maximum number of waiting inputs that a node takes into one commit.
     pub batch_max: usize,
-    /// How likely a message is lost, though its connection stays (`fault drop`).
+    /// The probability that a message is lost while its connection stays open, as with
+    /// `fault drop`.
     pub loss: f64,
-    /// How likely a message comes twice.
+    /// The probability that a message is delivered twice.
     pub duplication: f64,
-    /// How likely a message occupies its link for several election timeouts, as a large value does on
-    /// a thin one.
+    /// The probability that a message occupies its link for up to three election timeouts, as a
+    /// large value does on a slow link.
     pub long_messages: f64,
-    /// Whether messages of a connection keep their order, as TCP sees to.
+    /// Whether the messages on a connection keep their order, as they do with TCP.
     pub fifo: bool,
-    /// Connections that are reset.
+    /// The average time between connection resets.
     pub breaks: Option<Duration>,
-    /// Processes that end.
+    /// The average time between process crashes.
     pub crashes: Option<Duration>,
-    /// How likely a crash is that of the whole machine: peers are not told.
+    /// The probability that a crash takes down the whole machine, so that peers see no connection
+    /// close.
     pub silent_crash: f64,
-    /// How likely a crash takes the data directory along.
+    /// The probability that a crash also loses the data directory.
     pub wipe: f64,
-    /// Disks that fail at the next write.
+    /// The average time between disk failures, each of which makes one write fail.
     pub disk_failures: Option<Duration>,
-    /// Partitions, one-way or both ways.
+    /// The average time between network partitions, which block one or both directions.
     pub partitions: Option<Duration>,
-    /// Whether a partition holds packets back, as TCP does, or drops them, as `fault` does.
+    /// Whether a partition delays packets until it ends, as TCP does. If not, it drops them, as the
+    /// `fault` operation does.
     pub partition_stalls: bool,
-    /// Processes that stand still for a while.
+    /// The average time between process pauses.
     pub pauses: Option<Duration>,
-    /// Wall clocks that are set anew.
+    /// The average time between jumps of a machine's wall clock.
     pub clock_steps: Option<Duration>,
-    /// How likely a process starts at another address than the one before.
+    /// The probability that a process restarts at a new address.
     pub moves: f64,
-    /// Whether some machines have heartbeats that are twice as fast.
+    /// Whether some machines send heartbeats twice as often as the others.
     pub is_uneven: bool,
-    /// How often a client asks something.
+    /// The average pause between two requests of a client.
     pub operations: Duration,
-    /// How many keys clients use.
+    /// The number of distinct keys that clients use.
     pub keys: usize,
-    /// How large values are, at most. A few large ones make a sync take several chunks.
+    /// The maximum size of a value. A few large values make a sync between nodes take several
+    /// chunks.
     pub value_bytes_max: usize,
-    /// In which mode the cluster is founded.
+    /// The mode in which the cluster is created.
     pub mode: Mode,
-    /// How many vote.
+    /// The number of voters, and how soon an absent voter is replaced.
     pub seating: Seating,
-    /// Who votes, and who stays a member.
+    /// The zones, observers and timeouts that decide which members vote and which are removed.
     pub placement: Placement,
     /// See [`Setup::snapshot_every`].
     pub snapshot_every: u64,
@@ -88,29 +96,31 @@ pub struct Profile {
     pub causal_log_bytes: usize,
     /// See [`Setup::segment_bytes`].
     pub segment_bytes: u64,
-    /// How long a disk takes to make a commit durable, at most.
+    /// The maximum time of an ordinary disk sync.
     pub sync_max: Duration,
-    /// How likely a sync takes several election timeouts instead.
+    /// The probability that a disk sync stalls for up to five election timeouts.
     pub disk_stalls: f64,
-    /// The machine whose syncs all take several heartbeats.
+    /// The index of a machine whose disk syncs all take several heartbeat intervals.
     pub slow_disk: Option<usize>,
-    /// How likely a crash is one of the power: it tears what is not synced.
+    /// The probability that a crash is a power failure, which may lose any sector that is not
+    /// synced.
     pub power_cuts: f64,
-    /// How fast clocks are, in thousandths; each machine has one of these.
+    /// The possible clock speeds, in thousandths of real time. Each machine draws one of them.
     pub clock_rates: &'static [u32],
-    /// How likely a snapshot, or the word that it has come, gets lost.
+    /// The probability that a snapshot, or the confirmation of its arrival, is lost.
     pub snapshot_loss: f64,
     /// See [`Setup::reads_every`].
     pub reads_every: u32,
-    /// Disks that are full for a while.
+    /// The average time between episodes in which disks are full.
     pub disk_full: Option<Duration>,
-    /// Members that are removed; their machines may come back as others.
+    /// The average time between requests to remove or promote a member. A removed member's machine
+    /// may rejoin as a new node.
     pub removals: Option<Duration>,
-    /// Leaders that are asked to hand over.
+    /// The average time between requests to transfer leadership.
     pub transfers: Option<Duration>,
-    /// Daemons that end in good order, and come back.
+    /// The average time between graceful restarts of a daemon.
     pub retirements: Option<Duration>,
-    /// How likely a write carries a tag.
+    /// The probability that a write carries a request id, and is retried by the client library.
     pub tagged: f64,
 }
 
@@ -264,13 +274,14 @@ impl Profile {
         self.is_uneven = is_on(dice);
     }
 
-    /// Whether all that is sent comes, in order and soon, and nobody crashes: nothing may be missed.
+    /// Returns whether all messages arrive promptly and in order, and no process crashes. No node
+    /// may miss a write in such a run.
     pub fn is_lossless(&self) -> bool {
         self.delivers_all() && self.crashes.is_none()
     }
 
-    /// Whether all that is sent comes, in order and soon, be it from a process that has crashed
-    /// meanwhile: stores become equal without a sync.
+    /// Returns whether all messages arrive promptly and in order, even if their sender has crashed
+    /// meanwhile. The stores must then converge without a sync.
     pub fn delivers_all(&self) -> bool {
         let stays = self.breaks.is_none() && self.silent_crash == 0.0 && self.pauses.is_none();
         let comes = self.loss == 0.0 && self.fifo && self.partitions.is_none();

@@ -1,7 +1,7 @@
 //! The clients of raft mode. Each sends one request at a time, to any node, and records the answer.
 //!
-//! Some writes go through the retries of the client library, `common::client::retry`, with the
-//! simulator as its driver. The other requests are sent once, and have no request id.
+//! Some writes use the retries of the client library, `common::client::retry`, which the simulator
+//! drives. The other requests are sent once, and have no request id.
 //! [`crate::check::raft::clients`] checks the requests and answers.
 
 use std::time::Duration;
@@ -216,7 +216,8 @@ impl World {
     /// No answer comes. A request without retries ends without an outcome.
     fn on_lost(&mut self, caller: usize, mut open: OpenRaftCall, applied: Applied) {
         let ids = self.callers.ids(caller);
-        let step = open.attempts.as_mut().map(|it| it.on_error(self.now, lost(applied), ids));
+        let step =
+            open.attempts.as_mut().map(|attempts| attempts.on_error(self.now, lost(applied), ids));
         self.follow_step(caller, open, step);
     }
 
@@ -262,8 +263,10 @@ impl World {
         let mut open = self.callers.all[caller].open.take().expect("it was found");
         open.server = None;
         let ids = self.callers.ids(caller);
-        let step =
-            open.attempts.as_mut().map(|it| it.on_line(self.now, &line_of(None, &answer), ids));
+        let step = open
+            .attempts
+            .as_mut()
+            .map(|attempts| attempts.on_line(self.now, &line_of(None, &answer), ids));
         let is_done = matches!(step, None | Some(Step::Done(_)));
         match answer {
             Answer::Reply(header, Ok(reply)) if is_done => {
@@ -305,7 +308,7 @@ pub(super) fn line_of(id: Option<Id>, answer: &Answer) -> Vec<u8> {
         Answer::Reply(header, outcome) => {
             ReplyLine::new(id, header, outcome).append_to(&mut line);
         }
-        Answer::Watch(it) => it.append_to(&mut line),
+        Answer::Watch(watch_line) => watch_line.append_to(&mut line),
     }
     line
 }

@@ -10,7 +10,7 @@ use common::key::Key;
 use common::node::Node;
 use common::ops::bytes;
 use common::ops::failure::ErrorCode;
-use common::ops::reply::Reply;
+use common::ops::reply::{Item, Reply};
 use common::ops::request::Request;
 use common::protocol::{Answer, Input};
 use common::raft::{FED_MAX, Raft};
@@ -92,7 +92,8 @@ impl World {
 
     /// Nobody renews a lease any more, so all end within their TTL.
     fn outlive_leases(&mut self) -> Result<(), Violation> {
-        let left = |world: &Self| world.judge.of_raft().and_then(|it| it.lease_within(TTL_MAX));
+        let left =
+            |world: &Self| world.judge.of_raft().and_then(|checks| checks.lease_within(TTL_MAX));
         let until = self.now + TTL_MAX + self.profile.pace.election_timeout * ELECTION_MAX;
         if left(self).is_some() && !self.run(until, |world| left(world).is_none())? {
             return Err(violation("leases end", format!("{:?} is left", left(self))));
@@ -253,7 +254,8 @@ impl World {
 
     /// Whether no seat is free that a member could take, and no voter is one too many.
     fn are_votes_settled(&self, voters: &[NodeId]) -> bool {
-        let mut hosts = self.ours().filter(|it| !it.is_retired).map(|machine| &machine.host);
+        let mut hosts =
+            self.ours().filter(|machine| !machine.is_retired).map(|machine| &machine.host);
         let has_spare = hosts.any(|host| !host.is_observer() && !voters.contains(&host.id()));
         let seats = self.profile.seating.seats;
         voters.len() == seats || voters.len() < seats && !has_spare
@@ -267,9 +269,9 @@ impl World {
         };
         let tree: BTreeMap<NodeId, NodeId> = self.ours().filter_map(feeder_of).collect();
         let is_wrong = |feeder: &NodeId| {
-            let mut above = std::iter::successors(Some(feeder), |it| tree.get(*it));
+            let mut above = std::iter::successors(Some(feeder), |node| tree.get(*node));
             above.nth(tree.len() + 1).is_some()
-                || tree.values().filter(|it| *it == feeder).count() > FED_MAX
+                || tree.values().filter(|node| *node == feeder).count() > FED_MAX
         };
         tree.values().any(is_wrong).then(|| format!("the feeders are {tree:?}"))
     }
@@ -311,8 +313,9 @@ impl World {
             let shown = bytes::split(value.clone());
             self.ask(index, Request::put(key.clone(), value))?;
             let told = self.ask(index, Request::get(key, None))?;
+            let is_shown = |item: &Item| (item.value.clone(), item.value_b64.clone()) == shown;
             let is_seen = matches!(&told, Answer::Reply(_, Ok(Reply::Get(get)))
-                if get.item.as_ref().is_some_and(|it| (it.value.clone(), it.value_b64.clone()) == shown));
+                if get.item.as_ref().is_some_and(is_shown));
             if !is_seen {
                 return Err(violation("liveness", format!("a read was told {told:?}")));
             }

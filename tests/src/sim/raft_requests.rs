@@ -1,4 +1,4 @@
-//! The requests of clients in raft mode.
+//! Draws the random requests of clients in raft mode.
 //!
 //! Keys below `r/` are checked operation by operation. Keys below `x/` are written and deleted
 //! together, and those below `b/` change their mode; both are verified through the resulting

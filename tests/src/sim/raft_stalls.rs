@@ -1,8 +1,9 @@
-//! Liveness with disks that hang or stay full: while a majority of the voters is connected and can
-//! store, writes commit, and a free lock reaches a waiter on a working node.
+//! Checks liveness while some voters' disks hang or stay full. As long as a majority of the voters
+//! is connected and can store entries, writes must commit, and a free lock must be granted to a
+//! client that waits on a working node.
 //!
-//! The other voters, which may include the leader, keep running, and lose some of their links. One
-//! of them has the first waiter for the lock.
+//! The stalled voters, which may include the leader, keep running and lose some of their links. The
+//! first client in the lock's queue waits on one of them.
 
 use std::time::Duration;
 
@@ -84,7 +85,7 @@ impl World {
             let host = &self.machines[*index].host;
             host.node()
                 .and_then(Node::raft)
-                .is_some_and(|it| it.configuration().is_voter(host.id()))
+                .is_some_and(|raft| raft.configuration().is_voter(host.id()))
         };
         let mut voters: Vec<_> = working.iter().copied().filter(votes).collect();
         let minority = 0..voters.len().saturating_sub(1) / 2;
@@ -126,7 +127,7 @@ impl World {
         let (count, bytes) = if self.profile.disk_full.is_some() { FILLING } else { (2, 0) };
         let revision = |world: &Self| {
             let raft_mode = world.machines[machine].host.node().and_then(Node::raft_mode);
-            raft_mode.map_or(0, |it| it.state().revision)
+            raft_mode.map_or(0, |raft_mode| raft_mode.state().revision)
         };
         let goal = revision(self) + count as u64;
         self.until("a working majority commits", waiters, |world, waiters| {
@@ -148,8 +149,8 @@ impl World {
         let Some(raft) = self.machines[machine].host.node().and_then(Node::raft) else {
             return false;
         };
-        let mut hung = self.ours().filter(|it| it.is_disk_hung);
-        hung.all(|it| raft.progress_of(it.host.id()) != MemberProgress::CaughtUp)
+        let mut hung = self.ours().filter(|machine| machine.is_disk_hung);
+        hung.all(|machine| raft.progress_of(machine.host.id()) != MemberProgress::CaughtUp)
     }
 
     /// Runs the waiters until `attempt` succeeds.
@@ -162,7 +163,8 @@ impl World {
         let deadline = self.now + LIVENESS_TIMEOUT;
         while !attempt(self, waiters) {
             if self.now >= deadline {
-                let states = self.ours().filter_map(|it| it.host.node()).map(Node::summary);
+                let states =
+                    self.ours().filter_map(|machine| machine.host.node()).map(Node::summary);
                 return Err(Violation { property, what: format!("{:?}", Vec::from_iter(states)) });
             }
             self.run(self.now + PAUSE, |_| false)?;
@@ -176,7 +178,8 @@ impl World {
 
     fn go_on_waiting(&mut self, waiter: &mut LockWaiter, answers: &[(usize, Answer)]) {
         waiter.has_held |= answers.iter().any(|(_, answer)| {
-            matches!(answer, Answer::Reply(_, Ok(Reply::Claimed(it))) if it.lease == waiter.lease)
+            let Answer::Reply(_, Ok(Reply::Claimed(claimed))) = answer else { return false };
+            claimed.lease == waiter.lease
         });
         let lease = NamedLease::new(waiter.lease);
         if waiter.has_held {

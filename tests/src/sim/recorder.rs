@@ -11,14 +11,15 @@ use common::time::Time;
 
 use crate::trace::Line;
 
-/// What a run leaves.
+/// Selects what a simulation records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Recording {
-    /// Only the verdict.
+    /// Records nothing beyond the result and the statistics.
     Nothing,
-    /// All that happened in words, and a hash of them. Costs half the speed.
+    /// Records a readable log of the run, and a hash of that log. This halves the speed.
     Everything,
-    /// What its nodes observed, as daemons write it into traces; the run is a short one.
+    /// Records the nodes' events, as daemons write them to trace files. The run is shortened, so
+    /// that TLC can validate it.
     Trace,
 }
 

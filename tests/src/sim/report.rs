@@ -14,11 +14,13 @@ const TWICE_EVERY: u64 = 20;
 /// How many lines before a violation are told: enough to see it come.
 const LINES_TOLD: usize = 60;
 
-/// Runs a seed.
+/// Runs `seed`, and returns its statistics. Every 20th seed and each failing seed is run twice, to
+/// check that the run is deterministic.
 ///
 /// # Errors
 ///
-/// What was violated, what happened before, and how to see it again.
+/// Returns a report with the violated property or the two differing runs, the preceding events, and
+/// the command that replays the seed.
 pub fn examine(lab: Lab, seed: u64) -> Result<Statistics, String> {
     let mut unrecorded = None;
     if !seed.is_multiple_of(TWICE_EVERY) {
@@ -48,7 +50,8 @@ pub fn examine(lab: Lab, seed: u64) -> Result<Statistics, String> {
     Ok(first.statistics)
 }
 
-/// What a run was, in words: its profile, the last `lines` of what happened, its verdict.
+/// Formats a report of a run: its profile, the last `lines` lines of its log, and its violation or
+/// its statistics.
 pub fn tell(lab: Lab, seed: u64, outcome: &Outcome, lines: usize) -> String {
     let mut text = format!("{lab}, seed {seed}\n{:#?}\n", outcome.profile);
     for line in &outcome.lines[outcome.lines.len().saturating_sub(lines)..] {
@@ -62,7 +65,7 @@ pub fn tell(lab: Lab, seed: u64, outcome: &Outcome, lines: usize) -> String {
     text
 }
 
-/// How to see a seed again.
+/// Returns a hint with the command that replays `seed`.
 pub fn replay(lab: Lab, seed: u64) -> String {
     format!("replay it with: make sim LAB={lab} SEED={seed}")
 }

@@ -1,5 +1,5 @@
-//! A storm: some seeds send requests at the limits of [`common::sizes`], and check that the nodes'
-//! messages, answers and records stay within those limits.
+//! Checks size limits. In some runs, called storms, clients send requests at the limits of
+//! [`common::sizes`]. The nodes' messages, answers and records must stay within those limits.
 
 use common::identity::NodeId;
 use common::modes::Mode;

@@ -1,20 +1,20 @@
-//! Counts the events of simulations.
+//! Counts the requests, faults and other events of simulations, to show what the runs exercised.
 
 use std::fmt;
 use std::ops::AddAssign;
 
-/// Counts over one run or many.
+/// Event counts, for one run or summed over many.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Statistics {
-    /// Steps of the simulation.
+    /// Events that the simulator took from its queue.
     pub events: u64,
-    /// Requests of clients.
+    /// Requests that clients sent.
     pub operations: u64,
-    /// Runs in which nothing may be missed.
+    /// Runs without message loss or crashes, in which no node may miss a write.
     pub lossless: u64,
-    /// Messages lost on a connection that stays.
+    /// Messages that were lost while their connection stayed open.
     pub lost: u64,
-    /// Messages that came twice.
+    /// Messages that were delivered twice.
     pub duplicated: u64,
     /// Messages that overtook another.
     pub reordered: u64,
@@ -22,57 +22,58 @@ pub struct Statistics {
     pub long_messages: u64,
     /// Packets stopped by a partition.
     pub blocked: u64,
-    /// Partitions.
+    /// Network partitions.
     pub partitions: u64,
-    /// Connections reset.
+    /// Connections that were reset.
     pub breaks: u64,
-    /// Processes that ended.
+    /// Process crashes.
     pub crashes: u64,
-    /// Data directories lost.
+    /// Data directories that were lost in a crash.
     pub wipes: u64,
-    /// Disks that failed.
+    /// Injected disk failures.
     pub disk_failures: u64,
-    /// Processes that stood still.
+    /// Process pauses.
     pub pauses: u64,
-    /// Snapshots on their way to another node.
+    /// Snapshots that were sent to another node.
     pub snapshots_sent: u64,
     /// Nodes that were removed from their cluster.
     pub retired: u64,
-    /// Disks that were full.
+    /// Times that a disk was filled up.
     pub full_disks: u64,
-    /// Daemons that were told to end.
+    /// Graceful stops of a daemon.
     pub retirements: u64,
-    /// Writes of clients, in causal mode.
+    /// Writes that clients made in causal mode.
     pub writes: u64,
-    /// Writes that only removed members had, and that these have reported.
+    /// Causal writes that were lost because only removed members had them, and which those members
+    /// reported as unsent.
     pub lost_by_removal: u64,
     /// Runs in broadcast mode in which a node dropped tombstones before the faults ended.
     pub tombstone_drops: u64,
-    /// Writes that came before their past.
+    /// Causal writes that were held back, because they arrived before a write that they depend on.
     pub held: u64,
-    /// Writes that another than their writer sent.
+    /// Causal writes that were relayed by a node other than their writer.
     pub relayed: u64,
-    /// Members that were told that the log has no longer what they lack.
+    /// Notices to a member that the causal log no longer has the writes which it lacks.
     pub overflows: u64,
-    /// States that were taken over.
+    /// Completed state transfers in causal mode.
     pub transfers: u64,
-    /// States that were not, after all.
+    /// Abandoned state transfers in causal mode.
     pub abandoned: u64,
-    /// Peers that were suspected.
+    /// Times that a node suspected a peer of having failed.
     pub suspicions: u64,
-    /// Requests that came before what their clients had seen.
+    /// Requests that reached a node which lacked writes that their client had seen.
     pub parked: u64,
-    /// Answers with values side by side.
+    /// Reads that returned conflicting values.
     pub siblings: u64,
-    /// Locks that the client library gave to its user.
+    /// Locks that the client library reported as acquired.
     pub locks_held: u64,
-    /// Leases that it reported as lost.
+    /// Leases that the client library reported as lost.
     pub leases_lost: u64,
-    /// Puts that the range watches of gateways got.
+    /// Put events that the range watches of simulated gateways received.
     pub range_puts: u64,
     /// Answers to `progress` while a watch was catching up.
     pub watches_behind: u64,
-    /// Watches of gateways that a compaction has overtaken.
+    /// Watches of simulated gateways that ended because their next revision was compacted.
     pub watches_compacted: u64,
 }
 

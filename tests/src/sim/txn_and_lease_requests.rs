@@ -1,4 +1,4 @@
-//! The requests of raft clients for transactions, leases, locks and `once` ids.
+//! Draws the requests of raft clients for transactions, leases, locks and `once` ids.
 //!
 //! Amounts are transferred between the keys below `t/`, the keys below `o/` are incremented once,
 //! and those below `e/` expire with leases. The locks are `k/0` and `k/1`. Operations without their

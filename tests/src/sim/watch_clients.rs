@@ -1,6 +1,6 @@
-//! Clients that follow keys with the watch of the client library, `common::client::watch`. The
-//! simulator is its driver, and sometimes closes its connection. [`crate::check::raft::watches`]
-//! checks the events that they receive.
+//! Simulated clients that watch keys through the client library, `common::client::watch`. The
+//! simulator drives the library, and sometimes closes its connection.
+//! [`crate::check::raft::watches`] checks the events that the clients receive.
 
 use std::time::Duration;
 
@@ -88,7 +88,7 @@ impl WatchClient {
         let mut call = None;
         while let Some(output) = watches.output() {
             match output {
-                Output::Send(it, _) => call = Some(*it),
+                Output::Send(sent, _) => call = Some(*sent),
                 Output::Disconnect => self.leave(),
                 Output::Event(event) => self.hear(event),
             }
@@ -97,8 +97,8 @@ impl WatchClient {
             Ok(()) => self.watches = Some(watches),
             Err(error) => {
                 let segment = self.segments.last_mut().filter(|_| self.has_begun);
-                if let Some((it, at)) = segment.zip(error.compact_revision()) {
-                    it.refuse(at);
+                if let Some((segment, at)) = segment.zip(error.compact_revision()) {
+                    segment.refuse(at);
                 }
                 self.has_begun = false;
                 self.leave();

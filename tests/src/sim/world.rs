@@ -1,4 +1,5 @@
-//! The machines, the network between them, and the loop that advances virtual time.
+//! The state of a simulation: the machines, the network between them, and the loop that advances
+//! virtual time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

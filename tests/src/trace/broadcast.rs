@@ -1,11 +1,15 @@
 //! Converts traces of broadcast mode into steps of `spec/TraceDistributedDb.tla`.
 //!
-//! Versions compare node ids, and a sync reads keys in order, so both are mapped to numbers that
-//! keep their order. Three facts are inferred: a crash, from the next start of the same name; the
-//! links behind the hash in a heartbeat, from all links that the node has had; and the members that
-//! a node knew when it became ready, from its state after that step.
+//! Node ids and keys are mapped to numbers that keep their order, because versions compare node ids
+//! and a sync reads keys in order. Three facts are inferred:
 //!
-//! TLC's integers have 32 bits, so the clocks that follow a reading of the wall clock are renumbered.
+//! - A crash, from the next start of a node with the same name.
+//! - The set of links that the hash in a heartbeat stands for, from all links that the node has
+//!   had.
+//! - The members that a node knew when it became ready, from its state after that step.
+//!
+//! TLC's integers have 32 bits, so the large Lamport clocks that derive from the wall clock are
+//! renumbered.
 
 mod clocks;
 mod corrupt;

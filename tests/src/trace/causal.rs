@@ -2,15 +2,16 @@
 //!
 //! Most lines become one step. These facts are inferred from several lines:
 //!
-//! - **Order.** The Lamport clocks determine it. A message that has left before its sync ended is
-//!   received before that sync, unless the receiver was slow.
-//! - **Answers** leave when the disk has their write: they are steps after that Sync, or are
-//!   dropped if a crash comes first.
-//! - **Crashes.** A `Recover` that is not the first of its node. It reports whether the record that
-//!   was being synced got to the disk.
-//! - **Drivers that wait for the disk** report no `SaveRecord`: their syncs begin where they end.
-//! - **Machines that were wiped** come back under another id: a `Wipe`. Any other new node is a
-//!   `Join`.
+//! - **Order.** The Lamport clocks determine the order of steps. A message that was sent while its
+//!   sender's disk sync ran is received before that sync ends, unless the receiver was slow.
+//! - **Answers** are sent once their write is on the disk. So they become steps after that `Sync`,
+//!   or are dropped if a crash comes first.
+//! - **Crashes.** Each `Recover` after a node's first implies a crash. It also shows whether the
+//!   record that was being synced reached the disk.
+//! - **Blocking drivers,** which wait for the disk, report no `SaveRecord`. Each of their syncs is
+//!   taken to begin just before it ends.
+//! - **New node ids.** A known machine with a new id has lost its disk, which becomes a `Wipe`
+//!   step. Any other new node becomes a `Join` step.
 //!
 //! Nodes are named `n1` (the one that bootstrapped), `n2` and so on, and keys `k1` and so on.
 //! Writes are numbered from 1, and 0 stands for a write that was never made.

@@ -1,4 +1,5 @@
-//! Runs TLC on behaviours, and finds the step that it does not allow.
+//! Runs the model checker TLC on converted traces, and finds the first step that the specification
+//! does not allow.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,28 +16,29 @@ use crate::sim::lab::Lab;
 /// of all steps in memory; this many fit into a heap of 1 GiB.
 const BATCH_STEPS_MAX: usize = 30_000;
 
-/// What TLC says of some behaviours.
+/// TLC's verdict on a list of behaviours.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// Each of them is allowed.
+    /// All behaviours passed the check.
     Accepted {
         /// How many distinct states TLC has found.
         states: u64,
     },
-    /// One is not.
+    /// A behaviour failed the check.
     Rejected(Box<Rejection>),
 }
 
-/// Where a behaviour ends to be one of the specification.
+/// The step at which a behaviour departs from the specification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejection {
     /// The index of the behaviour.
     pub behaviour: usize,
     /// The index of the step in that behaviour.
     pub step: usize,
-    /// What is wrong: no such step, or the invariant that it breaks.
+    /// The reason: the specification has no such step, or the step breaks the named invariant.
     pub why: String,
-    /// What TLC had for its state: before a step that is not allowed, after one that breaks.
+    /// The state that TLC printed: before a step that is not allowed, or after a step that breaks
+    /// an invariant.
     pub state: String,
 }
 
@@ -49,21 +51,23 @@ fn module_of(lab: Lab) -> &'static str {
     }
 }
 
-/// Lets TLC judge the behaviours, in a folder of its own below `folder`.
+/// Checks with TLC that the specification of `lab` allows all `behaviours`. TLC works in a
+/// subdirectory of `folder`.
 ///
 /// # Errors
 ///
-/// TLC can't be run, or says something that is no verdict.
+/// Fails if there are no behaviours, TLC can't be run, or its output contains no verdict.
 pub fn check(lab: Lab, behaviours: &[Behaviour], folder: &Path) -> io::Result<Verdict> {
     in_batches(behaviours, |batch| run(lab, batch, folder, "", &[]))
 }
 
-/// Lets TLC judge behaviours that the specification must not allow: each must end before its last
-/// step, or break an invariant. A rejection names one that TLC has followed to its end.
+/// Checks with TLC that the specification of `lab` allows none of the falsified `behaviours`: each
+/// must get stuck before its last step, or break an invariant. A rejection names a behaviour that
+/// TLC could follow to its end.
 ///
 /// # Errors
 ///
-/// As above.
+/// Fails as [`check`] does.
 pub fn check_corrupted(lab: Lab, behaviours: &[Behaviour], folder: &Path) -> io::Result<Verdict> {
     // One that ends early is no error here, so that one run tells of all.
     in_batches(behaviours, |batch| run(lab, batch, folder, "Corrupted", &["-deadlock"]))
@@ -182,7 +186,7 @@ fn rejection_in(told: &str) -> io::Result<Rejection> {
     Ok(Rejection { behaviour: number("tr")? - 1, step, why, state })
 }
 
-/// How often each kind of step is there.
+/// Counts the steps in `behaviours` by the name of their action.
 pub fn coverage(behaviours: &[Behaviour]) -> BTreeMap<String, u64> {
     let mut counts = BTreeMap::new();
     for step in behaviours.iter().flat_map(|behaviour| &behaviour.steps) {

@@ -2,14 +2,14 @@
 
 use super::Line;
 
-/// A trace with one line that no sound node observes.
+/// A trace with one falsified line, which no correct node could have produced.
 #[derive(Debug, Clone)]
 pub struct Corrupted {
-    /// What is wrong.
+    /// A description of the falsification.
     pub what: String,
     /// The index of the corrupted line.
     pub at: usize,
-    /// All lines.
+    /// The lines of the falsified trace.
     pub lines: Vec<Line>,
 }
 

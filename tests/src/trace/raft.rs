@@ -5,12 +5,13 @@
 //! - One step of the specification may span several lines: a node that receives entries or a vote
 //!   request of a later term adopts that term, becomes a follower, and may advance its commit
 //!   index.
-//! - A second `Restart` of a node implies a crash before it. A node reports a step before its disk
-//!   gets it, so the trace has all that the next process finds, except a snapshot that was
-//!   received.
-//! - A driver that waits for its disk reports no `BeginSync`: its syncs begin where they end.
-//! - A snapshot that never got to the disk was not taken.
-//! - A message that nobody receives was not sent; see `messages`.
+//! - Each `Restart` after a node's first implies a crash before it. A node reports a step before
+//!   saving it, so the trace contains everything that the restarted node finds on its disk, except
+//!   a received snapshot.
+//! - A driver that waits for its disk reports no `BeginSync`. Each of its syncs is taken to begin
+//!   just before it ends.
+//! - A snapshot that never reached the disk is omitted.
+//! - A message that nobody receives is omitted; see `messages`.
 //! - Pre-votes and leadership transfers have no counterpart in the specification.
 
 mod corruptions;

@@ -1,4 +1,4 @@
-//! Writes values in TLA+ syntax.
+//! Writes converted traces in TLA+ syntax, as input for TLC.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -60,7 +60,8 @@ impl SharedSteps {
     }
 }
 
-/// An object is a record, an array a sequence; null is the string `nil`.
+/// Converts JSON to a TLA+ expression: an object becomes a record, an array a sequence, and null
+/// the string `nil`. Fails for an empty object, or a number that is not a 32-bit integer.
 pub fn value(json: &Value) -> Result<String, String> {
     Ok(match json {
         Value::Null => "\"nil\"".to_owned(),

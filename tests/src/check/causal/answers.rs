@@ -1,4 +1,5 @@
-//! The answers to clients are true.
+//! Checks that the answers to clients in causal mode are correct. The ledger is the checkers'
+//! record of all durable writes.
 //!
 //! 1. An answered write is in the ledger as it was requested. The nodes that the answer names are
 //!    distinct members that have it on disk, and there are as many as were requested (pitfalls L1,
@@ -131,7 +132,9 @@ impl AnswerSource<'_> {
         match reply {
             Reply::Get(get) => return self.judge_get(call, get, &context, ledger),
             Reply::List(list) => return self.judge_list(call, list, &context, ledger),
-            Reply::Delete(it) if !it.written.duplicate => judge_delete(call, &context, ledger)?,
+            Reply::Delete(delete) if !delete.written.duplicate => {
+                judge_delete(call, &context, ledger)?;
+            }
             _ => {}
         }
         let Some(write) = self.write_of(call, revision, ledger)? else { return Ok(()) };
@@ -290,7 +293,9 @@ impl AnswerSource<'_> {
         });
         // A prefix may span modes, and the ledger has only the causal writes.
         let modes = self.modes();
-        for item in list.items.iter().filter(|it| modes.mode_of(it.key.as_str()) == Mode::Causal) {
+        for item in
+            list.items.iter().filter(|item| modes.mode_of(item.key.as_str()) == Mode::Causal)
+        {
             let shown = ExpectedRead::value(item)?;
             let shown = shown.as_ref().map(|value| (&item.key, value.as_bytes()));
             let next = expected.next();
@@ -330,7 +335,7 @@ fn keeps(context: &Context, asked: &Context, dot: Dot) -> bool {
     if asked.contains(dot) {
         return context.contains(dot);
     }
-    context.iter().any(|it| it.node == dot.node && it.counter >= dot.counter)
+    context.iter().any(|kept| kept.node == dot.node && kept.counter >= dot.counter)
 }
 
 /// No node that may serve the session has a version that the session has deleted.
@@ -345,7 +350,10 @@ fn judge_delete(call: &Call, context: &Context, ledger: &WriteLedger) -> Result<
         least.merge(ledger.past(dot).ok_or_else(|| format!("nobody has written {dot}"))?);
     }
     let keys = ledger.keys().filter(|key| selection.contains(key));
-    match keys.flat_map(|key| ledger.versions(key, &least)).find(|it| asked.contains(it.dot)) {
+    match keys
+        .flat_map(|key| ledger.versions(key, &least))
+        .find(|version| asked.contains(version.dot))
+    {
         Some(left) => Err(format!("the session may read the deleted {} at {least}", left.dot)),
         None => Ok(()),
     }

@@ -1,4 +1,5 @@
-//! All writes that were ever made, each with its causal past, and the states that result from them.
+//! The ledger of causal mode: every write that was ever made, with the writes that it depends on.
+//! It can compute a key's versions at any vector clock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

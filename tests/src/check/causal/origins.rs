@@ -1,8 +1,8 @@
 //! No write is invented or repeated, and each replaces what its client had seen.
 //!
-//! Every write was requested by a client at its writer. A request with an id makes one write per
-//! writer. An increment adds exactly its delta to its writer's share. A put replaces exactly the
-//! versions that its client had seen.
+//! Every write was requested by a client of the node that made it. A request with an id makes at
+//! most one write per node. An increment adds exactly its delta to that node's share of the
+//! counter. A put replaces exactly the versions that its client had seen.
 //!
 //! Source: pitfalls L2, L8; dotted version vectors (Preguiça et al. 2010).
 

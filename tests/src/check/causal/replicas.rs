@@ -3,9 +3,10 @@
 //!
 //! The checker replays the steps on a node's disk with its own clock and state. A write must be the
 //! next one of its writer, and everything that its writer had seen must be present (causal
-//! delivery: Cachin, Guerraoui, Rodrigues 2011, §3.9). A transferred state must be closed under
-//! causality. After each commit and each start, the node must have exactly that clock, and exactly
-//! the versions that its writes produce (strong eventual consistency: Shapiro et al. 2011).
+//! delivery: Cachin, Guerraoui, Rodrigues 2011, §3.9). A transferred state must include every write
+//! that its writes depend on. After each commit and each start, the node must have exactly the
+//! replayed clock, and exactly the versions that those writes produce (strong eventual consistency:
+//! Shapiro et al. 2011).
 //!
 //! Source: pitfalls L1, L2, L4, L5, L6, L11, L18.
 

@@ -1,7 +1,8 @@
-//! Sessions, as their users see them: a read shows all that the session has written or read before.
+//! Session guarantees, as a user of the client library sees them: a read reflects everything that
+//! the session has written or read before.
 //!
-//! `answers` checks that a node honours the context of a request. This checker verifies that the
-//! client library carries that context from one request to the next.
+//! The `answers` module checks that a node honours the causal context of a request. This checker
+//! verifies that the client library carries that context from one request to the next.
 //!
 //! Source: Terry et al. 1994; pitfall X5. It catches the mutant `a_session_forgets_its_context`.
 
@@ -12,18 +13,18 @@ use common::clock::Dot;
 use common::clock::context::Context;
 use common::ops::reply::Reply;
 
-/// The writes that the answers of one session have named.
+/// Checks one client session, by remembering the writes that its answers have included.
 #[derive(Debug, Default)]
 pub struct SessionCheck {
     named: BTreeSet<Dot>,
 }
 
 impl SessionCheck {
-    /// The session has got an answer.
+    /// Checks the session's next reply, and remembers the writes in its context.
     ///
     /// # Errors
     ///
-    /// The reply is a read that lacks something which the session has seen.
+    /// Fails if the reply is a read that lacks a write which the session has already seen.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others are writes, or of no key")]
     pub fn on_reply(&mut self, reply: &Reply) -> Result<(), Violation> {
         let context = match reply {

@@ -1,4 +1,5 @@
-//! The answers to clients are true, and their order agrees with real time.
+//! Checks that the answers to clients in raft mode are correct, and that their order agrees with
+//! real time. The ledger is the checkers' record of all committed entries.
 //!
 //! 1. An acknowledged write is in the ledger at the reported revision. A write that definitely
 //!    failed is not (pitfalls R12, D1).
@@ -28,61 +29,63 @@ use super::ledger::CommittedLedger;
 pub struct RecordedCall {
     /// The index of the client.
     pub caller: usize,
-    /// What.
+    /// The operation that the client requested.
     pub operation: ClientOperation,
-    /// The tags of its attempts, if it has any. A client takes a new one after a sure failure.
+    /// The request ids of the call's attempts, if it has any. A client takes a new id after an
+    /// attempt that definitely failed.
     pub tags: Vec<Tag>,
-    /// When, for the first time.
+    /// The time of the first attempt.
     pub invoked: Duration,
-    /// What came of it.
+    /// The outcome, as the client saw it.
     pub outcome: CallOutcome,
 }
 
 /// The operation that a client requests.
 #[derive(Debug)]
 pub enum ClientOperation {
-    /// A value is to be stored.
+    /// Stores a value.
     Put {
-        /// Where.
+        /// The key to write.
         key: Key,
-        /// Nobody puts it a second time.
+        /// The value, which is unique among all writes of the run.
         value: Value,
     },
-    /// A key is to be removed.
+    /// Deletes a key.
     Delete { key: Key },
-    /// An amount goes from one key to another.
+    /// Moves an amount from one counter to another, in a transaction.
     Transfer {
         /// The key that is debited.
         from: Key,
-        /// To which.
+        /// The key that is credited.
         to: Key,
     },
-    /// A value is to take the place of another, or of none; else it is told what is there.
+    /// Stores a value if the key has the expected one, and reads the key otherwise
+    /// (compare-and-swap).
     Swap {
-        /// Where.
+        /// The key to compare and write.
         key: Key,
-        /// What is expected there.
+        /// The expected value, or `None` if the key is expected to be absent.
         before: Option<Value>,
-        /// Nobody puts it a second time.
+        /// The new value, which is unique among all writes of the run.
         value: Value,
     },
-    /// A key is counted once, whoever does it.
+    /// Increments a key with a `once` id that all clients share, so its value must end up as 1.
     Once { key: Key },
-    /// A lock is claimed.
+    /// Requests a lock.
     Claim,
-    /// Something that was is told.
+    /// Reads history: a past revision, a key's versions, a diff or a scan.
     Past(Request),
-    /// A key is read.
+    /// Reads one key.
     Get {
         key: Key,
-        /// Whether any state will do.
+        /// Whether the client accepts a stale answer, instead of a linearizable one.
         is_stale: bool,
     },
-    /// Keys are read.
+    /// Lists the keys with a prefix.
     List {
-        /// What they begin with.
+        /// The prefix of the keys.
         prefix: String,
-        /// Whether any state will do.
+        /// Whether the client accepts a stale answer, instead of a linearizable one.
         is_stale: bool,
     },
 }
@@ -90,17 +93,17 @@ pub enum ClientOperation {
 /// The outcome of a request, as its client saw it.
 #[derive(Debug)]
 pub enum CallOutcome {
-    /// Nothing: it may take effect at any time, or never.
+    /// The outcome is unknown: the operation may take effect at any time, or never.
     Nothing,
     /// The operation succeeded.
     Reply {
-        /// When.
+        /// The time at which the client got the reply.
         returned: Duration,
-        /// The machine that answered, and the number of its process.
+        /// The index of the machine that answered, and how often its process had been started.
         server: (usize, u64),
-        /// In the header.
+        /// The revision in the reply's header.
         revision: Option<u64>,
-        /// What.
+        /// The content of the reply.
         reply: Box<Reply>,
     },
     /// The operation certainly had no effect.

@@ -24,10 +24,12 @@ pub(super) fn judge(
             compare(value_of(get)?.as_ref(), ledger.value_at(key, *revision))
         }
         (Request::History(History { key, .. }), Reply::History(told)) => {
-            let value = |it: &Version| {
-                join(it.value.clone(), it.value_b64.clone()).map_err(|failure| failure.to_string())
+            let value = |version: &Version| {
+                join(version.value.clone(), version.value_b64.clone())
+                    .map_err(|failure| failure.to_string())
             };
-            let versions = told.versions.iter().map(|it| Ok((it.revision, value(it)?)));
+            let versions =
+                told.versions.iter().map(|version| Ok((version.revision, value(version)?)));
             let versions = versions.collect::<Result<Vec<_>, String>>()?;
             let upto = told.next.map_or(state, |next| next - 1);
             compare(versions, ledger.versions(key, told.floor, upto))
@@ -39,17 +41,18 @@ pub(super) fn judge(
             let is_told = |key: &&Key| told.next.as_ref().is_none_or(|next| *key < next);
             let keys = keys.into_iter().filter(is_told);
             let differ = keys.filter(|key| before.get(key) != after.get(key));
-            compare(told.items.iter().map(|it| &it.key).collect::<Vec<_>>(), differ.collect())
+            compare(told.items.iter().map(|item| &item.key).collect::<Vec<_>>(), differ.collect())
         }
         (Request::Scan(scan), Reply::Page(page)) => {
             let held = ledger.range_at("", scan.revision.unwrap_or(state));
             let held = held.filter(|(key, _)| scan.span.contains(key.as_str()));
-            let mut held: Vec<_> = held.map(|(key, it)| (key, Ok(Some(it.clone())))).collect();
+            let mut held: Vec<_> =
+                held.map(|(key, stored)| (key, Ok(Some(stored.clone())))).collect();
             if scan.descending {
                 held.reverse();
             }
-            let value = |it: &Item| join(it.value.clone(), it.value_b64.clone());
-            let told = page.items.iter().map(|it| (&it.key, value(it))).collect();
+            let value = |item: &Item| join(item.value.clone(), item.value_b64.clone());
+            let told = page.items.iter().map(|item| (&item.key, value(item))).collect();
             compare((page.count, told), (Some(held.len() as u64), held))
         }
         _ => Err("it answers another question".into()),

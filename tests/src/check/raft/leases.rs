@@ -1,7 +1,8 @@
 //! A client never believes that it holds a lease or a lock that the cluster has ended.
 //!
-//! The cluster has ended it as soon as any node knows that entry to be committed. As the state
-//! grants an exclusive lock to one claim at a time, no two clients believe that they hold it.
+//! A lease or lock has ended as soon as any node knows that the entry which ends it is committed.
+//! The state grants an exclusive lock to one client at a time, so this property also means that two
+//! clients never both believe that they hold it.
 //!
 //! Source: pitfalls T1, T4, T6. TLA+: `NoEarlyExpiry`. It catches the mutant
 //! `a_lease_counts_from_its_answer`.
@@ -10,11 +11,11 @@ use common::identity::LeaseId;
 use common::key::Key;
 use common::kv::state::State;
 
-/// What the client library tells its user at some moment.
+/// The lease and lock that the client library reports as held at some moment.
 #[derive(Debug, Clone)]
 pub struct LeaseBelief {
     pub lease: LeaseId,
-    /// The lock that is held under the lease, with its token.
+    /// The name and fencing token of the lock that is held under the lease, if any.
     pub lock: Option<(Key, u64)>,
 }
 

@@ -145,19 +145,20 @@ impl PersistenceCheck {
     ) -> Result<(), String> {
         let disk = &self.disks[&node];
         let mut messages = of_raft(&outbox.messages);
-        if let Some((_, early)) = messages.find(|(to, it)| !disk.judge((node, *to), it, raft.log()))
+        if let Some((_, early)) =
+            messages.find(|(to, message)| !disk.judge((node, *to), message, raft.log()))
         {
             let PersistedRaftState { term, voted_for, log, .. } = disk;
             let last = log.last();
             return Err(format!("{early:?} leaves term {term}, vote {voted_for:?}, log {last:?}"));
         }
         let has = |is_it: fn(&Event) -> bool| outbox.events().any(is_it);
-        let is_settled = !has(|it| {
-            matches!(it, Event::ProposeConfiguration { .. } | Event::BecomeLeader { .. })
+        let is_settled = !has(|event| {
+            matches!(event, Event::ProposeConfiguration { .. } | Event::BecomeLeader { .. })
         });
         if raft.leads()
             && is_settled
-            && has(|it| matches!(it, Event::AdvanceCommit { .. }))
+            && has(|event| matches!(event, Event::AdvanceCommit { .. }))
             && let Some(entry) = raft.log().id_at(Index(raft.commit_index()))
         {
             let has_it = |voter| self.disks.get(&voter).is_some_and(|disk| disk.has(entry));

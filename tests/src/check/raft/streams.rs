@@ -1,9 +1,12 @@
-//! The lines of each watch of raft mode, as its node sends them. A watch gets exactly the ledger's
-//! changes to its span that pass its filter, from its start revision on, with the previous values
-//! and the metadata that it asked for. A progress line, an answer to `progress` and the last line
-//! name no revision whose changes are still to come. Only compacted revisions are refused as such.
+//! Checks each watch in raft mode, as its node sends it.
 //!
-//! [`super::watches`] checks what a client makes of these lines when it moves between nodes.
+//! A watch gets exactly the committed changes to its keys that pass its filter, from its start
+//! revision on, with the previous values and the metadata that it asked for. Progress lines,
+//! answers to `progress` and the watch's last line never report a revision whose changes are still
+//! unsent. A watch fails with `compacted` only if the revision that it needs was compacted.
+//!
+//! [`super::watches`] checks the events that the client library delivers when it moves a watch
+//! between nodes.
 //!
 //! Source: NoGap, Unique, Ordered, Atomic, NeverBelowFrom, ProgressNeverAhead,
 //! CompactedOnlyBelowFloor and EventuallyDelivered of `spec/Watch.tla`; pitfalls W1 to W7.

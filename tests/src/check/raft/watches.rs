@@ -1,5 +1,5 @@
-//! Watches: a client that moves between nodes, across crashes and snapshots, gets exactly the
-//! ledger's changes to its keys between its start and its position. It gets each change once, in
+//! Watches: a client gets exactly the committed changes to its keys from its start revision on,
+//! even if it moves between nodes, across crashes and snapshots. It gets each change once, in
 //! order, and in whole revisions. A progress notification follows all earlier events.
 //!
 //! Source: NoGap, Unique, Ordered, Atomic, ProgressNeverAhead of `spec/Watch.tla`; pitfalls W1, W3,
@@ -12,14 +12,16 @@ use common::ops::watching::{Events, Joined, WatchEvent};
 
 use super::ledger::CommittedLedger;
 
-/// What a client was told without a gap of which it was warned.
+/// The events that a watching client received in one stretch, which must have no gap. A new segment
+/// begins when the watch fails and the client starts again.
 #[derive(Debug)]
 pub struct WatchSegment {
     prefix: String,
     from: u64,
-    /// The first revision of which it may be told next.
+    /// The first revision that the client has yet to receive.
     pub next: u64,
-    /// Whether it follows yet: then it was told all there is.
+    /// Whether the watch is still running. If so, it must have received all changes by the end of
+    /// the run.
     pub is_live: bool,
     lines: Vec<(u64, Vec<WatchEvent>)>,
     /// Of a revision that takes several lines.
@@ -31,7 +33,7 @@ pub struct WatchSegment {
 }
 
 impl WatchSegment {
-    /// One that begins.
+    /// Creates the segment of a watch on `prefix` that starts at the revision `from`.
     pub fn new(prefix: &str, from: u64) -> Self {
         let prefix = prefix.to_owned();
         let next = from;
@@ -47,7 +49,8 @@ impl WatchSegment {
         }
     }
 
-    /// Changes of one revision were told; whether there are more of it.
+    /// Records a line with `events` of `revision`. `more` says that further lines of that revision
+    /// follow.
     pub fn hear(&mut self, revision: u64, events: &Events, more: bool) {
         if revision < self.next {
             self.late = self.late.or(Some(revision));
@@ -58,18 +61,19 @@ impl WatchSegment {
         }
     }
 
-    /// The watch was refused, because history begins at `floor`.
+    /// Records that the watch was refused, because history is compacted up to `floor`.
     pub fn refuse(&mut self, floor: u64) {
         self.denied = self.denied.or(Some(floor).filter(|floor| self.next >= *floor));
     }
 
-    /// The watch continues at another node, with whole revisions.
+    /// Records that the client has left its node. An incomplete revision is discarded, because the
+    /// next node sends it again.
     pub fn leave(&mut self) {
         self.is_live = false;
         self.joined = Joined::default();
     }
 
-    /// All before a revision was told.
+    /// Records that the client has received all revisions before `next`.
     pub fn reach(&mut self, next: u64) {
         self.next = self.next.max(next);
     }

@@ -1,4 +1,5 @@
-//! The requests of a script, and their answers. Sessions are those of the client library.
+//! Parses the requests of a script, and formats their answers. Sessions use the client library's
+//! implementation.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +64,8 @@ impl ScriptClients {
             line[name] = field(name, text);
         }
         arguments.reject_next()?;
-        let mut call = Call::parse(line.to_string().as_bytes()).map_err(|it| it.failure.message)?;
+        let mut call =
+            Call::parse(line.to_string().as_bytes()).map_err(|error| error.failure.message)?;
         if let Some(name) = &session {
             self.sessions.entry(name.clone()).or_default().tell(&mut call.request);
         }
@@ -82,7 +84,8 @@ impl ScriptClients {
         let words = match &outcome {
             Ok(reply) => reply_in_words(reply),
             Err(failure) => {
-                let applied = failure.applied.map(|it| format!(", applied: {it:?}").to_lowercase());
+                let applied =
+                    failure.applied.map(|applied| format!(", applied: {applied:?}").to_lowercase());
                 format!("{}{}", failure.code, applied.unwrap_or_default())
             }
         };
@@ -120,7 +123,7 @@ fn reply_in_words(reply: &Reply) -> String {
         Reply::Count(count) => count.value.to_string(),
         Reply::Delete(delete) => format!("{} deleted", delete.deleted),
         Reply::Claimed(claimed) => format!("granted, token {}", claimed.token),
-        Reply::Transferred(it) => format!("{} leads", it.leader),
+        Reply::Transferred(transfer) => format!("{} leads", transfer.leader),
         _ => "ok".to_owned(),
     };
     if let Some(holders) = reply.written().and_then(|written| written.acks.as_ref()) {
@@ -139,7 +142,8 @@ fn values(get: &Get) -> String {
     let text = |text, base64| {
         bytes::join(text, base64).ok().flatten().as_ref().map(describe::value).unwrap_or_default()
     };
-    let siblings = get.siblings.iter().map(|it| text(it.value.clone(), it.value_b64.clone()));
+    let siblings =
+        get.siblings.iter().map(|sibling| text(sibling.value.clone(), sibling.value_b64.clone()));
     let siblings = siblings.collect::<Vec<_>>().join(" ");
     match (get.conflict, siblings.is_empty()) {
         (true, _) => format!("conflict of {siblings}"),

@@ -1,4 +1,5 @@
-//! The machines of a script, and what their daemons would do around the core.
+//! The machines of a script in raft or causal mode. The harness does the daemon's work for each
+//! node: it delivers messages, syncs the disk and runs tasks.
 
 mod bootstrap;
 
@@ -96,9 +97,9 @@ impl DurableHarness {
         self.machine(name)?.host.start(id, seed).map_err(|error| format!("{error:?}"))?;
         let node = self.machines[name].host.node().expect("it has just started");
         self.transcript.on_start(id, node);
-        self.raft_checks.on_start(id, node).map_err(|it| it.to_string())?;
+        self.raft_checks.on_start(id, node).map_err(|violation| violation.to_string())?;
         if let Some(checks) = &mut self.causal_checks {
-            checks.on_start(id, node).map_err(|it| it.to_string())?;
+            checks.on_start(id, node).map_err(|violation| violation.to_string())?;
         }
         self.step(name, Input::Start)?;
         self.connect_members()
@@ -386,9 +387,11 @@ impl DurableHarness {
     fn run_task(&mut self, name: &str, task: Task) -> Outcome<Option<NodeInput>> {
         let host = &mut self.machine(name)?.host;
         match task {
-            Task::WriteSnapshot(Snapshot::Raft(it)) => return write_snapshot(host, &*it).map(Some),
-            Task::WriteSnapshot(Snapshot::Causal(it)) => {
-                return write_snapshot(host, &*it).map(Some);
+            Task::WriteSnapshot(Snapshot::Raft(snapshot)) => {
+                return write_snapshot(host, &*snapshot).map(Some);
+            }
+            Task::WriteSnapshot(Snapshot::Causal(snapshot)) => {
+                return write_snapshot(host, &*snapshot).map(Some);
             }
             Task::SendSnapshot(to) => {
                 let (_, frames) = host.newest_snapshot().ok_or("there is no snapshot")?;

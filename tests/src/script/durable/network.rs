@@ -1,4 +1,4 @@
-//! The connections of a script, and what is in flight on them.
+//! The connections between the nodes of a script, and the messages in flight on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,9 @@ impl ScriptNetwork {
     pub(super) fn open(&mut self, one: &str, other: &str) -> bool {
         let is_new = !self.is_open(one, other) && !self.cut.contains(&route(one, other));
         if is_new {
-            self.flight.extend([route(one, other), route(other, one)].map(|it| (it, Vec::new())));
+            self.flight.extend(
+                [route(one, other), route(other, one)].map(|direction| (direction, Vec::new())),
+            );
         }
         is_new
     }
@@ -55,7 +57,7 @@ impl ScriptNetwork {
     }
 
     pub(super) fn repair(&mut self, one: &str, other: &str) {
-        self.cut.retain(|it| *it != route(one, other) && *it != route(other, one));
+        self.cut.retain(|cut| *cut != route(one, other) && *cut != route(other, one));
     }
 
     pub(super) fn repair_all(&mut self) {
@@ -75,7 +77,7 @@ impl ScriptNetwork {
 
     /// Removes what is in flight. It fails if there is nothing: the script would test nothing.
     pub(super) fn take(&mut self, from: &str, to: &str) -> Outcome<Vec<DurablePacket>> {
-        let packets = self.flight.get_mut(&route(from, to)).filter(|it| !it.is_empty());
+        let packets = self.flight.get_mut(&route(from, to)).filter(|packets| !packets.is_empty());
         Ok(std::mem::take(packets.ok_or(format!("nothing is in flight from {from} to {to}"))?))
     }
 

@@ -1,5 +1,5 @@
-//! Describes the nodes' actions as text. It shows only what it knows by name, so heartbeats and
-//! whatever else depends on timers stay out of the scripts.
+//! Formats the nodes' actions as a script's output. Only selected kinds of events and messages are
+//! shown, so that heartbeats and other effects of timers stay out of the scripts.
 
 use std::collections::BTreeMap;
 
@@ -95,7 +95,10 @@ impl Transcript {
         {
             self.of_raft_mode(from, message)
         } else if let Message::Causal(causal::message::Message::Writes { writes, .. }) = message {
-            Some(format!("writes {}", join(writes.iter().map(|it| self.names.dot(it.dot)), " ")))
+            Some(format!(
+                "writes {}",
+                join(writes.iter().map(|write| self.names.dot(write.dot)), " ")
+            ))
         } else {
             None
         };
@@ -192,7 +195,8 @@ impl Transcript {
             }
             Of::Append(Append { prev, entries, .. }) if !entries.is_empty() => {
                 let ids = entries.iter().zip(prev.index.0 + 1..);
-                let ids = ids.map(|(it, at)| self.id(EntryId { term: it.term, index: Index(at) }));
+                let ids =
+                    ids.map(|(entry, at)| self.id(EntryId { term: entry.term, index: Index(at) }));
                 format!("entries {}", join(ids, " "))
             }
             Of::Appended(Appended { outcome: Match::Conflict { prev, .. }, .. }) => {
@@ -217,7 +221,9 @@ impl Transcript {
         let role = if raft.leads() { "leads" } else { "is in" };
         let vote =
             raft.voted_for().filter(|_| raft.leader().is_none() && self.term(raft.term()) > 1);
-        let vote = vote.map(|it| format!(", voted for {}", self.names.of(it))).unwrap_or_default();
+        let vote = vote
+            .map(|candidate| format!(", voted for {}", self.names.of(candidate)))
+            .unwrap_or_default();
         let snapshot = Some(log.base()).filter(|base| base.index.0 > self.origin.index.0);
         let snapshot = snapshot.map(|base| format!("snapshot {}", self.id(base)));
         let entries = self.entries(log).into_iter().map(|id| self.entry(log, id));
@@ -225,7 +231,7 @@ impl Transcript {
             "{} {role} term {}{vote}, voters {}, commit {}: [{}]",
             self.names.of(id),
             self.term(raft.term()),
-            join(raft.configuration().voters().map(|it| self.names.of(it)), " "),
+            join(raft.configuration().voters().map(|voter| self.names.of(voter)), " "),
             self.index(raft.commit_index()),
             join(snapshot.into_iter().chain(entries), ", "),
         ))
@@ -235,11 +241,13 @@ impl Transcript {
     pub(super) fn versions_of(&self, id: NodeId, node: &Node) -> Option<String> {
         let causal = node.causal()?;
         let versions = causal.store().iter().flat_map(|(key, versions)| {
-            let of = |it: &causal::version::Version| (it.dot, describe::value(&it.value()));
+            let of = |version: &causal::version::Version| {
+                (version.dot, describe::value(&version.value()))
+            };
             let versions = versions.iter().map(of);
             versions.map(move |(dot, value)| format!("{key}={value}@{}", self.names.dot(dot)))
         });
-        let versions = Some(join(versions, " ")).filter(|it| !it.is_empty());
+        let versions = Some(join(versions, " ")).filter(|text| !text.is_empty());
         let name = self.names.of(id);
         let clock = self.names.clock(causal.clock());
         Some(format!("{name} has seen {clock}: {}", versions.as_deref().unwrap_or("no keys")))
@@ -253,13 +261,13 @@ impl Transcript {
     fn entry(&self, log: &Log, id: EntryId) -> String {
         let content = match &log.get(id.index).expect("it was just listed").payload {
             Payload::Noop => "no-op".to_owned(),
-            Payload::Configuration(it) => {
-                format!("voters {}", join(it.voters().map(|it| self.names.of(it)), " "))
+            Payload::Configuration(members) => {
+                format!("voters {}", join(members.voters().map(|voter| self.names.of(voter)), " "))
             }
             Payload::Written { command, .. } => match Proposal::read(command) {
                 Some(Proposal { command: Command::Asked(request), .. }) => {
                     let key = request.key().map(|key| format!(" {key}")).unwrap_or_default();
-                    let value = request.value().map(|it| format!("={}", describe::value(it)));
+                    let value = request.value().map(|value| format!("={}", describe::value(value)));
                     format!("{}{key}{}", request.name(), value.unwrap_or_default())
                 }
                 Some(_) | None => "maintenance".to_owned(),

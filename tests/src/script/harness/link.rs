@@ -1,4 +1,4 @@
-//! Connects and disconnects hosts.
+//! Connects and disconnects the hosts of a script, and lets new nodes join.
 
 use std::collections::VecDeque;
 

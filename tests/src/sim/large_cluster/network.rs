@@ -1,4 +1,5 @@
-//! Many nodes, their connections, and the loop that advances virtual time.
+//! The nodes of a large simulated cluster, their connections, and the loop that advances virtual
+//! time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -319,7 +320,8 @@ impl LargeCluster {
         }
         let mut packets: BTreeMap<usize, Vec<Message>> = BTreeMap::new();
         for envelope in &outbox.messages {
-            let is_question = matches!(&envelope.message, Message::Probe(it) if it.number > 0);
+            let is_question =
+                matches!(&envelope.message, Message::Probe(probe) if probe.number > 0);
             for to in envelope.to.as_slice() {
                 self.counts.sent[from] += 1;
                 self.counts.probes += u64::from(is_question);

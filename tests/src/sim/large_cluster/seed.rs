@@ -1,4 +1,5 @@
-//! Members as they are after a restart of the whole cluster: to join one by one takes too long.
+//! Builds the members of a large cluster as if all had just restarted, because joining them one by
+//! one would take too long.
 
 use std::time::Duration;
 
@@ -56,13 +57,13 @@ fn member(index: usize) -> Member {
 
 fn configuration(all: &[Member]) -> Configuration {
     let first = Configuration::alone(all[0].id, all[0].name.clone(), all[0].keys.current);
-    let joins = all[1..].iter().map(|it| Change::Add {
-        node: it.id,
-        name: it.name.clone(),
-        key: it.keys.current,
+    let joins = all[1..].iter().map(|joining| Change::Add {
+        node: joining.id,
+        name: joining.name.clone(),
+        key: joining.keys.current,
         is_observer: false,
     });
-    let promotions = all[1..].iter().take(SEATS - 1).map(|it| Change::Promote(it.id));
+    let promotions = all[1..].iter().take(SEATS - 1).map(|voter| Change::Promote(voter.id));
     let step = |now: Configuration, change| now.after(&change).expect("there is a place");
     joins.chain(promotions).fold(first.with_seats(SEATS), step)
 }

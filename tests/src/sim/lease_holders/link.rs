@@ -1,4 +1,5 @@
-//! A holder's connection to a node: the simulator's driver of a [`Machine`].
+//! A lease holder's connection to a node. It drives a [`Machine`], a state machine of the client
+//! library, inside the simulator.
 
 use common::client::{Error, Machine, Output};
 use common::ops::Id;

@@ -1,4 +1,4 @@
-//! The profile of a run in causal mode.
+//! Draws the settings and faults of a run in causal mode.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The flags that decide who votes and who stays a member.
+//! Draws the daemon flags that decide which members vote, and when absent members are removed.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::Profile;
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
 
-/// What the machines of a seed have in common.
+/// The settings for zones, observers and absent members, from which each machine's flags are drawn.
 #[derive(Debug, Clone, Default)]
 pub struct Placement {
     /// How many zones there are; with none, no machine has one.
@@ -25,7 +25,7 @@ impl Profile {
     /// Draws the time after which a stopped voter is replaced. The daemon has one by default.
     pub(in super::super) fn draw_seat_after_stop(&mut self, dice: &mut Dice) {
         let timeouts = dice.pick(&[None, Some(1), Some(1), Some(5)]);
-        self.placement.seat_after_stop = timeouts.map(|it| self.pace.election_timeout * it);
+        self.placement.seat_after_stop = timeouts.map(|count| self.pace.election_timeout * count);
     }
 
     /// Draws zones and `--observer`.
@@ -37,7 +37,7 @@ impl Profile {
     /// Draws `--forget-after`.
     pub(in super::super) fn draw_forget_after(&mut self, dice: &mut Dice) {
         let timeouts = dice.pick(&[None, None, Some(1), Some(3)]);
-        self.placement.forget_after = timeouts.map(|it| self.pace.election_timeout * it);
+        self.placement.forget_after = timeouts.map(|count| self.pace.election_timeout * count);
     }
 }
 

@@ -1,5 +1,5 @@
 //! Renumbers the Lamport clocks that are too large for TLC. The specification only compares clocks
-//! and adds one to them, so the new numbers keep their order, and which of them are adjacent.
+//! and increments them, so it is enough to preserve their order, and which clocks differ by one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

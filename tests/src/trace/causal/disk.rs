@@ -1,4 +1,4 @@
-//! Records on their way to the disk, and the answers that wait for them.
+//! Converts the disk syncs in a causal trace, and delays each answer until its write is synced.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! The parsed contents of trace lines.
+//! The events of a causal trace, parsed from its JSON lines.
 
 use serde::Deserialize;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Short names for nodes, keys and request ids.
+//! Maps the nodes, keys and request ids of a causal trace to the short names that TLC gets.
 
 use serde_json::{Value, json};
 

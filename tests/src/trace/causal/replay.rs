@@ -1,4 +1,4 @@
-//! Reconstructs the nodes' states from their lines, and produces the resulting steps.
+//! Reconstructs the nodes' states from a causal trace, and produces the specification's steps.
 
 use std::collections::BTreeMap;
 
@@ -86,7 +86,7 @@ impl CausalTraceReplay {
     /// Who has founded the cluster, and for how many copies clients wait.
     fn look_ahead(&mut self, entries: &[CausalTraceLine]) -> Result<(), String> {
         self.is_blocking =
-            !entries.iter().any(|it| matches!(it.event, CausalTraceEvent::SaveRecord { .. }));
+            !entries.iter().any(|entry| matches!(entry.event, CausalTraceEvent::SaveRecord { .. }));
         let is_founder = |entry: &&CausalTraceLine| matches!(&entry.event, CausalTraceEvent::Recover(shown) if shown.ready);
         let founder = entries.iter().find(is_founder).ok_or("nobody has founded a cluster")?;
         self.names.node(&founder.id);

@@ -1,4 +1,5 @@
-//! Falsifies raft traces: it changes the fields of each kind of line, and reorders some lines.
+//! Falsifies raft traces, by changing, removing or reordering lines. Each result must be rejected,
+//! which shows that the check is not vacuous.
 
 use serde_json::{Value, json};
 
@@ -357,7 +358,8 @@ fn is_compared(lines: &[Line], at: usize) -> bool {
 fn has_entries(lines: &[Line], at: usize) -> bool {
     let is_state = |line: &&Line| line.id == lines[at].id && line.ev == "RaftState";
     let last = lines[..at].iter().rfind(is_state).map(|line| &line.fields["last"]);
-    let is_news = rest(lines, at).find(is_state).is_some_and(|it| Some(&it.fields["last"]) != last);
+    let is_news =
+        rest(lines, at).find(is_state).is_some_and(|state| Some(&state.fields["last"]) != last);
     is_news && lines[at].fields["outcome"].get("Up").is_some()
 }
 

@@ -1,5 +1,5 @@
-//! Matches each received message with its sender's line. Only messages that are received get a
-//! number, because a loss is not a step of the specification.
+//! Matches each received message in a raft trace with the line that sent it. Only received messages
+//! get a number, because the specification has no step for losing a message.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Short names for nodes.
+//! Maps the node ids of a raft trace to short names: `n1`, `n2` and so on.
 
 use std::collections::BTreeMap;
 

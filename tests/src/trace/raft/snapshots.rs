@@ -1,4 +1,4 @@
-//! Determines which snapshots reached the disk.
+//! Determines which snapshots in a raft trace reached the disk.
 
 use super::super::Line;
 

@@ -1,4 +1,4 @@
-//! One watch at one node, from its request to its last line.
+//! Checks one watch on one node, from its request to its last line.
 
 use common::kv::history::Event;
 use common::kv::store::Item;
@@ -85,7 +85,9 @@ impl CheckedWatch {
                 if (self.next..=self.next.max(kept.revision + 1)).contains(resume) =>
             {
                 self.check_sent(ledger, resume.saturating_sub(1))?;
-                error.iter().try_for_each(|it| self.asked.check_failure(it, *resume, kept))
+                error
+                    .iter()
+                    .try_for_each(|failure| self.asked.check_failure(failure, *resume, kept))
             }
             WatchLine::Events { .. } | WatchLine::Progress { .. } | WatchLine::End { .. } => {
                 Err(format!("{self:?} gets {line:?} from a node with {kept:?}"))
@@ -195,7 +197,7 @@ impl WatchParameters {
         kept: RetainedRevisions,
     ) -> Result<(), String> {
         let is_compacted =
-            failure.floor.is_some_and(|it| next < it.get() && it.get() <= kept.floor);
+            failure.floor.is_some_and(|floor| next < floor.get() && floor.get() <= kept.floor);
         if failure.code == ErrorCode::Compacted && !is_compacted {
             return Err(format!("{next} is refused, and history begins at {}", kept.floor));
         }
@@ -212,7 +214,9 @@ impl WatchParameters {
         upto: u64,
     ) -> impl Iterator<Item = &'a Event> {
         let all = ledger.changes(from, upto);
-        all.filter(|it| self.kinds.contains(it.kind) && self.span.contains(it.key.as_str()))
+        all.filter(|change| {
+            self.kinds.contains(change.kind) && self.span.contains(change.key.as_str())
+        })
     }
 
     fn is_sent_as(&self, ledger: &CommittedLedger, change: &Event, sent: &RangeEvent) -> bool {
@@ -232,8 +236,8 @@ impl WatchParameters {
 
     fn is_meta_of(&self, meta: Option<KeyMeta>, item: Option<&Item>) -> bool {
         let item = item.filter(|_| self.is_range);
-        meta.map(|it| (it.create_revision, it.mod_revision, it.version, it.lease))
-            == item.map(|it| (it.create_revision, it.mod_revision, it.version, it.lease))
+        meta.map(|meta| (meta.create_revision, meta.mod_revision, meta.version, meta.lease))
+            == item.map(|item| (item.create_revision, item.mod_revision, item.version, item.lease))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Bootstraps the cluster of a script, with invitations as an operator would. These steps are not
-//! shown.
+//! Bootstraps the cluster of a script with invitations, as an operator would. The script's output
+//! omits these steps.
 
 use std::time::Duration;
 
@@ -35,9 +35,9 @@ pub(super) struct JoinProgress {
 
 impl JoinProgress {
     pub(super) fn on_reply(&mut self, reply: &Reply) {
-        if let Reply::Invited(it) = reply {
-            let invitation = it.invitation;
-            let index = it.index;
+        if let Reply::Invited(invited) = reply {
+            let invitation = invited.invitation;
+            let index = invited.index;
             self.ticket = Some(Ticket { invitation, index, is_proven: true });
         }
     }
@@ -74,14 +74,15 @@ impl DurableHarness {
                 self.join(first, name)?;
             }
             let count = self.machines.len();
-            let votes = |node: &Node| node.raft().map(|it| it.configuration().voters().count());
+            let votes = |node: &Node| node.raft().map(|raft| raft.configuration().voters().count());
             self.live_until(|node| node.is_ready() && votes(node) == Some(count))?;
         }
         for (prefix, resolver) in RULES.into_iter().filter(|_| is_causal) {
             let rule = ModeSet::new(prefix.to_owned(), Rule::Causal(resolver));
             self.administer(first, Request::ModeSet(rule))?;
             self.live_until(|node| {
-                node.raft_mode().is_some_and(|it| it.state().modes.rows().contains_key(prefix))
+                node.raft_mode()
+                    .is_some_and(|raft_mode| raft_mode.state().modes.rows().contains_key(prefix))
             })?;
         }
         // All members learn and save what is committed.
