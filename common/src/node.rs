@@ -198,7 +198,8 @@ pub struct Node {
     /// When the wall clock was last read, and the Unix time in milliseconds that it showed. A node
     /// that joins a cluster passes this reading to its new protocols.
     wall_clock: Option<(Time, u64)>,
-    /// When this node heard of the last backup, and that backup. Used only without a log.
+    /// When this node heard of the last backup, and the report of that backup. Only a cluster
+    /// without a log uses this field.
     known_backup: Option<(Time, LastBackup)>,
     watches: Watches,
     /// The digest of the mode table when the watches were last compared with it.
@@ -221,8 +222,8 @@ pub struct Node {
     /// When the disk's capacity was last measured, and the result.
     capacity: Option<(Time, Capacity)>,
     syncing: DiskSyncState,
-    /// The log index of a pending mode change for which this node has no keys, and causal mode's
-    /// position when that was first noticed. The node consents once that position is durable.
+    /// Set while a pending mode change affects none of this node's keys: the change's log index,
+    /// and the position in causal mode's log that must be durable before the node consents.
     empty_mode_change: Option<(u64, u64)>,
     /// The id of the Raft configuration whose members were last passed to causal mode.
     applied_configuration: Option<EntryId>,
@@ -500,7 +501,7 @@ impl Node {
         self.broadcast.store()
     }
 
-    /// Returns this node's raft mode, or `None` if the node has no log.
+    /// Returns the part of this node that implements raft mode, or `None` if the node has no log.
     pub fn raft_mode(&self) -> Option<&RaftMode> {
         self.raft_mode.as_ref()
     }
@@ -516,7 +517,7 @@ impl Node {
         self.raft_mode().map(RaftMode::raft)
     }
 
-    /// Returns this node's causal mode, or `None` if the node has no log.
+    /// Returns the part of this node that implements causal mode, or `None` if the node has no log.
     pub fn causal(&self) -> Option<&Causal> {
         self.causal.as_ref()
     }

@@ -45,7 +45,8 @@ pub struct ModelEvent {
     pub after: Option<Item>,
 }
 
-/// A lease in the model. It expires when the log's clock reaches `ends_ms`.
+/// A lease in the model. If its renewals are logged, it expires when the log's clock reaches
+/// `ends_ms`.
 #[derive(Debug, Clone)]
 pub struct ModelLease {
     pub ttl_ms: u64,

@@ -127,8 +127,8 @@ impl Node {
         {
             return limited.knows(lease.keys.iter());
         }
-        // Refuse to renew a lease that holds keys or locks, none of which the user may still write
-        // or take. Registrations and locks must not outlast the rule that allowed them.
+        // Registrations and locks must not outlast the rule that allowed them. So refuse to renew a
+        // non-empty lease if the user may no longer write any of its keys or take any of its locks.
         if let Request::LeaseKeepAlive(keep_alive) | Request::LeaseKeepAliveUnlogged(keep_alive) =
             request
             && let Some(lease) = own(keep_alive.lease)
@@ -227,8 +227,8 @@ impl Node {
         }
     }
 
-    /// Removes from this commit's answers whatever their users may not see, and ends the watches
-    /// that changed rules deny.
+    /// Removes from this commit's answers whatever their users may not see. If the access rules
+    /// have changed, also ends the watches that they now deny.
     pub(super) fn filter_answers(&mut self, effects: &mut Effects<Self>) {
         if self.open_reads.open.is_empty() {
             return;

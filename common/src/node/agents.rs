@@ -48,9 +48,9 @@ impl Node {
             && self.ready(now, &HostFacts::default()).ok
     }
 
-    /// Returns whether this node merely waits for an ordinary election: it lost its leader less
-    /// than two election timeouts ago, and still reaches a majority. `fresh_at` is the last time at
-    /// which [`Self::is_fresh`] was true.
+    /// Returns whether this node merely waits for an ordinary election: it hears no leader, but is
+    /// in good standing and reaches a majority. `fresh_at`, the last time at which
+    /// [`Self::is_fresh`] was true, must be less than two election timeouts ago.
     #[doc(hidden)]
     pub fn awaits_election(&self, now: Time, fresh_at: Time) -> bool {
         now.since(fresh_at) < self.config.election_timeout * 2
@@ -91,7 +91,7 @@ impl Node {
     ) {
         let replace_after_ms = millis(self.replace_after);
         self.with_raft_mode(effects, |raft_mode, inner| {
-            raft_mode.enrol(enrol_request, replace_after_ms, inner)
+            raft_mode.enrol(enrol_request, replace_after_ms, inner);
         });
     }
 }

@@ -20,8 +20,8 @@ use crate::raft_mode::snapshot::Snapshot;
 use crate::term::{EntryId, Index, Term};
 use crate::time::{Time, millis};
 
-// A backup from before a recovery may be restored later. The restore must then skip more revisions
-// than the recovery did.
+// A restore must skip more revisions than a recovery does, because the restored backup may predate
+// a recovery.
 const _: () = assert!(RECOVERY_GAP < REVISION_GAP);
 
 impl Node {
@@ -82,7 +82,7 @@ impl Node {
     }
 
     /// Implements [`Self::into_survivor`]. The new revision and log index are derived from
-    /// `unix_us`, the Unix time in microseconds, if that is far enough ahead.
+    /// `unix_us`, the Unix time in microseconds, if that time is plausible and far enough ahead.
     pub(super) fn into_survivor_snapshot(self, unix_us: u64) -> Option<Snapshot> {
         let raft = self.raft()?;
         let others = self.other_members().map(|member| member.id);

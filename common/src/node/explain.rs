@@ -37,7 +37,8 @@ impl Node {
         let mode = key.map_or(Ok(self.config.mode), |key| self.mode_to_write(key));
         let status = self.status(now);
         let Explain { ok, verdict, mut facts, mut next } = match (mode, &self.raft_mode) {
-            // Until the node has joined, its configured mode says nothing about any key.
+            // Ignore the configured mode until the node has joined: it applies only to a cluster
+            // that this node would create.
             _ if self.cluster().is_none() => Explain {
                 ok: false,
                 verdict: format!("{subject} don't work"),

@@ -161,8 +161,8 @@ impl<D: Disk> Storage<D> {
         self.owner
     }
 
-    /// Replaces the disk by the one that `convert` makes of it, such as a wrapper that writes in
-    /// the background. Also returns the second result of `convert`.
+    /// Moves the storage to the disk that `convert` builds from the current one, such as a wrapper
+    /// that writes in the background. The extra value `T` from `convert` is passed through.
     ///
     /// # Errors
     ///

@@ -39,7 +39,8 @@ impl Node {
         let unsaved = raft + causal;
         let taken = raft + causal + bytes as u64;
         self.postponed_bytes = self.postponed_bytes.max(effects.allowance.lacked);
-        // The input may be a resend of entries that did not fit before, so count only the larger.
+        // The input may be the leader's resend of entries that did not fit before, so take the
+        // larger of the two sizes instead of their sum.
         let sent = self.raft().map_or(0, Raft::lacked_bytes).max(bytes as u64);
         let needed = unsaved + sent + self.postponed_bytes as u64;
         let log_bytes_max = self.log_bytes_max(now, storage, bytes as u64)?;
@@ -86,8 +87,9 @@ impl Node {
         self.capacity = Some((checked_at, capacity));
         let raft = self.raft_mode.as_ref().map_or(0, RaftMode::saved_bytes);
         let causal = self.causal.as_ref().map_or(0, Causal::saved_bytes);
-        // Causal writes of peers arrive unannounced, so the input may enlarge the next snapshot.
-        // Raft needs no such margin, because a leader checks for space before it proposes.
+        // Leave space for the input in the next snapshot if it may be a causal write, which peers
+        // send unannounced. Raft needs no such margin: a leader checks for space before it
+        // proposes.
         let has_causal_keys = self.causal.as_ref().is_some_and(|causal| causal.store().keys() > 0);
         let next = raft + causal + if has_causal_keys { input } else { 0 };
         Ok(capacity.bytes.saturating_sub(next + next.max(capacity.newest)))

@@ -74,8 +74,8 @@ impl Node {
         Some(snapshot)
     }
 
-    /// Returns whether `explain` should query the other members first: the leader is unknown, or a
-    /// member is disconnected or catching up.
+    /// Returns whether `explain` should query the other members first. It should if the leader is
+    /// unknown or a member is disconnected, and on a follower also if a member is catching up.
     pub fn wants_survey(&self) -> bool {
         let lacks_leader = self.raft().is_some_and(|raft| raft.leader().is_none());
         // Only the leader knows whether a lagging member catches up faster than writes arrive.

@@ -19,8 +19,8 @@ use crate::raft_mode::RaftMode;
 use crate::time::Time;
 use crate::{broadcast, causal, raft, raft_mode};
 
-/// From this sync time on, `explain` reports a slow disk. Peers learn a node's sync time from its
-/// probes, so the node probes all peers at once when its sync time crosses this threshold.
+/// The sync duration from which `explain` reports a disk as slow. Peers learn this duration from a
+/// node's probes, so the node probes them all when it crosses the threshold.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
 /// The minimum time between two reports that the disk has become slow or fast, in election
 /// timeouts.
@@ -111,8 +111,8 @@ impl Node {
     }
 
     pub(super) fn probe_if_due(&mut self, now: Time, effects: &mut Effects<Self>) {
-        // Take the prober out, because the calls below borrow the whole node. That is safe, since
-        // none of them ends a link, which the prober would have to know.
+        // Take the prober out, because the calls below borrow the whole node. None of them ends a
+        // link, so the prober misses no notification.
         let Some(mut probing) = self.probing.take_if(|probing| probing.deadline() <= now) else {
             return;
         };
@@ -152,8 +152,8 @@ impl Node {
         }
     }
 
-    /// Sends the prober's pending probes, and starts probing once the cluster is large enough.
-    /// Probes are sent at once; the heartbeats that accompany them wait for the disk.
+    /// Sends the pending probes at once; the heartbeats that accompany them wait for the disk. Also
+    /// switches from heartbeats to probes once the cluster's size and version allow it.
     pub(super) fn send_probes(&mut self, now: Time, effects: &mut Effects<Self>) {
         let has_heartbeats = self.membership.deadline().is_some();
         if has_heartbeats

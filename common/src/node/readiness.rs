@@ -155,7 +155,8 @@ impl Node {
         stopping.map(|member| format!("{} is stopping", member.name))
     }
 
-    /// Describes each connected member, including this node, that is stalled or catching up.
+    /// Describes each connected member, including this node, that is stalled or must still catch
+    /// up.
     fn lagging_members(&self) -> impl Iterator<Item = String> {
         let members = self.raft().into_iter().flat_map(|raft| raft.configuration().members());
         members.filter(|(id, _)| !self.is_working(*id)).filter_map(|(id, member)| {

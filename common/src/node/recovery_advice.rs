@@ -98,8 +98,9 @@ impl<'a> RecoveryAdvice<'a> {
         Fact { what: "quorum".to_owned(), is, ok: reachable >= needed }
     }
 
-    /// Replaces or extends the `usual` advice if members refuse each other's connections, because a
-    /// recovery has split the cluster or they don't know each other. No other step would help then.
+    /// Replaces or extends the `usual` advice if members refuse each other's connections, which no
+    /// other step can fix. Members do so after a recovery has split the cluster, or if they don't
+    /// know each other.
     pub(super) fn with_refusal_advice(
         &self,
         usual: Option<String>,
@@ -134,7 +135,7 @@ impl<'a> RecoveryAdvice<'a> {
         let own = self.own.members.iter().find(|member| member.id == self.own.node)?;
         let is_apart =
             |member: &&Member| !self.is_linked(member.id) && is_shell_safe(&member.address);
-        // Skip a stranger that this node has come to know as a member since it last connected.
+        // This node may have learned since a stranger's last call that the stranger is a member.
         let is_unknown =
             |member: &&Member| self.own.members.iter().all(|known| known.id != member.id);
         let stranger = survey.strangers().filter(is_unknown).find(is_apart);

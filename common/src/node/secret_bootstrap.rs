@@ -40,7 +40,8 @@ impl Node {
         }
     }
 
-    /// Makes `secret` the cluster's secret, if the cluster has none and has never removed this one.
+    /// Proposes `secret` as the cluster's secret, if the cluster has none and has never removed
+    /// this one. Does nothing until the node is ready and the cluster version supports secrets.
     fn offer_secret(&mut self, secret: Verifier, effects: &mut Effects<Self>) {
         let is_wanted = self.is_ready() && self.invitations().would_adopt(secret.id());
         if !is_wanted || self.cluster_version() < SECRETS_VERSION {

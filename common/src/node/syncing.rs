@@ -11,7 +11,7 @@
 //! ```
 //!
 //! A message or answer waits only for the records of its own mode. So a slow sync of Raft's log
-//! does not delay broadcast mode, and no sync delays a read of committed data.
+//! delays neither broadcast mode nor a read of committed data.
 
 #[cfg(test)]
 mod tests;

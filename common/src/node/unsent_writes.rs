@@ -13,8 +13,8 @@ impl Node {
         self.causal.as_ref().map_or(0, Causal::unsent_writes)
     }
 
-    /// Returns how many of this node's [unsent causal writes](Self::unsent_causal_writes) are
-    /// overdue: older than five seconds, or made without a connection.
+    /// Returns the number of overdue causal writes that only this node has. A write is overdue
+    /// after five seconds, or at once while the node has no connected peer.
     #[doc(hidden)]
     pub fn overdue_causal_writes(&self, now: Time) -> u64 {
         self.causal.as_ref().map_or(0, |causal| causal.overdue_writes(now, self.config.node))
@@ -27,8 +27,8 @@ impl Node {
         self.causal.as_ref().map_or(0, |causal| causal.writes_lost_by_removal(|_| true))
     }
 
-    /// Returns how many of the [writes lost by this node's
-    /// removal](Self::causal_writes_lost_by_removal) this node made itself.
+    /// Like [`Self::causal_writes_lost_by_removal`], but counts only the writes that this node made
+    /// itself.
     #[doc(hidden)]
     pub fn own_causal_writes_lost_by_removal(&self) -> u64 {
         let is_own = |writer| writer == self.config.node;

@@ -35,7 +35,8 @@ impl Node {
         self.check_acks(mode, acks).map(|()| mode)
     }
 
-    /// Returns the mode that serves a write of `key`. Fails while the key's mode is changing.
+    /// Returns the mode that serves a write of `key`. Fails if the key is in causal or broadcast
+    /// mode, and a change of its mode is pending.
     pub(super) fn mode_to_write(&self, key: &Key) -> Result<Mode, Failure> {
         let mode = self.mode_of(key.as_str())?;
         if let Some(raft_mode) = &self.raft_mode {
@@ -74,9 +75,9 @@ impl Node {
         Err(self.mode_mismatch(message, hint))
     }
 
-    /// Builds the failure for a request that its key's mode does not support. `hint` suggests a
-    /// `distdbctl mode` command. A cluster created in broadcast mode refuses those commands, so it
-    /// gives another hint.
+    /// Builds the failure for a request that its key's mode does not support. `hint` should suggest
+    /// a `distdbctl mode` command; it is replaced in a cluster created in broadcast mode, which
+    /// refuses those commands.
     fn mode_mismatch(&self, message: impl Into<String>, hint: &str) -> Failure {
         let hint = if self.raft_mode.is_some() { hint } else { ONLY_BROADCAST_HINT };
         Failure::new(ErrorCode::ModeMismatch, message).with_hint(hint)
@@ -173,7 +174,8 @@ impl Node {
         Ok(modes.is_some_and(|modes| modes.may_have(prefix, Mode::Raft)))
     }
 
-    /// Returns this node's causal mode. Fails with `not_ready` if the node has no log.
+    /// Returns the part of this node that implements causal mode. Fails with `not_ready` if the
+    /// node has no log.
     pub(super) fn require_causal(&self) -> Result<&Causal, Failure> {
         self.causal.as_ref().ok_or_else(|| {
             let message = format!("{} does not serve keys in causal mode", self.config.name);
@@ -187,7 +189,7 @@ impl Node {
     }
 }
 
-/// The hint for a key that is not in causal mode.
+/// The hint for an operation that needs causal mode, on a key in another mode.
 const USE_CAUSAL_HINT: &str = "run distdbctl mode set PREFIX causal on an unused prefix; add \
                                --resolver set for sets, --resolver counter for counters";
 
@@ -208,8 +210,8 @@ pub(super) fn check_once(mode: Mode, is_once: bool) -> Result<Mode, Failure> {
     }
 }
 
-/// Returns the keys and prefixes of `request` that must be in raft mode. Ranges and scans of a
-/// single key are normally not among them, because they simply skip keys in other modes.
+/// Returns the keys and prefixes of `request` that must be in raft mode. Key ranges normally need
+/// not be, because they skip the keys in other modes. The same holds for a scan of a single key.
 fn selections_needing_raft(request: &Request) -> Vec<Selection> {
     // In a fenced transaction, a range that equals a key or a prefix must be in raft mode, too.
     // Otherwise adding a fence to a `txn` would turn its refusal into an empty result.
@@ -226,7 +228,8 @@ fn selections_needing_raft(request: &Request) -> Vec<Selection> {
     named
 }
 
-/// Refuses a value that exceeds the size limit of causal and broadcast mode.
+/// Refuses a value that exceeds the size limit of causal and broadcast mode. Raft mode has its own
+/// limit, so its requests must not be checked here.
 pub(super) fn check_value_length(request: &Request) -> Result<(), Failure> {
     if !request.has_long_value() {
         return Ok(());

@@ -11,7 +11,8 @@ use crate::raft::Raft;
 use crate::raft::configuration::Configuration;
 use crate::time::Time;
 
-/// Returns the warnings about voters and settings. There are none in a healthy cluster.
+/// Returns the warnings of `explain` about the voters, and about settings that differ between
+/// members.
 pub(super) fn facts(now: Time, raft: &Raft) -> impl Iterator<Item = Fact> {
     let members = raft.configuration();
     let pending =

@@ -28,7 +28,7 @@ use crate::time::Time;
 #[derive(Debug, Default)]
 pub(super) struct ClientWaitConditions {
     all: WaitingRequests<ConditionWaiter>,
-    /// The waiting clients, by condition.
+    /// The waiting requests, grouped by condition.
     waiting: BTreeMap<Condition, BTreeSet<RequestId>>,
     /// Awaited keys that have changed since they were last checked.
     changed: BTreeSet<Key>,
@@ -42,7 +42,7 @@ struct ConditionWaiter {
     condition: Condition,
 }
 
-/// The state whose change can make a key appear without a write to that key.
+/// The node state that can make an awaited key appear without any write to that key.
 #[derive(Debug, PartialEq, Eq)]
 struct KeyVisibilityInputs {
     /// The digest of the mode table; `None` while it is not known.
@@ -90,7 +90,6 @@ impl ClientWaitConditions {
             || self.deadline().is_none() && self.waiting.keys().eq([&Condition::Stopping])
     }
 
-    /// Returns whether any client waits for a key.
     pub(super) fn has_keys(&self) -> bool {
         self.keys().next().is_some()
     }
@@ -205,8 +204,8 @@ impl Node {
 
     fn condition_holds(&self, condition: &Condition) -> bool {
         match condition {
-            // A node that has just met its leader must catch up first, because scripts expect it to
-            // be ready after `wait leader`.
+            // A node that has just met its leader first gets a moment to catch up, because scripts
+            // expect a node that lacks few entries to be ready after `wait leader`.
             Condition::Leader => {
                 self.raft().is_some_and(|raft| raft.leader().is_some() && !raft.is_settling())
             }

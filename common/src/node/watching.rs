@@ -135,7 +135,7 @@ impl Node {
 
     /// Sends the current revision to watches that have been idle for their progress interval. Skips
     /// watches in raft mode while this node may be cut off from the leader, because it may have
-    /// missed changes (property W8).
+    /// missed changes (pitfall W8 in `spec/PROPERTIES.md`).
     pub(super) fn send_watch_progress(&mut self, now: Time, effects: &mut Effects<Self>) {
         let is_fresh = self.raft_mode.as_ref().is_none_or(|raft_mode| raft_mode.is_fresh(now));
         for request in self.watches.take_quiet(now) {

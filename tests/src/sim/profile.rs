@@ -58,7 +58,8 @@ pub struct Profile {
     /// The probability that a crash takes down the whole machine, so that peers see no connection
     /// close.
     pub silent_crash: f64,
-    /// The probability that a crash also loses the data directory.
+    /// The probability that a crash also loses the data directory. It is doubled in causal and raft
+    /// mode, where the cluster can seldom spare a disk.
     pub wipe: f64,
     /// The average time between disk failures, each of which makes one write fail.
     pub disk_failures: Option<Duration>,
@@ -75,7 +76,8 @@ pub struct Profile {
     pub moves: f64,
     /// Whether some machines send heartbeats twice as often as the others.
     pub is_uneven: bool,
-    /// The average pause between two requests of a client.
+    /// The average pause between two requests: of each client in causal and raft mode, and of all
+    /// clients together in broadcast mode.
     pub operations: Duration,
     /// The number of distinct keys that clients use.
     pub keys: usize,

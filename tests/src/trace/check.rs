@@ -31,9 +31,9 @@ pub enum Verdict {
 /// The step at which a behaviour departs from the specification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rejection {
-    /// The index of the behaviour.
+    /// The index of the rejected behaviour, among those that were checked.
     pub behaviour: usize,
-    /// The index of the step in that behaviour.
+    /// The index of the rejected step within its behaviour.
     pub step: usize,
     /// The reason: the specification has no such step, or the step breaks the named invariant.
     pub why: String,

@@ -1,8 +1,8 @@
 //! The format of the `node` file, which holds the node's identity record.
 //!
 //! The file has two copies of the record, which are overwritten one after the other. So an update
-//! needs no free space, and a crash damages at most one copy. The node acts on an update only once
-//! both copies are durable, so a reader can use the first intact copy.
+//! needs no free space, and a crash damages at most one copy. The node promises nothing that
+//! depends on an update until both copies are durable, so a reader can use the first intact copy.
 //!
 //! Each copy has one half of the file, called its slot. Hundreds of members with very long names
 //! and addresses can outgrow a slot. The file is then replaced by a larger one, which needs free

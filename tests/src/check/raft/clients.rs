@@ -27,7 +27,7 @@ use super::ledger::CommittedLedger;
 /// A client's request, and its outcome.
 #[derive(Debug)]
 pub struct RecordedCall {
-    /// The index of the client.
+    /// The index of the client that made the call.
     pub caller: usize,
     /// The operation that the client requested.
     pub operation: ClientOperation,

@@ -1,5 +1,5 @@
 //! Historical reads: a key's value at a revision, its history, and the difference between two
-//! revisions all match the ledger, as far back as history is kept.
+//! revisions all match the committed entries, as far back as history is kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
 //! Committed entries are permanent: once any node knows that an entry is committed, it stays at its
-//! index on every node. All nodes that have applied the same entries have the same state, which
-//! equals that of a separate state machine that applies the ledger.
+//! index on every node. The ledger is the checkers' record of these entries, which a separate state
+//! machine applies. A node must have the same state as that machine had after the same entries.
 //!
 //! Source: State Machine Safety, Raft §5.4.3 and Figure 3. TLA+: `StateMachineSafety`,
 //! `CommittedAppendOnly`. Pitfalls R2, R6, R7, R18, R20, R21.

@@ -1,6 +1,7 @@
-//! Watches: a client gets exactly the committed changes to its keys from its start revision on,
-//! even if it moves between nodes, across crashes and snapshots. It gets each change once, in
-//! order, and in whole revisions. A progress notification follows all earlier events.
+//! Watches: a client gets exactly the committed changes to its keys, from its start revision up to
+//! the revision that it has reached. This holds even if it moves between nodes, across crashes and
+//! snapshots. It gets each change once, in order, and in whole revisions. A progress notification
+//! follows all earlier events.
 //!
 //! Source: NoGap, Unique, Ordered, Atomic, ProgressNeverAhead of `spec/Watch.tla`; pitfalls W1, W3,
 //! W5, W7, W9.
@@ -61,7 +62,8 @@ impl WatchSegment {
         }
     }
 
-    /// Records that the watch was refused, because history is compacted up to `floor`.
+    /// Records that the watch was refused as compacted. `floor` is the first revision that history
+    /// still has.
     pub fn refuse(&mut self, floor: u64) {
         self.denied = self.denied.or(Some(floor).filter(|floor| self.next >= *floor));
     }
