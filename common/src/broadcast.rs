@@ -60,6 +60,8 @@
 //!   that it made before a restart, if any member still has those.
 //! - A tombstone is dropped only if no older value of its key is on a member, or in flight.
 //!
+//! `invariants` checks those parts that one node can verify by itself.
+//!
 //! # Not done
 //!
 //! - Only the membership is durable, not the keys. Use causal or raft mode where that matters.
@@ -69,6 +71,7 @@
 mod comparison;
 pub mod doubt;
 pub mod heartbeat;
+mod invariants;
 pub mod message;
 mod peer_links;
 mod prefix_deletion;

@@ -26,6 +26,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::broadcast::invariants::require;
 use crate::broadcast::message::{ComparisonReport, CopyHashes, RoundOutcome};
 use crate::broadcast::peer_links::{BroadcastPeer, CopyAgreement};
 use crate::broadcast::store::{Store, Write};
@@ -74,6 +75,25 @@ struct OpenRound {
 }
 
 impl ComparisonRounds {
+    /// Checks the rounds against `clock`, this node's Lamport clock.
+    pub(super) fn check_invariants(&self, clock: u64) -> Result<(), &'static str> {
+        // Otherwise a new write could be older than a tombstone that the members have dropped.
+        require(self.agreed_clock <= clock, "new writes are above the agreed clock")?;
+        if let Some(open) = &self.open {
+            require(open.clock <= clock, "the clock has not gone back since the mark")?;
+        }
+        if let Some(outcome) = self.outcome {
+            require(outcome.clock <= clock, "new writes are above the clock of the outcome")?;
+            require(outcome.round <= self.number, "the outcome is of a round that has begun")?;
+        }
+        Ok(())
+    }
+
+    /// Whether this node still waits for marks of the latest round.
+    pub(super) fn is_open(&self) -> bool {
+        self.open.is_some()
+    }
+
     /// Adds a peer's write to the cut, if it precedes that peer's mark.
     pub(super) fn add_to_cut(&mut self, from: NodeId, write: &Write) {
         if let Some(open) = self.open.as_mut().filter(|open| open.awaited.contains(&from)) {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::broadcast::doubt::Doubt;
+use crate::broadcast::invariants::require;
 use crate::broadcast::message::{ComparisonReport, Heard};
 use crate::broadcast::repair::RepairBackoff;
 use crate::identity::{Incarnation, NodeId, NodeName};
@@ -87,7 +88,8 @@ impl BroadcastPeer {
 
 /// The connected peers, and what is remembered of earlier ones.
 ///
-/// Invariant: `all` has the keys of `links`.
+/// Invariants: `all` has the keys of `links`. No entry of `heard` counts more missed writes than
+/// writes.
 #[derive(Debug, Default)]
 pub(super) struct BroadcastPeers {
     links: BTreeMap<NodeId, BroadcastPeer>,
@@ -96,6 +98,12 @@ pub(super) struct BroadcastPeers {
 }
 
 impl BroadcastPeers {
+    pub(super) fn check_invariants(&self) -> Result<(), &'static str> {
+        require(self.all.iter().eq(self.links.keys()), "writes go to exactly the connected peers")?;
+        let are_counts_valid = self.heard.values().all(|heard| heard.missed <= heard.number);
+        require(are_counts_valid, "no more writes of a peer are missed than it has made")
+    }
+
     pub(super) fn connect(&mut self, peer: NodeId, link: BroadcastPeer) {
         self.links.insert(peer, link);
         self.all = self.links.keys().copied().collect();

@@ -33,6 +33,12 @@ struct BroadcastPrefixDeletion {
     deleted: u64,
 }
 
+impl BroadcastPrefixDeletions {
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+}
+
 impl BroadcastReplica {
     pub(super) fn begin_deletion(
         &mut self,

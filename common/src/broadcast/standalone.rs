@@ -249,8 +249,16 @@ mod tests {
     use std::io;
     use std::time::Duration;
 
+    use proptest::prelude::*;
+
     use super::*;
+    use crate::broadcast::store::{Entry, Write};
+    use crate::clock::version::Version;
     use crate::config::Keeping;
+    use crate::identity::Incarnation;
+    use crate::ops::keys::Selection;
+    use crate::ops::request::{Call, Request};
+    use crate::protocol::RequestId;
     use crate::storage::Save;
 
     #[derive(Default)]
@@ -300,10 +308,96 @@ mod tests {
         );
     }
 
-    /// A node that has just become a member.
-    fn joined(now: Time, effects: &mut Effects) -> Broadcast {
+    #[test]
+    fn a_corrupted_replica_is_caught() {
+        let check_after = |corrupt: fn(&mut BroadcastReplica)| {
+            let mut node = restored(Store::default());
+            send(&mut node, 1, Request::put(key(0), Value::default()));
+            corrupt(&mut node.replica);
+            node.replica.check_invariants()
+        };
+        assert_eq!(check_after(|_| {}), Ok(()));
+        assert_eq!(
+            check_after(|replica| replica.clock = 0),
+            Err("each write of this node has advanced its clock")
+        );
+        assert_eq!(check_after(|replica| replica.ready = false), Err("only a ready node writes"));
+    }
+
+    #[cfg(debug_assertions)]
+    #[test]
+    #[should_panic(expected = "only a ready node writes")]
+    fn a_flush_checks_the_invariants_in_a_debug_build() {
+        let mut node = restored(Store::default());
+        send(&mut node, 1, Request::put(key(0), Value::default()));
+        node.replica.ready = false;
+        node.flush(Time::default(), &mut Effects::default());
+    }
+
+    proptest! {
+        /// A clock below a stored version would let the next write of that key lose.
+        #[test]
+        fn the_clock_covers_all_versions_after_a_restore_and_any_changes(
+            backup in prop::collection::vec(write_of_peer(), 0..8),
+            changes in prop::collection::vec((write_of_peer(), 0_u8..4), 1..30),
+        ) {
+            let mut store = Store::default();
+            for write in backup {
+                store.merge(write);
+            }
+            let mut node = restored(store);
+            for (connection, (write, kind)) in (1..).zip(changes) {
+                let request = match kind {
+                    0 => Request::put(write.key, Value::default()),
+                    1 => Request::delete(Selection::Key(write.key)),
+                    2 => Request::delete(Selection::Prefix("k".to_owned())),
+                    _ => {
+                        node.replica.merge(write, &mut Effects::default());
+                        Request::delete(Selection::Prefix("unused".to_owned()))
+                    }
+                };
+                send(&mut node, connection, request);
+                prop_assert_eq!(node.replica.check_invariants(), Ok(()));
+                prop_assert_eq!(node.store().check_invariants(), Ok(()));
+                for (_, entry) in node.store().entries_after(None) {
+                    prop_assert!(entry.version.clock <= node.revision());
+                }
+            }
+        }
+    }
+
+    fn write_of_peer() -> impl Strategy<Value = Write> {
+        (0_u8..4, 1_u64..100, any::<bool>()).prop_map(|(number, clock, is_live)| {
+            let version = Version { clock, node: NodeId(1), incarnation: Incarnation(1) };
+            let value = is_live.then(Value::default);
+            Write { key: key(number), entry: Entry { version, created: clock, writes: 1, value } }
+        })
+    }
+
+    fn key(number: u8) -> Key {
+        Key::try_from(format!("k{number}").as_str()).expect("a key")
+    }
+
+    fn send(node: &mut Broadcast, connection: u64, request: Request) {
+        let id = RequestId { connection, sequence: 1 };
+        let input = Input::Request { id, call: Call::new(request) };
+        node.step(Time::default(), input, &mut Effects::default());
+    }
+
+    /// The only member of a cluster, which has started with the keys of `backup`.
+    fn restored(backup: Store) -> Broadcast {
+        let config = config();
+        let record = Record::bootstrap(config.node, config.name.clone(), ClusterId(7));
+        let mut node = Broadcast::recover(config, Some(record));
+        node.replica.restore(backup);
+        node.step(Time::default(), Input::Start, &mut Effects::default());
+        assert!(node.is_ready());
+        node
+    }
+
+    fn config() -> Config {
         let second = Duration::from_secs(1);
-        let config = Config {
+        Config {
             node: NodeId(2),
             key: Default::default(),
             name: "b".parse().expect("a name"),
@@ -318,8 +412,12 @@ mod tests {
             keeping: Keeping::default(),
             seed: 1,
             is_traced: false,
-        };
-        let mut joiner = Broadcast::recover(config, None);
+        }
+    }
+
+    /// A node that has just become a member.
+    fn joined(now: Time, effects: &mut Effects) -> Broadcast {
+        let mut joiner = Broadcast::recover(config(), None);
         joiner.step(now, Input::Start, effects);
         let address = "a:7101".to_owned();
         let host = Member {

@@ -4,6 +4,7 @@ use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::broadcast::invariants::require;
 use crate::broadcast::message::CopyHashes;
 use crate::clock::version::Version;
 use crate::hash_tree::{Bucket, HashTree};
@@ -204,6 +205,32 @@ impl Store {
     pub(crate) fn hashes(&self) -> CopyHashes {
         CopyHashes { values: self.hash_of_values, tombstones: self.hash_of_tombstones }
     }
+
+    /// Recomputes all that the store derives from its entries, in one pass over the keys. Returns
+    /// the first invariant that is violated, in words.
+    #[doc(hidden)]
+    pub fn check_invariants(&self) -> Result<(), &'static str> {
+        let mut tombstones = OrdSet::<(u64, Key)>::new();
+        let mut bytes = 0;
+        let mut hashes = CopyHashes::default();
+        let mut tree = HashTree::default();
+        for (key, entry) in self.entries_after(None) {
+            let totals = EntryTotals::of(key, entry);
+            bytes += totals.bytes;
+            tree.add(Bucket::of(key), totals.hash);
+            if totals.is_tombstone {
+                hashes.tombstones = hashes.tombstones.wrapping_add(totals.hash);
+                tombstones.insert((entry.version.clock, key.clone()));
+            } else {
+                hashes.values = hashes.values.wrapping_add(totals.hash);
+            }
+        }
+        let is_index_exact = self.tombstones.iter().eq(tombstones.iter());
+        require(is_index_exact, "the index of tombstones lists exactly the deleted keys")?;
+        require(self.bytes == bytes, "the size is that of the entries")?;
+        require(self.hashes() == hashes, "the hashes are those of the entries")?;
+        require(self.tree == tree, "the hash tree is that of the entries")
+    }
 }
 
 /// What an entry adds to the totals of a store.
@@ -307,6 +334,7 @@ mod tests {
             let store = merged(writes);
             let counts = (store.keys(), store.tombstones(), store.hash());
             prop_assert_eq!(counts, counted(&store));
+            prop_assert_eq!(store.check_invariants(), Ok(()));
         }
 
         #[test]
@@ -320,12 +348,32 @@ mod tests {
             prop_assert_eq!((after.keys(), after.tombstones(), after.hash()), counted(&after));
             prop_assert_eq!(after.hashes().values, before.hashes().values);
             prop_assert!(after.has_all_of(&before));
-            let mut tree = HashTree::default();
-            for (key, entry) in after.entries_after(None) {
-                tree.add(Bucket::of(key), entry_hash(key, entry));
-            }
-            prop_assert_eq!(after.tree(), &tree);
+            prop_assert_eq!(after.check_invariants(), Ok(()));
         }
+    }
+
+    #[test]
+    fn a_corrupted_store_is_caught() {
+        let intact = merged([write("deleted", 1, 1, None), write("live", 2, 1, Some("v"))]);
+        let check_after = |corrupt: fn(&mut Store)| {
+            let mut store = intact.clone();
+            corrupt(&mut store);
+            store.check_invariants()
+        };
+        assert_eq!(check_after(|_| {}), Ok(()));
+        assert_eq!(
+            check_after(|store| store.tombstones.clear()),
+            Err("the index of tombstones lists exactly the deleted keys")
+        );
+        assert_eq!(check_after(|store| store.bytes += 1), Err("the size is that of the entries"));
+        assert_eq!(
+            check_after(|store| store.hash_of_values ^= 1),
+            Err("the hashes are those of the entries")
+        );
+        assert_eq!(
+            check_after(|store| store.tree.add(Bucket(0), 1)),
+            Err("the hash tree is that of the entries")
+        );
     }
 
     /// S5: a deletion is remembered, so an older write does not bring the key back.

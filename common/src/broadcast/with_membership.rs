@@ -103,6 +103,7 @@ impl ReplicaWithMembership<'_> {
         {
             effects.persist(record);
         }
+        debug_assert_eq!(self.replica.check_invariants(), Ok(()));
     }
 
     pub(crate) fn send_heartbeat_to(&mut self, to: &Arc<[NodeId]>, effects: &mut Effects) {

@@ -8,9 +8,10 @@
 //! requester whose turns have taken the least time, and among equals to the oldest request. So one
 //! requester behind a slow link takes only its share of the time from those with fast links.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use crate::broadcast::invariants::require;
 use crate::broadcast::repair::differing_buckets::DifferingBuckets;
 use crate::broadcast::repair::message::{RepairChunkId, RepairQuery, RepairRequest};
 use crate::broadcast::sync_donor::CHUNK_BYTES_MAX;
@@ -71,6 +72,25 @@ pub(super) struct RepairTurn {
 }
 
 impl RepairTurns {
+    pub(in crate::broadcast) fn check_invariants(&self) -> Result<(), &'static str> {
+        let mut queued = BTreeSet::new();
+        for (requester, _) in &self.queue {
+            require(queued.insert(*requester), "a requester has at most one queued request")?;
+            let session = self.sessions.get(requester);
+            let is_unanswered = session.is_some_and(|session| session.sent.is_none());
+            require(is_unanswered, "a queued request is the unanswered request of a session")?;
+        }
+        let Some(chunk) = &self.in_flight else { return Ok(()) };
+        let session = self.sessions.get(&chunk.requester);
+        let is_answered = session.is_some_and(|session| session.sent.is_some());
+        require(is_answered, "the chunk in flight answers the latest request of a session")
+    }
+
+    /// Whether no peer has a repair session with this donor.
+    pub(in crate::broadcast) fn is_idle(&self) -> bool {
+        self.sessions.is_empty()
+    }
+
     /// Queues a request, and ends the turn of its sender. Outdated requests are ignored.
     pub(super) fn enqueue(
         &mut self,

@@ -1,0 +1,48 @@
+//! Checks the invariants of broadcast mode that a node can verify from its own state.
+//!
+//! Debug builds run [`BroadcastReplica::check_invariants`] after each flush. It takes no pass over
+//! the keys. The simulator and the property tests also run
+//! [`Store::check_invariants`](super::store::Store::check_invariants), which does. Invariants that
+//! involve several nodes are left to the simulator's checkers.
+
+use crate::broadcast::BroadcastReplica;
+
+impl BroadcastReplica {
+    /// Returns the first invariant that is violated, in words. Call it only between steps.
+    pub(super) fn check_invariants(&self) -> Result<(), &'static str> {
+        // If a write did not advance the clock, it would reuse a version.
+        require(self.number <= self.clock, "each write of this node has advanced its clock")?;
+        self.links.check_invariants()?;
+        self.turns.check_invariants()?;
+        self.rounds.check_invariants(self.clock)?;
+        let is_donor_connected =
+            self.sync.donor().is_none_or(|donor| self.links.get(donor).is_some());
+        require(is_donor_connected, "the donor of a session is connected")?;
+        if self.ready { self.check_while_ready() } else { self.check_before_ready() }
+    }
+
+    fn check_while_ready(&self) -> Result<(), &'static str> {
+        let has_session = self.sync.is_under_way();
+        let is_repairing = self.sync.repair.is_some();
+        require(
+            has_session == is_repairing,
+            "a ready node has a session exactly while it repairs",
+        )?;
+        require(!(has_session && self.rounds.is_open()), "no round is open during a merge")
+    }
+
+    /// A node that is not ready may clear its store, so nothing may depend on its keys yet.
+    fn check_before_ready(&self) -> Result<(), &'static str> {
+        require(self.number == 0, "only a ready node writes")?;
+        require(self.deletions.is_empty(), "only a ready node deletes a prefix")?;
+        require(self.turns.is_idle(), "only a ready node is a donor")?;
+        require(self.sync.repair.is_none(), "only a ready node repairs")?;
+        require(self.sync.doubt.is_none(), "only a ready node is in doubt")?;
+        require(!self.rounds.is_open(), "only a ready node compares its copy")
+    }
+}
+
+/// Returns `invariant` as the error unless it `holds`.
+pub(super) fn require(holds: bool, invariant: &'static str) -> Result<(), &'static str> {
+    if holds { Ok(()) } else { Err(invariant) }
+}
