@@ -190,6 +190,11 @@ impl Checks {
         }
         known.is_ready = state.is_ready();
         if let Some(after) = after {
+            // This takes a pass over the keys, so it runs only when the store has changed.
+            state.store().check_invariants().map_err(|invariant| Violation {
+                property: "store invariants",
+                what: format!("on {node}, it does not hold that {invariant}"),
+            })?;
             known.hash = hash;
             known.store = after;
         }
