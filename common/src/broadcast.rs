@@ -9,31 +9,35 @@
 //! # The rules
 //!
 //! 1. **Write.** A write gets a version: a clock above every clock that this node has seen (Lamport
-//!    1978), the node, and its incarnation. It is stored, numbered, and sent to each connected
-//!    peer, ready or not. The reply reports the number of those peers.
-//! 2. **Deliver.** A peer's write is accepted if its number is above the last one of that peer and
-//!    incarnation. So nothing is applied twice or out of order, whatever happens to connections.
-//!    Skipped numbers count as missed. The write is merged by version: the later write of a key
-//!    wins on every node. It is never relayed.
+//!    1978), the node's id, and its incarnation, which counts its starts. The write is stored,
+//!    numbered, and sent to each connected peer, ready or not. The reply reports the number of
+//!    those peers.
+//! 2. **Deliver.** A peer's write is accepted if its number is above the last number from that peer
+//!    and incarnation. So nothing is applied twice or out of order, whatever happens to
+//!    connections. Skipped numbers count as missed writes. The write is merged by version: the
+//!    later write of a key wins on every node. A write is never relayed.
 //! 3. **Delete.** A deletion is a write without a value. This *tombstone* is remembered and
 //!    synced like any other write, until all members agree that it is no longer needed.
-//! 4. **Sync.** A node that has started does not serve clients yet. It connects to all members that
-//!    it can reach. The first heartbeat of each announces the first write number that this node
-//!    will receive from it. Then the node asks a ready peer, the donor, for its state, in chunks in
-//!    key order. The first chunk reports how many writes of each node the donor had seen. If these
-//!    end before the writes that the node gets directly, or the donor is connected with a peer that
-//!    the node is not, writes in between would be lost: the donor is asked again a little later.
-//!    All chunks are merged by version. After the last one the node is ready. If the donor fails,
-//!    its chunks are dropped, and another donor is asked.
+//! 4. **Sync.** A node that has just started is not *ready*: it serves no clients. It connects to
+//!    all members that it can reach. The first heartbeat of each member shows from which write
+//!    number on this node receives that member's writes directly. Then the node requests the keys
+//!    of a ready peer, the *donor*, in chunks in key order. The first chunk reports how many writes
+//!    of each node the donor had seen. Writes would be lost if these end before the direct writes
+//!    begin, or if the donor is connected to a peer that this node is not. In both cases the node
+//!    repeats its request a little later. All chunks are merged by version, and after the last
+//!    chunk the node is ready. If the donor fails, the node drops its chunks and chooses another
+//!    donor.
 //! 5. **Bootstrap.** If all members are connected with each other and none is ready (all have
-//!    restarted), the one with the lowest id becomes ready with the state it has. Heartbeats report
-//!    each node's connections, so no node does this while another may still finish its sync. If
-//!    some members can't be reached, and no ready one has been connected for [`FOUND_PATIENCE`]
-//!    election timeouts, the connected one with the lowest id becomes ready in doubt. As soon as it
-//!    meets a ready member, it merges that one's state ([`doubt`]).
-//! 6. **Repair.** A node merges the state of a peer whose writes it has missed, or whose copy
-//!    differs from its own (`comparison`). On request, it merges those of all ready peers. It
-//!    finds the differing buckets of keys with a hash tree, and fetches only these (`repair`).
+//!    restarted), the member with the lowest id becomes ready with the keys that it has. Heartbeats
+//!    report each node's connections, so no node does this while another may still finish its sync.
+//!    If some members can't be reached, and no ready member has been connected for
+//!    [`FOUND_PATIENCE`] election timeouts, the connected member with the lowest id becomes ready
+//!    *in doubt*: it may lack keys. As soon as it meets a ready member, it merges that member's
+//!    keys ([`doubt`]).
+//! 6. **Repair.** A node merges the keys of a peer whose writes it has missed, or whose copy
+//!    differs from its own (`comparison`). At a client's request, it merges the keys of all ready
+//!    peers. It finds the differing buckets of keys with a hash tree, and fetches only these
+//!    (`repair`).
 //! 7. **Restart.** If a member was absent when a restarted node became ready, that member may hold
 //!    the node's earlier writes. So the node's first write raises its clock to a reading of the
 //!    wall clock (`restart`).
@@ -56,17 +60,17 @@
 //! - A node that is not ready answers no requests for keys.
 //! - A synced node has at least what its donor had when the session began.
 //! - Members that all reach each other have equal copies once faults and writes have ended.
-//! - If the wall clocks have been roughly right, a node's write has a higher version than the writes
-//!   that it made before a restart, if any member still has those.
+//! - If the wall clocks have been roughly right, a node's write has a higher version than the
+//!   writes that it made before a restart, if any member still has those.
 //! - A tombstone is dropped only if no older value of its key is on a member, or in flight.
 //!
-//! `invariants` checks those parts that one node can verify by itself.
+//! The module `invariants` checks the parts of these that one node can verify by itself.
 //!
 //! # Not done
 //!
 //! - Only the membership is durable, not the keys. Use causal or raft mode where that matters.
 //! - A starting node fetches a whole copy, and so does a repair from a peer of release 0.6.0 or
-//!   earlier. These transfers do not take turns with others.
+//!   earlier. A donor serves these transfers at once, without the queue of incremental repairs.
 
 mod comparison;
 pub mod doubt;
@@ -123,11 +127,12 @@ pub(crate) struct BroadcastReplica {
     incarnation: Incarnation,
     roster: MembersView,
     store: Store,
-    /// Lamport's: at least as high as every clock seen.
+    /// The Lamport clock: at least as high as every clock that this node has seen.
     clock: u64,
-    /// The number of writes of this incarnation.
+    /// How many writes this node has made since it started. It is also the latest write's number.
     number: u64,
     links: BroadcastPeers,
+    /// Whether the node serves clients. Once set, it stays set until the process ends.
     ready: bool,
     sync: BroadcastSyncProgress,
     turns: RepairTurns,
@@ -135,23 +140,24 @@ pub(crate) struct BroadcastReplica {
     rounds: ComparisonRounds,
     deletions: BroadcastPrefixDeletions,
     timers: Timers<BroadcastTimer>,
-    /// See [`message::Heartbeat::mesh`].
+    /// A hash of this node and its connected peers; see [`message::Heartbeat::mesh`].
     mesh: u64,
-    /// Only reported to peers; this mode does not need the disk for writes.
+    /// Whether this node's disk is full. That is only reported: broadcast writes don't use the
+    /// disk.
     disk_full: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum BroadcastTimer {
-    /// Members that are not connected by now are no longer waited for.
-    Gather,
-    /// The donor has not answered.
+    /// A starting node stops waiting for unconnected members, and may begin its sync without them.
+    MemberWait,
+    /// The sync or repair session repeats its request for a chunk, or polls its donor.
     Retry,
-    /// The peer to which a chunk of a repair is in flight has stalled.
+    /// The peer that was sent the last repair chunk has stalled, so the next peer is served.
     RepairTurn,
-    /// No ready member was found.
+    /// A starting node has found no ready member in time, and may become ready without one.
     DonorWait,
-    /// Time to continue a deletion.
+    /// A prefix deletion continues with its next batch of keys.
     Deletion,
     DropTombstones,
 }
@@ -159,7 +165,7 @@ enum BroadcastTimer {
 type Effects = crate::protocol::Effects<Broadcast>;
 
 impl BroadcastReplica {
-    /// An empty copy for a node with these members.
+    /// Creates a replica that has no keys and is not ready.
     pub(crate) fn new(config: Config, membership: &Membership) -> Self {
         Self {
             config,
@@ -185,7 +191,7 @@ impl BroadcastReplica {
         self.timers.next()
     }
 
-    /// Begins with the keys of a backup.
+    /// Replaces the store with the keys of a backup, and raises the clock to their highest version.
     pub(crate) fn restore(&mut self, store: Store) {
         let clocks = store.entries_after(None).map(|(_, entry)| entry.version.clock);
         self.see_clock(clocks.max().unwrap_or(0));
@@ -202,25 +208,25 @@ impl BroadcastReplica {
         self.clock
     }
 
-    /// The keys.
+    /// This node's copy of the keys.
     pub(crate) fn store(&self) -> &Store {
         &self.store
     }
 
     fn on_start(&mut self, now: Time, effects: &mut Effects) {
-        self.begin_gathering(now);
+        self.begin_member_wait(now);
         self.consider_sync(now, effects);
     }
 
     fn on_tick(&mut self, now: Time, effects: &mut Effects) {
         while let Some(timer) = self.timers.take_due(now) {
             match timer {
-                BroadcastTimer::Gather | BroadcastTimer::DonorWait => {
+                BroadcastTimer::MemberWait | BroadcastTimer::DonorWait => {
                     self.consider_sync(now, effects);
                 }
                 BroadcastTimer::Retry => self.on_donor_silent(now, effects),
                 BroadcastTimer::RepairTurn => self.serve_next_repair(now, effects),
-                BroadcastTimer::Deletion => self.go_on_deleting(now, effects),
+                BroadcastTimer::Deletion => self.continue_deleting(now, effects),
                 BroadcastTimer::DropTombstones => self.drop_tombstones(now, effects),
             }
         }
@@ -241,20 +247,20 @@ impl BroadcastReplica {
         let mut link = BroadcastPeer::new(hello.name.clone(), hello.incarnation);
         link.compares = hello.protocol_max >= comparison::VERSION;
         self.links.connect(hello.node, link);
-        self.on_relinked(now, Some(hello.node), effects);
+        self.on_links_changed(now, Some(hello.node), effects);
         self.consider_sync(now, effects);
     }
 
     fn on_membership_event(&mut self, now: Time, event: MembershipEvent, effects: &mut Effects) {
         match event {
-            MembershipEvent::Joined => self.begin_gathering(now),
+            MembershipEvent::Joined => self.begin_member_wait(now),
             MembershipEvent::Learned => self.consider_sync(now, effects),
             MembershipEvent::Unlinked(peer) => {
                 if !self.ready && self.links.get(peer).is_some_and(|link| link.ready) {
                     self.begin_donor_wait(now);
                 }
                 self.links.disconnect(peer);
-                self.on_relinked(now, None, effects);
+                self.on_links_changed(now, None, effects);
                 self.turns.forget(peer);
                 self.serve_next_repair(now, effects);
                 self.on_donor_gone(now, peer, effects);
@@ -287,26 +293,27 @@ impl BroadcastReplica {
             BroadcastModeRequest::List(range) => Some(self.list(&range)),
             BroadcastModeRequest::Sync(_) => self.repair(now, id, effects),
         };
-        let Some(outcome) = outcome else { return }; // Answered when it is done.
+        let Some(outcome) = outcome else { return }; // The reply follows when the work ends.
         let served = is_read.then_some(Served::Local);
         effects.answer(id, Answer::Reply(Header { served, ..self.header() }, outcome));
     }
 
-    /// The header of an answer about keys in this mode.
+    /// The header for replies about keys in broadcast mode.
     pub(crate) fn header(&self) -> Header {
         let header = Header::of(self.config.name.clone());
         Header { mode: Some(Mode::Broadcast), revision: Some(self.clock), ..header }
     }
 
     fn on_stop(&mut self, effects: &mut Effects) {
-        self.end_all_deletions(effects);
+        self.abort_deletions(effects);
         let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
         if let Some(id) = self.sync.take_request() {
             effects.answer(id, Answer::Reply(self.header(), Err(failure.clone())));
         }
     }
 
-    fn gather_time(&self) -> Duration {
+    /// How long a starting node waits for all members to connect before it begins its sync.
+    fn member_wait_time(&self) -> Duration {
         self.config.heartbeat_interval * 3
     }
 }

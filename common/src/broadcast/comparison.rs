@@ -4,25 +4,28 @@
 //! rest, the hashes in heartbeats show that. Under load they rarely match, because some writes are
 //! always in flight. So members compare a consistent cut in a *round* (Chandy and Lamport 1985):
 //!
-//! 1. **Begin.** A node begins a round if a peer is not verified, has reported another hash, or if
-//!    there are tombstones to drop. It waits until all its peers have ended the last round.
-//! 2. **Mark.** A node that begins a round, or hears of one, clones its store, and sends a heartbeat
-//!    with the round's number. A peer's writes go into the clone, too, until its mark arrives.
-//! 3. **Judge.** With all marks, the clone holds exactly the writes that were made before them. The
-//!    node reports its hash. A peer with another one has missed a write, or this node has: each
-//!    merges the other's state (`repair`).
-//! 4. **Abandon.** A change of the links or of a peer's readiness, a missed write and a merge make
-//!    the clone useless. The round then has no outcome on this node.
+//! 1. **Begin.** A node begins a round if a peer is not verified or has reported a different hash,
+//!    or if there are tombstones to drop. It first waits until all its peers have ended the last
+//!    round.
+//! 2. **Mark.** A node that begins a round, or hears of one, clones its store; the clone is the
+//!    *cut*. It then sends its *mark*: a heartbeat with the round's number. Each peer's writes are
+//!    also merged into the cut until that peer's mark arrives.
+//! 3. **Evaluate.** Once all marks have arrived, the cut holds exactly the writes that were made
+//!    before them. The node reports the cut's hash as its *outcome*. If a peer reports a different
+//!    hash, one of the two has missed a write, so each merges the other's keys (`repair`).
+//! 4. **Abandon.** The cut becomes useless if a link or a peer's readiness changes, a write is
+//!    missed, or a merge begins. The round then has no outcome on this node.
 //! 5. **Agree.** If all members took part, and have the same hash and the same members, the lowest
-//!    of their clocks at the marks is agreed. No member has a value that a deletion up to that clock
-//!    has replaced, and all later writes have higher clocks. An outcome follows its sender's earlier
-//!    writes and chunks, so none of these is still in flight. From cluster version 5 on, the
-//!    tombstones up to that clock are dropped, and comparisons leave out all tombstones.
+//!    of their clocks at the marks is the *agreed clock*. No member has a value that a deletion up
+//!    to that clock has replaced, and all later writes have higher clocks. An outcome follows its
+//!    sender's earlier writes and chunks, so none of these is still in flight. From cluster version
+//!    5 on, the tombstones up to the agreed clock are dropped, and comparisons leave out all
+//!    tombstones.
 //!
-//! A round that is late shows a backlog of writes, so the copies count as unverified.
+//! A round that takes too long indicates a backlog of writes, so the copies count as unverified.
 //!
-//! Every heartbeat repeats the sender's round and outcome, so a lost one only delays the round.
-//! There are no rounds while a peer of a release before 0.6.0 is connected.
+//! Every heartbeat repeats the sender's round and outcome, so a lost heartbeat only delays the
+//! round. There are no rounds while a peer of a release before 0.6.0 is connected.
 
 use std::collections::BTreeSet;
 
@@ -35,47 +38,51 @@ use crate::identity::NodeId;
 use crate::observe::BroadcastEvent;
 use crate::time::Time;
 
-/// The first version whose programs compare their copies, and whose clusters drop tombstones.
+/// The first protocol version in which nodes compare their copies. From the same cluster version
+/// on, they also drop tombstones.
 pub(super) const VERSION: u32 = 5;
 
-/// Tombstones alone are a reason for a round after so many election timeouts without one.
+/// After this many election timeouts without a round or a change of links, a node begins a round
+/// just to drop its tombstones.
 const TOMBSTONE_TIMEOUTS: u32 = 5;
 
-/// A round is late after so many election timeouts.
+/// A round that lasts this many election timeouts is late, and no longer verifies copies.
 const LATE_TIMEOUTS: u32 = 5;
 
 /// The most tombstones that one step drops.
 const DROPS_MAX: usize = 5_000;
 
-/// This node's part in the rounds.
+/// This node's state in the rounds in which the members compare their copies.
 #[derive(Debug, Default)]
 pub(super) struct ComparisonRounds {
     /// The latest round that this node has heard of.
     number: u64,
     open: Option<OpenRound>,
-    /// Of the last round that has ended, unless it was abandoned.
+    /// The outcome of the last round that has ended; `None` if it was abandoned.
     outcome: Option<RoundOutcome>,
     /// When the last round began.
     begun_at: Option<Time>,
-    /// When the last round began, or the links changed.
+    /// When the last round began or the comparison was restarted, whichever is later.
     quiet_since: Time,
     /// Tombstones up to this clock may be dropped.
     agreed_clock: u64,
-    /// Whether the cluster has [`VERSION`].
+    /// Whether the cluster version is at least [`VERSION`], which allows dropping tombstones.
     pub(super) drops_tombstones: bool,
 }
 
+/// A round in which this node still waits for *marks*: each peer's first heartbeat of the round.
 #[derive(Debug)]
 struct OpenRound {
+    /// The store when this node joined the round, plus the peers' writes from before their marks.
     cut: Store,
-    /// This node's clock at its mark.
+    /// This node's Lamport clock when it joined the round.
     clock: u64,
     /// The peers whose marks have yet to arrive.
     awaited: BTreeSet<NodeId>,
 }
 
 impl ComparisonRounds {
-    /// Checks the rounds against `clock`, this node's Lamport clock.
+    /// Checks the rounds' invariants. `clock` is this node's Lamport clock.
     pub(super) fn check_invariants(&self, clock: u64) -> Result<(), &'static str> {
         // Otherwise a new write could be older than a tombstone that the members have dropped.
         require(self.agreed_clock <= clock, "new writes are above the agreed clock")?;
@@ -89,12 +96,13 @@ impl ComparisonRounds {
         Ok(())
     }
 
-    /// Whether this node still waits for marks of the latest round.
+    /// Whether this node takes part in the latest round, and still waits for a peer to join it.
     pub(super) fn is_open(&self) -> bool {
         self.open.is_some()
     }
 
-    /// Adds a peer's write to the cut, if it precedes that peer's mark.
+    /// Adds a peer's write to the copy that the open round compares, unless the peer made the write
+    /// after it joined the round.
     pub(super) fn add_to_cut(&mut self, from: NodeId, write: &Write) {
         if let Some(open) = self.open.as_mut().filter(|open| open.awaited.contains(&from)) {
             open.cut.merge(write.clone());
@@ -107,7 +115,8 @@ impl ComparisonRounds {
         self.agreed_clock = 0;
     }
 
-    /// Members drop their tombstones at different moments, so these count only before they do.
+    /// Whether two copies are equal. In a cluster that drops tombstones, only the values are
+    /// compared, because the members drop their tombstones at different moments.
     fn are_equal(&self, one: CopyHashes, other: CopyHashes) -> bool {
         one.values == other.values && (self.drops_tombstones || one.tombstones == other.tombstones)
     }
@@ -117,7 +126,7 @@ impl ComparisonRounds {
         link.report.round == self.number && !link.report.is_open
     }
 
-    /// A peer's outcome of the round that this node has an outcome of.
+    /// Returns the peer's outcome, if it is for the same round as this node's own outcome.
     fn outcome_of(&self, link: &BroadcastPeer) -> Option<RoundOutcome> {
         let own = self.outcome?;
         link.report.outcome.filter(|theirs| theirs.round == own.round)
@@ -129,7 +138,8 @@ impl BroadcastReplica {
         self.rounds.drops_tombstones = version >= VERSION;
     }
 
-    /// Equal for equal copies, whichever tombstones their nodes have dropped.
+    /// A hash of the store that is the same on nodes with equal copies, whichever tombstones they
+    /// have dropped.
     pub(crate) fn state_hash(&self) -> u64 {
         if self.rounds.drops_tombstones { self.store.hashes().values } else { self.store.hash() }
     }
@@ -137,15 +147,16 @@ impl BroadcastReplica {
     pub(super) fn comparison_report(&self) -> ComparisonReport {
         ComparisonReport {
             hashes: self.store.hashes(),
-            is_repairing: self.lacked_peers().next().is_some(),
+            is_repairing: self.peers_to_merge().next().is_some(),
             round: self.rounds.number,
             is_open: self.rounds.open.is_some(),
             outcome: self.rounds.outcome,
         }
     }
 
-    /// Forgets the earlier verdicts: a link, a peer's readiness or this node's copy has changed in a
-    /// way that the others have not seen.
+    /// Abandons the current round, and judges each peer's copy anew by its last reported hash.
+    /// Called when a link, a peer's readiness or this node's copy has changed in a way that the
+    /// other nodes have not seen.
     pub(super) fn restart_comparison(&mut self, now: Time) {
         self.rounds.abandon();
         self.rounds.quiet_since = now;
@@ -157,7 +168,7 @@ impl BroadcastReplica {
         }
     }
 
-    /// A ready peer has reported its hash and its round.
+    /// Handles the hashes and the round that a ready peer has reported in a heartbeat.
     pub(super) fn on_comparison_report(
         &mut self,
         now: Time,
@@ -168,7 +179,7 @@ impl BroadcastReplica {
         let is_equal = self.rounds.are_equal(report.hashes, self.store.hashes());
         let link = self.links.get_mut(from).expect("only connected peers are heard");
         if report.round < link.report.round {
-            return; // A later heartbeat has overtaken it.
+            return; // A later heartbeat has overtaken this report.
         }
         link.report = report;
         link.had_other_hash = !is_equal;
@@ -176,26 +187,28 @@ impl BroadcastReplica {
             self.rounds.number = report.round;
             self.rounds.open = None;
             if report.is_open && self.ready {
-                self.mark(now, effects);
+                self.join_round(now, effects);
             }
         }
         if let Some(open) = self.rounds.open.as_mut().filter(|_| report.round == self.rounds.number)
         {
             open.awaited.remove(&from);
         }
-        self.judge_round(now, effects);
+        self.evaluate_round(now, effects);
         if !is_equal || !self.ready || self.sync.is_under_way() {
             return;
         }
         self.links.get_mut(from).expect("it was just heard").verify();
-        // A missed deletion may show only as a tombstone, which an absent member still needs.
+        // Clear the missed writes only if the tombstones are equal, too. A missed deletion may show
+        // only as a tombstone, which an absent member still needs.
         if report.hashes == self.store.hashes() {
-            self.links.forgive_all_of(from);
+            self.links.clear_missed_writes(from);
         }
     }
 
-    /// Begins a round if there is a reason for one. Each costs every member two messages to each
-    /// other, so the pause between them grows with the cluster.
+    /// Begins a round if a peer's copy may differ, or tombstones are due to be dropped. In a round,
+    /// every member sends two messages to every other, so the pause between rounds grows with the
+    /// cluster.
     pub(super) fn consider_round(&mut self, now: Time, effects: &mut Effects) {
         if self.is_round_late(now) {
             let awaited = self.links.iter_mut().filter(|link| !self.rounds.is_ended_by(link));
@@ -214,8 +227,8 @@ impl BroadcastReplica {
         let has_reason = ready().any(is_unsure) || self.are_tombstones_due(now);
         if has_reason && ready().all(|link| self.rounds.is_ended_by(link)) {
             self.rounds.number += 1;
-            self.mark(now, effects);
-            self.judge_round(now, effects);
+            self.join_round(now, effects);
+            self.evaluate_round(now, effects);
         }
     }
 
@@ -235,7 +248,7 @@ impl BroadcastReplica {
     fn can_compare(&self) -> bool {
         self.ready
             && !self.sync.is_under_way()
-            && self.lacked_peers().next().is_none()
+            && self.peers_to_merge().next().is_none()
             && self.do_all_peers_compare()
     }
 
@@ -255,8 +268,9 @@ impl BroadcastReplica {
         self.are_all_present() && self.links.iter().all(|(_, link)| is_equal(link))
     }
 
-    /// Takes part in the latest round. A node that can't compare has ended it at once.
-    fn mark(&mut self, now: Time, effects: &mut Effects) {
+    /// Joins the latest round: clones the store, and sends the heartbeat that marks this moment. A
+    /// node that can't compare now reports the round as ended instead.
+    fn join_round(&mut self, now: Time, effects: &mut Effects) {
         self.rounds.begun_at = Some(now);
         self.rounds.quiet_since = now;
         if self.can_compare() {
@@ -267,8 +281,9 @@ impl BroadcastReplica {
         self.send_heartbeat(effects);
     }
 
-    /// Ends the round if all marks are there, and compares the outcomes that are known.
-    fn judge_round(&mut self, now: Time, effects: &mut Effects) {
+    /// Ends the open round if all peers have joined it. Then compares this node's outcome with
+    /// those of its peers, and schedules the dropping of tombstones if all agree.
+    fn evaluate_round(&mut self, now: Time, effects: &mut Effects) {
         if let Some(open) = self.rounds.open.take_if(|open| open.awaited.is_empty()) {
             self.rounds.outcome = Some(RoundOutcome {
                 round: self.rounds.number,
@@ -280,9 +295,9 @@ impl BroadcastReplica {
         }
         let Some(own) = self.rounds.outcome else { return };
         let is_late = self.is_round_late(now);
-        for link in self.links.iter_mut().filter(|link| link.judged_round < own.round) {
+        for link in self.links.iter_mut().filter(|link| link.evaluated_round < own.round) {
             let Some(theirs) = self.rounds.outcome_of(link) else { continue };
-            link.judged_round = own.round;
+            link.evaluated_round = own.round;
             if !self.rounds.are_equal(theirs.hashes, own.hashes) {
                 link.agreement = CopyAgreement::Differs;
             } else if !is_late {
@@ -297,7 +312,8 @@ impl BroadcastReplica {
         }
     }
 
-    /// The lowest clock at the marks, if all members have this outcome.
+    /// Returns the clock up to which tombstones may be dropped: the lowest that any member had when
+    /// it joined the round. `None` unless all members have the same outcome as `own`.
     fn clock_agreed_with(&self, own: RoundOutcome) -> Option<u64> {
         if !self.rounds.drops_tombstones || own.members != Some(self.roster.hash) {
             return None;
@@ -309,7 +325,8 @@ impl BroadcastReplica {
         })
     }
 
-    /// Drops the next tombstones up to the agreed clock. Spec: DropTombstones.
+    /// Drops the next batch of tombstones, up to the clock that the members have agreed on. Spec:
+    /// DropTombstones.
     pub(super) fn drop_tombstones(&mut self, now: Time, effects: &mut Effects) {
         let through = self.rounds.agreed_clock;
         let dropped = self.store.drop_tombstones(through, DROPS_MAX);
@@ -321,16 +338,18 @@ impl BroadcastReplica {
         }
     }
 
-    /// Whether the comparison needs no more heartbeats of a ready peer. A node needs none while it
-    /// merges a peer's state, which may take minutes on a thin link: it can't compare meanwhile.
+    /// Whether the comparison needs no more heartbeats from a ready peer. None are needed while
+    /// this node merges a peer's keys, because it can't compare during a merge, which may take
+    /// minutes on a slow link.
     pub(super) fn is_comparison_settled(&self, link: &BroadcastPeer) -> bool {
         let has_ended = self.rounds.is_ended_by(link) && !link.report.is_repairing;
         !link.compares || self.sync.is_under_way() || has_ended && link.is_verified()
     }
 
-    /// Why the copies of the ready members may differ, in words.
+    /// Explains to an operator why the copies of the ready members may differ; `None` if this node
+    /// knows no reason.
     pub(crate) fn divergence(&self) -> Option<String> {
-        if let Some((_, link)) = self.lacked_peers().next() {
+        if let Some((_, link)) = self.peers_to_merge().next() {
             let name = &link.name;
             return Some(format!("this node has yet to merge the broadcast keys of {name}"));
         }

@@ -1,13 +1,13 @@
-//! A *doubt* marks a node that began to serve while another member, which may have had all keys,
-//! was absent.
+//! A *doubt* marks a node that may lack keys: it began to serve clients while another member, which
+//! may have had all keys, was absent.
 //!
-//! 1. A doubt is identified by the node and the incarnation in which it began. The node reports it
-//!    in its heartbeats. A node that syncs from it inherits the doubt.
-//! 2. A node in doubt merges the state of each ready peer that has a different doubt, or none. From
+//! 1. A doubt is identified by the node and the incarnation in which it began. The node reports the
+//!    doubt in its heartbeats. A starting node inherits the doubt of the donor that it syncs from.
+//! 2. A node in doubt merges the keys of each ready peer that has a different doubt, or none. From
 //!    then on it has the smaller of the two doubts; having none counts as the smallest.
 //!
 //! So a doubt ends only by a merge with a node that has none, however many nodes share it. If all
-//! nodes have one, it stays, and costs nothing: all connected nodes share the same.
+//! nodes are in doubt, they end up with the same doubt, which stays and causes no further merges.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,8 @@ use crate::broadcast::{BroadcastReplica, Effects};
 use crate::identity::{Incarnation, NodeId};
 use crate::time::Time;
 
-/// Named after the node that found no ready member, and its start.
+/// Marks a copy that may lack keys. It names the node, and the incarnation of that node, that began
+/// to serve without finding a ready member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Doubt {
     pub node: NodeId,
@@ -29,8 +30,8 @@ impl BroadcastReplica {
         Doubt { node: self.config.node, incarnation: self.incarnation }
     }
 
-    /// Merges the states of ready peers that may have keys which this node lacks. A failed merge is
-    /// tried again at the next heartbeat.
+    /// If this node is in doubt, begins to merge the keys of the ready peers that don't share its
+    /// doubt. A failed merge is tried again at the next heartbeat.
     pub(super) fn consider_doubt(&mut self, now: Time, effects: &mut Effects) {
         if self.sync.doubt.is_none() || self.sync.is_under_way() {
             return;
@@ -45,8 +46,9 @@ impl BroadcastReplica {
         }
     }
 
-    /// The state of `donor` was merged. When that began, the donor's doubt was `theirs`.
-    pub(super) fn settle_doubt(&mut self, donor: NodeId, theirs: Option<Doubt>) {
+    /// Updates this node's doubt after it has merged the keys of `donor`. `theirs` is the donor's
+    /// doubt when the merge began.
+    pub(super) fn update_doubt_after_merge(&mut self, donor: NodeId, theirs: Option<Doubt>) {
         self.sync.doubt = if self.ready { self.sync.doubt.min(theirs) } else { theirs };
         if let Some(link) = self.links.get_mut(donor) {
             link.is_merged = link.doubt == theirs;

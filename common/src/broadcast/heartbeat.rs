@@ -1,9 +1,12 @@
-//! Heartbeats: they report a node's state to its peers.
+//! Heartbeats, which report a node's state to its peers.
 //!
-//! With [probes](crate::cluster::probing), a peer gets one when it connects, with each probe and
-//! answer, and at each interval until its probes show that it has the current state. The clock and
-//! the mesh are not part of that state, or each write and each lost link would make all pairs talk.
-//! Only a node that is not ready needs the mesh, and it keeps probing all its peers.
+//! With [probes](crate::cluster::probing), a peer gets a heartbeat when it connects, with each
+//! probe and each answer to a probe, and at each interval until its probes acknowledge the current
+//! state.
+//!
+//! The state to acknowledge excludes the Lamport clock and the *mesh*, the hash of the node's
+//! connections. Otherwise each write and each lost link would make all pairs of nodes exchange
+//! heartbeats. Only a node that is not ready needs the mesh, and it keeps probing all its peers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,8 +44,15 @@ impl BroadcastReplica {
         Heartbeat { number, clock, ready, members, mesh, disk_full, doubt }
     }
 
-    /// A link has ended, or this one is `new`: its first heartbeat must precede all writes.
-    pub(super) fn on_relinked(&mut self, now: Time, new: Option<NodeId>, effects: &mut Effects) {
+    /// Updates the hash of this node's connections, and restarts the comparison of copies, after a
+    /// link has begun or ended. A `new` peer gets a heartbeat at once, which must precede all
+    /// writes on its link.
+    pub(super) fn on_links_changed(
+        &mut self,
+        now: Time,
+        new: Option<NodeId>,
+        effects: &mut Effects,
+    ) {
         self.restart_comparison(now);
         let mut mesh = self.links.connected();
         mesh.insert(self.config.node, self.incarnation);
@@ -54,30 +64,31 @@ impl BroadcastReplica {
         }
     }
 
-    /// The digest of this node's state, and the hash of its members. It changes if peers must hear.
+    /// Returns the digest of this node's heartbeat, and the hash of its member list. When either
+    /// changes, the peers need a new heartbeat.
     pub(crate) fn state(&self) -> (u64, u64) {
         (digest(&self.heartbeat()), self.roster.hash)
     }
 
-    /// The digest of the last heartbeat of `peer`.
+    /// The digest of the last heartbeat from `peer`; 0 if there was none on the current link.
     pub(crate) fn state_of(&self, peer: NodeId) -> u64 {
         self.links.get(peer).map_or(0, |link| link.digest)
     }
 
-    /// The last heartbeat that `peer` has received had this digest.
+    /// Records the `digest` of the last heartbeat that `peer` has received from this node.
     pub(crate) fn on_acknowledged(&mut self, peer: NodeId, digest: u64) {
         if let Some(link) = self.links.get_mut(peer) {
             link.acknowledged = digest;
         }
     }
 
-    /// Reports for each peer whether both are ready, it has this node's state, and no comparison
-    /// with it is under way.
+    /// Returns a test of whether a peer needs no further heartbeats. That is so if both nodes are
+    /// ready, the peer has acknowledged this node's state, and no comparison with it is pending.
     pub(crate) fn settled(&self) -> impl Fn(NodeId) -> bool {
         let (digest, _) = self.state();
         move |peer| {
             let link = self.links.get(peer).filter(|link| self.ready && link.ready);
-            link.is_some_and(|it| it.acknowledged == digest && self.is_comparison_settled(it))
+            link.is_some_and(|link| link.acknowledged == digest && self.is_comparison_settled(link))
         }
     }
 
@@ -91,7 +102,7 @@ impl BroadcastReplica {
     ) {
         let mut has_advanced = self.clock < beat.clock;
         self.see_clock(beat.clock);
-        let missed = self.links.hear_all_up_to(from, beat.number);
+        let missed = self.links.record_write_count(from, beat.number);
         self.observe_missed(from, missed, effects);
         has_advanced |= missed > 0;
         let same_members = beat.members == self.roster.hash;
@@ -120,22 +131,24 @@ impl BroadcastReplica {
         if has_report {
             self.on_comparison_report(now, from, report, effects);
         }
-        // While the clock is zero, there is nothing to compare or to repair.
+        // A clock of zero means that no write was seen, so there is nothing to compare or repair.
         if has_changed || self.ready && self.clock > 0 {
             self.consider_sync(now, effects);
         }
     }
 }
 
-/// A hash of what a peer must acknowledge of a heartbeat.
+/// Hashes the fields of a heartbeat whose changes a peer must acknowledge.
 fn digest(beat: &Heartbeat) -> u64 {
     let flags = u64::from(beat.ready) | u64::from(beat.disk_full) << 1;
-    let (node, incarnation) = beat.doubt.map_or((0, 0), |it| (it.node.0, it.incarnation.0));
+    let (node, incarnation) =
+        beat.doubt.map_or((0, 0), |doubt| (doubt.node.0, doubt.incarnation.0));
     let bytes = [beat.number, flags, node, incarnation].map(u64::to_le_bytes);
     xxhash_rust::xxh3::xxh3_64(bytes.as_flattened())
 }
 
-/// A hash of a node and the peers that it is connected with: the `mesh` of its heartbeats.
+/// Returns the `mesh` of a heartbeat: a hash of `connected`, which lists the sender and its
+/// connected peers.
 pub fn mesh_of(connected: &BTreeMap<NodeId, Incarnation>) -> u64 {
     let bytes = postcard::to_stdvec(connected).expect("a map of numbers has no unsized part");
     xxhash_rust::xxh3::xxh3_64(&bytes)

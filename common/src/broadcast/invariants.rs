@@ -8,7 +8,8 @@
 use crate::broadcast::BroadcastReplica;
 
 impl BroadcastReplica {
-    /// Returns the first invariant that is violated, in words. Call it only between steps.
+    /// Checks the replica without a pass over its keys. The error describes the first invariant
+    /// that is violated. The invariants hold only between steps.
     pub(super) fn check_invariants(&self) -> Result<(), &'static str> {
         // If a write did not advance the clock, it would reuse a version.
         require(self.number <= self.clock, "each write of this node has advanced its clock")?;
@@ -31,7 +32,8 @@ impl BroadcastReplica {
         require(!(has_session && self.rounds.is_open()), "no round is open during a merge")
     }
 
-    /// A node that is not ready may clear its store, so nothing may depend on its keys yet.
+    /// Checks that nothing depends on the keys of a node that is not ready, because that node may
+    /// still clear its store.
     fn check_before_ready(&self) -> Result<(), &'static str> {
         require(self.number == 0, "only a ready node writes")?;
         require(self.deletions.is_empty(), "only a ready node deletes a prefix")?;

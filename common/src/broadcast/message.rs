@@ -16,48 +16,52 @@ use crate::cluster::members::Members;
 use crate::identity::{Incarnation, NodeId};
 use crate::key::Key;
 
-/// Encoded by postcard: add variants only at the end, and never change a struct but add a new
-/// variant. `tests/wire.rs` checks the bytes.
+/// A message between two nodes in broadcast mode.
+///
+/// It is encoded by postcard, so add variants only at the end, and add a new variant instead of
+/// changing a struct. `tests/wire.rs` checks the bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// A write of the sender.
+    /// A write that the sender has made for one of its clients.
     Write {
-        /// Numbers the sender's writes of this incarnation.
+        /// The write's sequence number, counted from 1 since the sender started.
         number: u64,
         write: Write,
     },
-    /// The sender is alive. The first one on a connection tells from which write on the receiver
-    /// gets all.
+    /// Reports the sender's state. The first heartbeat on a connection also shows after which write
+    /// number the receiver gets all of the sender's writes.
     Heartbeat(Heartbeat),
     /// All members that the sender knows, and all that were removed.
     Members(Members),
-    /// Asks for a chunk of the receiver's state.
+    /// Requests a chunk of the receiver's keys.
     SyncRequest {
-        /// Numbers the asker's sessions.
+        /// The number of the requester's session, which the answer repeats.
         session: u64,
-        /// Counted from 0.
+        /// The number of the chunk within the session, counted from 0.
         chunk: u64,
         /// The last key of the previous chunk.
         after: Option<Key>,
     },
-    /// A part of the sender's state.
+    /// A chunk of the sender's keys, in answer to a `SyncRequest`.
     SyncChunk(SyncChunk),
-    /// The sender is not ready, so it can't give its state.
+    /// Refuses a request for keys, because the sender is not ready.
     SyncRefused {
         /// The session of the request.
         session: u64,
     },
-    /// An operator wants the receiver to replace its key.
+    /// An operator has requested that the receiver replace the key with which it authenticates.
     RotateKey,
-    /// A cluster without a log is at this version. Only for peers that know version 2.
+    /// Announces the cluster version, in a cluster without a Raft log. Sent only to peers that know
+    /// version 2.
     Version(u32),
-    /// The heartbeat of a ready node that has seen a write. Only for peers that know version 5.
+    /// A heartbeat with a report for comparing copies. A ready node that has seen a write sends it
+    /// instead of `Heartbeat`, but only to peers that know version 5.
     Compare(Heartbeat, ComparisonReport),
-    /// A part of an incremental repair. Only for peers that have announced it in their greeting.
+    /// A message of an incremental repair. Sent only to peers whose greeting has announced support.
     Repair(RepairMessage),
 }
 
-/// The state of the sender.
+/// The state that a node regularly reports to its peers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
     /// The number of the sender's latest write in this incarnation.
@@ -73,46 +77,47 @@ pub struct Heartbeat {
     /// equal on all nodes only if each is connected with all others.
     pub mesh: u64,
     pub disk_full: bool,
-    /// `None` if the sender is not in doubt.
+    /// Set if the sender may lack keys because it began to serve while a member was absent.
     pub doubt: Option<Doubt>,
 }
 
-/// What a node needs to compare its copy with the sender's. The default is that of a node that has
-/// never seen a write.
+/// The data that a receiver needs to compare its copy of the keys with the sender's. The default is
+/// the report of a node that has never seen a write.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComparisonReport {
-    /// Of the sender's copy now.
+    /// The current hashes of the sender's copy.
     pub hashes: CopyHashes,
-    /// Whether the sender has yet to merge the state of a peer.
+    /// Whether the sender has yet to merge a peer's keys, because it may lack some writes.
     pub is_repairing: bool,
-    /// The latest round that the sender has heard of.
+    /// The number of the latest comparison round that the sender has heard of.
     pub round: u64,
-    /// Whether the sender still waits for marks of that round.
+    /// Whether the sender still waits for a peer's *mark*: its first heartbeat of `round`.
     pub is_open: bool,
-    /// Of the last round that the sender has ended; `None` if it has abandoned that.
+    /// The outcome of the last round that the sender has ended; `None` if it abandoned that round.
     pub outcome: Option<RoundOutcome>,
 }
 
-/// The two parts of the hash of a copy.
+/// The hash of a node's copy of the keys, in two parts: the live keys and the tombstones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyHashes {
     pub values: u64,
     pub tombstones: u64,
 }
 
-/// What a node has found in a round of comparison.
+/// One node's result of a round in which the members compare their copies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoundOutcome {
     pub round: u64,
-    /// Of its copy with all writes from before the marks.
+    /// The hashes of the node's copy with exactly the writes that each node made before it joined
+    /// the round.
     pub hashes: CopyHashes,
-    /// Its Lamport clock at its own mark.
+    /// The node's Lamport clock when it joined the round.
     pub clock: u64,
-    /// The hash of its members, if all of them took part.
+    /// The hash of the node's member list; `None` unless all members took part in the round.
     pub members: Option<u64>,
 }
 
-/// A part of a node's state, in the order of keys.
+/// A chunk of a node's entries, in key order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncChunk {
     /// The session of the request.
@@ -131,20 +136,20 @@ pub struct SyncChunk {
     pub done: bool,
 }
 
-/// How many of a node's writes another has heard of.
+/// How many of one node's writes another node has received or knows to be lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heard {
-    /// The writer's start.
+    /// The incarnation of the writer. Its write numbers begin again at each start.
     pub incarnation: Incarnation,
     /// All writes up to this number have arrived, or never will.
     pub number: u64,
-    /// How many of these have not arrived.
+    /// How many of the writes up to `number` have not arrived.
     pub missed: u64,
 }
 
 impl Message {
-    /// Whether its numbers are within bounds. Only a faulty node sends others, and these must not
-    /// reach the clock.
+    /// Whether the message's numbers are within bounds. Only a faulty node exceeds them, and its
+    /// numbers must not reach the receiver's Lamport clock.
     pub fn is_plausible(&self) -> bool {
         match self {
             Self::Write { number, write } => *number < CLOCK_PEER_MAX && is_plausible(write),

@@ -14,35 +14,38 @@ use crate::identity::{Incarnation, NodeId, NodeName};
 pub(super) struct BroadcastPeer {
     pub(super) name: NodeName,
     pub(super) incarnation: Incarnation,
-    /// By the peer's last heartbeat, like the fields below.
+    /// Whether the peer serves clients, according to its last heartbeat.
     pub(super) ready: bool,
-    /// The number of the peer's latest write when this connection began: all later ones arrive on
-    /// it.
+    /// The number of the peer's latest write when this connection began; all later writes arrive on
+    /// the connection. `None` until the first heartbeat.
     pub(super) subscribed_at: Option<u64>,
+    /// Whether the peer's last heartbeat had the same hash of the member list as this node.
     pub(super) same_members: bool,
+    /// The hash of the peer's connections, from its last heartbeat.
     pub(super) mesh: u64,
     pub(super) disk_full: bool,
-    /// `None` if the peer is not in doubt.
+    /// Set if the peer may lack keys because it began to serve while a member was absent.
     pub(super) doubt: Option<Doubt>,
-    /// Whether this node has merged the peer's state since the peer reported `doubt`.
+    /// Whether this node has merged the peer's keys since the peer first reported `doubt`.
     pub(super) is_merged: bool,
-    /// The digests of its last heartbeat, and of the last one of this node that it has received.
+    /// The digest of the peer's last heartbeat.
     pub(super) digest: u64,
+    /// The digest of the last heartbeat that the peer has received from this node.
     pub(super) acknowledged: u64,
-    /// Whether its program takes part in comparisons.
+    /// Whether the peer's release is new enough to compare copies.
     pub(super) compares: bool,
     /// Whether the peer understands the messages of an incremental repair.
     pub(super) repairs_incrementally: bool,
     pub(super) report: ComparisonReport,
-    /// Whether its last report had another hash than this node had at that time.
+    /// Whether the hash in the peer's last report differed from this node's hash at that time.
     pub(super) had_other_hash: bool,
-    /// The last round whose outcomes were compared.
-    pub(super) judged_round: u64,
+    /// The last comparison round for which the peer's outcome was compared with this node's.
+    pub(super) evaluated_round: u64,
     pub(super) agreement: CopyAgreement,
     pub(super) backoff: RepairBackoff,
 }
 
-/// What is known of a peer's copy, compared with this node's.
+/// Whether a peer's copy of the keys is known to equal this node's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CopyAgreement {
     Unknown,
@@ -51,7 +54,7 @@ pub(super) enum CopyAgreement {
 }
 
 impl BroadcastPeer {
-    /// A peer that has sent no heartbeat yet.
+    /// Creates the state of a peer that has sent no heartbeat yet.
     pub(super) fn new(name: NodeName, incarnation: Incarnation) -> Self {
         Self {
             name,
@@ -69,7 +72,7 @@ impl BroadcastPeer {
             repairs_incrementally: false,
             report: ComparisonReport::default(),
             had_other_hash: false,
-            judged_round: 0,
+            evaluated_round: 0,
             agreement: CopyAgreement::Unknown,
             backoff: RepairBackoff::default(),
         }
@@ -79,17 +82,16 @@ impl BroadcastPeer {
         self.agreement == CopyAgreement::Verified
     }
 
-    /// Its copy has proved equal to this node's.
+    /// Records that the peer's copy has proved equal to this node's, and resets the repair backoff.
     pub(super) fn verify(&mut self) {
         self.agreement = CopyAgreement::Verified;
         self.backoff = RepairBackoff::default();
     }
 }
 
-/// The connected peers, and what is remembered of earlier ones.
+/// The connected peers, and the counts of each peer's writes, which outlast its connection.
 ///
-/// Invariants: `all` has the keys of `links`. No entry of `heard` counts more missed writes than
-/// writes.
+/// Invariants: `all` has the keys of `links`. In each entry of `heard`, `missed <= number`.
 #[derive(Debug, Default)]
 pub(super) struct BroadcastPeers {
     links: BTreeMap<NodeId, BroadcastPeer>,
@@ -143,20 +145,21 @@ impl BroadcastPeers {
         &self.heard
     }
 
-    /// The number of the latest write of `peer` that was heard of.
+    /// The highest write number of `peer` that this node knows of; 0 if it knows none.
     pub(super) fn latest_write(&self, peer: NodeId) -> u64 {
         self.heard.get(&peer).map_or(0, |heard| heard.number)
     }
 
-    /// The number of writes of `peer` that did not arrive from it.
+    /// How many writes of `peer` this node has missed, and has not yet repaired.
     pub(super) fn missed(&self, peer: NodeId) -> u64 {
         self.heard.get(&peer).map_or(0, |heard| heard.missed)
     }
 
-    /// Records the arrival of write `number` of `peer`. Returns how many writes before it are lost.
-    /// `None` if the write was a duplicate, or came after a later one.
-    pub(super) fn hear(&mut self, peer: NodeId, number: u64) -> Option<u64> {
-        let heard = self.heard_of(peer)?;
+    /// Records the arrival of write `number` of `peer`, and returns how many writes it skips.
+    /// Returns `None` if the write must be ignored: it is a duplicate, or arrived after a later
+    /// write.
+    pub(super) fn record_write(&mut self, peer: NodeId, number: u64) -> Option<u64> {
+        let heard = self.counts_of_connected(peer)?;
         if number <= heard.number {
             return None;
         }
@@ -166,18 +169,18 @@ impl BroadcastPeers {
         Some(missed)
     }
 
-    /// `peer` has made `number` writes, and sent all that it would send of them. Returns how many
-    /// are lost.
-    pub(super) fn hear_all_up_to(&mut self, peer: NodeId, number: u64) -> u64 {
-        let Some(heard) = self.heard_of(peer) else { return 0 };
+    /// Records a heartbeat in which `peer` reports `number` writes. Those that have not arrived by
+    /// now are lost. Returns how many are newly lost.
+    pub(super) fn record_write_count(&mut self, peer: NodeId, number: u64) -> u64 {
+        let Some(heard) = self.counts_of_connected(peer) else { return 0 };
         let missed = number.saturating_sub(heard.number);
         heard.missed += missed;
         heard.number += missed;
         missed
     }
 
-    /// What has arrived from the current incarnation of a connected peer; at first, nothing.
-    fn heard_of(&mut self, peer: NodeId) -> Option<&mut Heard> {
+    /// Returns the write counts of a connected peer, which start at zero for each incarnation.
+    fn counts_of_connected(&mut self, peer: NodeId) -> Option<&mut Heard> {
         let incarnation = self.links.get(&peer)?.incarnation;
         let fresh = Heard { incarnation, number: 0, missed: 0 };
         let heard = self.heard.entry(peer).or_insert(fresh);
@@ -187,47 +190,51 @@ impl BroadcastPeers {
         Some(heard)
     }
 
-    /// A donor's state was merged. The donor had heard `theirs` of each node, this node `before`.
-    /// Writes that the donor has not missed are no longer missing here. If this node had
-    /// `forgotten` its own state, it has of absent peers exactly what the donor has.
-    pub(super) fn forgive(
+    /// Updates the counts of missed writes after a donor's keys were merged: a write that the donor
+    /// had is no longer missing here.
+    ///
+    /// `before` has this node's counts when the session began, and `theirs` has the donor's. If
+    /// this node's store `was_cleared` for the session, it takes over the donor's counts for absent
+    /// peers.
+    pub(super) fn deduct_supplied_writes(
         &mut self,
         before: &BTreeMap<NodeId, Heard>,
         theirs: &BTreeMap<NodeId, Heard>,
-        forgotten: bool,
+        was_cleared: bool,
     ) {
         for (peer, theirs) in theirs {
             let is_connected = self.links.contains_key(peer);
             let ours = self.heard.entry(*peer).or_insert(*theirs);
             let is_later = (ours.incarnation, ours.number) < (theirs.incarnation, theirs.number)
-                || forgotten && ours.incarnation == theirs.incarnation;
+                || was_cleared && ours.incarnation == theirs.incarnation;
             if !is_connected && is_later {
                 *ours = *theirs;
                 continue;
             }
             let Some(before) = before.get(peer) else { continue };
             if [theirs.incarnation, before.incarnation] == [ours.incarnation; 2] {
-                let still = theirs.missed + before.number.saturating_sub(theirs.number);
-                // Another donor may have supplied some of them meanwhile.
-                let since = ours.missed.saturating_sub(before.missed);
-                ours.missed = since + (ours.missed - since).min(still);
+                let still_missed = theirs.missed + before.number.saturating_sub(theirs.number);
+                // Saturate, because another donor may have supplied missed writes meanwhile.
+                let missed_since = ours.missed.saturating_sub(before.missed);
+                ours.missed = missed_since + (ours.missed - missed_since).min(still_missed);
             }
         }
     }
 
-    /// The copy of `peer` is equal to this node's now, so none of its writes is missing.
-    pub(super) fn forgive_all_of(&mut self, peer: NodeId) {
+    /// Records that no write of `peer` is missing, because its copy now equals this node's.
+    pub(super) fn clear_missed_writes(&mut self, peer: NodeId) {
         if let Some(heard) = self.heard.get_mut(&peer) {
             heard.missed = 0;
         }
     }
 
-    /// Forgets peers that are neither connected nor `known`, to limit the memory they take.
+    /// Drops the write counts of peers that are neither connected nor `known`, to limit memory.
     pub(super) fn forget_all_but(&mut self, known: impl Fn(NodeId) -> bool) {
         self.heard.retain(|peer, _| self.links.contains_key(peer) || known(*peer));
     }
 
-    /// For each connected peer, the number after which its writes arrive here.
+    /// For each connected peer that has sent a heartbeat: the write number after which its writes
+    /// arrive here directly.
     pub(super) fn subscribed(&self) -> BTreeMap<NodeId, Heard> {
         let heard = |(peer, link): (NodeId, &BroadcastPeer)| {
             let incarnation = link.incarnation;
@@ -237,7 +244,6 @@ impl BroadcastPeers {
         self.iter().filter_map(heard).collect()
     }
 
-    /// The connected peers.
     pub(super) fn connected(&self) -> BTreeMap<NodeId, Incarnation> {
         self.iter().map(|(peer, link)| (peer, link.incarnation)).collect()
     }
@@ -262,13 +268,13 @@ mod tests {
     #[test]
     fn a_number_counts_once_and_a_gap_is_noted() {
         let (mut links, peer) = connected(1);
-        assert_eq!(links.hear(peer, 1), Some(0));
-        assert_eq!(links.hear(peer, 1), None);
-        assert_eq!(links.hear(peer, 4), Some(2));
+        assert_eq!(links.record_write(peer, 1), Some(0));
+        assert_eq!(links.record_write(peer, 1), None);
+        assert_eq!(links.record_write(peer, 4), Some(2));
         links.disconnect(peer);
         links.connect(peer, link(1));
-        assert_eq!(links.hear(peer, 3), None);
-        assert_eq!(links.hear_all_up_to(peer, 6), 2);
+        assert_eq!(links.record_write(peer, 3), None);
+        assert_eq!(links.record_write_count(peer, 6), 2);
         assert_eq!(links.missed(peer), 4);
     }
 
@@ -276,16 +282,16 @@ mod tests {
     #[test]
     fn a_repair_never_forgets_what_was_heard() {
         let (mut links, peer) = connected(1);
-        links.hear(peer, 5);
+        links.record_write(peer, 5);
         links.disconnect(peer);
         let theirs = Heard { incarnation: Incarnation(1), number: 3, missed: 0 };
         let before = links.heard().clone();
-        links.forgive(&before, &BTreeMap::from([(peer, theirs)]), false);
+        links.deduct_supplied_writes(&before, &BTreeMap::from([(peer, theirs)]), false);
         assert_eq!(
             links.heard()[&peer],
             Heard { incarnation: Incarnation(1), number: 5, missed: 2 }
         );
-        links.forgive(&before, &BTreeMap::from([(peer, theirs)]), true);
+        links.deduct_supplied_writes(&before, &BTreeMap::from([(peer, theirs)]), true);
         assert_eq!(links.heard()[&peer], theirs);
     }
 
@@ -293,21 +299,21 @@ mod tests {
     #[test]
     fn what_two_donors_make_good_is_forgiven_once() {
         let (mut links, peer) = connected(1);
-        links.hear(peer, 5);
+        links.record_write(peer, 5);
         let before = links.heard().clone();
         let theirs = Heard { incarnation: Incarnation(1), number: 5, missed: 0 };
-        links.forgive(&before, &BTreeMap::from([(peer, theirs)]), false);
-        links.hear(peer, 7);
-        links.forgive(&before, &BTreeMap::from([(peer, theirs)]), false);
+        links.deduct_supplied_writes(&before, &BTreeMap::from([(peer, theirs)]), false);
+        links.record_write(peer, 7);
+        links.deduct_supplied_writes(&before, &BTreeMap::from([(peer, theirs)]), false);
         assert!(links.missed(peer) <= 1, "{}", links.missed(peer));
     }
 
     #[test]
     fn a_restarted_peer_counts_from_one_again() {
         let (mut links, peer) = connected(1);
-        links.hear(peer, 9);
+        links.record_write(peer, 9);
         links.connect(peer, link(2));
-        assert_eq!(links.hear(peer, 1), Some(0));
+        assert_eq!(links.record_write(peer, 1), Some(0));
         assert_eq!(links.missed(peer), 0);
     }
 }

@@ -11,10 +11,10 @@ use crate::ops::reply::{Delete, Reply, Written};
 use crate::protocol::{Answer, RequestId};
 use crate::time::Time;
 
-/// The most keys that one step looks at.
+/// The most keys that one batch of a prefix deletion examines.
 const KEYS_MAX: usize = 5_000;
 
-/// The deletions that are under way; they are done one after another.
+/// The queue of unfinished prefix deletions. They run one after another.
 #[derive(Debug, Default)]
 pub(super) struct BroadcastPrefixDeletions {
     all: VecDeque<BroadcastPrefixDeletion>,
@@ -22,13 +22,13 @@ pub(super) struct BroadcastPrefixDeletions {
 
 #[derive(Debug)]
 struct BroadcastPrefixDeletion {
-    /// The client's request. `None` if the node repeats a deletion for the keys that it wrote before
-    /// its restart (rule 3 of `restart`).
+    /// The client's request. `None` if the node itself repeats a deletion, for the keys that it
+    /// wrote before its restart (rule 3 of `restart`).
     request: Option<RequestId>,
     prefix: String,
-    /// The clock at the time of the request: later writes stay.
+    /// The Lamport clock when the deletion was queued. A client's deletion spares later writes.
     clock: u64,
-    /// The next key to look at; `None` at the start.
+    /// The next key to examine; `None` before the first batch.
     start: Option<Key>,
     deleted: u64,
 }
@@ -50,11 +50,12 @@ impl BroadcastReplica {
         self.restart.on_prefix_deletion(&prefix);
         self.queue_deletion(Some(request), prefix);
         if self.deletions.all.len() == 1 {
-            self.go_on_deleting(now, effects);
+            self.continue_deleting(now, effects);
         }
     }
 
-    /// Applies rule 3 of `restart` after a merge.
+    /// Queues the prefix deletions that clients made since this node's restart again, because a
+    /// merge may have brought back keys from before the restart (rule 3 of `restart`).
     pub(super) fn repeat_prefix_deletions(&mut self, now: Time) {
         if self.restart.deleted_prefixes().is_empty() {
             return;
@@ -80,8 +81,8 @@ impl BroadcastReplica {
         }
     }
 
-    /// Deletes the next keys for the oldest request.
-    pub(super) fn go_on_deleting(&mut self, now: Time, effects: &mut Effects) {
+    /// Deletes the next batch of keys for the oldest queued deletion, and replies after the last.
+    pub(super) fn continue_deleting(&mut self, now: Time, effects: &mut Effects) {
         let Some(mut deletion) = self.deletions.all.pop_front() else { return };
         let start = deletion.start.as_ref().map(Key::as_str);
         let mut left = self.store.range(&deletion.prefix, start);
@@ -98,7 +99,7 @@ impl BroadcastReplica {
         if deletion.start.is_some() {
             self.deletions.all.push_front(deletion);
         } else if let Some(request) = deletion.request {
-            let reply = self.deleted(deletion.deleted);
+            let reply = self.deletion_reply(deletion.deleted);
             effects.answer(request, Answer::Reply(self.header(), Ok(reply)));
         }
         if !self.deletions.all.is_empty() {
@@ -106,7 +107,7 @@ impl BroadcastReplica {
         }
     }
 
-    pub(super) fn deleted(&self, keys: u64) -> Reply {
+    pub(super) fn deletion_reply(&self, keys: u64) -> Reply {
         let sent_to = Some(if keys == 0 { 0 } else { self.links.all().len() });
         Reply::Delete(Delete {
             deleted: keys,
@@ -114,8 +115,9 @@ impl BroadcastReplica {
         })
     }
 
-    /// Answers all requests when the node stops. Some of their keys may be deleted.
-    pub(super) fn end_all_deletions(&mut self, effects: &mut Effects) {
+    /// Fails all unfinished prefix deletions because the node stops. Some of their keys may already
+    /// be deleted.
+    pub(super) fn abort_deletions(&mut self, effects: &mut Effects) {
         for deletion in std::mem::take(&mut self.deletions).all {
             let Some(request) = deletion.request else { continue };
             let applied = if deletion.deleted > 0 { Applied::Unknown } else { Applied::No };

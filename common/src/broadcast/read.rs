@@ -22,19 +22,19 @@ impl BroadcastReplica {
         self.list_where(range, |_| true).map(Reply::List)
     }
 
-    /// The first page of a range, with only those keys that pass the filter.
+    /// Lists the first page of `range`, with only the keys for which `is_included` returns true.
     ///
     /// # Errors
     ///
-    /// The node is not ready.
+    /// Fails if the node is not ready, or is no longer a member.
     pub(crate) fn list_where(
         &self,
         range: &Range,
-        counts: impl Fn(&Key) -> bool,
+        is_included: impl Fn(&Key) -> bool,
     ) -> Result<List, Failure> {
         self.check_ready()?;
         let found = self.store.range(&range.prefix, range.start.as_deref());
-        let found = found.filter(|(key, ..)| counts(key));
+        let found = found.filter(|(key, ..)| is_included(key));
         Ok(page(range, found.map(|(key, entry, value)| row(key, entry, value))))
     }
 }

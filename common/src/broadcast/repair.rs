@@ -1,8 +1,9 @@
-//! Repair: a ready node merges the states of its peers again.
+//! Repair: a ready node merges the keys of its peers again, to get the writes that it lacks.
 //!
-//! At a client's request, it merges those of all ready peers. By itself, it merges the state of one
-//! peer at a time: one whose writes it has missed, or whose copy differs (`comparison`). The first
-//! attempt begins at once. The pause after each doubles until the copies have proved equal.
+//! At a client's request, the node merges the keys of all ready peers. By itself, it merges those
+//! of one peer at a time: a peer whose writes it has missed, or whose copy differs (`comparison`).
+//! The first attempt begins at once. The pause after each attempt doubles until the copies have
+//! proved equal.
 //!
 //! # The rules of an incremental repair
 //!
@@ -63,10 +64,11 @@ use crate::ops::reply::{Reply, Synced};
 use crate::protocol::{Answer, RequestId};
 use crate::time::Time;
 
-/// The pause between two merges of a peer's state doubles this often, from one heartbeat interval.
+/// How often the pause between two repairs from the same peer doubles, starting from one heartbeat
+/// interval.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// When the state of a peer may be merged again.
+/// The exponential backoff between automatic repairs from one peer.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RepairBackoff {
     not_before: Time,
@@ -80,13 +82,16 @@ impl RepairBackoff {
     }
 }
 
-/// A repair that is under way; it merges the states of some ready peers one after another.
+/// A running repair, which merges the keys of some ready peers, one peer after another.
 #[derive(Debug)]
 pub(super) struct RepairProgress {
-    /// The client's request; `None` if the node began it by itself.
+    /// The client's request; `None` if the node began the repair by itself.
     pub(super) request: Option<RequestId>,
+    /// The peers whose keys have yet to be merged, not counting the current donor.
     pub(super) left: BTreeSet<NodeId>,
+    /// The peers whose keys have been merged.
     pub(super) from: Vec<NodeName>,
+    /// How many entries of this node's store the completed merges have changed.
     pub(super) changed: u64,
 }
 
@@ -97,8 +102,9 @@ impl RepairProgress {
 }
 
 impl BroadcastReplica {
-    /// Begins to merge the states of all ready peers. Returns the outcome only if there is nothing
-    /// to do; if not, it comes later.
+    /// Begins to merge the keys of all ready peers, at a client's request. Returns an error if the
+    /// repair can't begin. Otherwise it returns `None`, and the repair sends the reply when it
+    /// ends.
     pub(super) fn repair(
         &mut self,
         now: Time,
@@ -118,14 +124,14 @@ impl BroadcastReplica {
         }
         let left = self.links.ready().collect();
         match &mut self.sync.repair {
-            // The current merge began before the request, so its donor is asked again.
+            // The running merge began before the request, so its donor must be merged again.
             Some(repair) => *repair = RepairProgress::of(Some(request), left),
             None => self.begin_repair(now, Some(request), left, effects),
         }
         None
     }
 
-    /// Lets repairs from a connected peer be incremental, until its link ends.
+    /// Records that a connected peer supports incremental repairs. That holds until its link ends.
     pub(crate) fn allow_incremental_repair(&mut self, peer: NodeId) {
         if let Some(link) = self.links.get_mut(peer) {
             link.repairs_incrementally = true;
@@ -152,21 +158,21 @@ impl BroadcastReplica {
     }
 
     /// The ready peers that may have writes which this node lacks.
-    pub(super) fn lacked_peers(&self) -> impl Iterator<Item = (NodeId, &BroadcastPeer)> {
+    pub(super) fn peers_to_merge(&self) -> impl Iterator<Item = (NodeId, &BroadcastPeer)> {
         self.links.iter().filter(|(peer, link)| {
             let differs = link.agreement == CopyAgreement::Differs;
             self.ready && link.ready && (differs || self.links.missed(*peer) > 0)
         })
     }
 
-    /// Begins a merge or a round of comparison, if one is due. Spec: Repair.
+    /// Begins a repair or a comparison round, if one is due. Spec: Repair.
     pub(super) fn consider_repair(&mut self, now: Time, effects: &mut Effects) {
         self.consider_doubt(now, effects);
         self.review_restart_guard();
         if self.clock == 0 || self.sync.is_under_way() {
             return;
         }
-        let next = self.lacked_peers().map(|(peer, link)| (link.backoff.not_before, peer)).min();
+        let next = self.peers_to_merge().map(|(peer, link)| (link.backoff.not_before, peer)).min();
         match next {
             Some((due, peer)) if due <= now => self.begin_repair(now, None, [peer].into(), effects),
             Some(_) => {}

@@ -8,15 +8,15 @@
 //! 1. The node's first write raises the Lamport clock to a reading of the wall clock
 //!    ([`clock_reading`]). Writes advance a Lamport clock more slowly than time advances the
 //!    reading, so the reading is above all earlier clocks. While the wall clock shows an
-//!    implausible year, there is no reading, and the next write tries again. The node
-//!    warns of that once.
-//! 2. If the node is in [doubt](super::doubt), so that it lacks its earlier keys, deleting a key
-//!    that it does not have leaves a tombstone. That lasts until the node's copy has been equal to
-//!    those of all members, or until [`BLIND_DELETIONS_MAX`] such deletions.
-//! 3. The deletion of a prefix is one such deletion. The node remembers the prefix, and whenever it
-//!    has merged a peer's keys, it deletes those with the prefix that its earlier processes wrote.
+//!    implausible year, there is no reading: the node warns once, and tries again at each write.
+//! 2. If the node is in [doubt](super::doubt), it lacks its earlier keys. Deleting a key that it
+//!    does not have then leaves a tombstone: a *blind deletion*. This rule ends when the node's
+//!    copy equals those of all members, or after [`BLIND_DELETIONS_MAX`] blind deletions.
+//! 3. Deleting a prefix counts as one blind deletion. The node remembers the prefix. After each
+//!    completed merge of a peer's keys, it deletes the keys with that prefix whose values its
+//!    earlier processes wrote.
 //!
-//! A raised clock is like any other to the peers, whatever their release. It never goes back, so
+//! Peers of any release treat a raised clock like any other. The Lamport clock never goes back, so
 //! later writes stay above the clock up to which the members have agreed to drop tombstones.
 //!
 //! # Not done
@@ -32,20 +32,23 @@ use crate::kv::revision_jump::clock_reading;
 use crate::observe::{BroadcastEvent, Event};
 use crate::time::{Time, micros};
 
-/// The most tombstones that rule 2 leaves. No tombstone is dropped while a member is absent, and a
-/// cache's clients may delete missing keys all the time.
+/// The most tombstones that a restarted node creates for keys that it does not have (rule 2). A
+/// limit is needed because no tombstone is dropped while a member is absent, and a cache's clients
+/// may delete missing keys all the time.
 const BLIND_DELETIONS_MAX: u32 = 10_000;
 
-/// What a restarted node has to do about the writes of its earlier processes.
+/// The precautions that a restarted node still has to take against the writes of its earlier
+/// processes, which an absent member may hold.
 #[derive(Debug, Default)]
 pub(super) struct RestartGuard {
     /// When the wall clock was last read, and its Unix time in milliseconds.
     wall: Option<(Time, u64)>,
     must_raise_clock: bool,
     has_warned_of_wall_clock: bool,
-    /// How many more missing keys get a tombstone by rule 2.
+    /// How many more deletions of keys that this node lacks leave a tombstone (rule 2).
     blind_deletions_left: u32,
-    /// The prefixes that rule 3 deletes again after each merge.
+    /// The prefixes that clients have deleted while this node lacked its earlier keys. They are
+    /// deleted again after each merge (rule 3).
     deleted_prefixes: BTreeSet<String>,
 }
 
@@ -54,14 +57,15 @@ impl RestartGuard {
         self.wall = Some((now, unix_ms));
     }
 
-    /// Returns whether deleting a key that this node lacks is to leave a tombstone, and counts it.
+    /// Returns whether deleting a key that this node lacks should leave a tombstone. If so, it
+    /// counts the deletion against [`BLIND_DELETIONS_MAX`].
     pub(super) fn take_blind_deletion(&mut self) -> bool {
         let is_allowed = self.blind_deletions_left > 0;
         self.blind_deletions_left -= u32::from(is_allowed);
         is_allowed
     }
 
-    /// Remembers that a client deletes `prefix`, if rule 3 applies.
+    /// Remembers a client's deletion of `prefix`, if this node may lack earlier keys (rule 3).
     pub(super) fn on_prefix_deletion(&mut self, prefix: &str) {
         if !self.deleted_prefixes.contains(prefix) && self.take_blind_deletion() {
             self.deleted_prefixes.insert(prefix.to_owned());
@@ -79,7 +83,8 @@ impl RestartGuard {
 }
 
 impl BroadcastReplica {
-    /// Decides, when the node becomes ready, whether the rules of this module apply.
+    /// Decides whether an absent member may hold this node's earlier writes, and if so enables the
+    /// precautions. Called when the node becomes ready.
     pub(super) fn begin_restart_guard(&mut self) {
         let has_restarted = self.incarnation.0 > 1;
         let applies = has_restarted && !self.has_heard_all_members();
@@ -88,7 +93,8 @@ impl BroadcastReplica {
         self.restart.blind_deletions_left = if may_lack_own_keys { BLIND_DELETIONS_MAX } else { 0 };
     }
 
-    /// Applies rule 1 before a write. Spec: TRaiseClock.
+    /// Raises the Lamport clock to a reading of the wall clock, if that is still due after a
+    /// restart (rule 1). Called before each write. Spec: TRaiseClock.
     pub(super) fn raise_clock_after_restart(&mut self, now: Time, effects: &mut Effects) {
         if !self.restart.must_raise_clock {
             return;
@@ -107,11 +113,13 @@ impl BroadcastReplica {
         }
     }
 
-    /// Ends rules 2 and 3 if all members have reported the same hash as this node has.
+    /// Ends blind and repeated deletions (rules 2 and 3) once all members have reported the same
+    /// hash as this node has.
     pub(super) fn review_restart_guard(&mut self) {
         let is_active =
             self.restart.blind_deletions_left > 0 || !self.restart.deleted_prefixes.is_empty();
-        // Equal copies may all hold earlier keys that the current merge has just brought.
+        // Wait for a running merge: it may have just fetched earlier keys, which make the copies
+        // equal but have yet to be deleted.
         if is_active && !self.sync.is_under_way() && self.is_copy_equal_on_all() {
             self.restart.blind_deletions_left = 0;
             self.restart.deleted_prefixes.clear();

@@ -24,7 +24,7 @@ use crate::protocol::{Input, Protocol};
 use crate::time::Time;
 use crate::value::Value;
 
-/// A copy of the keys, with a membership of its own.
+/// A node in broadcast mode that runs by itself: a copy of the keys, and the list of members.
 #[derive(Debug)]
 pub struct Broadcast {
     membership: Membership,
@@ -61,14 +61,14 @@ impl Broadcast {
     }
 }
 
-/// Each of these methods calls the one with the same name of the membership or of the replica.
+/// These methods delegate to the method with the same name of the membership or of the replica.
 impl Broadcast {
-    /// How this node introduces itself to a peer.
+    /// Returns the hello with which this node introduces itself to a peer.
     pub fn hello(&self) -> Hello {
         self.membership.hello()
     }
 
-    /// `None` until the node has a cluster.
+    /// Returns the id of this node's cluster, or `None` until it has joined one.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.membership.cluster()
     }
@@ -78,7 +78,7 @@ impl Broadcast {
         self.membership.is_connected(peer)
     }
 
-    /// Where a connected peer can be dialled.
+    /// Returns the address at which a connected peer can be dialled.
     pub fn address_of(&self, peer: NodeId) -> Option<&str> {
         self.membership.address_of(peer)
     }
@@ -88,17 +88,17 @@ impl Broadcast {
         self.membership.peers()
     }
 
-    /// The entry of `node`, if this node has heard of it.
+    /// Returns the member record of `node`, if this node has heard of it.
     pub fn member(&self, node: NodeId) -> Option<&Member> {
         self.membership.member(node)
     }
 
-    /// The invitations of a cluster without a log.
+    /// Returns the invitations to join the cluster. They are kept here if it has no Raft log.
     pub fn invitations(&self) -> &Invitations {
         self.membership.invitations()
     }
 
-    /// The entry of this node.
+    /// Returns this node's own member record.
     pub fn own_record(&self) -> Option<&Member> {
         self.membership.own_record()
     }
@@ -108,12 +108,12 @@ impl Broadcast {
         self.membership.other_members()
     }
 
-    /// Whether a different, connected member has this name.
+    /// Whether another member that is connected has the name in `hello`.
     pub fn is_name_in_use(&self, hello: &Hello) -> bool {
         self.membership.is_name_in_use(hello)
     }
 
-    /// Whether `node` was removed.
+    /// Whether `node` was removed from the cluster.
     pub fn has_removed(&self, node: NodeId) -> bool {
         self.membership.has_removed(node)
     }
@@ -123,44 +123,45 @@ impl Broadcast {
         self.membership.removed()
     }
 
-    /// The keys of this node.
+    /// Returns the public keys with which this node authenticates itself.
     pub fn keys(&self) -> Keys {
         self.membership.keys()
     }
 
-    /// Records a sign of life of a peer.
+    /// Records that `peer` was heard from at `now`.
     pub fn touch(&mut self, now: Time, peer: NodeId) {
         self.membership.touch(now, peer);
     }
 
-    /// Raft has removed these members.
+    /// Marks as removed the members that Raft has removed from its configuration.
     pub fn retire(&mut self, removed: &BTreeSet<NodeId>) {
-        self.pair().act(&mut Effects::default(), |it| it.retire(removed));
+        self.pair().act(&mut Effects::default(), |membership| membership.retire(removed));
     }
 
-    /// Sets the reason why this node was refused. Returns whether it is new.
+    /// Records why a member has refused this node. Returns whether the reason is new.
     pub fn set_refusal(&mut self, reason: &str) -> bool {
-        self.pair().act(&mut Effects::default(), |it| it.set_refusal(reason))
+        self.pair().act(&mut Effects::default(), |membership| membership.set_refusal(reason))
     }
 
     /// Notifies all members of an invitation, or of its withdrawal.
     pub fn spread(&mut self, invitation: Invitation, effects: &mut Effects) {
-        self.pair().act(effects, |it| it.spread(invitation));
+        self.pair().act(effects, |membership| membership.spread(invitation));
     }
 
-    /// Another member has confirmed that this node is a member.
+    /// Joins the cluster, after a member has confirmed this node's admission with `welcome`.
     pub fn join(&mut self, now: Time, welcome: Welcome, effects: &mut Effects) {
-        self.pair().act(effects, |it| it.join(now, welcome));
+        self.pair().act(effects, |membership| membership.join(now, welcome));
     }
 
-    /// Makes a node a member.
+    /// Adds the node that sent `hello` to the members.
     pub fn admit(&mut self, hello: Hello, effects: &mut Effects) {
-        self.pair().act(effects, |it| it.admit(hello));
+        self.pair().act(effects, |membership| membership.admit(hello));
     }
 
-    /// Whether a newcomer has to wait for its name, or why it may not have it.
+    /// Checks whether a joining node may take the name of an existing member. Returns whether the
+    /// node has to wait for that check, or the reason for refusing the node.
     pub fn look_at(&mut self, hello: &Hello, effects: &mut Effects) -> Result<bool, String> {
-        self.pair().act(effects, |it| it.look_at(hello))
+        self.pair().act(effects, |membership| membership.look_at(hello))
     }
 
     /// Whether the node serves clients.
@@ -173,17 +174,17 @@ impl Broadcast {
         self.replica.revision()
     }
 
-    /// The keys.
+    /// Returns this node's copy of the keys.
     pub fn store(&self) -> &Store {
         self.replica.store()
     }
 
-    /// The header of an answer about keys.
+    /// Returns the header for replies about keys.
     pub fn header(&self) -> Header {
         self.replica.header()
     }
 
-    /// The first page of a range, with only those keys that pass the filter.
+    /// Lists the first page of `range`, with only the keys for which `counts` returns true.
     pub fn list_where(
         &self,
         range: &Range,
@@ -197,7 +198,7 @@ impl Broadcast {
         self.replica.status(now, &self.membership)
     }
 
-    /// The members with full disks, this node first.
+    /// Returns the names of the members whose disks are full, this node first.
     pub fn full_disks(&self) -> Vec<&str> {
         self.replica.full_disks()
     }
@@ -217,7 +218,7 @@ impl Broadcast {
         self.replica.readiness()
     }
 
-    /// Fails until the node is ready.
+    /// Returns an error unless the node serves clients: it is ready, and still a member.
     pub fn check_ready(&self) -> Result<(), Failure> {
         self.replica.check_ready()
     }
@@ -285,7 +286,7 @@ mod tests {
         assert_eq!((record.cluster, record.members.len()), (ClusterId(7), 2));
     }
 
-    /// Nodes may have different heartbeat intervals.
+    /// Nodes may have different heartbeat intervals, so a peer's timeout follows its own.
     #[test]
     fn a_peer_is_waited_for_as_long_as_its_own_pace_needs() {
         let mut now = Time::default();

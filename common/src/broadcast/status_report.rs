@@ -11,13 +11,14 @@ use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::status::{Check, MemberStatus, Members, PeerState, PeerStatus, Status};
 use crate::time::{Time, millis};
 
-/// Broadcast mode has no roles.
+/// The role that the status shows for every member, because broadcast mode has no roles.
 const ROLE: &str = "none";
 
 impl BroadcastReplica {
     /// The state of this node and its peers.
     pub(crate) fn status(&self, now: Time, membership: &Membership) -> Status {
-        let status_of = |it: &Member| self.peer_status(it, membership.silence(now, it.id));
+        let status_of =
+            |member: &Member| self.peer_status(member, membership.silence(now, member.id));
         let peers = membership.other_members().map(status_of);
         Status {
             node: self.config.name.clone(),
@@ -71,7 +72,7 @@ impl BroadcastReplica {
         }
     }
 
-    /// The members with full disks, this node first.
+    /// The names of the members whose disks are full, this node first.
     pub(crate) fn full_disks(&self) -> Vec<&str> {
         let own = self.disk_full.then_some(self.config.name.as_str());
         let peers = self.links.iter().filter(|(_, link)| link.disk_full);
@@ -105,7 +106,7 @@ impl BroadcastReplica {
         Members { members: members.collect() }
     }
 
-    /// The number of ready members, this node included, as far as it knows.
+    /// The number of members that this node knows to be ready, including itself.
     pub(crate) fn members_up(&self) -> usize {
         self.links.ready().count() + usize::from(self.ready)
     }
@@ -125,7 +126,8 @@ impl BroadcastReplica {
         Check { ok: self.ready, reason: self.reason() }
     }
 
-    /// Fails until the node is ready: an incomplete state is never served.
+    /// Returns an error if the node was removed, or is not ready: an incomplete copy is never
+    /// served.
     pub(crate) fn check_ready(&self) -> Result<(), Failure> {
         if self.roster.is_removed {
             let message = format!("{} is no longer a member", self.config.name);

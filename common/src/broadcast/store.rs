@@ -26,26 +26,26 @@ pub struct Entry {
     pub version: Version,
     /// The clock of the write that created the key.
     pub created: u64,
-    /// The number of writes since then, as far as the writer knew.
+    /// The number of writes since the key was created, as far as the writer knew.
     pub writes: u64,
-    /// `None` if the key was deleted. Deletions are remembered: without them, a peer that has not
-    /// heard of one would bring the key back.
+    /// `None` if the key was deleted. The entry stays as a tombstone, because a peer that has
+    /// missed the deletion would otherwise bring the key back.
     pub value: Option<Value>,
 }
 
 /// The effect of merging a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Merged {
-    /// The key holds it now; this is the old value.
+    /// The write was stored. Contains the key's previous value, if it had one.
     Won(Option<Value>),
     /// Nothing changed: the key holds this write already, or a later one.
     Lost,
 }
 
-/// The keys of a node, in the order of their bytes. A clone shares all its data.
+/// The keys of a node, in byte order. A clone shares its data with the original.
 ///
-/// Invariants: an entry's version only grows, until its tombstone is dropped; `tombstones`, `bytes`,
-/// the hashes and `tree` are computed from `entries`.
+/// Invariants: an entry's version only grows, until its tombstone is dropped. `tombstones`,
+/// `bytes`, the hashes and `tree` are computed from `entries`.
 #[derive(Debug, Default, Clone)]
 pub struct Store {
     entries: KeyMap<Entry>,
@@ -61,24 +61,26 @@ pub struct Store {
 impl SummarizedMapValue for Entry {}
 
 impl Store {
-    /// The entry of a key, even if that is a deletion.
+    /// Returns the entry of `key`, which may be a tombstone.
     pub fn entry(&self, key: &Key) -> Option<&Entry> {
         self.entries.get(key)
     }
 
-    /// The entry of a key that exists.
+    /// Returns the entry and the value of `key`, or `None` if the key is absent or deleted.
     pub fn live(&self, key: &Key) -> Option<(&Entry, &Value)> {
         let entry = self.entries.get(key)?;
         entry.value.as_ref().map(|value| (entry, value))
     }
 
-    /// Forgets everything.
+    /// Removes all entries, including tombstones.
     pub fn clear(&mut self) {
         *self = Self::default();
     }
 
-    /// Stores `write` unless the key holds a later one. Commutative, associative and idempotent:
-    /// stores that have merged the same writes are equal, in whatever order they came.
+    /// Stores `write` unless its key already has the same or a later version.
+    ///
+    /// Merging is commutative, associative and idempotent: stores that have merged the same writes
+    /// are equal, whatever the order.
     pub fn merge(&mut self, write: Write) -> Merged {
         let Write { key, entry } = write;
         let version = entry.version;
@@ -101,7 +103,7 @@ impl Store {
         Merged::Won(before.and_then(|before| before.value))
     }
 
-    /// Forgets a key, and leaves no tombstone.
+    /// Removes the entry of `key` without leaving a tombstone.
     pub(crate) fn remove(&mut self, key: &Key) {
         if let Some(before) = self.entries.set(key, |_| None) {
             let removed_hash = self.subtract(key, &before);
@@ -109,7 +111,8 @@ impl Store {
         }
     }
 
-    /// Takes an entry out of the totals. Returns its hash, which the caller takes out of `tree`.
+    /// Subtracts an entry from the size, the hashes and the index of tombstones. Returns the
+    /// entry's hash, which the caller must subtract from `tree`.
     fn subtract(&mut self, key: &Key, entry: &Entry) -> u64 {
         let removed = EntryTotals::of(key, entry);
         self.bytes -= removed.bytes;
@@ -126,7 +129,8 @@ impl Store {
         self.tombstones.get_min().is_some_and(|(oldest, _)| *oldest <= clock)
     }
 
-    /// Drops the oldest tombstones up to a clock, at most `count_max`. Returns their number.
+    /// Drops up to `count_max` of the oldest tombstones whose clock is at most `through`. Returns
+    /// how many were dropped.
     pub(crate) fn drop_tombstones(&mut self, through: u64, count_max: usize) -> usize {
         let due = self.tombstones.iter().take_while(|(clock, _)| *clock <= through);
         let due: Vec<(u64, Key)> = due.take(count_max).cloned().collect();
@@ -154,7 +158,8 @@ impl Store {
             .filter_map(|(key, entry)| Some((key, entry, entry.value.as_ref()?)))
     }
 
-    /// All entries after `after`, deletions included.
+    /// Returns the entries after the key `after` in key order, including tombstones. `None` starts
+    /// at the first key.
     pub fn entries_after(&self, after: Option<&Key>) -> impl Iterator<Item = (&Key, &Entry)> {
         let from = self.entries.range("", after.map(Key::as_str));
         from.skip_while(move |(key, _)| Some(*key) == after)
@@ -165,8 +170,8 @@ impl Store {
         self.entries.differing(&earlier.entries).into_iter()
     }
 
-    /// Whether it is the result of merging writes into an earlier store, and of dropping tombstones.
-    /// A node that syncs again may have less.
+    /// Whether this store could result from `earlier` by merging writes and dropping tombstones.
+    /// That may be false on a node that has restarted its sync, which clears the store.
     pub(crate) fn has_all_of(&self, earlier: &Self) -> bool {
         self.changed_since(earlier).all(|key| match (self.entry(key), earlier.entry(key)) {
             (Some(now), Some(then)) => now.version > then.version,
@@ -180,7 +185,7 @@ impl Store {
         self.entries.len() as u64 - self.tombstones()
     }
 
-    /// The number of remembered deletions.
+    /// The number of tombstones: deleted keys that the store still remembers.
     pub fn tombstones(&self) -> u64 {
         self.tombstones.len() as u64
     }
@@ -190,8 +195,10 @@ impl Store {
         self.bytes
     }
 
-    /// Equal for stores with the same entries; for others, equal only with a probability of 2^-64.
-    /// It is a sum over the entries, so each write updates it at once, in any order.
+    /// Returns a hash of all entries. Stores with different entries have the same hash only with a
+    /// probability of 2^-64.
+    ///
+    /// The hash is a sum over the entries, so each write updates it in one step, in any order.
     pub fn hash(&self) -> u64 {
         self.hash_of_values.wrapping_add(self.hash_of_tombstones)
     }
@@ -201,13 +208,13 @@ impl Store {
         &self.tree
     }
 
-    /// The parts of [`Self::hash`].
+    /// The two summands of [`Self::hash`]: the hash of the values, and that of the tombstones.
     pub(crate) fn hashes(&self) -> CopyHashes {
         CopyHashes { values: self.hash_of_values, tombstones: self.hash_of_tombstones }
     }
 
-    /// Recomputes all that the store derives from its entries, in one pass over the keys. Returns
-    /// the first invariant that is violated, in words.
+    /// Checks the size, the hashes and the index of tombstones against the entries, in one pass
+    /// over the keys. The error describes the first invariant that is violated.
     #[doc(hidden)]
     pub fn check_invariants(&self) -> Result<(), &'static str> {
         let mut tombstones = OrdSet::<(u64, Key)>::new();
@@ -342,7 +349,9 @@ mod tests {
             let before = merged(writes);
             let mut after = before.clone();
             while after.drop_tombstones(through, 1) > 0 {}
-            let is_kept = |(_, it): &(&Key, &Entry)| it.value.is_some() || it.version.clock > through;
+            let is_kept = |(_, entry): &(&Key, &Entry)| {
+                entry.value.is_some() || entry.version.clock > through
+            };
             let kept: Vec<_> = before.entries_after(None).filter(is_kept).collect();
             prop_assert_eq!(after.entries_after(None).collect::<Vec<_>>(), kept);
             prop_assert_eq!((after.keys(), after.tombstones(), after.hash()), counted(&after));

@@ -1,6 +1,7 @@
-//! How a node gets the state of other nodes: at its start, and for a repair.
+//! How a node fetches the keys of a peer, the *donor*: at the node's start, and for a repair.
 //!
-//! Both are sessions of numbered chunks. `repair` has the chunks of an incremental repair.
+//! Each transfer is a *session* of numbered chunks. The module `repair` handles the chunks of an
+//! incremental repair.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,34 +17,36 @@ use crate::observe::{BroadcastEvent, Event, Readiness};
 use crate::protocol::RequestId;
 use crate::time::Time;
 
-/// How often a silent donor is asked for a chunk before another one is chosen.
+/// How often a session retries or polls a silent donor before it gives up on that donor.
 pub(super) const TRIES_MAX: u32 = 5;
 
-/// The longest wait for a chunk that may be behind the donor's writes, in election timeouts.
+/// The longest wait for a chunk, in election timeouts. The wait grows while the donor's writes keep
+/// arriving, because the chunk may be queued behind them.
 const WAIT_TIMEOUTS_MAX: u32 = 64;
 
-/// How often a donor that lacks writes is asked again, one heartbeat apart. It was connected to the
-/// writer all the time; if the writes have not arrived by then, they never will.
+/// How often a sync requests its first chunk again, one heartbeat apart, because the donor lacks
+/// writes that this node won't get directly. The donor was connected to the writer all the time, so
+/// writes that have not reached it by then never will.
 const BEHIND_MAX: u32 = 10;
 
-/// The progress of this node's syncs.
+/// The state of this node's sync at its start, and of its later repairs.
 #[derive(Debug, Default)]
 pub(super) struct BroadcastSyncProgress {
-    /// Numbers the sessions, to recognise answers to old ones.
+    /// The number of the latest session. Answers with an older number are ignored.
     sessions: u64,
     pub(super) session: Option<BroadcastStateTransfer>,
-    /// Donors that have failed since the last success.
+    /// The donors that have failed since the last successful session.
     failed: BTreeSet<NodeId>,
-    /// Until then, the node waits for members that are not connected.
-    gather_until: Time,
-    /// Until then, it waits for a ready member.
+    /// Until this time, a starting node delays its sync if some members are not connected.
+    member_deadline: Time,
+    /// Until this time, a starting node waits for a ready member. Later it may serve without one.
     donor_deadline: Time,
-    /// Set if the node serves but may lack keys that an absent member has.
+    /// Set if the node serves clients, but may lack keys that an absent member has.
     pub(super) doubt: Option<Doubt>,
     pub(super) repair: Option<RepairProgress>,
 }
 
-/// The transfer of one donor's state, chunk by chunk.
+/// A session: the transfer of one donor's keys, chunk by chunk.
 #[derive(Debug)]
 pub(super) struct BroadcastStateTransfer {
     pub(super) donor: NodeId,
@@ -51,23 +54,28 @@ pub(super) struct BroadcastStateTransfer {
     pub(super) search: Option<DifferenceSearch>,
     number: u64,
     chunk: u64,
+    /// The last key of the previous chunk, in the transfer of a whole copy.
     after: Option<Key>,
+    /// How many waits have ended since the donor's last sign of progress.
     pub(super) tries: u32,
-    /// When the chunk was last asked for, and how long to wait for it.
+    /// When the awaited chunk was last requested.
     requested_at: Time,
+    /// How long to wait for the chunk before the next retry or poll.
     pub(super) wait: Duration,
-    /// The number of the donor's latest write when the wait began.
-    pub(super) writes: u64,
+    /// The number of the donor's latest write when the wait began. If it rises, the link works.
+    pub(super) donor_writes: u64,
+    /// How often the first chunk was rejected because the donor lacked writes.
     behind: u32,
-    /// The doubt of the donor.
+    /// The donor's [`Doubt`] when the session began.
     doubt: Option<Doubt>,
-    /// What this node had heard of each node when the session began.
+    /// How many writes of each node this node had heard of when the session began.
     before: BTreeMap<NodeId, Heard>,
-    /// For each peer that was connected at the first request, the number after which its writes
-    /// arrive.
+    /// For each peer that was connected at the first request: the write number after which that
+    /// peer's writes arrive here directly.
     subscribed: BTreeMap<NodeId, Heard>,
-    /// What the donor had heard of each node.
+    /// How many writes of each node the donor had heard of, according to its first chunk.
     pub(super) theirs: BTreeMap<NodeId, Heard>,
+    /// How many of the donor's entries have changed this node's store.
     won: u64,
 }
 
@@ -81,7 +89,7 @@ impl BroadcastSyncProgress {
         self.session.as_ref().map(|session| session.donor)
     }
 
-    /// The current session, if it waits for this chunk of this donor.
+    /// Returns the current session, if it is waiting for the chunk `id` from `donor`.
     pub(super) fn session_awaiting(
         &mut self,
         donor: NodeId,
@@ -97,8 +105,9 @@ impl BroadcastStateTransfer {
         RepairChunkId { session: self.number, chunk: self.chunk }
     }
 
-    /// Whether the donor had all writes that this node will not get directly: those from before it
-    /// was connected to the writer, and those that it has dropped since.
+    /// Whether the donor's `first` chunk shows that it has all writes that this node won't get
+    /// directly. Those are the writes from before this node connected to their writer, and those
+    /// that this node discarded when it cleared its store.
     fn is_covered_by(&self, first: &SyncChunk) -> bool {
         let covers = |(peer, subscribed): (&NodeId, &Heard)| {
             let dropped = self.before.get(peer);
@@ -125,20 +134,23 @@ impl BroadcastSyncProgress {
 }
 
 impl BroadcastReplica {
-    pub(super) fn begin_gathering(&mut self, now: Time) {
-        self.sync.gather_until = now + self.gather_time();
-        self.timers.set(BroadcastTimer::Gather, self.sync.gather_until);
+    pub(super) fn begin_member_wait(&mut self, now: Time) {
+        self.sync.member_deadline = now + self.member_wait_time();
+        self.timers.set(BroadcastTimer::MemberWait, self.sync.member_deadline);
         self.begin_donor_wait(now);
     }
 
-    /// Starts the wait for a ready peer, also when one is lost. A sync may outlast the wait, and a
-    /// short break of its link must not make the node serve an empty store.
+    /// Starts or restarts the wait for a ready peer.
+    ///
+    /// The wait restarts when a ready peer is lost: a sync may outlast the first wait, and a short
+    /// break of its link must not make the node serve an empty store.
     pub(super) fn begin_donor_wait(&mut self, now: Time) {
         self.sync.donor_deadline = now + self.config.election_timeout * FOUND_PATIENCE;
         self.timers.set(BroadcastTimer::DonorWait, self.sync.donor_deadline);
     }
 
-    /// Continues the sync if possible. Called after every change that it may depend on.
+    /// Begins a session or makes the node ready, if that is possible now. On a ready node, it
+    /// considers a repair. Called after every change that the decision depends on.
     pub(super) fn consider_sync(&mut self, now: Time, effects: &mut Effects) {
         if !self.roster.has_joined || self.sync.session.is_some() {
             return;
@@ -153,13 +165,13 @@ impl BroadcastReplica {
             self.become_ready(now, Readiness::Alone, effects);
             return;
         }
-        let gathered = self.has_heard_all_members();
+        let has_heard_all = self.has_heard_all_members();
         let mesh = self.mesh;
         if let Some(donor) = self.choose_donor() {
-            if gathered || now >= self.sync.gather_until {
+            if has_heard_all || now >= self.sync.member_deadline {
                 self.begin_session(now, donor, effects);
             }
-        } else if gathered
+        } else if has_heard_all
             && self.links.iter().all(|(_, link)| link.mesh == mesh)
             && others.iter().all(|peer| ours < *peer)
         {
@@ -180,15 +192,15 @@ impl BroadcastReplica {
         })
     }
 
-    /// Chooses a ready peer that has not just failed, preferably one without a doubt. Different
-    /// nodes choose different donors.
+    /// Chooses a ready peer as the donor, avoiding those that have just failed, and preferring one
+    /// that is not in doubt. Ties go to the next higher id, so that nodes choose different donors.
     fn choose_donor(&mut self) -> Option<NodeId> {
         if self.links.ready().all(|peer| self.sync.failed.contains(&peer)) {
             self.sync.failed.clear();
         }
-        let sound =
+        let usable =
             self.links.iter().filter(|(peer, link)| link.ready && !self.sync.failed.contains(peer));
-        let donor = sound.min_by_key(|(peer, link)| (link.doubt, *peer < self.config.node, *peer));
+        let donor = usable.min_by_key(|(peer, link)| (link.doubt, *peer < self.config.node, *peer));
         donor.map(|(peer, _)| peer)
     }
 
@@ -196,7 +208,7 @@ impl BroadcastReplica {
         self.ready = true;
         self.begin_restart_guard();
         self.restart_comparison(now);
-        self.timers.cancel(BroadcastTimer::Gather);
+        self.timers.cancel(BroadcastTimer::MemberWait);
         self.timers.cancel(BroadcastTimer::DonorWait);
         effects.observe(Event::BecomeReady { how, keys: self.store.keys() });
         self.send_heartbeat(effects);
@@ -204,7 +216,8 @@ impl BroadcastReplica {
 
     pub(super) fn begin_session(&mut self, now: Time, donor: NodeId, effects: &mut Effects) {
         if !self.ready {
-            // Earlier writes of peers come only from the donor: it must have heard `before`.
+            // Clearing discards the writes received so far. The donor must supply them again, so
+            // the session records their numbers in `before`.
             self.store.clear();
         }
         self.rounds.abandon();
@@ -219,7 +232,7 @@ impl BroadcastReplica {
             tries: 0,
             requested_at: now,
             wait: self.config.election_timeout / 2,
-            writes: 0,
+            donor_writes: 0,
             behind: 0,
             doubt: self.links.get(donor).and_then(|link| link.doubt),
             before: self.links.heard().clone(),
@@ -230,12 +243,13 @@ impl BroadcastReplica {
         self.request_chunk(now, effects);
     }
 
-    /// Asks for the next chunk, or repeats the last request. Spec: RequestSync.
+    /// Requests the chunk that the session waits for, for the first time or again. Spec:
+    /// RequestSync.
     pub(super) fn request_chunk(&mut self, now: Time, effects: &mut Effects) {
         let Some(session) = &mut self.sync.session else { return };
         if session.chunk == 0 {
-            // An answer to an earlier request would not cover the peers that were connected since
-            // then.
+            // Each request for the first chunk gets a new session number, because an answer to an
+            // earlier request would not cover the peers that have connected since.
             self.sync.sessions += 1;
             session.number = self.sync.sessions;
             session.subscribed = self.links.subscribed();
@@ -253,23 +267,24 @@ impl BroadcastReplica {
         effects.observe(Event::RequestSync { donor, session: number, chunk });
         effects.send(donor, request);
         session.requested_at = now;
-        session.writes = self.links.latest_write(donor);
+        session.donor_writes = self.links.latest_write(donor);
         self.timers.set(BroadcastTimer::Retry, now + session.wait);
     }
 
-    /// A chunk that is arriving, or waits behind a long message, is not asked for again.
+    /// Extends the wait for a chunk if `peer`, from which a long message is arriving, is the donor.
+    /// That message may be the chunk or delay it, so a second request would be wasted.
     pub(super) fn await_chunk_from(&mut self, now: Time, peer: NodeId) {
         let session = self.sync.session.as_mut();
         let Some(session) = session.filter(|session| session.donor == peer) else { return };
         if session.search.is_some() {
-            // The polls must go on, or this node would lose its turn.
+            // Leave the timer alone: without polls, the donor would move on to another peer.
             session.tries = 0;
         } else {
             self.timers.set(BroadcastTimer::Retry, now + session.wait);
         }
     }
 
-    /// Merges a chunk and asks for the next. Spec: MergeChunk.
+    /// Merges a chunk of a donor's whole copy, and requests the next chunk. Spec: MergeChunk.
     pub(super) fn on_sync_chunk(
         &mut self,
         now: Time,
@@ -280,9 +295,10 @@ impl BroadcastReplica {
         let id = RepairChunkId { session: chunk.session, chunk: chunk.chunk };
         let session = self.sync.session_awaiting(from, id);
         let Some(session) = session.filter(|session| session.search.is_none()) else {
-            return; // An answer to a repeated request.
+            return; // A duplicate, or a chunk of an earlier session.
         };
-        // A late answer to an earlier request would shorten the wait too much, so it at most halves.
+        // Adapt the wait to twice the round trip, but at most halve it: a late answer to an earlier
+        // request makes the round trip look too short.
         let took = now.since(session.requested_at);
         session.wait = session.wait.min(took * 2).max(session.wait / 2);
         session.wait = session.wait.max(self.config.election_timeout / 2);
@@ -333,8 +349,8 @@ impl BroadcastReplica {
     pub(super) fn finish_session(&mut self, now: Time, effects: &mut Effects) {
         let session = self.end_session(effects).expect("a chunk of it has just come");
         self.sync.failed.clear();
-        self.links.forgive(&session.before, &session.theirs, !self.ready);
-        self.settle_doubt(session.donor, session.doubt);
+        self.links.deduct_supplied_writes(&session.before, &session.theirs, !self.ready);
+        self.update_doubt_after_merge(session.donor, session.doubt);
         if self.ready {
             self.restart_comparison(now);
             self.back_off_from(now, session.donor);
@@ -373,15 +389,16 @@ impl BroadcastReplica {
         if session.search.is_some() {
             return self.poll_donor(now, effects);
         }
-        let least = self.config.election_timeout / 2;
+        let shortest_wait = self.config.election_timeout / 2;
         let writes = self.links.latest_write(session.donor);
-        if writes == session.writes {
+        if writes == session.donor_writes {
             session.tries += 1;
-            session.wait = least;
+            session.wait = shortest_wait;
         } else {
-            // Its writes arrive, and on a thin link the chunk may wait behind many more of them.
-            let most = self.config.election_timeout * WAIT_TIMEOUTS_MAX;
-            session.wait = most.min(session.wait * 2);
+            // The donor's writes still arrive. On a slow link the chunk may be queued behind many
+            // more of them, so wait longer.
+            let longest_wait = self.config.election_timeout * WAIT_TIMEOUTS_MAX;
+            session.wait = longest_wait.min(session.wait * 2);
         }
         if session.tries > TRIES_MAX {
             self.on_donor_failed(now, effects);
@@ -406,15 +423,17 @@ impl BroadcastReplica {
         }
     }
 
-    /// Chooses another donor if `peer` was the current one.
+    /// Handles the loss of the link to `peer`: if it was the donor, the session has failed.
     pub(super) fn on_donor_gone(&mut self, now: Time, peer: NodeId, effects: &mut Effects) {
         if self.sync.session.as_ref().is_some_and(|session| session.donor == peer) {
             self.on_donor_failed(now, effects);
         }
     }
 
-    /// Drops an incomplete state. It may have keys that no other node has, and this node would
-    /// differ from the others for good.
+    /// Abandons the current session, and turns to another donor.
+    ///
+    /// A node that is not ready also clears its store. The incomplete copy may have keys that no
+    /// other node has, and would make this node differ from the others.
     pub(super) fn on_donor_failed(&mut self, now: Time, effects: &mut Effects) {
         let Some(session) = self.end_session(effects) else { return };
         if self.config.is_traced {
@@ -434,7 +453,7 @@ impl BroadcastReplica {
         }
     }
 
-    /// Why the node is not ready yet.
+    /// Explains to an operator why the node is not ready yet.
     pub(super) fn sync_reason(&self) -> String {
         if !self.roster.has_joined {
             let unreached = || "it has not reached any member of the cluster to join".to_owned();

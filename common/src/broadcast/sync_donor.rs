@@ -1,4 +1,4 @@
-//! The donor's side of a sync: how a node gives its state to another.
+//! The donor's side of a sync: how a node sends its whole copy of the keys to a peer.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use crate::key::Key;
 use crate::observe::{BroadcastEvent, Event};
 use crate::sizes::{FRAME_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-/// The size of a chunk, in bytes; the entry that exceeds it is its last. Large enough to make round
-/// trips cheap, small enough not to delay heartbeats.
+/// The size at which a chunk is full, in bytes; its last entry may exceed that. Chunks are large
+/// enough to need few round trips, and small enough not to delay heartbeats.
 pub(super) const CHUNK_BYTES_MAX: usize = 256 * 1024;
 
 /// The most bytes that an entry takes in a frame beyond its key and value.
@@ -21,9 +21,10 @@ const _: () =
     assert!(CHUNK_BYTES_MAX + ENTRY_BYTES + KEY_BYTES_MAX + VALUE_BYTES_MAX < FRAME_BYTES_MAX / 2);
 
 impl BroadcastReplica {
-    /// Sends a chunk. The donor keeps no state of the session: it reads each chunk from the current
-    /// store. That is enough, because the asker receives all newer writes directly. Spec:
-    /// ServeSync.
+    /// Sends the peer `to` the chunk of entries that follows the key `after`. Spec: ServeSync.
+    ///
+    /// The donor keeps no state for the session, and reads each chunk from its current store. That
+    /// suffices because the requester receives all newer writes directly.
     pub(super) fn serve_sync(
         &mut self,
         to: NodeId,
@@ -57,7 +58,7 @@ impl BroadcastReplica {
         effects.send(to, Message::SyncChunk(chunk));
     }
 
-    /// Answers a request for a chunk while this node is not ready.
+    /// Refuses a request for a chunk, because this node is not ready.
     pub(super) fn refuse_sync(&self, to: NodeId, session: u64, effects: &mut Effects) {
         if self.config.is_traced {
             effects.observe(BroadcastEvent::RefuseSync { to, session });
@@ -65,6 +66,7 @@ impl BroadcastReplica {
         effects.send(to, Message::SyncRefused { session });
     }
 
+    /// How many writes of each node this node has heard of, including its own.
     pub(super) fn heard_with_own(&self) -> BTreeMap<NodeId, Heard> {
         let own = Heard { incarnation: self.incarnation, number: self.number, missed: 0 };
         let mut heard = self.links.heard().clone();

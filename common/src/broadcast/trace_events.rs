@@ -1,4 +1,5 @@
-//! Additional events that only a traced node observes.
+//! Events that a node emits only when tracing, so that its run can be checked against the TLA+
+//! specification.
 
 use crate::broadcast::message::Heartbeat;
 use crate::broadcast::{BroadcastReplica, Effects};

@@ -1,5 +1,5 @@
-//! Steps the membership and this mode together, because they share their messages: the formats of
-//! version 1 have one enum for both, and one heartbeat.
+//! Steps the membership and the broadcast replica together, because they share their messages:
+//! version 1 of the peer protocol has one enum and one heartbeat for both.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -15,11 +15,12 @@ use crate::protocol::{Answer, Input, Recipients, RequestId, Task};
 use crate::storage::FreeSpace;
 use crate::time::Time;
 
-/// A sign of life and nothing more: no sync has this number, so nodes of every version ignore it.
-/// A heartbeat would overtake the writes that it counts.
+/// A keep-alive for use while a save holds back other messages. No sync session has this number, so
+/// nodes of every version ignore the content. A heartbeat can't serve instead, because it would
+/// overtake the writes that it counts.
 const STILL_SAVING: Message = Message::SyncRefused { session: u64::MAX };
 
-/// Both parts, borrowed for a step.
+/// A node's membership and its broadcast replica, borrowed together for a step.
 pub(crate) struct ReplicaWithMembership<'a> {
     pub(crate) membership: &'a mut Membership,
     pub(crate) replica: &'a mut BroadcastReplica,
@@ -33,18 +34,18 @@ impl ReplicaWithMembership<'_> {
         effects: &mut Effects,
     ) {
         let observed = effects.observed();
-        self.carry_out(effects);
+        self.apply_membership_actions(effects);
         match input {
             Input::Start => {
-                self.act(effects, |it| it.on_start(now));
+                self.act(effects, |membership| membership.on_start(now));
                 self.replica.on_start(now, effects);
             }
             Input::Tick => {
-                self.act(effects, |it| it.on_tick(now));
+                self.act(effects, |membership| membership.on_tick(now));
                 self.replica.on_tick(now, effects);
             }
             Input::PeerUp(hello) => {
-                if self.act(effects, |it| it.on_peer_up(now, &hello)) {
+                if self.act(effects, |membership| membership.on_peer_up(now, &hello)) {
                     self.replica.on_peer_up(now, &hello, effects);
                 }
             }
@@ -55,7 +56,7 @@ impl ReplicaWithMembership<'_> {
                 self.replica.await_chunk_from(now, from);
             }
             Input::Request { id, call } => self.on_request(now, id, call.request, effects),
-            // The node itself handles clients' connections.
+            // The enclosing `Node` handles clients' connections.
             Input::Abandoned(_) => {}
             Input::Durable(_) => self.membership.on_durable(),
             Input::Disk(free_space) => self.replica.disk_full = free_space != FreeSpace::Free,
@@ -63,7 +64,8 @@ impl ReplicaWithMembership<'_> {
             Input::Wall(unix_ms) => self.replica.restart.set_wall(now, unix_ms),
             Input::Removed => self.membership.on_removed(),
             Input::Verified { node, outcome } => self.membership.on_verified(node, outcome),
-            // The state is only in memory, and there is no leader.
+            // Broadcast mode ignores these inputs: its keys are only in memory, and it has no
+            // leader.
             Input::Newcomer(..)
             | Input::Knocked(_)
             | Input::AnnounceStop
@@ -85,15 +87,16 @@ impl ReplicaWithMembership<'_> {
             | Input::Retire => {}
             Input::Stop => self.replica.on_stop(effects),
         }
-        self.carry_out(effects);
+        self.apply_membership_actions(effects);
         if self.replica.config.is_traced && effects.observed() > observed {
             self.replica.observe_state(effects);
         }
     }
 
-    /// Saves the members if they have changed, at most once for each commit.
+    /// Ends a batch of steps. Saves the members if they have changed, at most once for each commit.
+    /// Debug builds also check the replica's invariants.
     pub(crate) fn flush(&mut self, now: Time, effects: &mut Effects) {
-        self.act(effects, |it| it.on_flush(now));
+        self.act(effects, |membership| membership.on_flush(now));
         if let Some(version) = self.membership.version() {
             self.replica.set_cluster_version(version);
         }
@@ -107,22 +110,22 @@ impl ReplicaWithMembership<'_> {
     }
 
     pub(crate) fn send_heartbeat_to(&mut self, to: &Arc<[NodeId]>, effects: &mut Effects) {
-        self.carry_out(effects);
+        self.apply_membership_actions(effects);
         self.replica.send_heartbeat_to(to, effects);
     }
 
-    /// Lets the membership do something, and carries out what follows from that.
+    /// Calls `act` on the membership, and then applies the actions that the call has queued.
     pub(crate) fn act<T>(
         &mut self,
         effects: &mut Effects,
         act: impl FnOnce(&mut Membership) -> T,
     ) -> T {
         let result = act(self.membership);
-        self.carry_out(effects);
+        self.apply_membership_actions(effects);
         result
     }
 
-    fn carry_out(&mut self, effects: &mut Effects) {
+    fn apply_membership_actions(&mut self, effects: &mut Effects) {
         if let Some(roster) = self.membership.take_roster() {
             self.replica.set_roster(roster);
         }
@@ -151,7 +154,7 @@ impl ReplicaWithMembership<'_> {
 
     fn on_message(&mut self, now: Time, from: NodeId, message: Message, effects: &mut Effects) {
         if !self.membership.is_connected(from) {
-            return; // It was sent before we disconnected.
+            return; // The message was sent before this node closed the link.
         }
         self.membership.touch(now, from);
         if !message.is_plausible() {
@@ -187,7 +190,7 @@ impl ReplicaWithMembership<'_> {
         report: ComparisonReport,
         effects: &mut Effects,
     ) {
-        self.act(effects, |it| it.on_heartbeat(from, beat.members));
+        self.act(effects, |membership| membership.on_heartbeat(from, beat.members));
         self.replica.on_heartbeat(now, from, beat, report, effects);
     }
 
@@ -196,13 +199,17 @@ impl ReplicaWithMembership<'_> {
             return self.replica.on_request(now, id, request, effects);
         };
         let outcome = match op {
-            MembershipOp::MemberRemove(it) => self.membership.remove_member(&it.member, it.dry_run),
-            MembershipOp::MemberRotateKey(it) => self.membership.rotate_key(it.member.as_deref()),
+            MembershipOp::MemberRemove(removal) => {
+                self.membership.remove_member(&removal.member, removal.dry_run)
+            }
+            MembershipOp::MemberRotateKey(rotation) => {
+                self.membership.rotate_key(rotation.member.as_deref())
+            }
             MembershipOp::UpgradeFinalize => {
                 self.replica.check_ready().and_then(|()| self.membership.finalize())
             }
         };
-        self.carry_out(effects);
+        self.apply_membership_actions(effects);
         effects.answer(id, Answer::Reply(self.replica.header(), outcome));
     }
 }

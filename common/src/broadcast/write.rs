@@ -1,4 +1,4 @@
-//! Writes of this node's clients, and those of peers.
+//! Applies the writes of this node's clients, and the writes that peers broadcast.
 
 use crate::broadcast::message::Message;
 use crate::broadcast::store::{Entry, Merged, Write};
@@ -29,7 +29,7 @@ impl BroadcastReplica {
         Ok(Reply::Put(Written { sent_to: Some(self.links.all().len()), ..Written::at(revision) }))
     }
 
-    /// Returns the outcome; `None` if it comes later.
+    /// Deletes a key or a prefix. Returns `None` for a prefix deletion, which sends its own reply.
     pub(super) fn delete(
         &mut self,
         now: Time,
@@ -46,7 +46,7 @@ impl BroadcastReplica {
                 if is_there || self.restart.take_blind_deletion() {
                     self.write(now, key, None, effects);
                 }
-                Some(Ok(self.deleted(u64::from(is_there))))
+                Some(Ok(self.deletion_reply(u64::from(is_there))))
             }
             Selection::Prefix(prefix) => {
                 self.begin_deletion(now, id, prefix, effects);
@@ -55,7 +55,8 @@ impl BroadcastReplica {
         }
     }
 
-    /// Stores a write of this node and sends it to every connected peer. Spec: Write.
+    /// Stores a write of this node, sends it to every connected peer, and returns its clock. A
+    /// `value` of `None` deletes the key. Spec: Write.
     pub(super) fn write(
         &mut self,
         now: Time,
@@ -81,7 +82,8 @@ impl BroadcastReplica {
         clock
     }
 
-    /// Accepts a write of a peer. It is not passed on: its writer sends it to all. Spec: Deliver.
+    /// Merges a write that the peer `from` has made. The write is not relayed, because its writer
+    /// sends it to all peers. Spec: Deliver.
     pub(super) fn deliver(
         &mut self,
         now: Time,
@@ -90,7 +92,7 @@ impl BroadcastReplica {
         write: Write,
         effects: &mut Effects,
     ) {
-        let Some(missed) = self.links.hear(from, number) else { return };
+        let Some(missed) = self.links.record_write(from, number) else { return };
         self.observe_missed(from, missed, effects);
         let key = write.key.clone();
         let version = write.entry.version;
@@ -102,7 +104,8 @@ impl BroadcastReplica {
         }
     }
 
-    /// Reports lost writes of a peer. A node that is not ready yet gets them from its donor.
+    /// Reports that `writes` writes of the peer `from` were lost, which voids the comparison round.
+    /// A node that is not ready only traces the loss, because its donor supplies those writes.
     pub(super) fn observe_missed(&mut self, from: NodeId, writes: u64, effects: &mut Effects) {
         if writes > 0 && self.ready {
             self.rounds.abandon();
@@ -137,7 +140,7 @@ impl BroadcastReplica {
         }
     }
 
-    /// A clock above every clock seen.
+    /// Advances the Lamport clock for a new write, and returns it.
     fn next_clock(&mut self) -> u64 {
         assert!(self.clock < CLOCK_MAX, "the clock is spent; messages are checked before");
         self.clock += 1;

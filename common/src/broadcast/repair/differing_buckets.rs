@@ -1,8 +1,9 @@
-//! The buckets that a requester has reported as different, as its donor remembers them.
+//! The donor's record of the hash tree buckets that a requester has reported as different.
 
 use crate::hash_tree::{Bucket, BucketSet, HashTree};
 
-/// Takes at most 520 KiB. A clone shares the data.
+/// The buckets in which a requester's copy differs from the donor's. It takes at most 520 KiB, and
+/// a clone shares the data.
 #[derive(Debug, Clone, Default)]
 pub(super) struct DifferingBuckets {
     buckets: BucketSet,
@@ -20,8 +21,9 @@ impl DifferingBuckets {
 
     /// Whether a bucket was reported, and still differs from the donor's current hash tree.
     ///
-    /// A site that returns with an outdated copy differs in all buckets at first. It soon repairs
-    /// that copy, and need not send each peer the entries that it has just fetched.
+    /// The second condition helps a donor that returns with an outdated copy, and at first differs
+    /// in all buckets. It soon repairs its own copy, and need not send its peers the entries that
+    /// it has just fetched.
     pub(super) fn contains(&self, bucket: Bucket, donor_tree: &HashTree) -> bool {
         self.buckets.contains(bucket)
             && self.requester_hashes.leaf(bucket) != donor_tree.leaf(bucket)

@@ -1,4 +1,5 @@
-//! The donor's side of an incremental repair: it answers each request when that has its turn.
+//! The donor's side of an incremental repair: it queues its peers' requests, and answers them one
+//! at a time.
 
 use crate::broadcast::message::Message;
 use crate::broadcast::repair::differing_buckets::DifferingBuckets;
@@ -49,8 +50,8 @@ impl BroadcastReplica {
         effects.send(from, Message::Repair(RepairMessage::Status { id, is_queued }));
     }
 
-    /// Answers the next request, unless a chunk is in flight. Called whenever a turn may have
-    /// ended. Spec: TServeRepair.
+    /// Answers the next queued request, unless a chunk is still in flight to a requester that has
+    /// not stalled. Called whenever that may have changed. Spec: TServeRepair.
     pub(in crate::broadcast) fn serve_next_repair(&mut self, now: Time, effects: &mut Effects) {
         let timeout = self.config.election_timeout;
         if self.turns.deadline(timeout).is_none_or(|deadline| deadline <= now) {
@@ -62,13 +63,16 @@ impl BroadcastReplica {
         }
     }
 
-    /// The chunk is read from the current store, not from a copy made for the session. The dropping
-    /// of tombstones relies on that: no chunk has older values than the heartbeats before it report.
+    /// Sends the chunk for the next queued request, if there is one.
+    ///
+    /// The chunk is read from the current store, not from a copy made for the session. Dropping
+    /// tombstones is safe only because of that: a chunk never has older values than the heartbeats
+    /// before it have reported.
     fn begin_next_turn(&mut self, now: Time, effects: &mut Effects) {
         let Some(turn) = self.turns.take_next() else { return };
         let content = match &turn.query {
             RepairQuery::Branches => {
-                let hashes = filled(&self.store.tree().tops()).collect();
+                let hashes = nonzero_hashes(&self.store.tree().tops()).collect();
                 RepairContent::Branches { heard: self.heard_with_own(), hashes }
             }
             RepairQuery::Leaves(branches) => read_leaves(self.store.tree(), branches),
@@ -103,13 +107,14 @@ impl BroadcastReplica {
     }
 }
 
-/// The hashes that are not zero, with their positions.
-fn filled(hashes: &[u64]) -> impl Iterator<Item = (u8, u64)> {
+/// Returns the hashes that are not zero, each with its index.
+fn nonzero_hashes(hashes: &[u64]) -> impl Iterator<Item = (u8, u64)> {
     (0..=u8::MAX).zip(hashes.iter().copied()).filter(|(_, hash)| *hash != 0)
 }
 
-/// The leaves of as many of `branches` as fill a chunk of the smallest size. That size also limits
-/// the list of buckets in the next request, and requests do not take turns.
+/// Reads the leaf hashes of as many of `branches` as fill a chunk of the smallest size. The small
+/// size also limits the list of buckets in the next request, which matters because only chunks are
+/// paced, not requests.
 fn read_leaves(tree: &HashTree, branches: &[u8]) -> RepairContent {
     let mut hashes = Vec::new();
     let mut through = 0;
@@ -119,13 +124,16 @@ fn read_leaves(tree: &HashTree, branches: &[u8]) -> RepairContent {
         }
         through = branch;
         if let Some(leaves) = tree.leaves(branch) {
-            hashes.extend(filled(&*leaves).map(|(leaf, hash)| (Bucket::at(branch, leaf), hash)));
+            hashes.extend(
+                nonzero_hashes(&*leaves).map(|(leaf, hash)| (Bucket::at(branch, leaf), hash)),
+            );
         }
     }
     RepairContent::Leaves { through, hashes }
 }
 
-/// The next entries in the `differing` buckets. The entry that exceeds `chunk_bytes` is the last.
+/// Reads the entries after the key `after` that are in the `differing` buckets. The chunk ends with
+/// the entry that reaches `chunk_bytes`, or after [`EXAMINED_KEYS_MAX`] keys.
 fn read_entries(
     store: &Store,
     differing: &DifferingBuckets,

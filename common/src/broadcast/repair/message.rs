@@ -1,4 +1,4 @@
-//! The messages of an incremental repair. A node may be sent them only if its greeting announces
+//! The messages of an incremental repair. They may be sent only to a node whose greeting announces
 //! that it understands them.
 
 use std::collections::BTreeMap;
@@ -16,20 +16,23 @@ use crate::key::Key;
 const BRANCHES_MAX: usize = 1 << u8::BITS;
 const BUCKETS_MAX: usize = 1 << u16::BITS;
 
-/// Encoded by postcard, like the message that contains it. `tests/wire.rs` checks the bytes.
+/// A message between the node that repairs its copy, the *requester*, and the peer that supplies
+/// the keys, the *donor*.
+///
+/// It is encoded by postcard, like the message that contains it. `tests/wire.rs` checks the bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RepairMessage {
     /// Requests a chunk, and acknowledges the previous chunk.
     Request(RepairRequest),
     /// The donor's answer to a request.
     Chunk(RepairChunk),
-    /// The requester still waits for this chunk. The donor answers with a `Status`.
+    /// Reports that the requester still waits for this chunk. The donor answers with a `Status`.
     Poll(RepairChunkId),
-    /// The state of a request at the donor. It follows the chunks that the donor has sent.
+    /// The donor's answer to a `Poll`. It arrives after all chunks that the donor has sent before.
     Status {
         id: RepairChunkId,
-        /// Whether the request waits for its turn. If not, the donor has answered the request, or
-        /// has never received it.
+        /// Whether the request is in the donor's queue. If not, the donor has already answered the
+        /// request, or has never received it.
         is_queued: bool,
     },
     /// The requester needs no more chunks of this session.
@@ -39,9 +42,9 @@ pub enum RepairMessage {
 /// Identifies a request and the chunk that answers it. A later request has a higher id.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RepairChunkId {
-    /// Numbers the requester's sessions.
+    /// The number of the requester's session.
     pub session: u64,
-    /// Numbers the chunks of the session, from 0.
+    /// The number of the chunk within the session, counted from 0.
     pub chunk: u64,
 }
 
@@ -55,14 +58,15 @@ pub struct RepairRequest {
     pub query: RepairQuery,
 }
 
-/// What a requester wants in the next chunk.
+/// The content that a repair requests for its next chunk.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RepairQuery {
     /// The hashes of all branches of the donor's hash tree.
     Branches,
     /// The hashes of the leaves of these branches, which are in ascending order.
     Leaves(Vec<u8>),
-    /// The entries in the differing buckets, in key order. `None` begins at the first key.
+    /// The entries in the differing buckets that follow the key `after`, in key order. `None`
+    /// begins at the first key.
     Entries { after: Option<Key> },
 }
 
@@ -96,7 +100,8 @@ pub enum RepairContent {
 }
 
 impl RepairMessage {
-    /// Whether its numbers, lists and keys are within the bounds that every correct node keeps.
+    /// Whether the message's numbers, lists and keys are within the bounds that every correct node
+    /// keeps.
     pub(in crate::broadcast) fn is_plausible(&self) -> bool {
         match self {
             Self::Request(request) => {

@@ -40,15 +40,17 @@ impl BroadcastReplica {
         }
     }
 
-    /// Polls the donor, because the chunk has not arrived yet. A repeated request would make the
-    /// donor send a second chunk while the first may still be under way.
+    /// Polls the donor because the awaited chunk is late, or gives up on a donor that stays silent.
+    /// Repeating the request instead would make the donor send a second chunk while the first may
+    /// still be in flight.
     pub(in crate::broadcast) fn poll_donor(&mut self, now: Time, effects: &mut Effects) {
         let Some(session) = &mut self.sync.session else { return };
         let Some(search) = &mut session.search else { return };
-        // On a thin link, the chunk and the statuses may wait behind many of the donor's writes.
+        // The donor's writes count as signs of life, because on a slow link the chunk and the
+        // answers to polls may be queued behind many of them.
         let writes = self.links.latest_write(session.donor);
-        session.tries = if writes == session.writes { session.tries + 1 } else { 0 };
-        session.writes = writes;
+        session.tries = if writes == session.donor_writes { session.tries + 1 } else { 0 };
+        session.donor_writes = writes;
         if session.tries > TRIES_MAX {
             return self.on_donor_failed(now, effects);
         }
@@ -57,8 +59,9 @@ impl BroadcastReplica {
         self.timers.set(BroadcastTimer::Retry, now + session.wait);
     }
 
-    /// A status follows the donor's chunks on the link. So if the request is not queued, and its
-    /// chunk has not arrived, one of the two is lost, and the request is repeated.
+    /// Handles the donor's answer to a poll, which arrives after any chunk that the donor has sent.
+    /// So if the request is not queued and its chunk has not arrived, the request or the chunk was
+    /// lost, and the request is repeated.
     pub(super) fn on_repair_status(
         &mut self,
         now: Time,

@@ -1,17 +1,18 @@
 //! The requester's descent through a donor's hash tree: from the branches to the leaves of the
 //! branches that differ, and then to the entries of the leaves that differ.
 //!
-//! Both nodes accept writes meanwhile. A part of the tree is skipped if the donor's hash equals the
-//! requester's at any moment of the session: the requester then had all that the donor had there
-//! when the session began. The search tries two moments, that of the request and that of the chunk,
-//! so that most writes in flight do not look like differences.
+//! Both nodes accept writes during the search. A part of the tree is skipped if the donor's hash
+//! equals the requester's hash at any moment of the session. The requester then had everything that
+//! the donor had in that part when the session began. The search tries two moments, when the
+//! request leaves and when the chunk arrives, so that most writes in flight don't look like
+//! differences.
 
 use std::collections::BTreeSet;
 
 use crate::broadcast::repair::message::{RepairChunkId, RepairContent, RepairQuery, RepairRequest};
 use crate::hash_tree::{Bucket, HashTree};
 
-/// The state of the search between a request and its chunk.
+/// A requester's search for the buckets in which its copy differs from the donor's.
 #[derive(Debug)]
 pub(in crate::broadcast) struct DifferenceSearch {
     query: RepairQuery,
@@ -23,7 +24,7 @@ pub(in crate::broadcast) struct DifferenceSearch {
     pub(super) has_polled: bool,
 }
 
-/// What follows a chunk.
+/// The state of the search after a chunk has arrived.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SearchProgress {
     Continues,
@@ -43,7 +44,7 @@ impl DifferenceSearch {
         }
     }
 
-    /// The request for the next chunk. `tree` is the requester's current hash tree.
+    /// Builds the request for the next chunk. `tree` is the requester's current hash tree.
     pub(in crate::broadcast) fn request(
         &mut self,
         id: RepairChunkId,
@@ -94,7 +95,8 @@ impl DifferenceSearch {
         }
     }
 
-    /// Queries the leaves of `branches`. If there are none, it queries the differing entries.
+    /// Makes the leaves of `branches` the next query. If no branches are left, the search goes on
+    /// to the entries of the differing buckets, or is complete if none differ.
     fn continue_with(&mut self, branches: Vec<u8>) -> SearchProgress {
         if !branches.is_empty() {
             self.query = RepairQuery::Leaves(branches);

@@ -1,12 +1,13 @@
 //! Decides whose repair request a donor answers next, and how large the chunk may be.
 //!
 //! A donor has one chunk in flight, however many peers repair from it. So repairs never fill the
-//! queue of its uplink, in which Raft's messages and the renewals of leases would wait, too.
+//! queue of its uplink, where they would delay Raft's messages and lease renewals.
 //!
-//! A requester's *turn* begins when its chunk is sent. It ends with the requester's next request,
-//! with the end of its session or link, or when the requester stalls. The next turn goes to the
-//! requester whose turns have taken the least time, and among equals to the oldest request. So one
-//! requester behind a slow link takes only its share of the time from those with fast links.
+//! A requester's *turn* begins when its chunk is sent. The turn ends with the requester's next
+//! request, with the end of its session or link, or when the requester stalls. The next turn goes
+//! to the requester whose turns have taken the least time, and among equals to the oldest request.
+//! So a requester behind a slow link gets only its share of the time, and can't starve those with
+//! fast links.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -18,26 +19,29 @@ use crate::broadcast::sync_donor::CHUNK_BYTES_MAX;
 use crate::identity::NodeId;
 use crate::time::Time;
 
-/// The size of a session's first chunks, in bytes. It takes 33 ms at 2 Mbit/s.
+/// The initial and smallest target size of a repair chunk, in bytes. It takes 33 ms at 2 Mbit/s.
 pub(super) const CHUNK_BYTES_MIN: usize = 8 * 1024;
 
-/// A requester loses its turn if it sends no poll for so many election timeouts.
+/// The donor serves the next requester if the current one sends no poll for this many election
+/// timeouts.
 const SILENT_TIMEOUTS_MAX: u32 = 2;
 
-/// A requester that polls also loses its turn, if its chunk travels more slowly than so many bytes
-/// per election timeout. The chunk then waits behind a backlog of that one link.
+/// The lowest rate at which a chunk must travel, in bytes per election timeout. A slower chunk is
+/// queued behind a backlog on its own link, so the donor serves the next requester, even if the
+/// current one keeps polling.
 const BYTES_PER_TIMEOUT_MIN: usize = 8 * 1024;
 
-/// The repairs that a donor serves.
+/// The repair sessions that this node serves as a donor, and the queue of their requests.
 ///
-/// Invariant: `queue` has at most one request of each peer, the latest of its entry in `sessions`.
+/// Invariant: `queue` has at most one request of each peer, which is the `latest_request` of that
+/// peer's entry in `sessions`.
 #[derive(Debug, Default)]
 pub(in crate::broadcast) struct RepairTurns {
     sessions: BTreeMap<NodeId, DonorSession>,
     queue: VecDeque<(NodeId, RepairQuery)>,
     in_flight: Option<ChunkInFlight>,
-    /// The `time_used` of the session that was served last. A new session starts with it, so that it
-    /// has no claim to the time before it began (start-time fair queueing).
+    /// The `time_used` of the session that was served last. A new session starts from this value,
+    /// so that it gets no credit for the time before it began (start-time fair queueing).
     served_time_used: Duration,
 }
 
@@ -48,7 +52,8 @@ struct DonorSession {
     chunk_size: ChunkSize,
     /// When the answer to `latest_request` was sent, and its size in bytes.
     sent: Option<(Time, usize)>,
-    /// The duration of the session's turns, added to [`RepairTurns::served_time_used`] at its start.
+    /// The total time that the session's chunks were in flight, plus the value of
+    /// [`RepairTurns::served_time_used`] when the session began. The lowest is served next.
     time_used: Duration,
 }
 
@@ -91,7 +96,8 @@ impl RepairTurns {
         self.sessions.is_empty()
     }
 
-    /// Queues a request, and ends the turn of its sender. Outdated requests are ignored.
+    /// Queues a request, which also acknowledges the chunk that was in flight to its sender.
+    /// Outdated requests are ignored.
     pub(super) fn enqueue(
         &mut self,
         now: Time,
@@ -107,7 +113,8 @@ impl RepairTurns {
         if id.chunk == 0 {
             self.sessions.insert(from, DonorSession::new(id, self.served_time_used));
         }
-        // Without the start of a session, the donor would lack some of its differing buckets.
+        // Ignore a session whose first request is unknown: the donor would lack some of the buckets
+        // that differ.
         let session = self.sessions.get_mut(&from);
         let Some(session) = session.filter(|known| known.latest_request.session == id.session)
         else {
@@ -136,7 +143,7 @@ impl RepairTurns {
         session.is_some_and(|session| session.latest_request == id && session.sent.is_none())
     }
 
-    /// Forgets the session of `requester`, unless it is later than the session that has `ended`.
+    /// Removes the session of `requester`, unless its number is higher than `ended`.
     pub(super) fn end_session(&mut self, requester: NodeId, ended: u64) {
         let session = self.sessions.get(&requester);
         if session.is_some_and(|session| session.latest_request.session <= ended) {
@@ -144,7 +151,7 @@ impl RepairTurns {
         }
     }
 
-    /// Forgets the session of `requester`, with its queued request and its turn.
+    /// Removes the session of `requester`, with its queued request and its chunk in flight.
     pub(in crate::broadcast) fn forget(&mut self, requester: NodeId) {
         self.sessions.remove(&requester);
         self.withdraw(requester);
@@ -155,7 +162,8 @@ impl RepairTurns {
         self.in_flight.take_if(|chunk| chunk.requester == requester);
     }
 
-    /// When the current requester loses its turn; `None` if no chunk is in flight.
+    /// When the donor stops waiting for the requester of the chunk in flight, and serves the next
+    /// request. `None` if no chunk is in flight.
     pub(super) fn deadline(&self, election_timeout: Duration) -> Option<Time> {
         let chunk = self.in_flight.as_ref()?;
         let silence = election_timeout * SILENT_TIMEOUTS_MAX;
@@ -164,7 +172,8 @@ impl RepairTurns {
         Some(chunk.polled_at.min(slowest_arrival) + silence)
     }
 
-    /// Ends the current turn, and takes the request whose turn is next from the queue.
+    /// Stops waiting for the chunk in flight, and dequeues the request of the session that has used
+    /// the least time.
     pub(super) fn take_next(&mut self) -> Option<RepairTurn> {
         self.in_flight = None;
         let time_used = |position: &usize| self.sessions[&self.queue[*position].0].time_used;
@@ -181,7 +190,8 @@ impl RepairTurns {
         })
     }
 
-    /// Begins the turn of `requester`, whose request [`Self::take_next`] has just returned.
+    /// Records that a chunk of `bytes` is in flight to `requester`, whose request
+    /// [`Self::take_next`] has just returned.
     pub(super) fn on_sent(&mut self, now: Time, requester: NodeId, bytes: usize) {
         let session = self.sessions.get_mut(&requester).expect("its request was queued");
         session.sent = Some((now, bytes));
@@ -202,11 +212,13 @@ impl DonorSession {
 }
 
 /// The size of a session's chunks. It adapts so that a chunk occupies the link for one or two
-/// heartbeat intervals: a thin link gets small chunks, and a fast but distant one gets large chunks.
+/// heartbeat intervals: a slow link gets small chunks, and a fast link gets large chunks even if
+/// its latency is high.
 #[derive(Debug, Clone, Copy)]
 struct ChunkSize {
     bytes: usize,
-    /// The shortest time from a chunk to the next request. It estimates the link's latency.
+    /// The shortest time from sending a chunk to receiving the next request: an estimate of the
+    /// link's latency.
     shortest_round_trip: Duration,
 }
 
