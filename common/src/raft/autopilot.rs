@@ -1,18 +1,23 @@
 //! The policy that decides who votes, who leads and who stays a member. None of it affects safety,
-//! and none of it knows [`Raft`](super::Raft): `placement` gathers the facts, and takes the steps.
+//! and none of it depends on [`Raft`](super::Raft): the module `placement` gathers the facts, and
+//! carries out the steps.
 //!
 //! ```text
 //! Facts: one MemberStatus for each member ─▶ decide ─▶ the next step, and what is still pending
 //! ```
 //!
-//! Every member decides on its own facts, for `health`, `explain` and its own stop. Only the leader
-//! takes the step.
+//! Every member evaluates its own facts, for `health`, `explain` and its own stop. Only the leader
+//! carries out the step.
+//!
+//! A *seat* is one of the configured number of votes. An *observer* is a member that does not vote.
+//! A *successor* is an observer that is to be promoted.
 //!
 //! # The rules
 //!
-//! 1. **Claims.** Each voter has a claim to a seat, and so has each observer that may vote, has
-//!    caught up, has space and is not stopping. The best claims get the seats; among equal ones,
-//!    the zones decide, and then a voter keeps its vote.
+//! 1. **Claims.** A *claim* ranks a member for a seat; the table lists the claims from best to
+//!    worst. Each voter has a claim, and so has each observer that may vote, has caught up, has
+//!    disk space and is not stopping. The best claims get the seats. Among equal claims, the spread
+//!    over zones decides, and then a voter keeps its vote.
 //!
 //!    | claim | of a voter that | of an observer that |
 //!    |---|---|---|
@@ -25,24 +30,28 @@
 //!    | unreliable | | is on probation after a failure |
 //!    | gone | has been down or stalled for `--seat-after` | |
 //!
-//! 2. **Stops.** If a stopping voter leaves no sound majority, and a move can keep one, voters get
-//!    no time: they are judged as observers are. The stopping ones wait until no move is left.
-//! 3. **Order.** A voter that does not work is demoted first, so that no majority has to do without
-//!    two. That waits for a majority of the other voters that will stay until the seat is filled.
-//!    If all voters work, the successor is promoted first, and then the voter with the worst claim
-//!    is demoted. A leader hands over instead of demoting itself.
+//! 2. **Stops.** If a stopping voter would leave no majority of healthy voters, and moving a vote
+//!    can keep one, voters get no grace period: they are ranked by their present state, as
+//!    observers are. The stopping voters wait until no move is left.
+//! 3. **Order.** A voter that is down is demoted before its successor is promoted, so that a
+//!    failure of the successor can't leave two voters down. The demotion waits until a majority of
+//!    the other voters will keep running until the seat is filled. If no voter is down, the
+//!    successor is promoted first, and then the voter with the worst claim is demoted. A leader
+//!    transfers its leadership instead of demoting itself.
 //! 4. **Trial.** A vote moves only after the successor and a majority of the next voters have
-//!    stored a recent entry. An idle disk may hang unnoticed. In a stop or a vacancy, an observer
-//!    that is slow at it is impaired.
+//!    stored a recent log entry, the *trial entry*, because an idle disk may hang unnoticed. During
+//!    a stop or a vacancy, an observer that is slow to store the entry counts as impaired.
 //! 5. **Vacancy.** A demotion that empties a seat is also the trial entry for that seat, and
 //!    stopping voters wait until the seat is filled. Once the demotion has committed, the best
-//!    sound observer that has stored it is promoted. If there is none, the successor is promoted
+//!    healthy observer that has stored it is promoted. If there is none, the successor is promoted
 //!    anyway, even if it is stopping. If the successor has failed, or a new leader does not know
-//!    it, the demoted voter gets the seat back. Three voters need no larger majority than two, and
-//!    the third may return.
-//! 6. **Reservations.** A seat that was freed for a namesake is kept for it, except in a stop.
+//!    which member it was, the demoted voter gets the seat back. That costs nothing: three voters
+//!    need no larger majority than two, and the third may return.
+//! 6. **Reservations.** If a voter was removed so that a new node with the same name can replace
+//!    it, its seat is kept for that name, unless a stop needs the seat (rule 2).
 //! 7. **Removal.** A non-voter that has been down for its `--forget-after` is removed.
-//! 8. **The leader's zone.** A leader outside it hands over to a firm volunteer from there.
+//! 8. **The leader's zone.** A leader outside the zone that is configured for leaders transfers its
+//!    leadership to a healthy, steady voter from that zone that has offered to lead.
 //!
 //! `tests/tests/operator.rs` states the properties that these rules must have, and checks them.
 //!

@@ -1,17 +1,19 @@
 //! How long each member has been absent, and whether it stopped on purpose.
 //!
-//! 1. For its vote, a member is absent until it has caught up, and after a failure until its
-//!    probation has ended. For its removal, it is absent until it connects.
-//! 2. Only the leader advances the clocks. So time without a majority counts against nobody, and
+//! 1. A member has two absence *clocks*. The clock that can cost its vote runs until the member has
+//!    caught up, and after a failure until its probation has ended. The clock that can get it
+//!    removed runs until it connects.
+//! 2. Only the leader advances the clocks. So time without a majority counts against no member, and
 //!    neither does a link that only a follower lacks.
-//! 3. It sends them to the voters once in an election timeout. Each voter passes its copy to the
-//!    next leader, which may have restarted, and which continues from the highest.
+//! 3. The leader sends the clocks to the voters once per election timeout. Each voter passes its
+//!    copy to the next leader, which may have restarted. That leader continues from the highest
+//!    values.
 //!
 //! The clocks are never stored: after a restart of all voters, every member gets its full time to
 //! return.
 //!
 //! Before cluster version 3, only the leader's `--seat-after` and `--forget-after` apply, and each
-//! new leader restarts their clocks.
+//! new leader starts the clocks from zero.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,14 +23,16 @@ use crate::raft::autopilot::status::{Condition, Grace, Reliability};
 use crate::raft::message::MemberAbsence;
 use crate::time::Time;
 
-/// A copy is void after so many election timeouts under a leader that has not repeated it.
+/// A voter's copy of the absence clocks expires if the leader keeps leading for this many election
+/// timeouts without sending them again.
 const COPY_TIMEOUTS: u32 = 5;
 
-/// Without a leader, a copy is void after so many election timeouts: this node may have been cut
-/// off while the members returned.
+/// A copy of the absence clocks also expires after this many election timeouts without a leader:
+/// this node may have been cut off while the absent members returned.
 const LEADERLESS_TIMEOUTS: u32 = 60;
 
-/// The leader's clocks of the absent members, or a copy of them.
+/// How long each absent member has been away, as measured by the leader. On other voters, this is a
+/// copy of the leader's clocks.
 #[derive(Debug)]
 pub(in crate::raft) struct AbsenceClocks {
     /// The election timeout.
@@ -36,7 +40,8 @@ pub(in crate::raft) struct AbsenceClocks {
     clocks: BTreeMap<NodeId, MemberAbsence>,
     updated_at: Time,
     sent_at: Time,
-    /// Whether the voters' copies may list anybody.
+    /// Whether the voters may hold copies that list a member. If so, the leader sends even an empty
+    /// list, to clear those copies.
     has_copies: bool,
 }
 
@@ -49,11 +54,13 @@ pub(in crate::raft) struct AbsentMember {
     pub(in crate::raft) last_working_at: Time,
 }
 
-/// How long a voter keeps its seat.
+/// How long an absent voter keeps its vote.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::raft) struct SeatTimes {
+    /// The time of `--seat-after`, but at least one election timeout.
     pub(in crate::raft) usual: Duration,
-    /// If it has stopped cleanly, or flaps. After this time, only some observers get the seat.
+    /// The time for a voter that has stopped cleanly, or keeps failing. After this time, only an
+    /// observer with a better claim replaces the voter.
     pub(in crate::raft) short: Duration,
 }
 
@@ -104,7 +111,7 @@ impl AbsenceClocks {
         }
     }
 
-    /// There is a new leader. Returns the clocks that it should continue.
+    /// Drops the clocks if they have expired, and returns those that a new leader should continue.
     pub(in crate::raft) fn on_new_leader(
         &mut self,
         now: Time,
@@ -118,7 +125,7 @@ impl AbsenceClocks {
         self.listed()
     }
 
-    /// This node leads from now on.
+    /// Starts to advance the clocks from `now`, because this node has become the leader.
     pub(in crate::raft) fn resume(&mut self, now: Time) {
         self.updated_at = now;
         self.sent_at = now;
@@ -130,7 +137,7 @@ impl AbsenceClocks {
         self.updated_at = now;
     }
 
-    /// At the leader: continues from a voter's copy where that is higher.
+    /// On the leader, merges a voter's copy of the clocks, keeping the higher value of each.
     pub(in crate::raft) fn merge(&mut self, listed: Vec<(NodeId, MemberAbsence)>) {
         self.has_copies = true;
         for (node, theirs) in listed {
@@ -141,24 +148,25 @@ impl AbsenceClocks {
         }
     }
 
-    /// At the leader: advances the clocks of these members, and drops the others. Returns what the
-    /// voters are sent now, if anything.
+    /// On the leader, advances the clocks of the `absent` members, and drops all other clocks.
+    /// Returns the list to send to the voters, if one is due.
     pub(in crate::raft) fn advance(
         &mut self,
         now: Time,
         absent: Vec<AbsentMember>,
     ) -> Option<Vec<(NodeId, MemberAbsence)>> {
-        // A pause of this node counts against nobody.
+        // Limit the step, so that a pause of the leader does not count against the members.
         let passed = now.since(self.updated_at).min(self.timeout);
         let before = std::mem::take(&mut self.clocks);
         for member in absent {
             let before = before.get(&member.node);
             let unnoticed = now.since(member.last_working_at).min(self.timeout);
-            let idle = before.map_or(unnoticed, |it| it.idle + passed);
+            let idle = before.map_or(unnoticed, |previous| previous.idle + passed);
             let mut absence = MemberAbsence { idle, ..MemberAbsence::default() };
             if !member.is_connected {
-                absence.down = before.map_or(Duration::ZERO, |it| it.down + passed);
-                absence.has_stopped = member.is_stopping || before.is_some_and(|it| it.has_stopped);
+                absence.down = before.map_or(Duration::ZERO, |previous| previous.down + passed);
+                absence.has_stopped =
+                    member.is_stopping || before.is_some_and(|previous| previous.has_stopped);
             }
             self.clocks.insert(member.node, absence);
         }
@@ -172,9 +180,10 @@ impl AbsenceClocks {
         (had_copies || self.has_copies).then_some(listed)
     }
 
-    /// The clocks worth sending. A new leader has not heard anybody for a moment.
+    /// Returns the clocks to send to other nodes. It omits connected members that have been idle
+    /// for less than an election timeout, because all members look like that to a new leader.
     fn listed(&self) -> Vec<(NodeId, MemberAbsence)> {
-        let all = self.clocks.iter().map(|(node, it)| (*node, *it));
-        all.filter(|(_, it)| !it.down.is_zero() || it.idle >= self.timeout).collect()
+        let all = self.clocks.iter().map(|(node, absence)| (*node, *absence));
+        all.filter(|(_, absence)| !absence.down.is_zero() || absence.idle >= self.timeout).collect()
     }
 }

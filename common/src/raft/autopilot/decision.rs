@@ -1,4 +1,5 @@
-//! Rules 2 to 8: the next step, and the reason for waiting.
+//! Chooses the leader's next step, and explains why a planned stop should wait. These are rules 2
+//! to 8 of the [autopilot](super).
 
 use std::fmt;
 
@@ -6,59 +7,67 @@ use crate::identity::{NodeId, NodeName};
 use crate::raft::autopilot::selection::{Basis, Claim, candidates, claim, rank, wanted_voters};
 use crate::raft::autopilot::status::{Condition, Facts, Grace, MemberStatus, Reliability, Seat};
 
-/// What follows from the facts.
+/// The autopilot's conclusions from one node's view of the cluster.
 #[derive(Debug)]
 pub(in crate::raft) struct Decision<'a> {
-    /// What a leader does next.
+    /// The leader's next step; `None` if there is nothing that it can do now.
     pub(in crate::raft) step: Option<Step>,
     /// The observers that are to be promoted, the next one first.
     pub(in crate::raft) successors: Vec<NodeId>,
-    /// Whether the voters that are stopping have to wait for these moves.
+    /// Whether stopping voters have to keep running until the votes have moved.
     pub(in crate::raft) delays_stops: bool,
-    /// Why the next planned stop should wait, if that is so.
+    /// Why an operator's next planned stop should wait; `None` if the voters are settled.
     pub(in crate::raft) pending: Option<Pending<'a>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::raft) enum Step {
-    /// A vote is to move once the members have stored a recent entry.
+    /// Have the members store a recent log entry, to prove that their disks work before a vote
+    /// moves.
     Trial,
     Promote(NodeId),
     Demote(NodeId),
     Remove(Vec<NodeId>),
-    /// The leader hands over to this member, or to any.
+    /// Transfer the leadership to this member; with `None`, to any voter.
     Transfer(Option<NodeId>),
 }
 
 /// Why the voters are not yet the best that the members allow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::raft) enum Pending<'a> {
+    /// A change of the voters is uncommitted, or there are more voters than seats.
     Moving,
+    /// A seat is kept for the replacement of the member with this name.
     Reserved(&'a NodeName),
+    /// This observer is still to be promoted.
     ToMove(&'a NodeName),
-    FailedRecently { voter: &'a NodeName, spare: &'a NodeName },
+    FailedRecently {
+        voter: &'a NodeName,
+        spare: &'a NodeName,
+    },
+    /// This voter keeps failing.
     Flaps(&'a NodeName),
 }
 
 pub(in crate::raft) fn decide<'a>(facts: &Facts<'a>) -> Decision<'a> {
     facts.assert_invariants();
     let is_urgent = must_replace_stopping(facts);
-    let heir = heir_to_vacancy(facts);
-    let delays_stops = is_urgent || heir.is_some();
+    let fallback = fallback_for_vacancy(facts);
+    let delays_stops = is_urgent || fallback.is_some();
     let (basis, reserved) =
         if is_urgent { (Basis::Present, 0) } else { (Basis::Incumbency, reserved_seats(facts)) };
     let mut successors = wanted_voters(facts, facts.seats - reserved, basis);
     successors.retain(|member| !member.votes());
-    let namesake = candidates(facts, basis).find(|it| facts.reserved.contains(&it.name));
-    let vote = if let Some(heir) = heir {
-        Some(fill_vacancy(facts, heir, successors.first().copied()))
-    } else if let Some(namesake) = namesake.filter(|_| reserved > 0) {
-        successors = vec![namesake];
-        promote(facts, namesake)
+    let replacement = candidates(facts, basis).find(|spare| facts.reserved.contains(&spare.name));
+    let vote = if let Some(fallback) = fallback {
+        Some(fill_vacancy(facts, fallback, successors.first().copied()))
+    } else if let Some(replacement) = replacement.filter(|_| reserved > 0) {
+        successors = vec![replacement];
+        promote(facts, replacement)
     } else {
         move_vote(facts, basis, successors.first().copied(), reserved)
     };
-    let step = vote.or_else(|| remove_absent(facts)).or_else(|| yield_to_zone(facts));
+    let step = vote.or_else(|| remove_absent(facts)).or_else(|| transfer_to_leader_zone(facts));
     let successors = successors.iter().map(|member| member.node).collect();
     Decision { step, successors, delays_stops, pending: pending(facts) }
 }
@@ -70,9 +79,11 @@ pub(in crate::raft) fn successors_in_time<'f, 'a>(
     wanted_voters(facts, facts.seats, Basis::Future).into_iter().filter(|member| !member.votes())
 }
 
-/// Rule 2.
+/// Whether the stopping voters would leave no healthy majority, and moving votes can keep a
+/// majority running (rule 2).
 fn must_replace_stopping(facts: &Facts<'_>) -> bool {
-    let is_sound = |it: &MemberStatus<'_>| claim(facts, it, Basis::Present) <= Claim::Outgoing;
+    let is_sound =
+        |voter: &MemberStatus<'_>| claim(facts, voter, Basis::Present) <= Claim::Outgoing;
     let is_at_risk = facts.voters().any(|voter| voter.condition == Condition::Stopping)
         && is_majority(facts.voters(), MemberStatus::works)
         && !is_majority(facts.voters(), is_sound);
@@ -80,35 +91,40 @@ fn must_replace_stopping(facts: &Facts<'_>) -> bool {
         return false;
     }
     let wanted = wanted_voters(facts, facts.seats, Basis::Present);
-    let is_move = wanted.len() != facts.voters().count() || wanted.iter().any(|it| !it.votes());
-    is_move && is_majority(wanted.into_iter(), |it| it.condition < Condition::Stopping)
+    let is_move =
+        wanted.len() != facts.voters().count() || wanted.iter().any(|member| !member.votes());
+    is_move && is_majority(wanted.into_iter(), |member| member.condition < Condition::Stopping)
 }
 
-/// Rule 5: the member that gets a vacated seat, whatever its condition, unless a sound observer can.
-fn heir_to_vacancy<'f, 'a>(facts: &'f Facts<'a>) -> Option<&'f MemberStatus<'a>> {
+/// Returns the observer that fills an empty seat, whatever its condition, if no healthy observer
+/// can (rule 5). The planned successor comes first, and then the demoted voter. Returns `None` if
+/// there is no vacancy, or if most voters would be down after the promotion.
+fn fallback_for_vacancy<'f, 'a>(facts: &'f Facts<'a>) -> Option<&'f MemberStatus<'a>> {
     let vacancy = facts.vacancy?;
-    let heir = facts.spares().min_by_key(|spare| {
+    let fallback = facts.spares().min_by_key(|spare| {
         (Some(spare.node) != vacancy.successor, spare.node != vacancy.demoted, spare.condition)
     })?;
-    is_majority(facts.voters().chain([heir]), MemberStatus::works).then_some(heir)
+    is_majority(facts.voters().chain([fallback]), MemberStatus::works).then_some(fallback)
 }
 
-/// Rule 5. `best` is the observer with the best claim.
+/// Promotes `best`, the observer with the best claim, if it is healthy and a majority would work
+/// with it; a trial may come first. Otherwise promotes `fallback` (rule 5).
 fn fill_vacancy(
     facts: &Facts<'_>,
-    heir: &MemberStatus<'_>,
+    fallback: &MemberStatus<'_>,
     best: Option<&MemberStatus<'_>>,
 ) -> Step {
     let sound = best.filter(|best| claim(facts, best, Basis::Present) <= Claim::New);
-    sound.and_then(|sound| promote(facts, sound)).unwrap_or(Step::Promote(heir.node))
+    sound.and_then(|sound| promote(facts, sound)).unwrap_or(Step::Promote(fallback.node))
 }
 
-/// Rule 6: how many of the free seats are kept.
+/// How many free seats are kept for members that are being replaced (rule 6).
 fn reserved_seats(facts: &Facts<'_>) -> usize {
     facts.reserved.len().min(facts.seats.saturating_sub(facts.voters().count()))
 }
 
-/// Rule 3.
+/// Returns the next step that demotes a surplus voter, or gives `successor` a vote (rule 3).
+/// `reserved` is the number of free seats that must stay free.
 fn move_vote(
     facts: &Facts<'_>,
     basis: Basis,
@@ -117,33 +133,37 @@ fn move_vote(
 ) -> Option<Step> {
     let voters = facts.voters().count();
     if voters > facts.seats {
-        return demote(facts, least_missed(facts, basis)?, None);
+        return demote(facts, surplus_voter(facts, basis)?, None);
     }
     let successor = successor?;
     if voters + reserved < facts.seats {
         return promote(facts, successor);
     }
-    if let Some(down) = last_voter(facts, basis).filter(|voter| !voter.works()) {
-        // Promoting first is no way out: if the successor stopped, two of the voters would be down.
+    if let Some(down) = worst_voter(facts, basis).filter(|voter| !voter.works()) {
+        // If the demotion can't commit, wait. Promoting first would leave two voters down if the
+        // successor then stopped.
         let stays =
             |voter: &MemberStatus<'_>| voter.works() && !facts.free_to_exit.contains(&voter.node);
         let can_commit = is_majority(without(facts, down), stays);
         return demote(facts, down, Some(successor)).filter(|_| can_commit);
     }
-    // With one voter more, the seat that is kept would look taken.
+    // Promoting first would add a voter, and the reserved seat would then look taken.
     if reserved > 0 { None } else { promote(facts, successor) }
 }
 
-/// The voter with the worst claim; but before it one that is down, and then one that is stopping.
-fn last_voter<'f, 'a>(facts: &'f Facts<'a>, basis: Basis) -> Option<&'f MemberStatus<'a>> {
+/// Returns the voter to demote first: a voter that is down, else one that is stopping, else the one
+/// with the worst claim.
+fn worst_voter<'f, 'a>(facts: &'f Facts<'a>, basis: Basis) -> Option<&'f MemberStatus<'a>> {
     let ranked = rank(facts, facts.voters(), basis).into_iter();
     ranked.max_by_key(|voter| (!voter.works(), voter.condition == Condition::Stopping))
 }
 
-fn least_missed<'f, 'a>(facts: &'f Facts<'a>, basis: Basis) -> Option<&'f MemberStatus<'a>> {
+/// Returns the voter to demote when there are more voters than seats. A voter that an operator has
+/// swapped out comes first, if a majority works without it.
+fn surplus_voter<'f, 'a>(facts: &'f Facts<'a>, basis: Basis) -> Option<&'f MemberStatus<'a>> {
     let swapped = facts.voters().find(|voter| Some(voter.node) == facts.swapped);
-    let swapped = swapped.filter(|it| is_majority(without(facts, it), MemberStatus::works));
-    swapped.or_else(|| last_voter(facts, basis))
+    let swapped = swapped.filter(|voter| is_majority(without(facts, voter), MemberStatus::works));
+    swapped.or_else(|| worst_voter(facts, basis))
 }
 
 fn promote(facts: &Facts<'_>, successor: &MemberStatus<'_>) -> Option<Step> {
@@ -164,37 +184,39 @@ fn demote(
     after_trial(facts, without(facts, voter), successor, Step::Demote(voter.node))
 }
 
-/// Rule 4: `step`, if the `next` voters can commit it.
+/// Returns `step` if the successor and a majority of the `next` voters have stored the trial entry
+/// (rule 4). Otherwise returns [`Step::Trial`], or `None` if the move can't succeed now.
 fn after_trial<'f, 'a: 'f>(
     facts: &Facts<'_>,
     next: impl Iterator<Item = &'f MemberStatus<'a>> + Clone,
     successor: Option<&MemberStatus<'_>>,
     step: Step,
 ) -> Option<Step> {
-    // The reserve of a full disk is enough to end a move, but not to begin one.
-    let is_leader_full = facts.leader().is_some_and(|it| it.condition == Condition::Full);
+    // A leader's full disk has enough reserved space to finish a move, but not to begin one.
+    let is_leader_full = facts.leader().is_some_and(|leader| leader.condition == Condition::Full);
     if is_leader_full && successor.is_some() {
         return None;
     }
-    let has_passed = |it: &MemberStatus<'_>| it.works() && it.has_passed_trial;
+    let has_passed = |member: &MemberStatus<'_>| member.works() && member.has_passed_trial;
     if successor.is_none_or(has_passed) && is_majority(next.clone(), has_passed) {
         return Some(step);
     }
     is_majority(next, MemberStatus::works).then_some(Step::Trial)
 }
 
-/// Rule 7.
+/// Removes the non-voters that have been down for their `--forget-after` (rule 7).
 fn remove_absent(facts: &Facts<'_>) -> Option<Step> {
-    let due = facts.members.iter().filter(|it| !it.votes() && it.grace == Grace::Over);
+    let due = facts.members.iter().filter(|member| !member.votes() && member.grace == Grace::Over);
     let due: Vec<_> = due.map(|member| member.node).collect();
     (!due.is_empty()).then_some(Step::Remove(due))
 }
 
-/// Rule 8.
-fn yield_to_zone(facts: &Facts<'_>) -> Option<Step> {
+/// Transfers the leadership to a volunteer in the zone that is configured for leaders, if the
+/// leader is outside that zone (rule 8).
+fn transfer_to_leader_zone(facts: &Facts<'_>) -> Option<Step> {
     let zone = Some(facts.leader_zone?);
     let leader = facts.leader()?;
-    let volunteer = facts.voters().find(|it| Some(it.node) == facts.volunteer)?;
+    let volunteer = facts.voters().find(|voter| Some(voter.node) == facts.volunteer)?;
     let is_firm =
         volunteer.condition == Condition::Sound && volunteer.reliability == Reliability::Steady;
     let is_due = is_firm && volunteer.zone == zone && leader.zone != zone;
@@ -211,13 +233,14 @@ fn pending<'a>(facts: &Facts<'a>) -> Option<Pending<'a>> {
     if let Some(successor) = successors_in_time(facts).next() {
         return Some(Pending::ToMove(successor.name));
     }
-    let failed = facts.voters().find(|it| matches!(it.reliability, Reliability::Unreliable { .. }));
+    let failed =
+        facts.voters().find(|voter| matches!(voter.reliability, Reliability::Unreliable { .. }));
     if let Some((voter, spare)) = failed.zip(candidates(facts, Basis::Future).next()) {
         return Some(Pending::FailedRecently { voter: voter.name, spare: spare.name });
     }
     let mut voters = facts.voters();
-    let flapping =
-        voters.find(|it| matches!(it.reliability, Reliability::Unreliable { flaps: true, .. }));
+    let flapping = voters
+        .find(|voter| matches!(voter.reliability, Reliability::Unreliable { flaps: true, .. }));
     flapping.map(|voter| Pending::Flaps(voter.name))
 }
 
@@ -231,9 +254,9 @@ fn without<'f, 'a>(
 
 fn is_majority<'f, 'a: 'f>(
     voters: impl Iterator<Item = &'f MemberStatus<'a>> + Clone,
-    is_so: impl Fn(&MemberStatus<'a>) -> bool,
+    predicate: impl Fn(&MemberStatus<'a>) -> bool,
 ) -> bool {
-    voters.clone().filter(|voter| is_so(voter)).count() > voters.count() / 2
+    voters.clone().filter(|voter| predicate(voter)).count() > voters.count() / 2
 }
 
 impl fmt::Display for Pending<'_> {

@@ -1,15 +1,16 @@
-//! How reliable each member has been.
+//! Counts each member's recent failures, so that votes go to reliable members.
 //!
-//! 1. A member is *fit* while it has caught up, has space, and is not stopping. It is *new* for the
-//!    first five election timeouts of that, and then *steady*.
-//! 2. A *failure* is a crash, a lost link to a voter, or a stall; a clean restart is none. It is
-//!    dated at the member's return, and makes it *unreliable* for five election timeouts. Each
-//!    further one doubles that *probation*. A member with three *flaps*.
+//! 1. A member is *fit* while it has caught up, has disk space, and is not stopping. It is *new*
+//!    until it has been fit for five election timeouts, and then *steady*.
+//! 2. A *failure* is a crash, a lost link to a voter, or a stall; a clean restart is no failure. A
+//!    failure is dated at the member's return, and makes the member *unreliable* for five election
+//!    timeouts. Each further failure doubles that *probation*. A member with three failures
+//!    *flaps*.
 //! 3. Every node counts for itself, because the member that fails may be the leader. Nodes send
-//!    each other their counts with the ages, and keep the higher count and the later date. So a
-//!    count outlasts a restart, but no node can renew an old one.
+//!    each other their counts, each with the age of its last failure, and keep the higher count and
+//!    the later date. So a count survives a node's restart, but passing it on does not renew it.
 //!
-//! Nothing is stored.
+//! The counts are never written to disk.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,10 +23,11 @@ use crate::time::Time;
 pub(in crate::raft) const PROBATION_TIMEOUTS_MIN: u32 = 5;
 const PROBATION_TIMEOUTS_MAX: u32 = 60;
 
-/// For so many election timeouts after a probation, a new failure adds to its count.
+/// A member's failures are remembered for this many election timeouts after its probation ends. A
+/// new failure in that time adds to the count.
 const REMEMBERED_TIMEOUTS: u32 = 60;
 
-/// So many failures give the longest probation.
+/// The highest failure count. It gives the longest probation.
 const FAILURES_MAX: u32 = 5;
 
 const FLAPPING_FAILURES: u32 = 3;
@@ -35,7 +37,8 @@ pub(in crate::raft) struct Probations {
     /// The election timeout.
     timeout: Duration,
     members: BTreeMap<NodeId, MemberHistory>,
-    /// When a link last ended while this node seemed to be at fault.
+    /// When a link last ended while this node itself seemed cut off. Links that ended before then
+    /// don't count against the peers.
     cut_off_at: Time,
 }
 
@@ -46,26 +49,30 @@ struct MemberHistory {
     unlinked_at: Option<Time>,
     incarnation: Option<Incarnation>,
     failures: Option<Failures>,
-    /// If it has restarted without notice, and has yet to say when: the end of its last link.
+    /// When the member's last link ended, if the member has restarted without a stop notice and has
+    /// not yet reported its uptime.
     crashed_at: Option<Time>,
 }
 
+/// A member's recent failures.
+///
 /// Invariant: `count` is from 1 to [`FAILURES_MAX`].
 #[derive(Debug, Clone, Copy)]
 struct Failures {
     count: u32,
-    /// The age of the last one at `noted_at`. It may be older than this node's clock.
+    /// The age of the last failure at `noted_at`. It is not a `Time`, because the failure may
+    /// precede the start of this node's clock.
     age: Duration,
     noted_at: Time,
 }
 
-/// What a new link shows of the time since the last one.
+/// What a new link shows about why the peer was disconnected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::raft) enum Return {
     /// This node knows no earlier process of the peer.
     First,
     Restarted,
-    /// The same process has lost its link.
+    /// The same process is back after losing its link.
     Reconnected,
     /// The same process is back, and the fault was likely this node's own.
     Excused,
@@ -102,8 +109,9 @@ impl Probations {
                 };
             }
         }
-        let fit_since = self.members.get(&member).and_then(|it| it.fit_since);
-        let is_steady = fit_since.is_some_and(|since| now.since(since) >= self.shortest());
+        let fit_since = self.members.get(&member).and_then(|history| history.fit_since);
+        let is_steady =
+            fit_since.is_some_and(|since| now.since(since) >= self.shortest_probation());
         if is_steady { Reliability::Steady } else { Reliability::New }
     }
 
@@ -111,24 +119,28 @@ impl Probations {
         matches!(self.reliability(now, member), Reliability::Unreliable { .. })
     }
 
-    /// When this node's link to a member ended, if it had one and has none now.
+    /// When this node's link to `member` ended; `None` if the link is up, or never existed.
     pub(in crate::raft) fn unlinked_at(&self, member: NodeId) -> Option<Time> {
         self.members.get(&member)?.unlinked_at
     }
 
-    /// The counts that still matter, with their ages.
+    /// Lists each member whose failures are remembered, with their count and the age of the last.
     pub(in crate::raft) fn counts(&self, now: Time) -> Vec<(NodeId, u32, Duration)> {
-        let all = self.members.keys().filter_map(|it| Some((*it, self.remembered(now, *it)?)));
+        let all = self
+            .members
+            .keys()
+            .filter_map(|member| Some((*member, self.remembered(now, *member)?)));
         all.map(|(member, failures)| (member, failures.count, failures.age(now))).collect()
     }
 
-    /// The count for which a member is on probation; else 0.
+    /// The failure count of `member` while it is on probation; otherwise 0.
     pub(in crate::raft) fn current_count(&self, now: Time, member: NodeId) -> u32 {
         let failures = self.remembered(now, member).filter(|_| self.is_unreliable(now, member));
-        failures.map_or(0, |it| it.count)
+        failures.map_or(0, |failures| failures.count)
     }
 
-    /// The state of a connected member, or of this node, may have changed.
+    /// Records the current state of a connected member, or of this node. A stall counts as a
+    /// failure when it ends.
     pub(in crate::raft) fn on_state(
         &mut self,
         now: Time,
@@ -146,7 +158,10 @@ impl Probations {
     }
 
     pub(in crate::raft) fn has_lost_link_within(&self, now: Time, period: Duration) -> bool {
-        self.members.values().filter_map(|it| it.unlinked_at).any(|at| now.since(at) <= period)
+        self.members
+            .values()
+            .filter_map(|history| history.unlinked_at)
+            .any(|at| now.since(at) <= period)
     }
 
     pub(in crate::raft) fn on_link_down(&mut self, now: Time, peer: NodeId, is_cut_off: bool) {
@@ -159,7 +174,8 @@ impl Probations {
         }
     }
 
-    /// Returns what has happened to the peer, and when its last link ended.
+    /// Records a new link to `peer`. Returns why the peer was disconnected, and when its last link
+    /// ended (`now` if that is unknown).
     pub(in crate::raft) fn on_link_up(
         &mut self,
         now: Time,
@@ -177,23 +193,28 @@ impl Probations {
         (kind, unlinked_at.unwrap_or(now))
     }
 
-    /// A peer has restarted without notice. That counts with [`Self::on_uptime`].
+    /// Records that `peer` has restarted without a stop notice. The crash is counted only when
+    /// [`Self::on_uptime`] learns how long ago the restart was.
     pub(in crate::raft) fn on_crash(&mut self, peer: NodeId, unlinked_at: Time) {
         self.members.entry(peer).or_default().crashed_at = Some(unlinked_at);
     }
 
-    /// If the peer's process is old, this node has missed its return, and maybe its notice, too.
-    /// The members that saw it have counted what there was to count. Returns whether this node
-    /// counts it.
+    /// Counts the crash that [`Self::on_crash`] has recorded, if the peer's `uptime` is short.
+    /// Returns whether it was counted.
+    ///
+    /// A long uptime means that this node missed the peer's return, and perhaps its stop notice.
+    /// The members that saw the return have already counted any failure.
     pub(in crate::raft) fn on_uptime(&mut self, now: Time, peer: NodeId, uptime: Duration) -> bool {
-        let crashed_at = self.members.get_mut(&peer).and_then(|it| it.crashed_at.take());
-        let Some(began) = crashed_at.filter(|_| uptime < self.shortest()) else { return false };
+        let crashed_at = self.members.get_mut(&peer).and_then(|history| history.crashed_at.take());
+        let Some(began) = crashed_at.filter(|_| uptime < self.shortest_probation()) else {
+            return false;
+        };
         self.count(now, peer, began, uptime);
         true
     }
 
-    /// Counts a failure that `began` then, and has ended `age` ago. A count that is dated after its
-    /// beginning includes it already.
+    /// Counts a failure that started at `began`, and ended `age` ago. If the last known failure is
+    /// dated after `began`, it is taken to be the same failure, and the count does not rise.
     pub(in crate::raft) fn count(&mut self, now: Time, member: NodeId, began: Time, age: Duration) {
         let count = match self.remembered(now, member) {
             Some(known) if known.age(now) < now.since(began) => known.count,
@@ -220,10 +241,13 @@ impl Probations {
     }
 
     fn remembered(&self, now: Time, member: NodeId) -> Option<Failures> {
-        self.members.get(&member)?.failures.filter(|it| it.is_remembered(now, self.timeout))
+        self.members
+            .get(&member)?
+            .failures
+            .filter(|failures| failures.is_remembered(now, self.timeout))
     }
 
-    fn shortest(&self) -> Duration {
+    fn shortest_probation(&self) -> Duration {
         self.timeout * PROBATION_TIMEOUTS_MIN
     }
 }

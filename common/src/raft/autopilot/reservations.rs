@@ -1,9 +1,10 @@
 //! The seats that are kept for members that are being replaced.
 //!
-//! A voter whose data was lost is removed before its successor is added. The seat is reserved
-//! meanwhile, or an observer would take it. It is reserved for the name, because the successor may
-//! start over with another id, and for as long as a voter would keep it. Every member records the
-//! reservation when it applies the removal, so a new leader knows it, too.
+//! A voter whose data was lost is removed before its replacement is added. Its seat is reserved
+//! meanwhile, or an observer would take the seat. The reservation is by name, because the
+//! replacement may start over with another id. It lasts as long as an absent voter would keep its
+//! seat. Every member records the reservation when it applies the removal, so a new leader knows of
+//! it, too.
 //!
 //! # Not done
 //!
@@ -22,7 +23,8 @@ pub(in crate::raft) struct Reservations {
 }
 
 impl Reservations {
-    /// The names for which seats are reserved among these `members`.
+    /// Returns the names for which a seat is reserved. A reservation expires after `seat_after`,
+    /// and does not count while its name belongs to a voter or a permanent observer.
     pub(in crate::raft) fn names(
         &self,
         now: Time,
@@ -36,8 +38,8 @@ impl Reservations {
         valid.map(|(name, _)| name).collect()
     }
 
-    /// A configuration is being applied. If it removes a voter, reserves the seat for the node that
-    /// is joining under the same name.
+    /// Updates the reservations when the configuration changes from `before` to `after`. If a voter
+    /// is removed while a new node is joining under its name, the seat is reserved for that name.
     pub(in crate::raft) fn on_applied(
         &mut self,
         now: Time,

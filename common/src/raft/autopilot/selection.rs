@@ -1,4 +1,5 @@
-//! Rule 1: the members' claims, and who gets the seats.
+//! Ranks the members by their claims to a vote, and selects the voters. This is rule 1 of the
+//! [autopilot](super).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -6,31 +7,32 @@ use std::time::Duration;
 
 use crate::raft::autopilot::status::{Condition, Facts, Grace, MemberStatus, Reliability, Seat};
 
-/// How much a member should vote. It matters more than zones. Better is less.
+/// A member's rank in the choice of voters, from best to worst. It takes precedence over the spread
+/// across zones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Claim {
     Firm,
     Outgoing,
     New,
-    /// A voter that may be rebooting. It gives way only to a sound observer.
+    /// A voter that has stopped cleanly, and may be rebooting. Only a healthy observer replaces it.
     Stopped,
     Impaired,
     Overdue,
-    /// With the rest of its probation.
+    /// A member on probation after a failure, with the time that is left of the probation.
     Unreliable(Duration),
-    /// It runs, but a majority can't count on it. An observer has no claim then.
+    /// The member runs, but a majority can't count on it. An unfit observer is no candidate.
     Unfit,
     Gone,
 }
 
-/// What the claims are based on.
+/// The point of view from which the members' claims to a vote are computed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Basis {
-    /// A voter keeps its claim until its time is over, so that a restart moves no vote.
+    /// A voter keeps its claim until its grace period ends, so that a restart moves no vote.
     Incumbency,
-    /// Only the present counts, for voters too.
+    /// Voters get no grace period: they are ranked by their present state, as observers are.
     Present,
-    /// As `Incumbency`, once the observers have caught up and served their probations.
+    /// Like `Incumbency`, but as if the observers had caught up and finished their probations.
     Future,
 }
 
@@ -51,7 +53,8 @@ pub(super) fn claim(facts: &Facts<'_>, member: &MemberStatus<'_>, basis: Basis) 
 
 fn present_claim(member: &MemberStatus<'_>) -> Claim {
     match (member.condition, member.reliability) {
-        // A leader goes last: that needs an election, for which a stop may leave no time.
+        // Rank a stopping leader above other stopping voters. Replacing it needs an election, for
+        // which a stop may leave no time.
         (Condition::Stopping, _) if member.seat == Seat::Leader => Claim::Unfit,
         (Condition::Down | Condition::Stopping, _) => Claim::Gone,
         (Condition::CatchingUp | Condition::Full, _) => Claim::Unfit,
@@ -70,7 +73,7 @@ fn future_claim(spare: &MemberStatus<'_>) -> Claim {
     }
 }
 
-/// The observers that have a claim.
+/// The observers that are fit to be promoted.
 pub(super) fn candidates<'f, 'a>(
     facts: &'f Facts<'a>,
     basis: Basis,
@@ -78,7 +81,7 @@ pub(super) fn candidates<'f, 'a>(
     facts.spares().filter(move |spare| claim(facts, spare, basis) < Claim::Unfit)
 }
 
-/// The voters and candidates that should have so many seats, the best first.
+/// Returns the members that should vote if there are `seats` votes, the best first.
 pub(super) fn wanted_voters<'f, 'a>(
     facts: &'f Facts<'a>,
     seats: usize,
@@ -89,18 +92,26 @@ pub(super) fn wanted_voters<'f, 'a>(
     all
 }
 
-/// Orders members by their claims, and equal ones so that each is from a zone that has the fewest
-/// so far. So in any first part, the largest zone has as few as possible. Among equal zones, the
-/// leader's comes first, and then those with present voters.
+/// Orders members by their claims, the best first.
+///
+/// Among equal claims, the next member comes from the zone that has the fewest members so far. So
+/// in any prefix of the result, the largest zone is as small as the claims allow. Among equal
+/// zones, the zone that is configured for leaders comes first, and then those with current voters.
 pub(super) fn rank<'f, 'a>(
     facts: &Facts<'_>,
     members: impl Iterator<Item = &'f MemberStatus<'a>>,
     basis: Basis,
 ) -> Vec<&'f MemberStatus<'a>> {
-    let mut members: Vec<_> = members.map(|it| (claim(facts, it, basis), it)).collect();
-    members.sort_by_key(|(claim, it)| {
-        let has_failed = matches!(it.reliability, Reliability::Unreliable { .. });
-        (*claim, it.seat, it.condition, has_failed, Reverse((it.has_passed_trial, it.node)))
+    let mut members: Vec<_> = members.map(|member| (claim(facts, member, basis), member)).collect();
+    members.sort_by_key(|(claim, member)| {
+        let has_failed = matches!(member.reliability, Reliability::Unreliable { .. });
+        (
+            *claim,
+            member.seat,
+            member.condition,
+            has_failed,
+            Reverse((member.has_passed_trial, member.node)),
+        )
     });
     let mut counts: BTreeMap<Option<&str>, usize> = BTreeMap::new();
     let mut keyed = Vec::with_capacity(members.len());
@@ -110,7 +121,7 @@ pub(super) fn rank<'f, 'a>(
         let is_elsewhere = facts.leader_zone.is_some() && member.zone != facts.leader_zone;
         keyed.push(((claim, *position_in_zone, is_elsewhere), member));
     }
-    // The sort is stable, so the first order breaks ties.
+    // This sort is stable, so the previous sort breaks its ties.
     keyed.sort_by_key(|(key, _)| *key);
     keyed.into_iter().map(|(_, member)| member).collect()
 }

@@ -1,4 +1,4 @@
-//! All that the autopilot knows when it decides.
+//! The input of the autopilot's decisions: one node's view of the cluster and of each member.
 
 use std::time::Duration;
 
@@ -9,65 +9,71 @@ use crate::identity::{NodeId, NodeName};
 pub(in crate::raft) struct MemberStatus<'a> {
     pub(in crate::raft) node: NodeId,
     pub(in crate::raft) name: &'a NodeName,
-    /// Members without a zone may all be in the same, so they count as one.
+    /// The member's zone. All members without one count as a single zone, because they may share
+    /// it.
     pub(in crate::raft) zone: Option<&'a str>,
     pub(in crate::raft) seat: Seat,
     pub(in crate::raft) condition: Condition,
     pub(in crate::raft) reliability: Reliability,
     pub(in crate::raft) grace: Grace,
-    /// Whether it has stored the leader's trial entry. Only the leader knows that.
+    /// Whether the member has stored the log entry with which the leader tests disks before a vote
+    /// moves. Only the leader knows that; on other nodes it is false.
     pub(in crate::raft) has_passed_trial: bool,
 }
 
-/// Whether a member votes, or may. Among equal claims, less is preferred.
+/// Whether a member votes, or may be promoted. Among members with equal claims to a vote, an
+/// earlier variant is preferred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::raft) enum Seat {
     Leader,
     Voter,
     /// A non-voter that may be promoted.
     Spare,
-    /// A non-voter with `--observer`.
+    /// A non-voter that is never promoted, because it runs with `--observer`.
     Barred,
 }
 
-/// What a member can do at the moment. Better is less.
+/// A member's present ability to work, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::raft) enum Condition {
     Sound,
-    /// It has caught up, but lacks a link to a voter, or is a non-voter with a slow disk.
+    /// The member has caught up, but lacks a link to a voter, or is a non-voter with a slow disk.
     Impaired,
     CatchingUp,
-    /// Its disk has no space for more keys.
+    /// The member's disk has no space for more keys.
     Full,
     Stopping,
-    /// It is disconnected, silent or stalled.
+    /// The member is disconnected, silent or stalled.
     Down,
 }
 
-/// What a member's recent past suggests.
+/// How reliable a member is, judged by its recent failures.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::raft) enum Reliability {
     Steady,
-    /// It has not been fit for long, as after a clean restart.
+    /// The member has only recently become fit to vote, as after a clean restart.
     New,
-    /// It has failed, and is on probation for so much longer.
+    /// The member has failed, and stays on probation for the time `left`. It `flaps` if it has
+    /// failed repeatedly.
     Unreliable {
         left: Duration,
         flaps: bool,
     },
 }
 
-/// How much is left of the time that an absent member gets.
+/// The state of a member's grace period: the time for which it may be absent before it loses its
+/// vote or is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::raft) enum Grace {
+    /// The member is present, or its grace period has not ended.
     Running,
     /// A voter has stopped cleanly, and has been down for longer than a restart of its daemon
     /// takes. Its machine may be rebooting.
     Stopped,
-    /// A voter has used it up by flapping, or by staying behind.
+    /// A voter has used up its grace period by failing repeatedly, or by staying behind.
     Overdue,
-    /// It has been down or stalled for all of it: `--seat-after`, or for a non-voter
-    /// `--forget-after`.
+    /// The member has been down or stalled for its whole grace period: `--seat-after` for a voter,
+    /// `--forget-after` for a non-voter.
     Over,
 }
 
@@ -83,7 +89,8 @@ pub(in crate::raft) struct Vacancy {
 /// The cluster, as this node sees it.
 ///
 /// Invariants: the members are in the order of their ids, and at most one leads. Only voters are
-/// `unwilling`, stopped or overdue. There is a `vacancy` only while a seat is free.
+/// `unwilling`, [`Grace::Stopped`] or [`Grace::Overdue`]. There is a `vacancy` only while a seat is
+/// free.
 #[derive(Debug, Clone, Default)]
 pub(in crate::raft) struct Facts<'a> {
     pub(in crate::raft) members: Vec<MemberStatus<'a>>,
@@ -95,11 +102,11 @@ pub(in crate::raft) struct Facts<'a> {
     pub(in crate::raft) vacancy: Option<Vacancy>,
     /// The members whose stop this node has confirmed, so that they may exit at any moment.
     pub(in crate::raft) free_to_exit: Vec<NodeId>,
-    /// The voters that have `--observer`.
+    /// The voters that run with `--observer`, and so should give up their vote.
     pub(in crate::raft) unwilling: Vec<NodeId>,
-    /// The voter that an operator has swapped for another.
+    /// The voter that should give up its vote, because an operator has swapped in another member.
     pub(in crate::raft) swapped: Option<NodeId>,
-    /// The names for which a seat is kept.
+    /// The names of the members that are being replaced, for each of which a seat is kept free.
     pub(in crate::raft) reserved: Vec<&'a NodeName>,
     /// A member that has just offered to lead.
     pub(in crate::raft) volunteer: Option<NodeId>,
@@ -110,6 +117,7 @@ impl MemberStatus<'_> {
         matches!(self.seat, Seat::Leader | Seat::Voter)
     }
 
+    /// Whether the member is not down. It may still be behind, full or stopping.
     pub(super) fn works(&self) -> bool {
         self.condition < Condition::Down
     }
@@ -119,7 +127,7 @@ impl<'a> Facts<'a> {
     pub(super) fn assert_invariants(&self) {
         let ids = self.members.iter().map(|member| member.node);
         assert!(ids.is_sorted_by(|one, next| one < next), "each member has one status");
-        assert!(self.voters().filter(|it| it.seat == Seat::Leader).count() <= 1, "one leads");
+        assert!(self.voters().filter(|voter| voter.seat == Seat::Leader).count() <= 1, "one leads");
         for member in self.members.iter().filter(|member| !member.votes()) {
             assert!(!self.unwilling.contains(&member.node), "only a voter is unwilling");
             assert_ne!(member.grace, Grace::Overdue, "only a voter is overdue");

@@ -1,4 +1,4 @@
-//! Who has announced a clean stop.
+//! Tracks which nodes have announced a clean stop, and which of these *notices* were confirmed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,16 +6,18 @@ use std::time::Duration;
 use crate::identity::NodeId;
 use crate::time::Time;
 
-/// A follower that takes longer to confirm a stop is not waited for.
+/// How long a node that wants to exit waits for the followers to confirm its stop notice.
 const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// A node returns a confirmation at most this often. A leader that sees no need for the node
-/// confirms again at once, and the two would otherwise exchange messages without a pause.
+/// The shortest pause between two repetitions of a stop notice that the leader has confirmed. A
+/// leader that sees no need for the node confirms again at once, so without a pause the two would
+/// exchange messages endlessly.
 const RETURN_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(in crate::raft) struct StopNotices {
-    /// The nodes that have announced their stop, and have not restarted since. This may be one.
+    /// The nodes that have announced their stop, and have not restarted since. This node may be
+    /// among them.
     stopping: BTreeSet<NodeId>,
     /// The peers whose notices this node has not confirmed yet.
     unanswered: BTreeSet<NodeId>,
@@ -23,7 +25,7 @@ pub(in crate::raft) struct StopNotices {
     confirmed: BTreeSet<NodeId>,
     /// Since when this node's daemon has been waiting to exit.
     due_since: Option<Time>,
-    /// When this node last returned a leader's confirmation.
+    /// When this node last gave up a leader's confirmation, by repeating its stop notice.
     returned_at: Option<Time>,
 }
 
@@ -32,11 +34,12 @@ impl StopNotices {
         self.stopping.contains(&member)
     }
 
+    /// Whether this node's daemon has asked to exit.
     pub(in crate::raft) fn is_due(&self) -> bool {
         self.due_since.is_some()
     }
 
-    /// Whether a peer has confirmed this node's notice.
+    /// Whether `peer` has confirmed this node's stop notice.
     pub(in crate::raft) fn is_confirmed_by(&self, peer: NodeId) -> bool {
         self.confirmed.contains(&peer)
     }
@@ -51,12 +54,12 @@ impl StopNotices {
         self.unanswered.iter().copied().collect()
     }
 
-    /// The peers whose notices this node, `own`, has confirmed.
+    /// The peers whose stop notices this node has confirmed. `own` is this node's id.
     pub(in crate::raft) fn answered(&self, own: NodeId) -> Vec<NodeId> {
         self.stopping.difference(&self.unanswered).copied().filter(|node| *node != own).collect()
     }
 
-    /// This node, `own`, is about to stop. Returns whether that is new.
+    /// Records that this node, `own`, is about to stop. Returns `false` if that was already known.
     pub(in crate::raft) fn on_own_stop(&mut self, own: NodeId) -> bool {
         self.stopping.insert(own)
     }
@@ -70,18 +73,20 @@ impl StopNotices {
         self.unanswered.remove(&peer);
     }
 
-    /// This node repeats its notice on a new link, and the peer has to confirm it again.
+    /// Records that this node has repeated its stop notice on a new link, so that `peer` has to
+    /// confirm it again.
     pub(in crate::raft) fn on_repeated(&mut self, peer: NodeId) {
         self.confirmed.remove(&peer);
     }
 
-    /// Whether this node holds a confirmation of `leader` that it may return now.
+    /// Whether `leader` has confirmed this node's stop, and [`RETURN_INTERVAL`] has passed since
+    /// this node last gave up a confirmation.
     pub(in crate::raft) fn can_return_to(&self, now: Time, leader: NodeId) -> bool {
         let has_paused = self.returned_at.is_none_or(|at| now.since(at) >= RETURN_INTERVAL);
         has_paused && self.is_confirmed_by(leader)
     }
 
-    /// This node has given up the confirmation of `leader`, and waits for another.
+    /// Records that this node has given up the confirmation of `leader`, and waits for a new one.
     pub(in crate::raft) fn on_returned(&mut self, now: Time, leader: NodeId) {
         self.confirmed.remove(&leader);
         self.returned_at = Some(now);
@@ -95,7 +100,7 @@ impl StopNotices {
         self.due_since.get_or_insert(now);
     }
 
-    /// A peer has started again. Returns whether it had announced its stop.
+    /// Forgets the stop notice of a peer that has restarted. Returns whether there was a notice.
     pub(in crate::raft) fn on_restart(&mut self, peer: NodeId) -> bool {
         self.unanswered.remove(&peer);
         self.stopping.remove(&peer)

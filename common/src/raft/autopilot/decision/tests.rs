@@ -1,4 +1,4 @@
-//! The decision alone, on arbitrary facts.
+//! Tests `decide` by itself, on arbitrary facts.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -25,10 +25,13 @@ proptest! {
     ) {
         let mut facts = Facts { seats, leader_zone, ..sound(&zones, 3) };
         settle(&mut facts);
-        let members = |zone: &'static str| facts.members.iter().filter(move |it| it.zone == Some(zone));
-        let voters = |zone| members(zone).filter(|it| it.votes()).count();
+        let members = |zone: &'static str| {
+            facts.members.iter().filter(move |member| member.zone == Some(zone))
+        };
+        let voters = |zone| members(zone).filter(|member| member.votes()).count();
         let largest = ZONES.iter().copied().map(voters).max().expect("there are zones");
-        let with_fewer: usize = ZONES.iter().map(|it| members(it).count().min(largest - 1)).sum();
+        let with_fewer: usize =
+            ZONES.iter().map(|zone| members(zone).count().min(largest - 1)).sum();
         prop_assert_eq!(facts.voters().count(), seats.min(zones.len()));
         prop_assert!(with_fewer < facts.voters().count());
         prop_assert_eq!(decide(&facts).pending, None);
@@ -42,7 +45,7 @@ proptest! {
         seats in 1_usize..8,
         leader_zone in option::of(select(ZONES)),
     ) {
-        let zones: Vec<_> = members.iter().map(|it| it.0).collect();
+        let zones: Vec<_> = members.iter().map(|member| member.0).collect();
         let mut facts = Facts { seats, leader_zone, ..sound(&zones, voters) };
         for (status, (_, condition, reliability, is_late)) in facts.members.iter_mut().zip(members).skip(1) {
             status.condition = condition;
@@ -179,7 +182,8 @@ fn a_vacancy_stays_if_filling_it_would_end_the_majority() {
     assert_eq!((decision.step, decision.delays_stops), (None, false));
 }
 
-/// Three seats. The first members vote, and the very first leads.
+/// Returns the facts of a healthy cluster with three seats, and one member for each of `zones`. The
+/// first `voters` members vote, and the first of these leads.
 fn sound(zones: &[&'static str], voters: usize) -> Facts<'static> {
     let members = zones.iter().enumerate().map(|(number, zone)| MemberStatus {
         node: NodeId(number as u64),
@@ -198,7 +202,7 @@ fn sound(zones: &[&'static str], voters: usize) -> Facts<'static> {
     Facts { members: members.collect(), seats: 3, ..Facts::default() }
 }
 
-/// Takes steps until there is none, and returns them.
+/// Applies the autopilot's steps to `facts` until it has no more, and returns the steps.
 fn settle(facts: &mut Facts<'_>) -> Vec<Step> {
     let mut steps = Vec::new();
     while let Some(step) = decide(facts).step {
@@ -207,14 +211,17 @@ fn settle(facts: &mut Facts<'_>) -> Vec<Step> {
             Step::Demote(node) => vec![(node, Seat::Spare)],
             Step::Transfer(None) => {
                 let ranked = rank(facts, facts.voters(), Basis::Present);
-                let old = ranked.iter().find(|it| it.seat == Seat::Leader).expect("one leads");
-                let new = ranked.iter().find(|it| it.seat == Seat::Voter).expect("a successor");
+                let old =
+                    ranked.iter().find(|voter| voter.seat == Seat::Leader).expect("one leads");
+                let new =
+                    ranked.iter().find(|voter| voter.seat == Seat::Voter).expect("a successor");
                 vec![(old.node, Seat::Voter), (new.node, Seat::Leader)]
             }
             Step::Trial | Step::Remove(_) | Step::Transfer(Some(_)) => panic!("{step:?}"),
         };
         for (node, seat) in changes {
-            let member = facts.members.iter_mut().find(|it| it.node == node).expect("a member");
+            let member =
+                facts.members.iter_mut().find(|member| member.node == node).expect("a member");
             member.seat = seat;
             member.grace = Grace::Running;
         }
