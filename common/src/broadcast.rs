@@ -226,8 +226,10 @@ impl BroadcastReplica {
                 }
                 BroadcastTimer::Retry => self.on_donor_silent(now, effects),
                 BroadcastTimer::RepairTurn => self.serve_next_repair(now, effects),
-                BroadcastTimer::Deletion => self.continue_deleting(now, effects),
-                BroadcastTimer::DropTombstones => self.drop_tombstones(now, effects),
+                // These two make themselves due again for their next batch. It belongs to the next
+                // tick, so that messages and requests are handled in between.
+                BroadcastTimer::Deletion => return self.continue_deleting(now, effects),
+                BroadcastTimer::DropTombstones => return self.drop_tombstones(now, effects),
             }
         }
     }

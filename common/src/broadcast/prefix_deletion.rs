@@ -57,9 +57,6 @@ impl BroadcastReplica {
     /// Queues the prefix deletions that clients made since this node's restart again, because a
     /// merge may have brought back keys from before the restart (rule 3 of `restart`).
     pub(super) fn repeat_prefix_deletions(&mut self, now: Time) {
-        if self.restart.deleted_prefixes().is_empty() {
-            return;
-        }
         self.deletions.all.retain(|deletion| deletion.request.is_some());
         for prefix in self.restart.deleted_prefixes().clone() {
             self.queue_deletion(None, prefix);
@@ -176,7 +173,7 @@ mod tests {
         node.step(now, Input::Start, &mut Effects::default());
         let name = |n: usize| Key::try_from(format!("k/{n:06}").as_str()).expect("a key");
         let put = |n: usize| Request::put(name(n), Value::default());
-        let keys = 2 * KEYS_MAX + 1;
+        let keys = 3 * KEYS_MAX + 1;
         for n in 0..keys {
             send(&mut node, put(n));
         }

@@ -13,15 +13,16 @@
 //!    does not have then leaves a tombstone: a *blind deletion*. This rule ends when the node's
 //!    copy equals those of all members, or after [`BLIND_DELETIONS_MAX`] blind deletions.
 //! 3. Deleting a prefix counts as one blind deletion. The node remembers the prefix. After each
-//!    completed merge of a peer's keys, it deletes the keys with that prefix whose values its
-//!    earlier processes wrote.
+//!    repair, complete or not, it deletes the keys with that prefix whose values its earlier
+//!    processes wrote.
 //!
 //! Peers of any release treat a raised clock like any other. The Lamport clock never goes back, so
 //! later writes stay above the clock up to which the members have agreed to drop tombstones.
 //!
 //! # Not done
 //!
-//! - Under rule 3, the earlier keys can be read from their arrival until the merge has ended.
+//! - Under rule 3, the earlier keys can be read from their arrival until the repair has ended. Their
+//!   deletion then is a new write, which can beat a peer's write that is still on its way.
 //! - A wall clock that was ahead at an earlier restart, on any member, has raised the Lamport
 //!   clocks above the present readings. Rule 1 then has no effect until the readings catch up.
 
@@ -48,8 +49,10 @@ pub(super) struct RestartGuard {
     /// How many more deletions of keys that this node lacks leave a tombstone (rule 2).
     blind_deletions_left: u32,
     /// The prefixes that clients have deleted while this node lacked its earlier keys. They are
-    /// deleted again after each merge (rule 3).
+    /// deleted again after each repair (rule 3).
     deleted_prefixes: BTreeSet<String>,
+    /// Whether a peer's keys have been merged since those prefixes were last deleted.
+    has_merged: bool,
 }
 
 impl RestartGuard {
@@ -70,6 +73,10 @@ impl RestartGuard {
         if !self.deleted_prefixes.contains(prefix) && self.take_blind_deletion() {
             self.deleted_prefixes.insert(prefix.to_owned());
         }
+    }
+
+    pub(super) fn on_keys_merged(&mut self) {
+        self.has_merged |= !self.deleted_prefixes.is_empty();
     }
 
     pub(super) fn deleted_prefixes(&self) -> &BTreeSet<String> {
@@ -113,14 +120,17 @@ impl BroadcastReplica {
         }
     }
 
-    /// Ends blind and repeated deletions (rules 2 and 3) once all members have reported the same
-    /// hash as this node has.
-    pub(super) fn review_restart_guard(&mut self) {
+    /// Repeats the deletions of prefixes after a repair (rule 3). Ends blind and repeated deletions
+    /// (rules 2 and 3) once all members have reported the same hash as this node has.
+    pub(super) fn review_restart_guard(&mut self, now: Time) {
         let is_active =
             self.restart.blind_deletions_left > 0 || !self.restart.deleted_prefixes.is_empty();
-        // Wait for a running merge: it may have just fetched earlier keys, which make the copies
-        // equal but have yet to be deleted.
-        if is_active && !self.sync.is_under_way() && self.is_copy_equal_on_all() {
+        if !is_active || self.sync.is_under_way() {
+            return;
+        }
+        if std::mem::take(&mut self.restart.has_merged) {
+            self.repeat_prefix_deletions(now);
+        } else if self.is_copy_equal_on_all() {
             self.restart.blind_deletions_left = 0;
             self.restart.deleted_prefixes.clear();
         }

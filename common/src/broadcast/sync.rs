@@ -338,6 +338,9 @@ impl BroadcastReplica {
         for write in writes {
             won += usize::from(self.merge(write, effects));
         }
+        if won > 0 {
+            self.restart.on_keys_merged();
+        }
         let session = self.sync.session.as_mut().expect("a chunk of it has just come");
         session.tries = 0;
         session.chunk += 1;
@@ -354,7 +357,6 @@ impl BroadcastReplica {
         if self.ready {
             self.restart_comparison(now);
             self.back_off_from(now, session.donor);
-            self.repeat_prefix_deletions(now);
         } else {
             self.become_ready(now, Readiness::Synced, effects);
         }
