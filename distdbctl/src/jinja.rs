@@ -16,6 +16,7 @@ mod functions;
 mod methods;
 mod operators;
 mod predicates;
+mod prefix_map;
 mod python;
 mod range;
 pub(crate) mod render_error;

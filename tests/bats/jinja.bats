@@ -114,3 +114,19 @@ SCRIPT
     expect 65 ctl render --jinja jinja - --once
     [[ $stderr == *'line 1: '*'ports['*undefined* ]]
 }
+
+@test "a loop that calls keys() in its body takes steps in proportion to its length" {
+    # 20,000 iterations fit into the limit of 5 million steps only if each takes at most 250.
+    seq -f 'host%05.0f: up' 20000 >fleet.yaml
+    ctl apply fleet.yaml fleet/ >/dev/null
+    cat >jinja <<'TEMPLATE'
+{% for name in keys("fleet/") %}
+{{ keys("fleet/")[name] }} {{ keys("fleet/").get(name) }} {{ keys("fleet/") | length }}
+{{ name in keys("fleet/") }} {{ name in keys("fleet/").keys() }} {{ 1 in keys("fleet/").keys() }}
+{{ (keys("fleet/") | list)[loop.index0] == name }} {{ keys("fleet/").values() | list | last }}
+{{ keys("fleet/").items() | length }} {{ keys("fleet/" ~ name) | length }}
+{% endfor %}
+TEMPLATE
+    ctl render --jinja jinja file --once
+    [ "$(paste -d ' ' - - - - <file | uniq -c | xargs)" = '20000 up up 20000 True True False True up 20000 1' ]
+}

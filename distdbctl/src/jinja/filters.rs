@@ -17,7 +17,7 @@ use minijinja::{AutoEscape, Environment, Error, ErrorKind, State, Value, filters
 use crate::jinja::arguments::{self, bind, invalid};
 use crate::jinja::compiler::program::COLLECTION;
 use crate::jinja::python::{self, all_defined, defined};
-use crate::jinja::{methods, operators, range, string_format};
+use crate::jinja::{methods, operators, prefix_map, range, string_format};
 
 /// A filter's space-separated names, and its function. Undefined arguments are refused before the
 /// call.
@@ -86,6 +86,11 @@ pub(super) fn add(to: &mut Environment<'_>) {
         ("zip", Value::from_function(library::zip)),
     ] {
         to.add_filter(name, move |state: &mut State<'_, '_>, all: Rest<Value>| {
+            if let ("list", [only]) = (name, all.as_slice())
+                && let Some(list) = prefix_map::as_list(only)
+            {
+                return Ok(list);
+            }
             let lists = if name == "zip" { all.len() } else { 1 };
             for list in all.iter().take(lists) {
                 python::iterable(list).map(drop)?;

@@ -1,6 +1,7 @@
 //! The functions and variables through which a template reads keys, environment variables, and the
 //! names of the node and the machine.
 
+use std::collections::BTreeMap;
 use std::env::{self, VarError};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -10,9 +11,10 @@ use common::key::{Key, check_prefix};
 use common::ops::failure::{ErrorCode, Failure};
 use common::ops::keys::Selection;
 use minijinja::value::{Kwargs, Rest, ValueOrKwargs};
-use minijinja::{Environment, Error, ErrorKind, Value};
+use minijinja::{Environment, Error, ErrorKind, State, Value};
 
 use crate::jinja::arguments::invalid;
+use crate::jinja::prefix_map;
 use crate::jinja::render_error::RenderError;
 use crate::support::change_watcher::SELECTIONS_MAX;
 use crate::support::key_snapshot::LazyKeyValueSnapshot;
@@ -31,12 +33,13 @@ pub(super) fn add(
     has_guessed: Option<Arc<AtomicBool>>,
     node: &NodeName,
 ) {
-    let reader = TemplateKeyReader { snapshot: Arc::downgrade(snapshot), has_guessed };
+    let snapshot = Arc::downgrade(snapshot);
+    let reader = TemplateKeyReader { snapshot, has_guessed, prefix_maps: Arc::default() };
     let for_key = reader.clone();
     let for_exists = reader.clone();
     to.add_function("key", move |name: &str, rest: Rest<ValueOrKwargs>| for_key.key(name, &rest));
     to.add_function("exists", move |name: &str| for_exists.exists(name));
-    to.add_function("keys", move |prefix: &str| reader.keys(prefix));
+    to.add_function("keys", move |state: &State<'_, '_>, prefix: &str| reader.keys(state, prefix));
     to.add_function("env", variable);
     to.add_global("node", node.as_str());
     if let Ok(hostname) = nix::unistd::gethostname() {
@@ -49,6 +52,9 @@ pub(super) fn add(
 struct TemplateKeyReader {
     snapshot: Weak<Mutex<LazyKeyValueSnapshot>>,
     has_guessed: Option<Arc<AtomicBool>>,
+    /// The maps that `keys` has built in this evaluation, by prefix. Empty ones are not kept,
+    /// because a template can name any number of prefixes that have no keys.
+    prefix_maps: Arc<Mutex<BTreeMap<String, Value>>>,
 }
 
 impl TemplateKeyReader {
@@ -78,7 +84,13 @@ impl TemplateKeyReader {
         self.with_snapshot(&selection, |snapshot| snapshot.values().contains_key(name))
     }
 
-    fn keys(&self, prefix: &str) -> Result<Value, Error> {
+    /// The function `keys`. Only the first call for a prefix builds its map, and takes a step for
+    /// each entry.
+    fn keys(&self, state: &State<'_, '_>, prefix: &str) -> Result<Value, Error> {
+        let mut prefix_maps = self.prefix_maps.lock().expect("no holder panics");
+        if let Some(map) = prefix_maps.get(prefix) {
+            return Ok(map.clone());
+        }
         check_prefix(prefix).map_err(|error| invalid(format!("{prefix:?}: {error}")))?;
         let selection = Selection::Prefix(prefix.to_owned());
         if self.guesses(&selection) {
@@ -89,8 +101,14 @@ impl TemplateKeyReader {
                 text(&format!("{prefix}{rest}"), value).map(|value| (Value::from(rest), value))
             });
             pairs.collect::<Result<Vec<_>, _>>()
-        })?;
-        pairs.map(Value::from_pairs)
+        })??;
+        let count = pairs.len();
+        state.consume_fuel(count as u64)?;
+        let map = prefix_map::of(pairs);
+        if count > 0 {
+            prefix_maps.insert(prefix.to_owned(), map.clone());
+        }
+        Ok(map)
     }
 
     /// Whether to guess the values of `selection` instead of reading them. A single key is

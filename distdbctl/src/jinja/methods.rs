@@ -6,7 +6,7 @@ use minijinja_contrib::pycompat::unknown_method_callback as library;
 
 use crate::jinja::arguments::{JinjaCallArgument, bind, invalid, only};
 use crate::jinja::filters::{lists, markup};
-use crate::jinja::{python, range, string_format};
+use crate::jinja::{prefix_map, python, range, string_format};
 
 /// The space-separated names of the supported methods of strings, maps, lists and `loop`.
 const NAMES: &str = "capitalize center changed copy count cycle endswith find format get index \
@@ -113,7 +113,11 @@ pub(super) fn call(
             position.map(Value::from).ok_or_else(|| invalid("the item is not in the list"))
         }
         ("keys" | "values", []) => {
-            python::items(&library(state, value, name, &[])?).map(Value::from)
+            let shared = if name == "keys" { prefix_map::names } else { prefix_map::values };
+            match shared(value) {
+                Some(list) => Ok(list),
+                None => python::items(&library(state, value, name, &[])?).map(Value::from),
+            }
         }
         _ => {
             let arguments = python::all_defined(state, arguments)?;

@@ -8,7 +8,7 @@ use minijinja::{Environment, Error, State, Value};
 use crate::jinja::arguments::{check_length, invalid};
 use crate::jinja::filters::markup;
 use crate::jinja::python::{self, defined, text};
-use crate::jinja::{methods, range};
+use crate::jinja::{methods, prefix_map, range};
 
 /// The slot number that tells MiniJinja not to cache the lookup of a filter or test.
 pub(super) const UNCACHED: u8 = !0;
@@ -175,7 +175,8 @@ fn is_in(state: &State<'_, '_>, item: &Value, all: &Value) -> Result<bool, Error
     if !(is_text || is_name || python::is_list(all) || all.is_undefined()) {
         return Err(invalid(format!("a {} can't be looked for in a {}", item.kind(), all.kind())));
     }
-    range::contains(all, item).map_or_else(|| minijinja::tests::is_in(state, item, all), Ok)
+    let is_found = range::contains(all, item).or_else(|| prefix_map::contains(all, item));
+    is_found.map_or_else(|| minijinja::tests::is_in(state, item, all), Ok)
 }
 
 fn concat(state: &mut State<'_, '_>, left: &Value, right: &Value) -> Result<Value, Error> {
