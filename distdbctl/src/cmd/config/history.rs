@@ -1,6 +1,8 @@
 //! `history`: prints the past values of keys.
 
+mod key_tail;
 pub(crate) mod log;
+mod prefix_tail;
 
 use std::ffi::OsString;
 use std::time::{Duration, UNIX_EPOCH};

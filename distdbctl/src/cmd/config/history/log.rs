@@ -6,18 +6,19 @@ use std::time::{Duration, Instant};
 
 use common::client::watch::{Event, Watches};
 use common::key::Key;
-use common::modes::Mode;
+use common::modes::{Mode, ModeTable};
 use common::ops::failure::{ErrorCode, Failure};
-use common::ops::keys::{self, Get, Moment};
+use common::ops::keys::{self, Get, Moment, Range};
 use common::ops::range_watch::WatchRange;
 use common::ops::reply::{self, Item, Version};
 use common::ops::request::Request;
+use common::ops::scan::{Page, Scan, Sort};
 use common::ops::span::Span;
 use common::ops::watching::{EventKind, WatchEvent};
 use distdb_client::raw::Clock;
 use serde::Serialize;
 
-use crate::cmd::config::history::{HistoryArgs, cells};
+use crate::cmd::config::history::{HistoryArgs, cells, key_tail, prefix_tail};
 use crate::support::{binary_keys, operands, prefix_update, prefix_warnings};
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::{CliNodeClient, decode};
@@ -28,6 +29,10 @@ use crate::term::output::CliOutputStreams;
 /// How many times a read at the oldest revision is tried. Compaction keeps moving that revision
 /// while the cluster is written to.
 const ATTEMPTS_MAX: usize = 10;
+
+/// The multiples of `--limit` for which the start of a prefix's last changes is estimated, in
+/// this order. An estimate falls short if transactions have written a key more than once.
+const ESTIMATE_MARGINS: [u64; 3] = [1, 4, 32];
 
 /// The progress interval of the watch that replays history: how soon the node reports that there
 /// are no further changes.
@@ -107,7 +112,7 @@ fn rows_of_key(
     key: &Key,
     limit: usize,
 ) -> Result<(u64, Vec<HistoryRow>), CliError> {
-    let (mut floor, mut versions) = last_versions(client, key, limit)?;
+    let (mut floor, mut versions) = key_tail::last_versions(client, key, limit)?;
     if floor > 1 && versions.len() < limit {
         let oldest;
         (floor, oldest) = at_oldest(floor, |at| item_at(client, key, at))?;
@@ -120,6 +125,8 @@ fn rows_of_key(
     Ok((floor, versions.into_iter().map(|version| HistoryRow { key: None, version }).collect()))
 }
 
+/// Returns the oldest retained revision, and at least the last `limit` rows of the history of
+/// `prefix`.
 fn rows_of_prefix(
     client: &mut CliNodeClient,
     prefix: &str,
@@ -129,7 +136,12 @@ fn rows_of_prefix(
     if !modes.may_have(prefix, Mode::Raft) {
         return Err(prefix_update::needs_raft(prefix, modes.mode_of(prefix)));
     }
-    let (first, items) = at_oldest(1, |at| prefix_update::items_at(client, prefix, at, &modes))?;
+    if limit < usize::MAX
+        && let Some((floor, events)) = replay_tail(client, prefix, limit)?
+    {
+        return Ok((floor, rows_of_events(client, events)?));
+    }
+    let (first, items) = at_oldest(1, |at| newest_items(client, prefix, at, &modes, limit))?;
     let last = prefix_update::latest(client, prefix)?;
     let older = items.into_iter().filter(|item| item.mod_revision < first);
     let mut rows = Vec::from_iter(
@@ -137,17 +149,90 @@ fn rows_of_prefix(
     );
     rows.sort_by_key(|row| row.version.revision);
     let (floor, events) = replay_events(client.another(), prefix, (first, last), limit)?;
-    let times = revision_times(client, &events)?;
-    rows.extend(events.into_iter().map(
-        |WatchEvent { kind, key, value, value_b64, revision, by, .. }| {
-            let unix_ms = times.get(&revision).copied();
-            HistoryRow {
-                key: Some(key),
-                version: Version { kind, revision, value, value_b64, version: None, by, unix_ms },
-            }
-        },
-    ));
+    rows.extend(rows_of_events(client, events)?);
     Ok((floor, rows))
+}
+
+/// Returns the oldest retained revision and the last `limit` changes of `prefix`, if a replay of
+/// only the end of the history finds that many.
+fn replay_tail(
+    client: &mut CliNodeClient,
+    prefix: &str,
+    limit: usize,
+) -> Result<Option<(u64, Vec<WatchEvent>)>, CliError> {
+    let one_key =
+        Range { prefix: prefix.to_owned(), limit: Some(1), keys_only: true, ..Range::new() };
+    let list_at = |at| Request::List(Range { at: Some(at), ..one_key.clone() });
+    let (first, _) = at_oldest(1, |at| client.call::<reply::List>(&list_at(at)))?;
+    let last = prefix_update::latest(client, prefix)?;
+    for margin in ESTIMATE_MARGINS {
+        let wanted = (limit as u64).saturating_mul(margin);
+        let Some(start) = prefix_tail::estimate_start(client, prefix, first..=last, wanted) else {
+            break;
+        };
+        let (_, events) = replay_events(client.another(), prefix, (start, last), limit)?;
+        if events.len() == limit {
+            return Ok(Some((first, events)));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the keys with `prefix` at the moment `at`, or at least the last `limit` of them in the
+/// order of their revisions and names. Keys with the same revision are in the order of their names.
+fn newest_items(
+    client: &mut CliNodeClient,
+    prefix: &str,
+    at: Moment,
+    modes: &ModeTable,
+    limit: usize,
+) -> Result<Vec<Item>, CliError> {
+    if limit == usize::MAX {
+        return prefix_update::items_at(client, prefix, at, modes);
+    }
+    let mut scan = binary_keys::scan(Span::prefix(prefix), Some(at));
+    scan.descending = true;
+    scan.sort = Sort::Mod;
+    // In a scan, the limit 0 means no limit.
+    scan.limit = limit.max(1) as u64;
+    let mut items = scan_items(client, scan.clone())?;
+    if let Some(oldest) = items.get(limit.max(1) - 1).map(|item| item.mod_revision) {
+        // Of the keys with one revision, that scan has returned the first, but the last are needed.
+        items.retain(|item| item.mod_revision > oldest);
+        scan.sort = Sort::Key;
+        scan.min_mod_revision = oldest;
+        scan.max_mod_revision = oldest;
+        scan.limit -= items.len() as u64;
+        items.extend(scan_items(client, scan)?);
+    }
+    // Keys that have left raft mode since `at` are not shown, so older keys must take their place.
+    if items.iter().any(|item| modes.mode_of(item.key.as_str()) != Mode::Raft) {
+        return prefix_update::items_at(client, prefix, at, modes);
+    }
+    items.sort_by(|one, other| one.key.cmp(&other.key));
+    Ok(items)
+}
+
+fn scan_items(client: &mut CliNodeClient, scan: Scan) -> Result<Vec<Item>, CliError> {
+    let mut items = Vec::new();
+    client.pages(Request::Scan(scan), |_, page: Page| {
+        items.extend(page.items);
+        Ok(())
+    })?;
+    Ok(items)
+}
+
+fn rows_of_events(
+    client: &mut CliNodeClient,
+    events: Vec<WatchEvent>,
+) -> Result<Vec<HistoryRow>, CliError> {
+    let times = revision_times(client, &events)?;
+    let row = |WatchEvent { kind, key, value, value_b64, revision, by, .. }| {
+        let unix_ms = times.get(&revision).copied();
+        let version = Version { kind, revision, value, value_b64, version: None, by, unix_ms };
+        HistoryRow { key: Some(key), version }
+    };
+    Ok(events.into_iter().map(row).collect())
 }
 
 /// Returns the time of each revision in `events`. A watch does not report times, so each is read
@@ -212,27 +297,6 @@ fn replay_events(
         }
     }
     Ok((first.max(watches.skipped_to()), changes.into()))
-}
-
-/// Returns the oldest retained revision, and the last `limit` changes of `key`. Finding those
-/// requires reading its entire history.
-fn last_versions(
-    client: &mut CliNodeClient,
-    key: &Key,
-    limit: usize,
-) -> Result<(u64, VecDeque<Version>), CliError> {
-    let mut floor = None;
-    let mut latest = VecDeque::new();
-    client.pages(
-        Request::History(keys::History::new(key.clone())),
-        |_, page: reply::History| {
-            floor.get_or_insert(page.floor);
-            latest.extend(page.versions);
-            latest.drain(..latest.len().saturating_sub(limit));
-            Ok(())
-        },
-    )?;
-    Ok((floor.unwrap_or(1), latest))
 }
 
 /// Calls `read` at `revision` or, if that was compacted, at the oldest retained revision. Also

@@ -1,0 +1,206 @@
+//! Reads the last changes of one key, without fetching its whole history.
+//!
+//! The operation `history` reads only forwards, from a given revision. So the changes are collected
+//! backwards in windows of revisions. The windows grow until one holds more changes than are still
+//! missing, and a binary search then narrows that one. No window is read beyond the number of
+//! missing changes, so the traffic is proportional to the limit times the logarithm of the
+//! history's length.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use common::key::Key;
+use common::modes::Mode;
+use common::ops::keys;
+use common::ops::reply::{self, Version};
+use common::ops::request::Request;
+
+use crate::term::client::{CliNodeClient, decode};
+use crate::term::error::CliError;
+
+/// The most changes in the first request. A history of at most this length needs no search.
+const FIRST_PAGE_CHANGES: u64 = 64;
+
+/// The factor by which each window is wider than the one before it.
+const WINDOW_GROWTH: u64 = 8;
+
+/// Returns the oldest retained revision, and the last `limit` changes of `key`.
+pub(super) fn last_versions(
+    client: &mut CliNodeClient,
+    key: &Key,
+    limit: usize,
+) -> Result<(u64, VecDeque<Version>), CliError> {
+    let request = |from, limit| {
+        Request::History(keys::History { from, limit, ..keys::History::new(key.clone()) })
+    };
+    let page_limit = (limit < usize::MAX).then_some(FIRST_PAGE_CHANGES);
+    let line = client.call_raw(&request(None, page_limit), None)?;
+    let first = decode::reply::<reply::History>(&line)?;
+    let page = first.result.expect("a success has a result");
+    // In another mode, the header's revision is not one of the history's.
+    let last = first.header.revision.filter(|_| first.header.mode == Some(Mode::Raft));
+    if let Some(last) = last.filter(|_| page.more && page_limit.is_some()) {
+        let read = |from, count| client.call(&request(Some(from), Some(count)));
+        return search(page.floor..last + 1, limit, read);
+    }
+    let mut latest = VecDeque::new();
+    let mut keep = |versions: Vec<Version>| {
+        latest.extend(versions);
+        latest.drain(..latest.len().saturating_sub(limit));
+    };
+    keep(page.versions);
+    if page.next.is_some() {
+        client.pages(request(page.next, None), |_, page: reply::History| {
+            keep(page.versions);
+            Ok(())
+        })?;
+    }
+    Ok((page.floor, latest))
+}
+
+/// Returns the oldest retained revision, and the last `limit` changes within `revisions`. `read`
+/// fetches one page of at most the given number of changes, from the given revision on.
+fn search(
+    revisions: Range<u64>,
+    limit: usize,
+    mut read: impl FnMut(u64, u64) -> Result<reply::History, CliError>,
+) -> Result<(u64, VecDeque<Version>), CliError> {
+    // Loop invariant: `latest` holds all changes from the revision `end` on.
+    let Range { start: mut floor, mut end } = revisions;
+    let mut latest = VecDeque::new();
+    let mut width = limit as u64;
+    // A revision that is known to be no later than any of the missing changes.
+    let mut lower_bound: Option<u64> = None;
+    while latest.len() < limit && floor < end {
+        let missing = (limit - latest.len()) as u64;
+        // A revision changes a key at most once, so a window of `missing` revisions always fits.
+        if let Some(lower_bound) = lower_bound {
+            width = missing.max(end.saturating_sub(lower_bound) / 2);
+        }
+        let from = end.saturating_sub(width).max(floor);
+        match read_window(from..end, missing, &mut read) {
+            Ok(RevisionWindow::Complete(versions)) => {
+                latest = versions.into_iter().chain(latest).collect();
+                end = from;
+                width = width.saturating_mul(WINDOW_GROWTH);
+            }
+            Ok(RevisionWindow::TooFull { first_change }) => lower_bound = Some(first_change + 1),
+            // Compaction has overtaken the search.
+            Err(CliError { floor: Some(raised), .. }) if raised.get() > from => {
+                floor = raised.get();
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok((floor, latest))
+}
+
+/// What a range of revisions holds of a key's changes.
+enum RevisionWindow {
+    Complete(Vec<Version>),
+    /// The range has more changes than were requested. The first has the revision `first_change`.
+    TooFull {
+        first_change: u64,
+    },
+}
+
+/// Reads the changes within `revisions`, but at most `count` of them.
+fn read_window(
+    revisions: Range<u64>,
+    count: u64,
+    read: &mut impl FnMut(u64, u64) -> Result<reply::History, CliError>,
+) -> Result<RevisionWindow, CliError> {
+    let mut versions: Vec<Version> = Vec::new();
+    let mut next = Some(revisions.start);
+    while let Some(from) = next.filter(|from| *from < revisions.end) {
+        let remaining = count.saturating_sub(versions.len() as u64);
+        if remaining == 0 {
+            return Ok(RevisionWindow::TooFull { first_change: versions[0].revision });
+        }
+        let page = read(from, remaining.min(revisions.end - from))?;
+        next = page.next;
+        versions.extend(page.versions.into_iter().filter(|change| change.revision < revisions.end));
+    }
+    Ok(RevisionWindow::Complete(versions))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::num::NonZeroU64;
+
+    use common::ops::failure::{ErrorCode, Failure};
+    use common::ops::watching::EventKind;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        /// The changes come in bursts of any density, between pauses of any length.
+        #[test]
+        fn finds_the_last_changes_in_a_logarithmic_number_of_requests(
+            bursts in prop::collection::vec((0..100_000_u64, 1..5_000_usize, 1..40_u64), 0..5),
+            last_pause in 0..200_000_u64,
+            limit in 0..300_usize,
+        ) {
+            let mut changes = Vec::new();
+            let mut revision = 1;
+            for (pause, count, spacing) in bursts {
+                revision += pause;
+                for _ in 0..count {
+                    revision += spacing;
+                    changes.push(revision);
+                }
+            }
+            let mut requests = 0;
+            let read = |from, count| {
+                requests += 1;
+                assert!((1..=limit as u64).contains(&count));
+                Ok(page(&changes, from, count))
+            };
+            let (_, found) = search(1..revision + last_pause + 1, limit, read).unwrap();
+            prop_assert_eq!(revisions(found), &changes[changes.len().saturating_sub(limit)..]);
+            prop_assert!(requests <= 32, "{requests} requests");
+        }
+    }
+
+    #[test]
+    fn continues_a_page_that_the_size_of_its_values_has_cut() {
+        let changes = Vec::from_iter((10..1_000).step_by(3));
+        let read = |from, count: u64| Ok(page(&changes, from, count.min(2)));
+        let (_, found) = search(1..5_000, 5, read).unwrap();
+        assert_eq!(revisions(found), [985, 988, 991, 994, 997]);
+    }
+
+    #[test]
+    fn stops_at_a_compaction_that_happens_meanwhile() {
+        let compacted = Failure::new(ErrorCode::Compacted, "compacted");
+        let compacted = Failure { floor: NonZeroU64::new(900), ..compacted };
+        let read = |from, count| match from {
+            900.. => Ok(page(&[900, 950], from, count)),
+            _ => Err(compacted.clone().into()),
+        };
+        let (floor, found) = search(1..1_000, 5, read).unwrap();
+        assert_eq!((floor, revisions(found)), (900, vec![900, 950]));
+    }
+
+    /// The answer to `history` for a key that was deleted at the revisions `changes`.
+    fn page(changes: &[u64], from: u64, count: u64) -> reply::History {
+        let mut later = changes[changes.partition_point(|revision| *revision < from)..].iter();
+        let deletion = |revision: &u64| Version {
+            kind: EventKind::Delete,
+            revision: *revision,
+            value: None,
+            value_b64: None,
+            version: None,
+            by: None,
+            unix_ms: None,
+        };
+        let versions = later.by_ref().take(count.try_into().unwrap()).map(deletion).collect();
+        let next = later.next().copied();
+        reply::History { versions, more: next.is_some(), next, floor: 1 }
+    }
+
+    fn revisions(versions: VecDeque<Version>) -> Vec<u64> {
+        versions.into_iter().map(|version| version.revision).collect()
+    }
+}

@@ -1,0 +1,311 @@
+//! Estimates the revision at which the last changes of a prefix begin, so that `history --prefix
+//! --limit` need not replay the whole history.
+//!
+//! A watch replays history only forwards and to its end, so it can't be used to search. Instead,
+//! the keys are sampled at past revisions, without their values. Two samples prove a minimum number
+//! of changes between them. The search first steps back in equal strides until enough changes are
+//! proven, and then splits each interval that may hold many more changes than it proves.
+//!
+//! The estimate decides only how much is replayed, never what is printed: the caller checks that
+//! the replay has found enough changes.
+//!
+//! Not done: keys that are created and deleted again between two samples go unnoticed, so their
+//! changes are replayed. A watch also sends all changes of a revision, however few are needed. The
+//! search stops at the revisions that a restore has skipped, so if the wanted changes begin before
+//! those, the whole history is replayed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use common::ops::keys::Read;
+use common::ops::reply::Item;
+use common::ops::request::Request;
+use common::ops::scan::{Page, Scan, Sort};
+use common::ops::span::Span;
+
+use crate::term::client::{CliNodeClient, decode};
+use crate::term::error::CliError;
+
+/// The number of strides into which the search divides the history.
+const STRIDES: u64 = 64;
+
+/// The shortest stride. It keeps the search of a short history to a few rounds.
+const STRIDE_MIN: u64 = 63;
+
+/// How many samples are requested together. Each makes the node look at all keys of the prefix.
+const SAMPLES_PER_ROUND: u64 = 8;
+
+/// The most round trips of a search. After these, the best estimate so far is used.
+const ROUNDS_MAX: usize = 32;
+
+/// The most keys in a sample.
+const SAMPLED_KEYS_MAX: u64 = 8;
+
+/// The state of a prefix at one revision.
+#[derive(Debug, PartialEq)]
+struct PrefixSample {
+    key_count: u64,
+    /// The most recently written keys, newest first, without their values.
+    newest: Vec<Item>,
+}
+
+/// Returns a revision within `revisions` from which `prefix` probably has `wanted` changes, and not
+/// many more. Returns `None` if the whole history has to be replayed.
+pub(super) fn estimate_start(
+    client: &mut CliNodeClient,
+    prefix: &str,
+    revisions: RangeInclusive<u64>,
+    wanted: u64,
+) -> Option<u64> {
+    let request = |revision: &u64| {
+        let mut scan = Scan::new(Span::prefix(prefix));
+        scan.revision = Some(*revision);
+        // The state at a past revision is the same on all nodes, so the leader need not be asked.
+        scan.read = Some(Read::Stale);
+        scan.sort = Sort::Mod;
+        scan.descending = true;
+        scan.keys_only = true;
+        scan.limit = wanted.clamp(1, SAMPLED_KEYS_MAX);
+        Request::Scan(scan)
+    };
+    let (oldest, last) = revisions.into_inner();
+    // Replaying a history this short costs less than searching it.
+    if last.saturating_sub(oldest) <= wanted.saturating_add(STRIDE_MIN) {
+        return None;
+    }
+    let mut search = TailSearch { oldest, last, wanted, samples: BTreeMap::new() };
+    for _ in 0..ROUNDS_MAX {
+        let revisions = search.next_revisions();
+        if revisions.is_empty() {
+            break;
+        }
+        // If an error lasts, the replay reports it.
+        let lines = client.call_all(&Vec::from_iter(revisions.iter().map(request))).ok()?;
+        for (revision, line) in revisions.into_iter().zip(lines) {
+            match decode::result::<Page>(&line) {
+                Ok(page) => {
+                    let sample = PrefixSample { key_count: page.count?, newest: page.items };
+                    search.samples.insert(revision, sample);
+                }
+                // The revision was compacted meanwhile, or skipped by a restore.
+                Err(CliError { floor: Some(floor), .. }) => search.give_up_before(floor.get()),
+                Err(_) => return None,
+            }
+        }
+    }
+    search.proven_start()
+}
+
+/// The samples that were taken so far, and the policy that chooses the next ones.
+struct TailSearch {
+    /// The oldest revision that can be sampled.
+    oldest: u64,
+    last: u64,
+    wanted: u64,
+    samples: BTreeMap<u64, PrefixSample>,
+}
+
+impl TailSearch {
+    fn give_up_before(&mut self, revision: u64) {
+        self.oldest = self.oldest.max(revision);
+        self.samples = self.samples.split_off(&self.oldest);
+    }
+
+    /// The newest revision from which the samples prove the wanted number of changes.
+    fn proven_start(&self) -> Option<u64> {
+        let mut proven = 0;
+        let earliest = self.intervals().find(|interval| {
+            proven += interval.proven_changes();
+            proven >= self.wanted
+        });
+        earliest.map(|interval| interval.after + 1)
+    }
+
+    /// The revisions to sample next. There are none once the search is finished.
+    fn next_revisions(&self) -> BTreeSet<u64> {
+        let Some((&first, sample)) = self.samples.first_key_value() else {
+            return BTreeSet::from([self.last]);
+        };
+        if self.proven_start().is_some() || first <= self.oldest {
+            return self.newest_unclear().map(|interval| interval.split()).unwrap_or_default();
+        }
+        // A sample costs the node more, the more keys have changed since. So if the current keys
+        // already show enough puts, go back no further than to just before these.
+        let shows_enough = first == self.last && sample.newest.len() as u64 >= self.wanted;
+        if let Some(item) = sample.newest.last().filter(|_| shows_enough) {
+            return BTreeSet::from([item.mod_revision.saturating_sub(1).max(self.oldest)]);
+        }
+        let step_back = |steps| first.saturating_sub(steps * self.stride()).max(self.oldest);
+        (1..=SAMPLES_PER_ROUND).map(step_back).collect()
+    }
+
+    /// The newest of the needed intervals that may hold more changes than are needed or proven.
+    fn newest_unclear(&self) -> Option<SampleInterval<'_>> {
+        let mut missing = self.wanted;
+        let mut intervals = self.intervals().peekable();
+        while let Some(interval) = intervals.next().filter(|_| missing > 0) {
+            let proven = interval.proven_changes().min(missing);
+            // After a deletion, keys may well have been created and deleted again unnoticed.
+            let follows_deletion = intervals.peek().is_some_and(SampleInterval::loses_keys);
+            let is_suspect = proven > 0 || follows_deletion || interval.width() > self.stride();
+            if is_suspect && interval.width() > proven.max(1) {
+                return Some(interval);
+            }
+            missing -= proven;
+        }
+        None
+    }
+
+    /// The distance between the samples of the first pass. It is odd, so that a key which is
+    /// created and deleted in alternate revisions is seen by every other sample.
+    fn stride(&self) -> u64 {
+        (self.last.saturating_sub(self.oldest) / STRIDES).max(STRIDE_MIN) | 1
+    }
+
+    /// The intervals between adjacent samples, newest first.
+    fn intervals(&self) -> impl Iterator<Item = SampleInterval<'_>> {
+        let pairs = self.samples.iter().rev().skip(1).zip(self.samples.iter().rev());
+        pairs.map(|((after, earlier), (until, later))| SampleInterval {
+            after: *after,
+            until: *until,
+            earlier,
+            later,
+        })
+    }
+}
+
+/// The revisions after `after`, up to and including `until`, with the samples at both ends.
+struct SampleInterval<'a> {
+    after: u64,
+    until: u64,
+    earlier: &'a PrefixSample,
+    later: &'a PrefixSample,
+}
+
+impl SampleInterval<'_> {
+    fn width(&self) -> u64 {
+        self.until - self.after
+    }
+
+    fn loses_keys(&self) -> bool {
+        self.later.key_count < self.earlier.key_count
+    }
+
+    /// The minimum number of changes in the interval. It can be too high only if a transaction has
+    /// written one key twice, which raises the key's version by two but is one change.
+    fn proven_changes(&self) -> u64 {
+        let puts: u64 = self.later.newest.iter().map(|item| self.proven_puts(item)).sum();
+        let created_or_deleted = self.later.key_count.abs_diff(self.earlier.key_count);
+        puts.max(created_or_deleted).max((self.earlier != self.later).into())
+    }
+
+    /// The minimum number of puts in the interval that have led to `item` of the later sample.
+    fn proven_puts(&self, item: &Item) -> u64 {
+        let before = self.earlier.newest.iter().find(|before| before.key == item.key);
+        let puts = if item.create_revision > self.after {
+            item.version
+        } else {
+            before.map_or(1, |before| item.version.saturating_sub(before.version))
+        };
+        puts.min(item.mod_revision.saturating_sub(self.after))
+    }
+
+    /// Revisions that divide the interval: evenly spaced ones, and those around its newest put.
+    fn split(&self) -> BTreeSet<u64> {
+        let step = (self.width() / SAMPLES_PER_ROUND) | 1;
+        let spaced = (1..SAMPLES_PER_ROUND).map(|steps| self.until.saturating_sub(steps * step));
+        let newest_put = self.later.newest.first().map(|item| item.mod_revision);
+        let around_put = newest_put.into_iter().flat_map(|put| [put.saturating_sub(1), put]);
+        let is_inside = |revision: &u64| self.after < *revision && *revision < self.until;
+        spaced.chain(around_put).filter(is_inside).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use common::key::Key;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        /// A key is written in bursts of any density, between pauses of any length.
+        #[test]
+        fn the_start_is_close_to_the_wanted_put(
+            bursts in prop::collection::vec((0..100_000_u64, 1..20_000_usize, 1..4_u64), 1..5),
+            last_pause in 0..200_000_u64,
+            wanted in 1..6_usize,
+        ) {
+            let mut puts = Vec::new();
+            let mut revision = 1;
+            for (pause, count, spacing) in bursts {
+                revision += pause;
+                for _ in 0..count {
+                    revision += spacing;
+                    puts.push(revision);
+                }
+            }
+            let start = run(revision + last_pause, wanted as u64, |revision| {
+                let version = puts.partition_point(|put| *put <= revision);
+                let last_put = version.checked_sub(1).map(|index| puts[index]);
+                sample(last_put.map(|last_put| item(puts[0], last_put, version as u64)))
+            });
+            prop_assert_eq!(start, puts.len().checked_sub(wanted).map(|index| puts[index]));
+        }
+
+        /// The key is created at each even revision up to `end`, and deleted at the next.
+        #[test]
+        fn a_key_that_comes_and_goes_is_noticed(
+            end in 20_000..100_000_u64,
+            pause in 0..150_000_u64,
+        ) {
+            let start = run(end + pause + 1, 5, |revision| {
+                let exists = revision <= end && revision % 2 == 0;
+                sample(exists.then(|| item(revision, revision, 1)))
+            });
+            prop_assert!(start.is_some_and(|start| (end - 20..end).contains(&start)), "{start:?}");
+        }
+    }
+
+    #[test]
+    fn a_large_transaction_is_looked_behind_only_once() {
+        let earlier_samples = Cell::new(0);
+        let start = run(200_000, 5, |revision| {
+            if revision < 190_000 {
+                earlier_samples.update(|count| count + 1);
+                return sample(None);
+            }
+            PrefixSample { key_count: 20_000, newest: vec![item(190_000, 190_000, 1); 5] }
+        });
+        assert_eq!((start, earlier_samples.get()), (Some(190_000), 1));
+    }
+
+    #[test]
+    fn deletions_count_as_changes() {
+        // One of 50,000 old keys is deleted at each of the revisions 2 to 40,000.
+        let start = run(200_000, 5, |revision| PrefixSample {
+            key_count: 50_001 - revision.min(40_000),
+            newest: vec![item(1, 1, 1)],
+        });
+        assert_eq!(start, Some(39_996));
+    }
+
+    fn run(last: u64, wanted: u64, sample_at: impl Fn(u64) -> PrefixSample) -> Option<u64> {
+        let mut search = TailSearch { oldest: 1, last, wanted, samples: BTreeMap::new() };
+        for _ in 0..ROUNDS_MAX {
+            let revisions = search.next_revisions().into_iter();
+            search.samples.extend(revisions.map(|revision| (revision, sample_at(revision))));
+        }
+        search.proven_start()
+    }
+
+    fn sample(item: Option<Item>) -> PrefixSample {
+        PrefixSample { key_count: item.is_some().into(), newest: Vec::from_iter(item) }
+    }
+
+    fn item(create_revision: u64, mod_revision: u64, version: u64) -> Item {
+        Item::new(Key::try_from("key").unwrap(), None, create_revision, mod_revision, version)
+    }
+}
