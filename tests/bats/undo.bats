@@ -48,6 +48,17 @@ lease_of() {
     [[ $stderr == *causal* && $(ctl list app/ | xargs) == 'app/b 1 app/seen/x 1' ]]
 }
 
+@test "the history of a prefix has the changes of keys that have left raft mode since" {
+    puts 'app/seen/x 1' 'app/a 2' 'other 3' 'other 4'
+    ctl delete app/seen/x
+    ctl mode set app/seen/ causal
+    expect 0 ctl history --prefix app/
+    [ "$(cut -f 2,5 <<<"$output" | xargs)" = 'put app/seen/x put app/a delete app/seen/x' ]
+    ctl compact 5
+    expect 0 ctl history --prefix app/ --limit 2
+    [ "$(cut -f 2,5 <<<"$output" | xargs)" = 'put app/a delete app/seen/x' ]
+}
+
 @test "a prefix is reverted in one revision, also to a time" {
     puts 'app/a 1' 'app/b 2' 'app/same 3'
     good=$(ctl history app/same | cut -f 3)

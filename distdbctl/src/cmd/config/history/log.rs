@@ -22,7 +22,7 @@ use crate::cmd::config::history::{HistoryArgs, cells, key_tail, prefix_tail};
 use crate::support::{binary_keys, operands, prefix_update, prefix_warnings};
 use crate::term::answer::{CommandOutput, TextOutput};
 use crate::term::client::{CliNodeClient, decode};
-use crate::term::error::CliError;
+use crate::term::error::{CliError, CliErrorCode};
 use crate::term::exit::CliExitCode;
 use crate::term::output::CliOutputStreams;
 
@@ -253,6 +253,8 @@ fn revision_times(
             match decode::result::<reply::History>(&line) {
                 // The revision was compacted meanwhile, so its time stays unknown.
                 Err(CliError { floor: Some(_), .. }) => {}
+                // The key has left raft mode since, so the node no longer reports its history.
+                Err(CliError { code: CliErrorCode::Node(ErrorCode::ModeMismatch), .. }) => {}
                 page => times.extend(
                     page?
                         .versions
