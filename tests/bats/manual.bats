@@ -143,6 +143,14 @@ mode=raft
     done
 }
 
+@test "the word for a task in a long page shows only its steps" {
+    for pair in 'rotate=ADDING AND ROTATING' move=MOVING 'credentials=A PASSWORD' 'who=FINDING OUT'; do
+        expect 0 ctl help "${pair%=*}"
+        [[ $(sed 1d <<<"$output" | grep -m 1 '^[A-Z]') == "${pair#*=}"* ]]
+        [[ $output == *'is the full page.'* ]]
+    done
+}
+
 @test "distdbctl without a command fits on a screen of 24 lines" {
     expect 2 env NO_COLOR=1 script -qec "stty cols 80 rows 24; $bin/distdbctl" /dev/null </dev/null
     # Two lines are left for the command line and the next prompt.

@@ -80,7 +80,7 @@ pub(crate) enum Command {
     Edit(EditArgs),
     /// Store a file or directory as keys with a prefix
     Apply(ApplyArgs),
-    /// Print the changes of a key, or of all keys with a prefix
+    /// Print who changed a key or a prefix, when, and to what
     History(HistoryArgs),
     /// Print the keys that differ between two revisions or times
     Diff(DiffArgs),

@@ -107,16 +107,44 @@ pub(crate) fn index() -> ManualPage {
     index
 }
 
-/// Finds the page for `word`, which is the name of a topic or a command, an alias, or a task such
-/// as "rotate".
+/// If `word` names a task such as "rotate", returns only the section with the steps for it. They
+/// would be hard to find in the middle of a long page.
+fn task_section(word: &str) -> Option<ManualPage> {
+    let (topic, heading) = match word {
+        "rotate" | "rotation" => ("cluster", "Adding and rotating secrets"),
+        "move" | "moving" | "migration" | "migrating" => {
+            ("cluster", "Moving the cluster to new machines")
+        }
+        "password" | "passwords" | "secrets" | "credentials" => {
+            ("security", "A password for one service")
+        }
+        "who" | "blame" | "author" | "changed" => ("security", "Finding out who changed a key"),
+        _ => return None,
+    };
+    let mut section = page(topic)?;
+    let mut is_shown = false;
+    section.blocks.retain(|block| {
+        if let MarkdownBlock::Heading(title) = block {
+            is_shown = title == heading;
+        }
+        is_shown
+    });
+    assert!(!section.blocks.is_empty(), "the page {topic} has the section {heading:?}");
+    let more = format!("`distdbctl help {topic}` is the full page.");
+    section.blocks.extend([MarkdownBlock::heading("More"), MarkdownBlock::Paragraph(more)]);
+    Some(section)
+}
+
+/// Finds the page for `word`, which is the name of a topic or a command, an alias, or a task.
 pub(crate) fn page(word: &str) -> Option<ManualPage> {
+    if let Some(section) = task_section(word) {
+        return Some(section);
+    }
     let root = definition();
     let word = match word.split_once('(').map_or(word, |(name, _section)| name) {
         "modes" => "distdb",
         "upgrades" | "downgrade" | "rollback" => "upgrading",
-        "rotate" | "rotation" | "move" | "moving" | "migration" | "migrating" => "cluster",
-        "password" | "passwords" | "permission" | "permissions" => "security",
-        "audit" | "auditing" => "security",
+        "permission" | "permissions" | "audit" | "auditing" => "security",
         "signals" | "stopping" => "processes",
         "maintenance" => "dns",
         "duration" | "durations" | "size" | "sizes" => "values",
