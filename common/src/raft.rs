@@ -4,8 +4,8 @@
 //! The members agree on one log. A majority is enough: the others may be slow, cut off or dead.
 //! Nothing committed is lost while a majority of the disks is intact.
 //!
-//! Consensus does not interpret the commands in its entries, and knows neither clients nor keys.
-//! Those belong to [`crate::raft_mode`], which drives it:
+//! Consensus does not interpret the commands in its entries, and knows nothing of clients or keys.
+//! Those belong to [`crate::raft_mode`], which drives consensus through these methods:
 //!
 //! - [`Raft::propose`] appends a command at the leader.
 //! - [`Raft::next_committed`] returns the entries to apply, in the order of the log.
@@ -46,8 +46,8 @@
 //!
 //! Safety depends on these rules alone. The rest of this module is policy:
 //!
-//! - `health`: a member works if it stores and applies entries. Only such members are promoted,
-//!   feed others, or count for a change of the voters.
+//! - `health`: a member counts as working if it stores and applies entries. Only working members
+//!   are promoted, feed observers, or count when the voters are changed.
 //! - `observers`: the number of voters is limited. The other members get committed entries through
 //!   a tree of followers and observers.
 //! - `autopilot`: decides who votes, who leads and who is removed. `placement` connects it to this
@@ -67,8 +67,9 @@
 //!
 //! - Term, commit index and applied index only grow; a node votes once in a term.
 //! - A committed entry is never removed. Asserted in `append`.
-//! - [`Effects::send_early`] releases only what promises nothing about this node's disk: entries of
-//!   a durable term, pre-votes, what a majority has, the durable position.
+//! - [`Effects::send_early`] sends before the sync, so it is used only for messages that promise
+//!   nothing unsynced: entries of a durable term, pre-votes, what a majority has stored, and the
+//!   durable position.
 //! - `durable` is the last entry in a synced frame (`persistence`): a follower acknowledges, and a
 //!   leader counts itself, only up to there.
 //!
@@ -150,7 +151,7 @@ use crate::time::{Time, Timers};
 
 type Effects = crate::protocol::Effects<Raft>;
 
-/// One member of the cluster.
+/// The Raft state machine of one member of the cluster.
 #[derive(Debug)]
 pub struct Raft {
     config: Config,
@@ -162,46 +163,51 @@ pub struct Raft {
     // Volatile state.
     commit_index: Index,
     last_applied: Index,
-    /// What is known of the state after the last applied entry.
+    /// The hash and size of the replicated state after the last applied entry.
     machine: Machine,
     checkpoints: StateHashCheckpoints,
     configurations: Configurations,
     role: RaftRole,
     unsaved: UnsavedRaftChanges,
-    /// Whether syncs run beside the node's steps.
+    /// Whether syncs run in the background, while the node goes on handling inputs.
     has_writer: bool,
     syncing: Option<RunningSync>,
-    /// What the last synced frame has.
+    /// The term, vote and commit index in the last synced frame of the write-ahead log.
     saved: HardState,
-    /// The last synced entry.
+    /// The index of the last entry that is synced to this node's disk.
     durable: Index,
-    /// The last committed entry that all members are known to have.
-    everywhere: Index,
-    /// The connected peers, and how long each may be silent when it leads.
+    /// The last committed entry that all members are known to have. Entries up to here may be
+    /// dropped from memory.
+    stored_by_all: Index,
+    /// The connected peers, each with the election timeout that applies while that peer leads.
     peers: BTreeMap<NodeId, Duration>,
     /// The acknowledgement that this node still owes the leader.
     acknowledgement: Option<PendingAppendAck>,
-    /// The highest round that was acknowledged in this term.
+    /// The highest heartbeat round that the leader has sent to this node in the current term.
     round: u64,
     timers: Timers<RaftTimer>,
     snapshots: SnapshotTracker,
     standing: Standing,
-    /// The space on the disk; and the term, first entry and size of what it had no space for.
+    /// The free space on this node's disk.
     free_space: FreeSpace,
-    lacked: (Term, Index, u64),
-    /// By the leader's last message: whether the cluster accepts writes, and its commit index.
+    /// The term, first index and size of the last entries that were rejected for lack of space.
+    rejected_entries: (Term, Index, u64),
+    /// Whether the cluster has disk space for writes, according to the leader's last message.
     leader_has_space: bool,
+    /// The commit index that the leader has last reported.
     leader_commit: Index,
-    /// The node is about to stop, and no vote has to move first: it won't become leader.
+    /// Whether this node is about to stop and need not wait for a vote to move to another member. A
+    /// retiring node does not campaign.
     is_retiring: bool,
     leader_heard_at: Time,
-    /// The last removed member that the other protocols were notified of.
+    /// The latest removed member that [`Self::take_removed`] has reported to the other protocols.
     last_removed_reported: Option<NodeId>,
     feeding: ObserverReplicationState,
     relay: HeartbeatRelay,
     health: HealthMonitor,
     placement: Placement,
-    /// The members that were found to lack entries that they had acknowledged, and when.
+    /// The members that had lost entries which they had acknowledged, each with the time at which
+    /// this node, as leader, found that out.
     fell_back: BTreeMap<NodeId, Time>,
 }
 
@@ -211,11 +217,12 @@ enum RaftRole {
     Follower {
         leader: Option<NodeId>,
     },
-    /// A former candidate still counts the `real` votes of its term: a slow disk may delay them.
+    /// A node that asks for pre-votes. If it was a candidate before, it keeps counting the
+    /// `real_votes` of that election, because a slow disk may delay a vote.
     PreCandidate {
         votes: BTreeSet<NodeId>,
-        real: Option<BTreeSet<NodeId>>,
-        /// The node leaves this attempt to a rival, and counts no more pre-votes.
+        real_votes: Option<BTreeSet<NodeId>>,
+        /// Whether this node has left the election to a rival, and so ignores further pre-votes.
         is_withdrawn: bool,
     },
     Candidate {
@@ -230,31 +237,33 @@ enum RaftRole {
 struct LeaderState {
     /// The first entry of this leader's term; reads wait until it is committed.
     first: Index,
-    /// For each other member.
+    /// The replication state of each other member.
     progress: BTreeMap<NodeId, FollowerProgress>,
     rounds: HeartbeatRounds,
     transfer: Option<LeaderTransfer>,
-    /// Whether to send all that was held back.
-    is_notice_due: bool,
-    /// Whether each member's state equals this node's, as last compared.
-    agreement: BTreeMap<NodeId, StateHashComparison>,
+    /// Whether the next flush sends the commit index and the entries that were held back to save
+    /// messages.
+    must_send_held_back: bool,
+    /// The result of the last comparison of each member's state hash with the leader's.
+    state_comparisons: BTreeMap<NodeId, StateHashComparison>,
     since: Time,
-    /// When the disks last had space for more keys.
-    had_space: Time,
+    /// When the disks of the leader and of a majority last had space for writes.
+    had_space_at: Time,
     disk: LeaderDiskLatency,
     feeders: ObserverFeederAssignment,
     steering: Steering,
-    /// Whether it has begun to hand over for its stop.
+    /// Whether this leader has begun a leadership transfer because it is about to stop.
     has_handed_over: bool,
-    /// Until then, it does not try again to hand over for a zone or a swap.
-    stays_until: Time,
+    /// The earliest time for the next transfer that the autopilot requests, as for the preferred
+    /// zone or to replace this voter.
+    next_transfer_at: Time,
 }
 
-/// Whether the node may still serve clients.
+/// Whether a node may still serve clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Standing {
     Good,
-    /// The node's state differs from that of the others: it serves nothing.
+    /// The node's state differs from that of the other members, so it serves no requests.
     Diverged,
     Removed,
 }
@@ -264,9 +273,10 @@ enum RaftTimer {
     /// No leader was heard for an election timeout.
     Election,
     Heartbeat,
-    /// What was held back must be sent: the commit index, and entries for slower members.
-    Notice,
-    /// Observers may be fed again.
+    /// The leader must send what it has held back: the commit index, and entries for slower
+    /// members.
+    HeldBack,
+    /// The minimum interval between two deliveries to observers has passed.
     Feed,
 }
 
@@ -294,7 +304,7 @@ impl Protocol for Raft {
             Input::AnnounceStop => self.announce_stop(effects),
             Input::Retire => self.on_retire(now, effects),
             Input::SnapshotReceived(none) => match none {},
-            // These concern clients, or other protocols.
+            // These inputs concern clients or other protocols.
             Input::Request { .. }
             | Input::Abandoned(_)
             | Input::SnapshotLacking(Kind::Causal)
@@ -317,11 +327,11 @@ impl Protocol for Raft {
     }
 
     fn flush(&mut self, now: Time, effects: &mut Effects) {
-        self.steer(now, effects);
+        self.run_autopilot(now, effects);
         self.retire_when_ready(now, effects);
         self.trim_log();
         if effects.saving != FlushSaveMode::Postponed {
-            self.let_disk_log_go(effects);
+            self.release_old_segments(effects);
         }
         self.begin_due_round();
         self.replicate(now, effects);
@@ -331,7 +341,7 @@ impl Protocol for Raft {
         let when = SendTiming::after_save(effects.saving);
         self.acknowledge(when, effects);
         self.advance_commit(now, effects, when);
-        self.time_feeder(now);
+        self.track_feeder_wait(now);
         self.plan_heartbeat(now);
         self.update_links(now, effects);
         self.report_zone(now, effects);
@@ -346,7 +356,7 @@ impl Protocol for Raft {
     }
 }
 
-/// When a message or an answer leaves: at once, or after this batch's records are synced.
+/// When a message or an answer is sent: at once, or after this batch's records are synced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SendTiming {
     Now,
@@ -354,14 +364,15 @@ pub(crate) enum SendTiming {
 }
 
 impl SendTiming {
-    /// For what relies on the durable position after a save. A blocking save moves that position
-    /// before its sync.
+    /// The timing for a message that reports the durable position after a save. A blocking save
+    /// advances that position before the sync happens, so the message must wait for the sync.
     pub(crate) fn after_save(saving: FlushSaveMode) -> Self {
         if saving == FlushSaveMode::Blocking { Self::AfterSync } else { Self::Now }
     }
 }
 
-/// The longest heartbeat interval while stopping voters wait: a vote takes a few heartbeats to move.
+/// The longest heartbeat interval while stopping voters wait for their votes to move to other
+/// members. A move takes a few heartbeats, so a long interval would delay the stop.
 const HURRIED_HEARTBEAT: Duration = Duration::from_millis(40);
 
 impl Raft {
@@ -373,7 +384,7 @@ impl Raft {
         if self.is_sole_voter() {
             self.campaign(now, effects);
         } else {
-            self.await_leader(now);
+            self.restart_election_timer(now);
         }
     }
 
@@ -382,19 +393,21 @@ impl Raft {
             match timer {
                 RaftTimer::Election => self.on_election_timeout(now, effects),
                 RaftTimer::Heartbeat => self.on_heartbeat_due(now, effects),
-                RaftTimer::Notice => self.send_held_back(),
-                RaftTimer::Feed => {} // Each batch ends with this work.
+                RaftTimer::HeldBack => self.send_held_back(),
+                RaftTimer::Feed => {} // The flush after this tick feeds the observers.
             }
         }
         if self.feeder_deadline().is_some_and(|deadline| deadline <= now) {
-            self.complain(now, self.feeder(), effects);
+            self.report_feeder_failure(now, self.feeder(), effects);
         }
     }
 
-    /// A member that does not lead sleeps, unless it has a commit index to save.
+    /// Sets the heartbeat timer. A member that does not lead needs the timer only to save its
+    /// commit index.
     fn plan_heartbeat(&mut self, now: Time) {
         if self.leads() || self.unsaved.commit_index < self.commit_index {
-            let is_hurried = matches!(&self.role, RaftRole::Leader(it) if it.steering.is_hurried);
+            let is_hurried =
+                matches!(&self.role, RaftRole::Leader(leader) if leader.steering.is_hurried);
             let interval = if is_hurried {
                 self.config.heartbeat_interval.min(HURRIED_HEARTBEAT)
             } else {
@@ -405,13 +418,13 @@ impl Raft {
     }
 
     fn on_heartbeat_due(&mut self, now: Time, effects: &mut Effects) {
-        self.lead_on(now, effects);
-        self.time_absences(now, effects);
+        self.on_leader_heartbeat(now, effects);
+        self.advance_absences(now, effects);
         self.review_placement();
-        self.steer(now, effects);
-        self.name_feeders(now, effects);
-        self.announce_everywhere(effects);
-        // The commit index is saved even if nothing else is, so that a restart finds it.
+        self.run_autopilot(now, effects);
+        self.assign_feeders(now, effects);
+        self.announce_stored_by_all(effects);
+        // Save the commit index even if nothing else has changed, so that a restart finds it.
         if self.unsaved.commit_index < self.commit_index {
             self.save_commit();
         }
@@ -422,7 +435,7 @@ impl Raft {
         self.peers.insert(node, hello.patience(self.config.election_timeout));
         self.snapshots.forget(node);
         self.health.on_peer_up(now, hello);
-        self.note_return(now, hello, effects);
+        self.record_link_up(now, hello, effects);
         self.feeding.on_new_link();
         if let RaftRole::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&node)
@@ -441,14 +454,15 @@ impl Raft {
         }
         self.feeding.forget(peer);
         self.health.on_peer_down(peer);
-        self.note_departure(now, peer);
+        self.record_link_down(now, peer);
         if self.feeder() == Some(peer) {
-            self.complain(now, Some(peer), effects);
+            self.report_feeder_failure(now, Some(peer), effects);
         }
         if matches!(self.role, RaftRole::Follower { leader: Some(leader) } if leader == peer) {
             self.role = RaftRole::Follower { leader: None };
-            // Its process has most likely ended. Nodes that still hear from it refuse pre-votes.
-            let soon = self.draw(self.config.heartbeat_interval);
+            // The leader's process has most likely ended, so campaign soon. If the leader is alive,
+            // the nodes that still hear from it refuse the pre-vote.
+            let soon = self.random_duration(self.config.heartbeat_interval);
             self.timers.set(RaftTimer::Election, now + soon);
         }
     }
@@ -467,7 +481,7 @@ impl Raft {
             Message::Append(append) => self.on_append(now, from, append, effects),
             Message::Appended(appended) => self.on_appended(now, from, appended, effects),
             Message::TimeoutNow { term } => self.on_timeout_now(now, from, term, effects),
-            Message::Everywhere(index) => self.everywhere = index,
+            Message::Everywhere(index) => self.stored_by_all = index,
             Message::FeedFrom(feeder) => self.on_feed_from(now, from, feeder, effects),
             Message::Hungry(after) => self.on_hungry(now, from, after, effects),
             Message::Relayed(relayed) => self.on_relayed(now, from, relayed, effects),

@@ -14,29 +14,31 @@ use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index};
 use crate::time::Time;
 
-/// How long a member's loss of entries is reported: the entries are soon back, but an operator must
-/// hear of it.
-const FELL_BACK_ALARM: Duration = Duration::from_secs(3_600);
+/// How long a leader reports that a member has lost acknowledged entries. The member soon has them
+/// again, but an operator must still learn of the loss.
+const FELL_BACK_REPORT_TIME: Duration = Duration::from_secs(3_600);
 
 impl Raft {
-    /// The members, by the latest configuration.
+    /// The latest configuration in the log, whether it is committed or not.
     pub fn configuration(&self) -> &Configuration {
         self.configurations.latest()
     }
 
-    /// The configuration at the start of the log, and the later ones with their entries.
+    /// The configuration at the start of the log and all later ones, each with the id of its entry.
     pub(crate) fn configuration_history(&self) -> Vec<(EntryId, RaftConfigMembers)> {
         let base = self.log.base();
         let later = self.configurations.between(base.index, self.log.last().index).into_iter();
-        let later = later
-            .filter_map(|(index, it)| Some((self.log.id_at(index)?, RaftConfigMembers::from(&it))));
+        let later = later.filter_map(|(index, members)| {
+            Some((self.log.id_at(index)?, RaftConfigMembers::from(&members)))
+        });
         [(base, RaftConfigMembers::from(self.configurations.at(base.index)))]
             .into_iter()
             .chain(later)
             .collect()
     }
 
-    /// The entry of that configuration; its term is 0 once it was dropped from the log.
+    /// The id of the entry with the latest configuration. The term is 0 if that entry is no longer
+    /// in the log.
     pub(crate) fn configuration_id(&self) -> EntryId {
         let index = self.configurations.latest_index();
         EntryId { term: self.term_of(index), index }
@@ -48,7 +50,8 @@ impl Raft {
         !before.voters().eq(self.configurations.at(index).voters())
     }
 
-    /// The leader, if it is known and connected, or this node itself.
+    /// The current leader, which may be this node. `None` if no leader is known, or if the
+    /// connection to it was lost.
     pub fn leader(&self) -> Option<NodeId> {
         match &self.role {
             RaftRole::Leader(_) => Some(self.config.node),
@@ -57,12 +60,12 @@ impl Raft {
         }
     }
 
-    /// Whether this node leads.
+    /// Whether this node is the leader.
     pub fn leads(&self) -> bool {
         matches!(self.role, RaftRole::Leader(_))
     }
 
-    /// The first entry of this node's leadership, if it leads.
+    /// The index of the first entry of this node's term as leader; `None` if it does not lead.
     pub fn leads_since(&self) -> Option<Index> {
         match &self.role {
             RaftRole::Leader(leader) => Some(leader.first),
@@ -72,7 +75,7 @@ impl Raft {
         }
     }
 
-    /// How long a follower has not heard from its leader.
+    /// The time since this node last heard from its leader; `None` unless it follows a leader.
     pub fn leader_silence(&self, now: Time) -> Option<Duration> {
         matches!(self.role, RaftRole::Follower { leader: Some(_) })
             .then(|| now.since(self.leader_heard_at))
@@ -83,12 +86,12 @@ impl Raft {
         self.term.0
     }
 
-    /// This node's vote in that term.
+    /// The candidate that this node has voted for in the current term.
     pub fn voted_for(&self) -> Option<NodeId> {
         self.voted_for
     }
 
-    /// The log without its dropped entries.
+    /// The part of the log that is still in memory.
     pub fn log(&self) -> &Log {
         &self.log
     }
@@ -98,21 +101,23 @@ impl Raft {
         self.commit_index.0
     }
 
-    /// The last applied entry.
+    /// The index of the last applied entry.
     pub fn applied_index(&self) -> u64 {
         self.last_applied.0
     }
 
-    /// The last entry that the newest snapshot on the disk covers.
+    /// The index of the last entry that the newest snapshot on the disk covers.
     pub fn snapshot_index(&self) -> u64 {
         self.snapshots.index.0
     }
 
-    /// The entries that a member lacks, as far as this leader knows.
+    /// The number of entries that `member` lacks, as far as this leader knows. `None` if this node
+    /// does not lead, or `member` is not another member.
     pub fn lag_of(&self, member: NodeId) -> Option<u64> {
         let RaftRole::Leader(leader) = &self.role else { return None };
         let progress = leader.progress.get(&member)?;
-        // An observer has gone on since its last poll, unless it has not answered two in a row.
+        // An observer that another member feeds reports its position only when polled. Assume that
+        // its lag has stayed the same, unless it has left a poll unanswered.
         if progress.pace == ReplicationPace::Fed
             && !progress.feed.is_silent
             && self.is_connected(member)
@@ -122,10 +127,10 @@ impl Raft {
         Some(self.log.last().index.0 - progress.match_index().0)
     }
 
-    /// Whether this node, as leader, has lately found that a member had lost entries that it had
-    /// acknowledged.
+    /// Whether this node, as leader, has found within the last hour that `member` had lost entries
+    /// which it had acknowledged.
     pub fn has_fallen_back(&self, now: Time, member: NodeId) -> bool {
-        self.fell_back.get(&member).is_some_and(|at| now.since(*at) < FELL_BACK_ALARM)
+        self.fell_back.get(&member).is_some_and(|at| now.since(*at) < FELL_BACK_REPORT_TIME)
     }
 
     /// The free space on this node's disk.
@@ -149,13 +154,13 @@ impl Raft {
         self.peers.contains_key(&peer)
     }
 
-    /// Whether this node has applied an entry with which it was a member.
+    /// Whether this node is a member in the configuration of its last applied entry.
     pub fn has_applied_as_member(&self) -> bool {
         let configuration = self.configurations.at(self.last_applied);
         self.last_applied > Index(0) && configuration.get(self.config.node).is_some()
     }
 
-    /// The former members, if there are new ones since the last call.
+    /// Returns all removed members if one has been removed since the last call, or else `None`.
     pub fn take_removed(&mut self) -> Option<BTreeSet<NodeId>> {
         let last = self.removed().last().copied();
         let is_new = last != self.last_removed_reported;
@@ -163,17 +168,17 @@ impl Raft {
         is_new.then(|| self.removed().iter().copied().collect())
     }
 
-    /// The former members.
+    /// The members whose removal is committed.
     pub fn removed(&self) -> &[NodeId] {
         self.configurations.at(self.commit_index).removed()
     }
 
-    /// Whether `node` was removed.
+    /// Whether the removal of `node` is committed.
     pub fn has_removed(&self, node: NodeId) -> bool {
         self.removed().contains(&node)
     }
 
-    /// The cluster's version, as far as it is committed.
+    /// The cluster version in the latest committed configuration.
     pub fn version(&self) -> u32 {
         self.configurations.at(self.commit_index).version()
     }
@@ -183,7 +188,7 @@ impl Raft {
         self.configurations.at(Index(self.applied_index())).version()
     }
 
-    /// Whether the cluster has gone on to a version that this node does not know.
+    /// Whether the cluster has been upgraded to a version that this node does not support.
     pub fn is_outdated(&self) -> bool {
         self.version() > PROTOCOL
     }
@@ -193,7 +198,7 @@ impl Raft {
         self.standing
     }
 
-    /// Whether this node is a member.
+    /// Whether this node is a member in the latest configuration.
     pub fn is_member(&self) -> bool {
         self.configuration().get(self.config.node).is_some()
     }
@@ -203,7 +208,7 @@ impl Raft {
         configuration.is_voter(self.config.node) && configuration.voters().count() == 1
     }
 
-    /// The role of a member, as far as this node knows.
+    /// The name of a member's role, such as `"leader"` or `"observer"`, as far as this node knows.
     pub fn role_of(&self, node: NodeId) -> &'static str {
         let is_self = node == self.config.node;
         match self.configuration().get(node) {
@@ -220,7 +225,8 @@ impl Raft {
         matches!(self.role, RaftRole::PreCandidate { .. } | RaftRole::Candidate { .. })
     }
 
-    /// Whether this node hears from a leader: then it is up to date, except for messages under way.
+    /// Whether this node leads or has recently heard from the leader. Such a node is normally up to
+    /// date, except for messages in flight.
     pub fn is_fresh(&self, now: Time) -> bool {
         let timeout = self.leader_timeout() + self.relay_timeout();
         self.leads() || self.leader_silence(now).is_some_and(|silence| silence < timeout)
@@ -229,7 +235,8 @@ impl Raft {
 
 impl From<&Configuration> for RaftConfigMembers {
     fn from(configuration: &Configuration) -> Self {
-        let members = configuration.members().map(|(id, it)| (it.name.clone(), id)).collect();
+        let members =
+            configuration.members().map(|(id, member)| (member.name.clone(), id)).collect();
         Self { members, voters: configuration.voters().collect() }
     }
 }

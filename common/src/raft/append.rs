@@ -14,16 +14,18 @@ use crate::time::Time;
 #[derive(Debug)]
 pub(super) struct PendingAppendAck {
     leader: NodeId,
-    /// The logs match up to here. That is acknowledged as it becomes durable.
+    /// The follower's log matches the leader's up to here. The entries are acknowledged as they
+    /// become durable.
     matched: Index,
-    /// The durable position that was last reported, or needs no report.
+    /// The durable position that the leader was last sent. Initially, the durable position when
+    /// this acknowledgement was created.
     reported: Index,
     /// The outcome of the leader's last message, if the logs did not match.
     conflict: Option<Match>,
-    /// Whether the leader waits for an answer however little is durable: to confirm reads, or to
-    /// hear of this node.
+    /// Whether to answer even if no more entries are durable, because the leader waits for the
+    /// answer: after a conflict, to confirm reads, or as a sign of life.
     is_urgent: bool,
-    /// Whether the leader had no entries to send.
+    /// Whether the leader's last message had no entries.
     is_idle: bool,
 }
 
@@ -47,17 +49,17 @@ impl Raft {
         self.become_follower(now, append.term, Some(from), effects);
         self.leader_heard_at = now;
         self.relay.leader = Some(from);
-        self.await_leader(now);
+        self.restart_election_timer(now);
         let Append { term, prev, entries, commit, round, has_room: has_space } = append;
         self.leader_has_space = has_space;
         self.leader_commit = commit;
         let count = entries.len();
-        let outcome = match self.take(prev, entries, has_space) {
+        let outcome = match self.accept_entries(prev, entries, has_space) {
             Ok(outcome) => outcome,
             Err(CommittedEntryConflict) => {
                 effects.observe(Event::Contradiction { from, index: prev.index.0 });
-                // The leader or this node was restored from an older copy, so this node's state is
-                // in doubt.
+                // The leader contradicts a committed entry, so either the leader or this node was
+                // restored from an older copy. This node's state can't be trusted.
                 self.on_diverged(now, prev.index, effects);
                 return;
             }
@@ -79,7 +81,8 @@ impl Raft {
         if count > 0 {
             self.set_feeder(now, None, effects);
         }
-        // The leader has all that a feeder has passed on, since that is committed.
+        // Entries from a feeder are committed, so the leader has them too, and they count as
+        // matched.
         let outcome = match outcome {
             Match::Up(index) if self.feeder().is_some() => Match::Up(index.max(self.commit_index)),
             Match::Up(_) | Match::Conflict { .. } => outcome,
@@ -91,8 +94,10 @@ impl Raft {
         }
     }
 
-    /// Appends the new entries. Existing ones stay, however late the message comes (R6).
-    pub(super) fn take(
+    /// Appends the entries that follow `prev`, and returns how far the log matches the sender's. An
+    /// existing entry is removed only if it conflicts with a new one, so a late message loses
+    /// nothing (R6). `has_space` says whether the cluster has disk space for writes.
+    pub(super) fn accept_entries(
         &mut self,
         prev: EntryId,
         entries: Vec<crate::raft::log::Entry>,
@@ -103,7 +108,8 @@ impl Raft {
         let mut at = prev.index;
         let mut entries = entries.into_iter();
         if at < base.index {
-            // Everything up to the base is committed, so the leader has the same.
+            // The entries up to the log's base are committed, so the sender's are the same. Skip
+            // them.
             let known = usize::try_from(base.index.0 - at.0).unwrap_or(usize::MAX);
             for _ in entries.by_ref().take(known) {}
             at = base.index;
@@ -120,21 +126,21 @@ impl Raft {
             }
             if !self.has_space_for(&entry, has_space) {
                 let rest = entries.map(|entry| cost(entry.bytes())).sum::<u64>();
-                self.lacked = (self.term, index, cost(entry.bytes()) + rest);
-                break; // It acknowledges the entries before.
+                self.rejected_entries = (self.term, index, cost(entry.bytes()) + rest);
+                break; // The entries before this one are still acknowledged.
             }
             if index <= self.log.last().index {
                 // "If an existing entry conflicts with a new one, delete the existing entry and
                 // all that follow it" (Figure 2).
-                self.cut(index)?;
+                self.truncate_log(index)?;
             }
-            self.take_entry(index, entry)?;
+            self.append_received(index, entry)?;
             at = index;
         }
         Ok(Match::Up(at.min(end).max(base.index.min(self.commit_index))))
     }
 
-    fn take_entry(
+    fn append_received(
         &mut self,
         index: Index,
         entry: crate::raft::log::Entry,
@@ -150,14 +156,14 @@ impl Raft {
         Ok(())
     }
 
-    fn cut(&mut self, from: Index) -> Result<(), CommittedEntryConflict> {
+    fn truncate_log(&mut self, from: Index) -> Result<(), CommittedEntryConflict> {
         if from <= self.commit_index {
             return Err(CommittedEntryConflict);
         }
         self.log.truncate(from);
         self.configurations.truncate(from);
         self.unsaved.log_from(from);
-        self.keep_only(from.previous());
+        self.limit_durable_to(from.previous());
         Ok(())
     }
 
@@ -178,12 +184,14 @@ impl Raft {
         }
     }
 
-    /// Prepares the answer to the leader. The last of several answers replaces the others, but a
-    /// match never moves back.
+    /// Prepares the acknowledgement that the next flush sends to the leader. It replaces an unsent
+    /// one, but keeps the higher match index.
     fn prepare_answer(&mut self, leader: NodeId, outcome: Match, is_urgent: bool, is_idle: bool) {
         let before = self.acknowledgement.take().filter(|before| before.leader == leader);
         let (matched, reported, was_urgent) = before
-            .map_or((Index(0), self.durable, false), |it| (it.matched, it.reported, it.is_urgent));
+            .map_or((Index(0), self.durable, false), |ack| {
+                (ack.matched, ack.reported, ack.is_urgent)
+            });
         let (matched, conflict) = match outcome {
             Match::Up(index) => (matched.max(index), None),
             Match::Conflict { .. } => (matched, Some(outcome)),
@@ -193,8 +201,8 @@ impl Raft {
             Some(PendingAppendAck { leader, matched, reported, conflict, is_urgent, is_idle });
     }
 
-    /// Reports to the leader how much of its log is durable here, if that has changed or it waits
-    /// for an answer.
+    /// Reports to the leader how much of its log is durable on this node, if more has become
+    /// durable or the leader waits for an answer.
     pub(super) fn acknowledge(&mut self, when: SendTiming, effects: &mut Effects) {
         let is_term_durable = self.is_term_durable();
         let Some(owed) = self.acknowledgement.as_mut().filter(|_| is_term_durable) else { return };
@@ -219,7 +227,7 @@ impl Raft {
         send(leader, Message::Appended(appended), when, effects);
     }
 
-    /// Answers at once: the leader of an earlier term only needs to learn the current term.
+    /// Answers the leader of an earlier term, which only needs to learn the current term.
     fn acknowledge_at_once(&self, leader: NodeId, round: u64, effects: &mut Effects) {
         let outcome = Match::Up(Index(0));
         let term = self.term;
@@ -234,6 +242,7 @@ impl Raft {
     }
 }
 
-/// A leader contradicts committed entries: either it or this node is broken. Nothing was changed.
+/// A message contradicts committed entries, so either its sender or this node is broken. No
+/// committed entry was changed.
 #[derive(Debug)]
 pub(super) struct CommittedEntryConflict;

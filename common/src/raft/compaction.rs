@@ -17,52 +17,56 @@ use crate::storage::snapshot::{Kind, is_due, is_passed};
 use crate::term::{EntryId, Index};
 use crate::time::Time;
 
-/// A snapshot that did not arrive is sent again after this many heartbeats. The pause doubles with
-/// each failure.
+/// After a failed transfer, a snapshot is sent again after this many heartbeats. The pause doubles
+/// with each failure.
 const RETRY_HEARTBEATS: u32 = 5;
 
-/// The longest pause, in heartbeats.
+/// The longest pause before a snapshot is sent again, in heartbeats.
 const RETRY_HEARTBEATS_MAX: u32 = 100;
 
-/// The pause is also at least this many times as long as the failed transfer: a full disk
-/// may stay full for long, and the link is needed for other things.
-const RETRY_SHARE: u32 = 8;
+/// The pause after a failed snapshot transfer is at least this many times the transfer's duration.
+/// The receiver's disk may stay full for long, and other traffic needs the link.
+const RETRY_DURATION_FACTOR: u32 = 8;
 
-/// Up to this many bytes of the log are written again, rather than take a snapshot, which may be
-/// large.
-const ANEW_BYTES_MAX: usize = 1024 * 1024;
+/// To release old log segments, up to this many bytes of entries are written again at the end of
+/// the log. That is cheaper than a snapshot, which may be large.
+const REWRITTEN_BYTES_MAX: usize = 1024 * 1024;
 
-/// The most entries that one batch drops from memory: it takes about a millisecond.
+/// The most entries that one batch drops from memory. Dropping so many takes about a millisecond.
 const TRIMMED_MAX: u64 = 8_192;
 
-/// So many voters reach the limit in bytes at different entries, each a tenth before the next.
-const STAGGERED: u64 = 4;
+/// Voters are divided into this many ranks, so that they take their snapshots at different times.
+/// Each rank counts the applied bytes a tenth higher than the rank below, and so reaches the limit
+/// earlier.
+const SNAPSHOT_RANKS: u64 = 4;
 
-/// About what a disk takes in a second. Each of those voters waits until the one before it has
-/// probably written its snapshot, but no longer than [`TURN_MAX`].
+/// An estimate of a disk's write rate. If a snapshot is due on all voters at once, each waits until
+/// the rank above has probably written its own, but at most [`RANK_DELAY_MAX`] per rank.
 const WRITTEN_BYTES_PER_SECOND: u64 = 128 * 1024 * 1024;
-const TURN_MAX: Duration = Duration::from_secs(15);
+const RANK_DELAY_MAX: Duration = Duration::from_secs(15);
 
-/// The snapshots on the disk, and those being sent.
+/// The state of this node's snapshots: the newest one on the disk, the one being written, and the
+/// transfers to other members.
 #[derive(Debug)]
 pub(super) struct SnapshotTracker {
     /// The last entry in the newest snapshot on the disk.
     pub(super) index: Index,
     /// The last entry in the snapshot that is being written.
     writing: Option<Index>,
-    /// The last applied entry when the last snapshot was written, or had failed.
+    /// The last applied entry at the time when the last attempt to write a snapshot ended.
     pub(super) finished_at: Index,
-    /// The log in memory is cut here, as soon as no member that is catching up needs more.
+    /// The log in memory may be dropped up to here, as soon as no member that is catching up needs
+    /// those entries.
     cut: Index,
     /// The approximate size of the last snapshot taken, in bytes.
     pub(super) bytes: u64,
-    /// Whether to take one before it is due.
+    /// Whether to take a snapshot even though none is due.
     is_wanted: bool,
-    /// Since when one is due, but waits for its turn.
+    /// Since when a snapshot has been due, but delayed so that other voters take theirs first.
     due_since: Option<Time>,
-    /// The commands and configurations applied since the last snapshot, in bytes.
+    /// The size of the commands and configurations that were applied since the last snapshot.
     pub(super) applied_bytes: u64,
-    /// The number of snapshots of causal mode written since the last one.
+    /// The number of snapshots that causal mode has written since Raft's last snapshot.
     passed: u32,
     sending: BTreeMap<NodeId, SnapshotTransfer>,
 }
@@ -70,9 +74,10 @@ pub(super) struct SnapshotTracker {
 /// The transfer of a snapshot to a member.
 #[derive(Debug, Clone, Copy)]
 enum SnapshotTransfer {
-    /// Under way since that time; the last pause is kept.
+    /// The transfer has been running since this time. The duration is the pause that preceded it.
     Since(Time, Duration),
-    /// Failed; it is sent again after this time. The pause is kept.
+    /// The transfer has failed, and is repeated after this time. The duration is the pause, which
+    /// doubles at the next failure.
     NotBefore(Time, Duration),
 }
 
@@ -94,7 +99,8 @@ impl SnapshotTracker {
         }
     }
 
-    /// A member has connected again: an earlier transfer to it is most likely lost.
+    /// Forgets the transfer to a member, because it has succeeded, or was most likely lost when the
+    /// member reconnected.
     pub(super) fn forget(&mut self, to: NodeId) {
         self.sending.remove(&to);
     }
@@ -103,15 +109,15 @@ impl SnapshotTracker {
         self.sending.retain(|node, _| members.get(*node).is_some());
     }
 
-    /// Whether the log in memory, which begins after `base`, continues the newest snapshot. If
-    /// not, a new one is taken.
-    pub(super) fn reach(&mut self, base: Index) -> bool {
+    /// Returns whether the newest snapshot covers all entries up to `base`, after which the log in
+    /// memory begins. If not, requests a new snapshot.
+    pub(super) fn ensure_covers(&mut self, base: Index) -> bool {
         self.is_wanted |= self.index < base && self.writing.is_none();
         self.index >= base
     }
 
-    /// Returns the task that sends the newest snapshot, unless one is under way or has just failed.
-    /// If that snapshot `is_old`, a new one is taken first.
+    /// Returns the task that sends the newest snapshot to `to`, unless a transfer is running or has
+    /// just failed. If the snapshot `is_old`, requests a new one instead and returns `None`.
     pub(super) fn begin_sending(
         &mut self,
         now: Time,
@@ -132,7 +138,7 @@ impl SnapshotTracker {
         Some(Task::SendSnapshot(to))
     }
 
-    /// A transfer has failed.
+    /// Schedules the next attempt after a transfer has failed.
     fn retry_later(&mut self, now: Time, to: NodeId, heartbeat: Duration) {
         let (took, last_pause) = match self.sending.get(&to) {
             Some(SnapshotTransfer::Since(begun, pause)) => (now.since(*begun), *pause),
@@ -141,14 +147,14 @@ impl SnapshotTracker {
         let first = heartbeat * RETRY_HEARTBEATS;
         let longest = heartbeat * RETRY_HEARTBEATS_MAX;
         let pause = (last_pause * 2).clamp(first, longest);
-        let not_before = now + pause.max(took * RETRY_SHARE);
+        let not_before = now + pause.max(took * RETRY_DURATION_FACTOR);
         self.sending.insert(to, SnapshotTransfer::NotBefore(not_before, pause));
     }
 }
 
 impl Raft {
-    /// Whether enough was applied since the last snapshot to take one now. Returns the last applied
-    /// entry, and the members there.
+    /// Begins a snapshot if one is due or needed. Returns the last applied entry and the
+    /// configuration at that entry, which the caller writes with the state.
     pub(crate) fn begin_snapshot(&mut self, now: Time) -> Option<(EntryId, Configuration)> {
         let index = self.last_applied;
         let every = self.config.snapshot_every;
@@ -158,13 +164,13 @@ impl Raft {
         let behind = index.0 - self.snapshots.index.0;
         let head_start = self.snapshots.applied_bytes / 10 * self.snapshot_rank();
         let applied = (self.snapshots.applied_bytes + head_start, self.config.keeping.log_bytes);
-        let is_state_shorter = self.is_state_shorter();
-        if is_state_shorter && behind == 0 {
+        let is_snapshot_smaller_than_lag = self.is_snapshot_smaller_than_lag();
+        if is_snapshot_smaller_than_lag && behind == 0 {
             self.release_log(0);
         }
         let is_due = is_due(self.machine.bytes, (behind, after), applied, self.free_space);
         let due_since = self.snapshots.due_since.take().unwrap_or(now);
-        let is_needed = behind > 0 && (self.snapshots.is_wanted || is_state_shorter);
+        let is_needed = behind > 0 && (self.snapshots.is_wanted || is_snapshot_smaller_than_lag);
         if !(is_due || is_needed) || self.snapshots.writing.is_some() {
             return None;
         }
@@ -180,24 +186,26 @@ impl Raft {
         Some((last, self.configurations.at(index).clone()))
     }
 
-    /// The higher it is, the earlier this node takes its snapshots.
+    /// This node's rank among the voters. The higher the rank, the earlier it takes its snapshots.
     fn snapshot_rank(&self) -> u64 {
-        let position = self.configuration().voters().position(|it| it == self.config.node);
-        position.unwrap_or(0) as u64 % STAGGERED
+        let position = self.configuration().voters().position(|voter| voter == self.config.node);
+        position.unwrap_or(0) as u64 % SNAPSHOT_RANKS
     }
 
-    /// A compaction shrinks the state, and so makes a snapshot due on all members at once.
+    /// How long a due snapshot waits for the voters of higher ranks. Compacting the history shrinks
+    /// the state, and so makes a snapshot due on all members at once.
     fn snapshot_delay(&self) -> Duration {
-        let ranks = STAGGERED.min(self.configuration().voters().count() as u64);
+        let ranks = SNAPSHOT_RANKS.min(self.configuration().voters().count() as u64);
         let earlier = ranks.saturating_sub(1 + self.snapshot_rank());
-        let turn = (self.machine.saved_bytes / WRITTEN_BYTES_PER_SECOND).min(TURN_MAX.as_secs());
+        let turn =
+            (self.machine.saved_bytes / WRITTEN_BYTES_PER_SECOND).min(RANK_DELAY_MAX.as_secs());
         Duration::from_secs(if self.free_space == FreeSpace::Free { earlier * turn } else { 0 })
     }
 
-    /// Whether a snapshot would be shorter than the log that a member with a full disk lacks. Such
-    /// a member may have free space for it; it gets one as soon as the log no longer goes back far
-    /// enough.
-    fn is_state_shorter(&self) -> bool {
+    /// Whether this node leads, and a snapshot would be smaller than the entries that a member with
+    /// a full disk lacks. That member may have space for the snapshot, and is sent it once the
+    /// leader has dropped those entries.
+    fn is_snapshot_smaller_than_lag(&self) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
         let bytes = self.machine.saved_bytes;
         let mut full = leader.progress.iter().filter(|(_, progress)| progress.free_space.is_full());
@@ -208,8 +216,8 @@ impl Raft {
         })
     }
 
-    /// There was no free space for the snapshot. The next one is of a later state, which may be
-    /// smaller.
+    /// Handles a snapshot that could not be written for lack of disk space. Requests another one,
+    /// because a later state may be smaller.
     pub(super) fn on_snapshot_lacking(&mut self) {
         self.snapshots.writing = None;
         self.snapshots.is_wanted = true;
@@ -220,57 +228,64 @@ impl Raft {
         self.snapshots.writing = None;
         self.snapshots.passed = 0;
         self.snapshots.finished_at = self.last_applied;
-        // A received snapshot may have replaced it meanwhile.
+        // A newer snapshot may have been received while this one was being written.
         if index > self.snapshots.index {
             self.snapshots.index = index;
             self.trace(effects, |_| RaftEvent::SaveSnapshot { index: index.0 });
             effects.task(Task::Release(Kind::Raft, index.0));
-            self.release_log(if self.is_state_shorter() { 0 } else { self.config.log_kept_bytes });
+            self.release_log(if self.is_snapshot_smaller_than_lag() {
+                0
+            } else {
+                self.config.log_kept_bytes
+            });
         }
     }
 
-    /// Drops entries that the snapshot on the disk covers, and keeps the last `bytes_kept` of them.
+    /// Drops the entries that the snapshot on the disk covers from memory, as far as the log
+    /// exceeds `bytes_kept`.
     fn release_log(&mut self, bytes_kept: usize) {
         self.snapshots.cut = self.log.base_after_release(self.snapshots.index, bytes_kept);
         self.cut_log(self.snapshots.cut);
     }
 
-    /// Drops the entries up to `index` that no member needs to catch up.
+    /// Drops the entries up to `index` from memory, except those that a member needs to catch up.
     fn cut_log(&mut self, index: Index) {
         if index > self.log.base().index {
-            self.log.release(self.retained_after().map_or(index, |it| it.min(index)), 0);
+            self.log
+                .release(self.retained_after().map_or(index, |retained| retained.min(index)), 0);
             self.configurations.compact(self.log.base().index);
         }
     }
 
-    /// Drops old entries from memory without a snapshot, which may wait until the log is as large
-    /// as the state. Entries that a member lacks stay on every node: any may be the next leader,
-    /// and then have no free space for a snapshot.
+    /// Drops old entries from memory between snapshots, since the next snapshot may be due only
+    /// when the log is as large as the state. Every node keeps the entries that some member lacks:
+    /// any node may become the leader, and may then have no disk space for a snapshot.
     pub(super) fn trim_log(&mut self) {
         let saved = self.unsaved.from.map_or(self.durable, Index::previous).min(self.durable);
-        let index = self.everywhere.min(saved).min(self.saved_commit()).min(self.last_applied);
+        let index = self.stored_by_all.min(saved).min(self.saved_commit()).min(self.last_applied);
         let limit = Index(self.log.base().index.0 + TRIMMED_MAX);
         self.cut_log(self.snapshots.cut.min(limit));
         self.log.release(index.min(limit), self.config.keeping.log_memory_bytes);
         self.configurations.compact(self.log.base().index);
     }
 
-    /// Announces to the members which entries all of them have, if the log is long enough to
-    /// matter.
-    pub(super) fn announce_everywhere(&mut self, effects: &mut Effects) {
+    /// At the leader: announces the last entry that all members have, so that they can drop it from
+    /// memory. Does nothing while the log is short.
+    pub(super) fn announce_stored_by_all(&mut self, effects: &mut Effects) {
         if let RaftRole::Leader(leader) = &self.role
             && self.log.bytes() > self.config.keeping.log_memory_bytes as u64 / 2
         {
             let awaited = leader.progress.iter().filter(|(member, _)| self.keeps_log_for(**member));
             let matched = awaited.map(|(_, progress)| progress.match_index());
-            self.everywhere = matched.fold(self.commit_index, Index::min);
-            // Relayed heartbeats inform the others.
-            let is_direct =
-                |it: &FollowerProgress| it.pace != ReplicationPace::Fed || !self.has_relay();
-            for (member, _) in leader.progress.iter().filter(|(_, it)| is_direct(it)) {
+            self.stored_by_all = matched.fold(self.commit_index, Index::min);
+            // Observers with a feeder learn the index from relayed heartbeats.
+            let is_direct = |progress: &FollowerProgress| {
+                progress.pace != ReplicationPace::Fed || !self.has_relay()
+            };
+            for (member, _) in leader.progress.iter().filter(|(_, progress)| is_direct(progress)) {
                 self.send_if_connected(
                     *member,
-                    Message::Everywhere(self.everywhere),
+                    Message::Everywhere(self.stored_by_all),
                     SendTiming::Now,
                     effects,
                 );
@@ -278,22 +293,22 @@ impl Raft {
         }
     }
 
-    /// A snapshot of causal mode is on the disk.
+    /// Counts a snapshot that causal mode has written.
     pub(super) fn on_causal_written(&mut self) {
         self.snapshots.passed += 1;
     }
 
-    /// Makes sure that Raft's entries after its own snapshot do not keep old segments of the log on
-    /// the disk while causal mode goes on. If they are short, they are written again at the end of
-    /// the log. This also works without a majority, when they can't be committed.
-    pub(super) fn let_disk_log_go(&mut self, effects: &mut Effects) {
+    /// Keeps Raft's entries from pinning old segments of the write-ahead log, which it shares with
+    /// causal mode. If few entries follow Raft's snapshot, they are written again at the end of the
+    /// log; this works even without a majority to commit them. Otherwise a snapshot is requested.
+    pub(super) fn release_old_segments(&mut self, effects: &mut Effects) {
         if !is_passed(self.snapshots.passed, self.free_space) || self.free_space.is_full() {
             return;
         }
         self.snapshots.passed = 0;
         let from = self.snapshots.index.next();
         let last = self.log.last().index;
-        let saved = self.log.slice(from, ANEW_BYTES_MAX);
+        let saved = self.log.slice(from, REWRITTEN_BYTES_MAX);
         let bytes = saved.iter().map(Entry::bytes).sum();
         let is_all = from.0 + saved.len() as u64 > last.0 && bytes <= effects.bytes_left();
         if !is_all {
@@ -303,9 +318,9 @@ impl Raft {
         }
     }
 
-    /// A snapshot has arrived, and is on the disk. "If existing log entry has same index and term
-    /// as snapshot's last included entry, retain log entries following it. Otherwise discard the
-    /// entire log" (Raft Figure 13). Returns whether the snapshot's state replaces the current one.
+    /// Installs a received snapshot that is already on the disk. Returns whether its state replaces
+    /// the current one. "If existing log entry has same index and term as snapshot's last included
+    /// entry, retain log entries following it. Otherwise discard the entire log" (Raft Figure 13).
     pub(crate) fn install(
         &mut self,
         now: Time,
@@ -314,10 +329,10 @@ impl Raft {
         effects: &mut Effects,
     ) -> bool {
         if last.index <= self.commit_index {
-            return false; // This node is further by now (R18).
+            return false; // This node has already committed all that the snapshot covers (R18).
         }
         if last.term > self.term {
-            // Its sender may now be in a later term than when it was leader here.
+            // The snapshot contains entries of a term that this node has not seen yet.
             self.become_follower(now, last.term, None, effects);
         }
         self.log.restart(last);
@@ -327,11 +342,12 @@ impl Raft {
                 self.configurations.append(Index(index), *later);
             }
         }
-        // New entries up to the snapshot's end are in the snapshot, which is on the disk. Later
-        // entries that were saved stay saved: they must never be missing.
+        // Unsaved entries that the snapshot covers need no saving, since the snapshot is on the
+        // disk. Later entries that were saved already still count as saved: they must never be
+        // missing.
         let end = self.log.last().index;
         self.unsaved.from = self.unsaved.from.map(|from| from.clamp(last.index.next(), end.next()));
-        self.keep_only(end);
+        self.limit_durable_to(end);
         self.durable = self.durable.max(last.index);
         self.checkpoints.clear();
         self.commit_index = last.index;
@@ -342,14 +358,16 @@ impl Raft {
         true
     }
 
-    /// The transfer of a snapshot has ended.
+    /// Handles the end of a snapshot transfer. `index` is the snapshot's last entry, or `None` if
+    /// the transfer has failed.
     pub(super) fn on_snapshot_sent(&mut self, now: Time, to: NodeId, index: Option<Index>) {
         match index {
             Some(_) => self.snapshots.forget(to),
             None => {
                 self.snapshots.retry_later(now, to, self.config.heartbeat_interval);
-                // The member may have free space only for a smaller one. The size of a
-                // snapshot that this process did not take is unknown.
+                // The member may have disk space only for a smaller snapshot. Take a new one if the
+                // state has shrunk, or if the old one's size is unknown because this process did
+                // not take it.
                 let old = self.snapshots.bytes;
                 let new = self.machine.saved_bytes;
                 self.snapshots.is_wanted |= old == 0 || new < old / 8 * 7;
@@ -373,8 +391,8 @@ mod tests {
     use crate::raft::tests::{append, recover, voters_up_to};
     use crate::term::Term;
 
-    /// D4: a disk without free space for a snapshot may stay full for long, and refuses it only at
-    /// its end.
+    /// D4: a member whose disk has no space for a snapshot refuses it only at the end of the
+    /// transfer, and the disk may stay full for long.
     #[test]
     fn a_snapshot_that_did_not_arrive_is_sent_again_ever_later() {
         let at = |seconds| Time(Duration::from_secs(seconds));

@@ -17,18 +17,20 @@ use crate::raft::configuration::placement::{
 use crate::sizes::ITEM_BYTES_MAX;
 use crate::term::Index;
 
-/// The most members of a cluster: voters, learners and observers. Version 1 allows fewer; see
-/// [`capacity`].
+/// The most members that a cluster can have, counting voters, learners and observers. Cluster
+/// version 1 allows fewer; see [`capacity`].
 pub const MEMBERS_MAX: usize = capacity::MEMBERS_MAX;
 
-/// The most voters. The leader exchanges messages with each for every write.
+/// The most voters that a cluster can have. The leader exchanges messages with each voter for every
+/// write.
 pub const SEATS_MAX: usize = 64;
 
-/// The most bytes of an id, and of a member, in postcard's encoding.
+/// The largest encoded size of a node id, in postcard's encoding.
 const ID_BYTES: usize = 10;
+/// The largest encoded size of a member with its id.
 const MEMBER_BYTES: usize = ID_BYTES + NAME_BYTES_MAX + 3 + size_of::<PublicKey>();
 
-// A configuration is an entry of the log, and a part of the first item of a snapshot.
+// A configuration must fit into a log entry, and into the first item of a snapshot.
 const _: () = assert!(
     (MEMBERS_MAX + 1) * (MEMBER_BYTES + PROFILE_BYTES + VOTING_BYTES) + REMOVED_MAX * ID_BYTES
         < ITEM_BYTES_MAX / 2
@@ -37,15 +39,17 @@ const _: () = assert!(
 /// A member, as recorded in the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The name that operators use. The address is not here: members send each other theirs at each
-    /// start, so it may change without a quorum.
+    /// The name that operators use. The member's address is not recorded: members send each other
+    /// their addresses at each start, so an address can change without a quorum.
     pub name: NodeName,
-    /// Whether it votes. If not, it gets the log, but does not count for majorities: it is a
-    /// learner while a seat is free for it (thesis §4.2.1), and else an observer.
+    /// Whether the member votes. A non-voter gets the log, but does not count for majorities. It is
+    /// a learner while the cluster has too few voters (thesis §4.2.1), and otherwise an observer.
     pub votes: bool,
-    /// Whether it stays an observer even if a seat is free. A voter with this mark is replaced.
+    /// Whether the member stays an observer even if the cluster has too few voters. If a voter has
+    /// this flag, the autopilot replaces it.
     pub is_observer: bool,
-    /// The key that it joined with. It sends the members later ones itself, like its address.
+    /// The public key that the member joined with. It sends later keys to the other members
+    /// directly.
     pub key: PublicKey,
 }
 
@@ -55,15 +59,16 @@ pub struct Member {
 #[serde(from = "EncodedRaftConfiguration", into = "EncodedRaftConfiguration")]
 pub struct Configuration {
     members: BTreeMap<NodeId, Member>,
-    /// Former members, the latest last. They can never come back: an id belongs to one data
-    /// directory.
+    /// The former members, in the order of their removal. A removed id can never rejoin, because an
+    /// id belongs to one data directory.
     removed: Vec<NodeId>,
     /// How many members should vote.
     seats: usize,
-    /// The version that all members know: nothing of a later one is written or sent.
+    /// The cluster version, which all members support. Nothing of a later version is written or
+    /// sent.
     version: u32,
     placement: VoterPlacement,
-    /// The members that vote. Each step needs them, and must not look through all observers.
+    /// A cache of the members that vote, so that a step need not search through all observers.
     voters: Vec<NodeId>,
 }
 
@@ -81,7 +86,8 @@ impl From<EncodedRaftConfiguration> for Configuration {
         EncodedRaftConfiguration { members, removed, seats, version }: EncodedRaftConfiguration,
     ) -> Self {
         let ConfigVersionAndPlacement(version, placement) = version;
-        Self { members, removed, seats, version, placement, voters: Vec::new() }.recounted()
+        Self { members, removed, seats, version, placement, voters: Vec::new() }
+            .with_voters_recomputed()
     }
 }
 
@@ -93,33 +99,36 @@ impl From<Configuration> for EncodedRaftConfiguration {
     }
 }
 
-/// A step from one configuration to the next.
+/// A change from one configuration to the next.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Adds a node as a learner.
     Add { node: NodeId, name: NodeName, key: PublicKey, is_observer: bool },
     /// Makes a learner a voter.
     Promote(NodeId),
-    /// Removes a member, or shuts out a node that was never one.
+    /// Removes a member, or bans a node that was never a member.
     Remove(NodeId),
     /// Makes a voter an observer.
     Demote(NodeId),
-    /// Sets the number of seats. The voters follow, one at a time.
+    /// Sets how many members should vote. The autopilot then promotes or demotes one at a time.
     Seats(usize),
     /// Raises the cluster's version.
     Version(u32),
 }
 
 impl Configuration {
-    /// The first configuration of a new cluster, with the most seats.
+    /// The first configuration of a new cluster: `node` is the only member, and up to [`SEATS_MAX`]
+    /// members should vote.
     pub fn alone(node: NodeId, name: NodeName, key: PublicKey) -> Self {
         let members =
             BTreeMap::from([(node, Member { name, votes: true, is_observer: false, key })]);
-        Self { members, seats: SEATS_MAX, version: PROTOCOL, ..Self::default() }.recounted()
+        Self { members, seats: SEATS_MAX, version: PROTOCOL, ..Self::default() }
+            .with_voters_recomputed()
     }
 
-    /// Recomputes `voters` from the members, and drops a swap that has ended.
-    fn recounted(mut self) -> Self {
+    /// Recomputes `voters` from the members. Also clears the `outgoing` voter once it has been
+    /// demoted, or the cluster no longer has too many voters.
+    fn with_voters_recomputed(mut self) -> Self {
         let voters = self.members().filter(|(_, member)| member.votes).map(|(node, _)| node);
         self.voters = voters.collect();
         let has_extra_voters = self.voters.len() > self.seats;
@@ -127,13 +136,14 @@ impl Configuration {
         self
     }
 
-    /// This configuration with so many seats.
+    /// Returns this configuration with `seats` as the number of members that should vote.
     #[must_use]
     pub fn with_seats(self, seats: usize) -> Self {
         Self { seats, ..self }
     }
 
-    /// This configuration at another version, as an earlier release would have made it.
+    /// Returns this configuration with another cluster version, as an earlier release would have
+    /// created it.
     #[must_use]
     pub fn with_version(self, version: u32) -> Self {
         Self { version, ..self }
@@ -149,19 +159,21 @@ impl Configuration {
         self.version
     }
 
-    /// Whether `node` is a member for which there is no seat.
+    /// Whether `node` is an observer: a non-voter that is not waiting for promotion, because the
+    /// cluster has enough voters or because the member is never promoted automatically.
     pub fn is_observer(&self, node: NodeId) -> bool {
         let is_left_out = self.is_permanent_observer(node) || self.voters.len() >= self.seats;
         self.get(node).is_some_and(|member| !member.votes && is_left_out)
     }
 
-    /// Whether a member gets no vote automatically, by its invitation or by its own declaration.
+    /// Whether `node` is a non-voter that is never promoted automatically, because its invitation
+    /// or its own `--observer` flag says so.
     pub(crate) fn is_permanent_observer(&self, node: NodeId) -> bool {
         let has_declared = self.profile_of(node).voting.is_observer;
-        self.get(node).is_some_and(|it| !it.votes && (it.is_observer || has_declared))
+        self.get(node).is_some_and(|member| !member.votes && (member.is_observer || has_declared))
     }
 
-    /// Whether `node` is a voter or an observer, and not on its way to a seat.
+    /// Whether `node` is a voter or an observer, as opposed to a learner that waits for promotion.
     pub fn is_voter_or_observer(&self, node: NodeId) -> bool {
         self.is_voter(node) || self.is_observer(node)
     }
@@ -172,16 +184,17 @@ impl Configuration {
         self.is_voter_or_observer(node)
     }
 
-    /// This cluster with only one of its members, which votes. All others count as removed, and
-    /// so do `more`.
+    /// Returns a configuration in which `node` is the only member, and votes. All other members and
+    /// the nodes in `more` count as removed. `None` if `node` is not a member.
     pub fn only(&self, node: NodeId, more: impl Iterator<Item = NodeId>) -> Option<Self> {
         let others = self.members.keys().copied().chain(more).filter(|other| *other != node);
-        let mut next =
-            others.fold(self.clone(), |it, other| it.after(&Change::Remove(other)).unwrap_or(it));
+        let mut next = others.fold(self.clone(), |members, other| {
+            members.after(&Change::Remove(other)).unwrap_or(members)
+        });
         let member = next.members.get_mut(&node)?;
         member.votes = true;
         member.is_observer = false;
-        Some(next.recounted())
+        Some(next.with_voters_recomputed())
     }
 
     /// The number of members.
@@ -189,7 +202,7 @@ impl Configuration {
         self.members.len()
     }
 
-    /// The most bytes that it takes in a message.
+    /// An upper bound on this configuration's encoded size, in bytes.
     pub fn bytes(&self) -> usize {
         MEMBER_BYTES * self.len() + ID_BYTES * (self.removed.len() + 1) + self.placement.bytes()
     }
@@ -199,29 +212,29 @@ impl Configuration {
         self.members.is_empty()
     }
 
-    /// A member.
+    /// The member with the id `node`.
     pub fn get(&self, node: NodeId) -> Option<&Member> {
         self.members.get(&node)
     }
 
-    /// All members.
+    /// All members, in the order of their ids.
     pub fn members(&self) -> impl Iterator<Item = (NodeId, &Member)> + Clone {
         self.members.iter().map(|(node, member)| (*node, member))
     }
 
-    /// The member with this name.
+    /// The id of the member with this name.
     pub fn named(&self, name: &NodeName) -> Option<NodeId> {
         self.members().find(|(_, member)| member.name == *name).map(|(node, _)| node)
     }
 
-    /// The voters.
+    /// The ids of the members that vote.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> {
         self.voters.iter().copied()
     }
 
-    /// The members that do not vote, but may get a vote automatically.
+    /// The spares: the non-voters that the autopilot may promote.
     pub(crate) fn spares(&self) -> impl Iterator<Item = NodeId> {
-        let non_voters = self.members().filter(|(_, it)| !it.votes).map(|(node, _)| node);
+        let non_voters = self.members().filter(|(_, member)| !member.votes).map(|(node, _)| node);
         non_voters.filter(|node| !self.is_permanent_observer(*node))
     }
 
@@ -245,13 +258,13 @@ impl Configuration {
         self.voters.len() / 2 + 1
     }
 
-    /// Whether `is_so` holds for a majority of the voters.
-    pub fn is_majority(&self, is_so: impl Fn(NodeId) -> bool) -> bool {
-        self.voters().filter(|voter| is_so(*voter)).count() >= self.majority()
+    /// Whether `predicate` holds for a majority of the voters.
+    pub fn is_majority(&self, predicate: impl Fn(NodeId) -> bool) -> bool {
+        self.voters().filter(|voter| predicate(*voter)).count() >= self.majority()
     }
 
-    /// The highest number that a majority of the voters has reached: the median if their count is
-    /// odd.
+    /// The highest number that a majority of the voters has reached, where `reached` gives each
+    /// voter's number. For an odd number of voters, this is the median.
     pub fn reached_by_majority(&self, reached: impl Fn(NodeId) -> u64) -> u64 {
         let mut numbers: Vec<u64> = self.voters().map(reached).collect();
         numbers.sort_unstable_by(|a, b| b.cmp(a));
@@ -283,22 +296,24 @@ impl Configuration {
                 member.is_observer = false;
             }
             Change::Demote(node) => {
-                let member = next.members.get_mut(node).filter(|it| it.votes)?;
+                let member = next.members.get_mut(node).filter(|member| member.votes)?;
                 member.votes = false;
                 member.is_observer = false;
             }
-            Change::Seats(seats) => next.seats = Some(*seats).filter(|it| *it != self.seats)?,
-            Change::Version(to) => next.version = Some(*to).filter(|it| *it > self.version)?,
+            Change::Seats(seats) => {
+                next.seats = Some(*seats).filter(|seats| *seats != self.seats)?
+            }
+            Change::Version(to) => next.version = Some(*to).filter(|to| *to > self.version)?,
             Change::Remove(node) if self.get(*node).is_none() && self.is_removed(*node) => {
                 return None;
             }
             Change::Remove(node) => next.remove(*node),
         }
-        Some(next.recounted())
+        Some(next.with_voters_recomputed())
     }
 
-    /// This configuration without these members. One entry may remove many, since no majority
-    /// changes.
+    /// Returns this configuration without the non-voters `nodes`. One entry may remove many of
+    /// them, since that changes no majority.
     pub(crate) fn without_non_voters(&self, nodes: &[NodeId]) -> Self {
         assert!(!nodes.iter().any(|node| self.is_voter(*node)), "voters leave one at a time");
         let mut next = self.clone();
@@ -323,19 +338,21 @@ impl Configuration {
         self.placement.profiles.get(&node).unwrap_or(&DEFAULT)
     }
 
-    /// This configuration with other profiles for some of its members.
+    /// Returns this configuration with the `changed` profiles of some members.
     pub(crate) fn with_profiles(&self, changed: BTreeMap<NodeId, Profile>) -> Self {
         let mut next = self.clone();
         for (node, profile) in &changed {
-            // Only a change marks a voter, so an operator can give an observer a vote.
+            // Mark a voter only when its `--observer` flag changes. Otherwise an operator could not
+            // give such an observer a vote.
             let is_observer = profile.voting.is_observer;
             if self.is_voter(*node) && is_observer != self.profile_of(*node).voting.is_observer {
-                next.members.entry(*node).and_modify(|it| it.is_observer = is_observer);
+                next.members.entry(*node).and_modify(|member| member.is_observer = is_observer);
             }
         }
         let profiles = &mut next.placement.profiles;
         profiles.extend(changed);
-        profiles.retain(|node, it| self.get(*node).is_some() && *it != Profile::default());
+        profiles
+            .retain(|node, profile| self.get(*node).is_some() && *profile != Profile::default());
         next
     }
 
@@ -362,33 +379,33 @@ impl Configuration {
         next
     }
 
-    /// The voter that a swap demotes next.
+    /// The voter to demote next, after its replacement has been promoted.
     pub(crate) fn outgoing(&self) -> Option<NodeId> {
         self.placement.outgoing
     }
 
     pub(crate) fn with_outgoing(mut self, voter: NodeId) -> Self {
         self.placement.outgoing = Some(voter);
-        self.recounted()
+        self.with_voters_recomputed()
     }
 }
 
 /// The configurations in the log. A node uses the latest one, committed or not (thesis §4.1), and
 /// returns to the previous one if that entry is removed.
 ///
-/// Invariant: there is at least one; they are in the order of their log positions.
+/// Invariant: there is at least one configuration, and they are in the order of their log indexes.
 #[derive(Debug, Clone)]
 pub struct Configurations {
     all: Vec<(Index, Configuration)>,
 }
 
 impl Configurations {
-    /// For a log that begins after `index`.
+    /// Starts with the `configuration` in use at `index`, for a log that begins after `index`.
     pub fn behind(index: Index, configuration: Configuration) -> Self {
         Self { all: vec![(index, configuration)] }
     }
 
-    /// The configuration in use.
+    /// The configuration in use, which is the last one in the log.
     pub fn latest(&self) -> &Configuration {
         &self.all[self.all.len() - 1].1
     }
@@ -404,14 +421,15 @@ impl Configurations {
         &before.unwrap_or(&self.all[0]).1
     }
 
-    /// The configurations after `from` and up to `to`.
+    /// The configurations after index `from` and up to index `to`, each with its index.
     pub fn between(&self, from: Index, to: Index) -> Vec<(Index, Configuration)> {
         let later = &self.all[self.all.partition_point(|(at, _)| *at <= from)..];
         later.iter().take_while(|(at, _)| *at <= to).cloned().collect()
     }
 
-    /// The member whose demotion has led to the voters and seats of `members`. `None` if another
-    /// change has, or if the log no longer has the configuration before that change.
+    /// The member whose demotion produced the voters of `members`. `None` if the last change of the
+    /// voters or of their target number was no demotion, or if the log no longer has the
+    /// configuration before that change.
     pub(crate) fn last_demoted(&self, members: &Configuration) -> Option<NodeId> {
         let is_same =
             |other: &&Configuration| other.voters == members.voters && other.seats == members.seats;
@@ -421,19 +439,20 @@ impl Configurations {
         before.voters().find(|voter| members.get(*voter).is_some_and(|member| !member.votes))
     }
 
-    /// A configuration was appended to the log.
+    /// Records a configuration that was appended to the log at `index`.
     pub fn append(&mut self, index: Index, configuration: Configuration) {
         assert!(index > self.latest_index(), "a log grows at its end");
         self.all.push((index, configuration));
     }
 
-    /// The log was cut from `index` on.
+    /// Forgets the configurations from `index` on, after the log was truncated there.
     pub fn truncate(&mut self, index: Index) {
         assert!(self.all[0].0 < index, "what a snapshot holds is never cut");
         self.all.retain(|(at, _)| *at < index);
     }
 
-    /// The log was dropped up to `index`.
+    /// Forgets the configurations that precede the one in use at `index`, after the log was dropped
+    /// up to there.
     pub fn compact(&mut self, index: Index) {
         let obsolete = self.all.partition_point(|(at, _)| *at <= index).saturating_sub(1);
         self.all.drain(..obsolete);
@@ -503,10 +522,11 @@ mod tests {
         let placed = placed.with_leader_zone(Some(&zone)).with_outgoing(NodeId(2));
         let voting = VotingSettings { is_observer: true, seat_after_ms: Some(u64::MAX) };
         let observing = placed.with_profiles([(NodeId(2), Profile { voting, ..profile })].into());
-        for it in [&plain, &placed, &observing] {
-            let bytes = postcard::to_stdvec(&(it, 7_u8)).expect("it has no unsized part");
-            assert!(bytes.len() <= it.bytes());
-            assert_eq!(postcard::from_bytes(&bytes), Ok((it.clone(), 7_u8)));
+        for configuration in [&plain, &placed, &observing] {
+            let bytes =
+                postcard::to_stdvec(&(configuration, 7_u8)).expect("it has no unsized part");
+            assert!(bytes.len() <= configuration.bytes());
+            assert_eq!(postcard::from_bytes(&bytes), Ok((configuration.clone(), 7_u8)));
         }
         let removal = Change::Remove(NodeId(2));
         assert_eq!(placed.with_leader_zone(None).after(&removal), plain.after(&removal));
@@ -526,7 +546,7 @@ mod tests {
     #[test]
     fn of_many_who_were_removed_the_first_are_forgotten() {
         let mut all = of(1);
-        // Later positions are smaller.
+        // The ids descend, so that the order of removal differs from the order of the ids.
         let ids = (1..=REMOVED_MAX as u64 + 1).rev().map(|n| NodeId(n + 1));
         for node in ids.clone() {
             let name = "n".parse().expect("a name");

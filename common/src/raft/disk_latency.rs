@@ -1,9 +1,9 @@
 //! Slow disks and links: how long members take to store entries.
 //!
 //! A leader commits without its own disk if enough followers have an entry (thesis §10.2.1), so a
-//! slow disk does not slow it at once. But then it needs one more follower, and its backlog grows.
-//! So it transfers leadership if a majority of other voters stays much faster. If all disks are
-//! slow, no such majority exists, and the leader stays.
+//! slow disk does not slow the leader at once. But the leader then needs one more follower, and its
+//! unsynced backlog grows. So it transfers leadership if a majority of other voters stays much
+//! faster. If all disks are slow, no such majority exists, and the leader stays.
 
 use std::time::Duration;
 
@@ -15,24 +15,28 @@ use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::{Time, millis};
 
-/// A disk that stores entries within this time is never a reason to hand over.
+/// A leader whose disk stores entries within this time never transfers leadership because of its
+/// speed.
 pub(super) const SLOW_TIME_MIN: Duration = Duration::from_millis(100);
 
-/// A slow disk must also take this many times as long as the majority, whose time includes the
-/// network.
+/// A leader's disk counts as slow only if it takes this many times as long as a majority of other
+/// voters, whose time includes the network.
 const SLOW_FACTOR: u32 = 4;
 
-/// A disk must stay slow for this many election timeouts: in one sync, or in as many in a row.
+/// A leader's disk must be slow for this many election timeouts before the leader hands over:
+/// either in one sync, or in total over at least this many slow syncs in a row.
 const SLOW_TIMEOUTS: u32 = 3;
 
-/// After an attempt that failed, the next one waits this many election timeouts: each stops writes.
+/// The pause between two attempts to transfer leadership, in election timeouts. Each attempt blocks
+/// writes, even if it fails.
 pub(super) const RETRY_TIMEOUTS: u32 = 10;
 
-/// An entry is not overdue before this time, however fast the last one was.
+/// The time that a member gets to store an entry, on top of twice its last latency, before the
+/// entry is overdue.
 const OVERDUE_MIN: Duration = Duration::from_secs(1);
 
-/// The time from sending an entry until a member has it on its disk, or from sending a round until
-/// its answer. One is timed at a time.
+/// Measures the time from sending an entry until a member has stored it, or from sending a
+/// heartbeat round until its answer. Only one measurement runs at a time.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct AckLatency<T = Index> {
     timed: Option<(T, Time)>,
@@ -44,14 +48,15 @@ impl<T: Copy + Ord> AckLatency<T> {
         self.timed.get_or_insert((sent, now));
     }
 
-    /// Returns the time if this ends a measurement.
+    /// Records that the member has acknowledged `reached`. Returns the measured time if that ends
+    /// the running measurement.
     pub(super) fn on_stored(&mut self, now: Time, reached: T) -> Option<Duration> {
         let (_, since) = self.timed.take_if(|(timed, _)| *timed <= reached)?;
         self.last = now.since(since);
         Some(self.last)
     }
 
-    /// How long the timed entry has been under way.
+    /// The duration of the running measurement so far; zero if none is running.
     fn pending(&self, now: Time) -> Duration {
         self.timed.map_or(Duration::ZERO, |(_, since)| now.since(since))
     }
@@ -66,14 +71,15 @@ impl<T: Copy + Ord> AckLatency<T> {
 #[derive(Debug, Default)]
 pub(super) struct LeaderDiskLatency {
     pub(super) delay: AckLatency,
-    /// The slow syncs in a row, and their total time.
+    /// The number of consecutive slow syncs, and their total duration.
     slow: (u32, Duration),
     not_before: Time,
 }
 
 impl Raft {
-    /// The leader's own disk has stored more.
-    pub(super) fn time_own_disk(&mut self, now: Time) {
+    /// At the leader: measures a finished sync, and counts it if it was slow compared to the other
+    /// voters.
+    pub(super) fn measure_own_disk(&mut self, now: Time) {
         let majority = self.fast_majority(now);
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let Some(took) = leader.disk.delay.on_stored(now, self.durable) else { return };
@@ -84,8 +90,9 @@ impl Raft {
         };
     }
 
-    /// Hands over if this leader's disk stays much slower than a majority's, or hangs.
-    pub(super) fn leave_slow_disk(&mut self, now: Time, effects: &mut Effects) {
+    /// Transfers leadership if this leader's disk hangs, or stays much slower than those of a
+    /// majority.
+    pub(super) fn transfer_if_disk_slow(&mut self, now: Time, effects: &mut Effects) {
         let Some((fastest, others)) = self.fast_majority(now) else { return };
         let timeout = self.config.election_timeout;
         let RaftRole::Leader(leader) = &mut self.role else { return };
@@ -103,31 +110,38 @@ impl Raft {
         }
     }
 
-    /// If other voters alone are a majority: the fastest, and the time that the majority takes.
+    /// Returns the fastest other voter, and the time that a majority needs to store an entry
+    /// without this leader. `None` if the other working voters with free space are no majority.
     fn fast_majority(&self, now: Time) -> Option<(NodeId, Duration)> {
         let RaftRole::Leader(leader) = &self.role else { return None };
         let voters = self.configuration();
         let mut delays: Vec<_> = (leader.progress.iter())
-            .filter(|(id, it)| voters.is_voter(**id) && it.free_space == FreeSpace::Free)
+            .filter(|(id, progress)| {
+                voters.is_voter(**id) && progress.free_space == FreeSpace::Free
+            })
             .filter(|(id, _)| self.is_working(now, **id))
-            .map(|(id, it)| (it.delay.at(now), *id))
+            .map(|(id, progress)| (progress.delay.at(now), *id))
             .collect();
         delays.sort_unstable();
         let (slowest, _) = delays.get(voters.majority() - 1)?;
         Some((delays[0].1, *slowest))
     }
 
-    /// Whether a member has owed an entry for much longer than it usually takes.
+    /// At the leader: whether `member` is taking much longer than last time to acknowledge an
+    /// entry.
     pub(crate) fn is_overdue(&self, now: Time, member: NodeId) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
-        let delay = leader.progress.get(&member).map(|it| it.delay).unwrap_or_default();
+        let delay = leader.progress.get(&member).map(|progress| progress.delay).unwrap_or_default();
         delay.pending(now) >= OVERDUE_MIN + delay.last * 2
     }
 
-    /// The longest time that one of these voters has last taken to store entries.
+    /// At the leader: the longest time that a voter of `members` took to store entries when last
+    /// measured, but at most [`HANG_TIME`].
     pub(crate) fn longest_delay(&self, members: &Configuration) -> Duration {
         let RaftRole::Leader(leader) = &self.role else { return Duration::ZERO };
-        let of = |voter| leader.progress.get(&voter).map_or(leader.disk.delay, |it| it.delay).last;
+        let of = |voter| {
+            leader.progress.get(&voter).map_or(leader.disk.delay, |progress| progress.delay).last
+        };
         members.voters().map(of).max().unwrap_or_default().min(HANG_TIME)
     }
 

@@ -21,8 +21,9 @@ use crate::raft::{Effects, LeaderState, Raft, RaftRole, RaftTimer, SendTiming, S
 use crate::term::{Ballot, EntryId, Index, Term};
 use crate::time::{Time, micros};
 
-/// A daemon has only seconds for its stop, however long its election timeout is. If votes have to
-/// move and nobody leads, as after a failed transfer, it must not wait for that timeout.
+/// The longest election timeout of a stopping node that waits for votes to move while nobody leads,
+/// as after a failed transfer. A daemon has only seconds to stop, however long its configured
+/// timeout is.
 const STOPPING_TIMEOUT_MAX: Duration = Duration::from_millis(400);
 
 impl Raft {
@@ -35,15 +36,16 @@ impl Raft {
         if let RaftRole::Follower { leader: Some(_) } = self.role {
             self.role = RaftRole::Follower { leader: None };
         }
-        if self.may_lead() && self.is_vote_durable() && !self.leaves_it_to_others(now) {
+        if self.may_lead() && self.is_vote_durable() && !self.postpones_campaign(now) {
             self.campaign(now, effects);
         } else {
-            self.complain(now, None, effects);
-            self.await_leader(now);
+            self.report_feeder_failure(now, None, effects);
+            self.restart_election_timer(now);
         }
     }
 
-    /// Learners can't lead, and a node that is about to stop should not begin to.
+    /// Whether this node may campaign: it must be a voter in good standing that supports the
+    /// cluster version, and must not be about to stop.
     pub(super) fn may_lead(&self) -> bool {
         self.configuration().is_voter(self.config.node)
             && self.standing == Standing::Good
@@ -51,17 +53,18 @@ impl Raft {
             && self.configuration().version() <= PROTOCOL
     }
 
-    /// Asks whether it could win an election, without changing anything (thesis §9.6).
+    /// Begins a pre-vote: asks the voters whether this node could win an election, without changing
+    /// any term (thesis §9.6).
     pub(super) fn campaign(&mut self, now: Time, effects: &mut Effects) {
         let votes = BTreeSet::from([self.config.node]);
-        let real = match &mut self.role {
+        let real_votes = match &mut self.role {
             RaftRole::Candidate { votes, .. } => Some(std::mem::take(votes)),
-            RaftRole::PreCandidate { real, .. } => real.take(),
+            RaftRole::PreCandidate { real_votes, .. } => real_votes.take(),
             RaftRole::Follower { .. } | RaftRole::Leader(_) => None,
         };
-        self.role = RaftRole::PreCandidate { votes, real, is_withdrawn: false };
+        self.role = RaftRole::PreCandidate { votes, real_votes, is_withdrawn: false };
         effects.observe(Event::BecomePreCandidate { term: self.term.0 });
-        self.await_leader(now);
+        self.restart_election_timer(now);
         if self.has_won() {
             self.become_candidate(now, Ballot::Real, effects);
         } else {
@@ -83,7 +86,7 @@ impl Raft {
         self.role = RaftRole::Candidate { votes, refusals: BTreeSet::new() };
         let last = self.log.last();
         effects.observe(Event::BecomeCandidate { term: self.term.0, last });
-        self.await_leader(now);
+        self.restart_election_timer(now);
         if self.has_won() {
             self.become_leader(now, effects);
             return;
@@ -123,7 +126,8 @@ impl Raft {
         if is_led && term >= self.term {
             return;
         }
-        // The election that this node takes part in is not over: its vote has not left yet.
+        // Ignore a pre-vote while this node's own term or vote is still being synced: the election
+        // that it takes part in is not over.
         if ballot == Ballot::Pre && !self.is_vote_durable() {
             return;
         }
@@ -146,7 +150,7 @@ impl Raft {
             self.role = RaftRole::Follower { leader: None };
             // "... or granting vote to candidate": only a granted vote restarts the timer (Figure
             // 2; R4).
-            self.await_leader(now);
+            self.restart_election_timer(now);
         }
         if granted && ballot == Ballot::Pre {
             self.defer_to(from, last);
@@ -156,9 +160,9 @@ impl Raft {
         send(from, Message::Vote { term, ballot, granted }, when, effects);
     }
 
-    /// Two pre-candidates whose requests cross would both win the pre-vote, and then split the real
-    /// one. On a slow link they mostly do cross. So the one with the older log, or else the higher
-    /// id, withdraws until its next timeout.
+    /// Withdraws this pre-candidate until its next timeout if `rival` has a newer log or a lower
+    /// id. Two pre-candidates whose requests cross would otherwise both win the pre-vote, and then
+    /// split the real vote. On a slow link, requests usually do cross.
     fn defer_to(&mut self, rival: NodeId, last: EntryId) {
         let is_preferred = last > self.log.last() || rival < self.config.node;
         if is_preferred && let RaftRole::PreCandidate { is_withdrawn, .. } = &mut self.role {
@@ -166,7 +170,7 @@ impl Raft {
         }
     }
 
-    /// Whether a leader is alive, as far as this node can tell.
+    /// Whether this node leads, or has heard from its leader within the election timeout.
     fn hears_leader(&self, now: Time) -> bool {
         match &self.role {
             RaftRole::Leader(_) => true,
@@ -199,7 +203,7 @@ impl Raft {
             return;
         }
         let next = Term(self.term.0 + 1);
-        if let RaftRole::PreCandidate { real: Some(votes), .. } = &mut self.role
+        if let RaftRole::PreCandidate { real_votes: Some(votes), .. } = &mut self.role
             && ballot != Ballot::Pre
             && term == self.term
             && granted
@@ -229,7 +233,7 @@ impl Raft {
                 refusals.insert(from);
                 self.retry_if_split(now);
             }
-            // An answer to an earlier request.
+            // A refused pre-vote, or an answer to an earlier request.
             RaftRole::PreCandidate { .. }
             | RaftRole::Candidate { .. }
             | RaftRole::Follower { .. }
@@ -237,14 +241,17 @@ impl Raft {
         }
     }
 
-    /// If so many have refused, or are disconnected, that this node can't win, as when two
-    /// candidates have asked at the same time, waiting is useless: the next attempt comes soon,
-    /// after a random pause (§5.2: "split votes").
+    /// Schedules the next election after a short random pause if this candidate can no longer win,
+    /// because too many voters have refused or are disconnected. That happens when two candidates
+    /// ask at the same time (§5.2: "split votes").
     fn retry_if_split(&mut self, now: Time) {
         let RaftRole::Candidate { refusals, .. } = &self.role else { return };
-        let is_there = |voter| voter == self.config.node || self.peers.contains_key(&voter);
-        if !self.configuration().is_majority(|it| is_there(it) && !refusals.contains(&it)) {
-            let soon = self.draw(self.config.heartbeat_interval * 2);
+        let is_reachable = |voter| voter == self.config.node || self.peers.contains_key(&voter);
+        if !self
+            .configuration()
+            .is_majority(|voter| is_reachable(voter) && !refusals.contains(&voter))
+        {
+            let soon = self.random_duration(self.config.heartbeat_interval * 2);
             self.timers.set(RaftTimer::Election, now + soon);
         }
     }
@@ -254,8 +261,8 @@ impl Raft {
         let last = self.log.last().index;
         let others = self.configuration().members().map(|(node, _)| node);
         let others = others.filter(|node| *node != self.config.node);
-        // The voters were heard recently, but not by this node as leader: it allows them a whole
-        // election timeout.
+        // The new leader has not heard from any member as leader yet. It allows the voters a whole
+        // election timeout to answer.
         let progress: BTreeMap<_, _> =
             others.map(|node| (node, FollowerProgress::new(now, last))).collect();
         self.role = RaftRole::Leader(Box::new(LeaderState {
@@ -263,15 +270,15 @@ impl Raft {
             progress,
             rounds: HeartbeatRounds::default(),
             transfer: None,
-            is_notice_due: false,
-            agreement: BTreeMap::new(),
+            must_send_held_back: false,
+            state_comparisons: BTreeMap::new(),
             since: now,
-            had_space: now,
+            had_space_at: now,
             disk: LeaderDiskLatency::default(),
             feeders: ObserverFeederAssignment::default(),
             steering: Steering::default(),
             has_handed_over: false,
-            stays_until: now,
+            next_transfer_at: now,
         }));
         self.timers.cancel(RaftTimer::Election);
         self.timers.set(RaftTimer::Heartbeat, now);
@@ -281,7 +288,8 @@ impl Raft {
         self.append(Entry { term: self.term, payload: Payload::Noop });
     }
 
-    /// A node that hears of a later term adopts it, and becomes a follower (Raft §5.1).
+    /// Makes this node a follower of `leader` in `term`. Adopting a later term clears the vote
+    /// (Raft §5.1).
     pub(super) fn become_follower(
         &mut self,
         now: Time,
@@ -304,7 +312,7 @@ impl Raft {
         self.role = RaftRole::Follower { leader };
         if was_leader_or_candidate {
             effects.observe(Event::StepDown { term: self.term.0 });
-            self.await_leader(now);
+            self.restart_election_timer(now);
         }
         if let Some(leader) = leader.filter(|_| is_new_leader) {
             effects.observe(Event::Follow { term: self.term.0, leader });
@@ -312,7 +320,8 @@ impl Raft {
         }
     }
 
-    /// The election timeout; longer if the leader has a longer heartbeat interval.
+    /// The election timeout that applies to the current leader. It is longer than the configured
+    /// one if the leader has a longer heartbeat interval.
     pub(super) fn leader_timeout(&self) -> Duration {
         let RaftRole::Follower { leader: Some(leader) } = &self.role else {
             return self.config.election_timeout;
@@ -321,22 +330,22 @@ impl Raft {
     }
 
     /// Restarts the election timer with a new random timeout (§5.2; R24).
-    pub(super) fn await_leader(&mut self, now: Time) {
+    pub(super) fn restart_election_timer(&mut self, now: Time) {
         let mut timeout = self.leader_timeout();
         if self.leader().is_none() && self.is_stop_waiting() {
             timeout = timeout.min(STOPPING_TIMEOUT_MAX);
         }
-        let after = self.relay_timeout() + timeout + self.draw(timeout / 2);
+        let after = self.relay_timeout() + timeout + self.random_duration(timeout / 2);
         self.timers.set(RaftTimer::Election, now + after);
     }
 
-    /// A random time up to `most`.
-    pub(super) fn draw(&mut self, most: Duration) -> Duration {
+    /// A random duration below `most`.
+    pub(super) fn random_duration(&mut self, most: Duration) -> Duration {
         let microseconds = micros(most).max(1);
         Duration::from_micros(self.rng.next_u64() % microseconds)
     }
 
-    /// Appends to the leader's own log.
+    /// Appends an entry to the log in memory, and marks it as unsaved.
     pub(super) fn append(&mut self, entry: Entry) -> Index {
         let index = self.log.append(entry);
         self.unsaved.log_from(index);

@@ -1,17 +1,17 @@
 //! Full disks: which nodes may still write what (D4).
 //!
-//! Each node reserves some space on its disk. It uses this for votes, and for the few entries
-//! without which there is no majority, such as a leader's first one. So a cluster with full disks
-//! can still elect a leader after a restart, and serve reads. Everything else waits:
+//! Each node reserves some space on its disk. It uses the reserve for votes, and for the few
+//! entries that a cluster needs to work at all, such as a leader's first entry. So a cluster with
+//! full disks can still elect a leader after a restart, and serve reads. Other entries wait:
 //!
 //! - A follower with a full disk says so in each answer, and gets only heartbeats.
-//! - A leader refuses writes if its own disk is full, or if no majority has space. It still accepts
-//!   requests that store nothing, as long as the reserve lasts: a client that has deleted enough
-//!   can continue. The last part of the reserve is for entries that expire leases and remembered
-//!   writes.
-//! - After a second, in which a snapshot may have made space, the leader transfers leadership to a
-//!   member with space that has all its entries. A member with a full disk lets the others campaign
-//!   first.
+//! - A leader refuses writes if its own disk is full, or if no majority has space. While the
+//!   reserve lasts, it still accepts requests that store no new data, so that a client can free
+//!   space by deleting. The last part of the reserve is for entries that expire leases and
+//!   remembered writes.
+//! - A leader with a full disk waits a second, in which a snapshot may free space. Then it
+//!   transfers leadership to a member that has space and all its entries. A member with a full disk
+//!   lets the others campaign first.
 
 use std::time::Duration;
 
@@ -27,21 +27,22 @@ use crate::storage::{FreeSpace, MAINTENANCE_BYTES};
 use crate::term::Index;
 use crate::time::Time;
 
-/// The most bytes of entries in a message. A longer entry is sent alone, and fits into a frame.
+/// The most bytes of entries in one message. A larger entry is sent alone, and still fits into a
+/// frame.
 pub(super) const APPEND_BYTES_MAX: usize = 512 * 1024;
 
-/// The most bytes of entries in a leader's message, which need not wait for the answer to the last.
-/// Nothing overtakes a message once it has begun to leave, and this takes a quarter of a second at
-/// 2 Mbit/s.
+/// The most bytes of entries in one of the leader's pipelined messages. The limit is low because no
+/// heartbeat can overtake a message that is being sent; this size takes a quarter of a second at 2
+/// Mbit/s.
 const STREAMED_BYTES_MAX: usize = 64 * 1024;
 
 const _: () = assert!(APPEND_BYTES_MAX < ENTRY_BYTES_MAX && ENTRY_BYTES_MAX < FRAME_BYTES_MAX);
 
-/// The most bytes that a frame of the log adds to an entry.
+/// An upper bound on the overhead of one frame of the write-ahead log.
 const FRAME_BYTES: usize = 128;
 
-/// How many election timeouts without a leader a member with a full disk waits for others to become
-/// leader.
+/// After losing its leader, a member with a full disk waits this many election timeouts before it
+/// campaigns, so that a member with space can win.
 const FULL_DISK_TIMEOUTS: u32 = 2;
 
 impl Raft {
@@ -54,60 +55,66 @@ impl Raft {
         }
     }
 
-    /// If this leader has had no space for a while, it hands over to a voter that has space, and
-    /// all its entries.
-    pub(super) fn leave_full_disk(&mut self, now: Time, effects: &mut Effects) {
+    /// Transfers leadership if this leader has been short of disk space for a while, and the best
+    /// successor has space and all entries.
+    pub(super) fn transfer_if_disk_full(&mut self, now: Time, effects: &mut Effects) {
         let RaftRole::Leader(leader) = &self.role else { return };
-        let is_new = now.since(leader.had_space) < SNAPSHOT_TIME;
+        let is_new = now.since(leader.had_space_at) < SNAPSHOT_TIME;
         if self.free_space == FreeSpace::Free || is_new || leader.transfer.is_some() {
             return;
         }
         let last = self.log.last().index;
         let is_better = |successor: &NodeId| {
             let progress = leader.progress.get(successor);
-            progress.is_some_and(|it| it.free_space == FreeSpace::Free && it.match_index() == last)
+            progress.is_some_and(|progress| {
+                progress.free_space == FreeSpace::Free && progress.match_index() == last
+            })
         };
         if let Some(successor) = self.best_successor(now).filter(is_better) {
-            // If that node does not take over, this one goes on serving reads.
+            // If the successor does not take over, this node stays leader and keeps serving reads.
             self.begin_transfer(now, Some(successor), effects);
         }
     }
 
-    /// Whether other members that can accept writes may be about to lead.
-    pub(super) fn leaves_it_to_others(&self, now: Time) -> bool {
+    /// Whether this node postpones its campaign because its disk is full, so that a member with
+    /// space can become leader.
+    pub(super) fn postpones_campaign(&self, now: Time) -> bool {
         let timeout = self.config.election_timeout * FULL_DISK_TIMEOUTS;
         self.free_space.is_full() && now.since(self.leader_heard_at) < timeout
     }
 
-    /// Whether the disks of this leader and of a majority have space for writes; if not, why.
+    /// Checks that the disks of this leader and of a majority have space for writes. The error says
+    /// whose disk is full. Always succeeds on a node that does not lead.
     pub fn check_disks(&self, now: Time) -> Result<(), String> {
         self.check_spaces(now, self.configuration(), |free_space| free_space == FreeSpace::Free)
     }
 
-    /// Whether any of these disks has only its reserve left.
+    /// Whether this node leads, and its own disk or the disks needed for a majority have only their
+    /// reserve left.
     pub fn is_any_full(&self, now: Time) -> bool {
         self.check_spaces(now, self.configuration(), |free_space| !free_space.is_full()).is_err()
     }
 
-    /// Whether an entry that stores nothing fits into the reserves of these disks, with `spare`
-    /// bytes left afterwards.
+    /// Whether an entry that stores no new data fits on the disks of this leader and of a majority,
+    /// if necessary into their reserves, with `spare` bytes left afterwards.
     pub fn has_reserve_for(&self, now: Time, entry_bytes: usize, spare: u64) -> bool {
         let bytes = cost(entry_bytes) + spare;
         self.check_spaces(now, self.configuration(), |free_space| free_space.takes(bytes)).is_ok()
     }
 
-    /// Whether this leader and a majority of `voters` have space to change the members or the
-    /// leader; if not, why.
+    /// Checks that this leader and a majority of `voters` have disk space for a change of the
+    /// members or of the leader. The error says whose disk is full.
     pub fn check_reserves(&self, now: Time, voters: &Configuration) -> Result<(), String> {
         self.check_spaces(now, voters, |free_space| {
             free_space.takes(cost(voters.bytes()) + MAINTENANCE_BYTES)
         })
     }
 
-    /// How long the disks have been full, if this node leads.
+    /// How long this leader or its majority has had no disk space for writes; zero if this node
+    /// does not lead.
     pub fn full_for(&self, now: Time) -> Duration {
         match &self.role {
-            RaftRole::Leader(leader) => now.since(leader.had_space),
+            RaftRole::Leader(leader) => now.since(leader.had_space_at),
             RaftRole::Follower { .. }
             | RaftRole::PreCandidate { .. }
             | RaftRole::Candidate { .. } => Duration::ZERO,
@@ -124,13 +131,15 @@ impl Raft {
         if !has_any(self.free_space) {
             return Err(format!("the disk of {}, the leader, is full", self.config.name));
         }
-        let is_full = |voter| leader.progress.get(&voter).is_some_and(|it| !has_any(it.free_space));
+        let is_full = |voter| {
+            leader.progress.get(&voter).is_some_and(|progress| !has_any(progress.free_space))
+        };
         if !voters.voters().any(is_full) || self.is_yet_to_hear(now) {
             return Ok(());
         }
-        let is_there = |voter| self.is_heard(now, voter);
-        let has_space = |voter| is_there(voter) && !is_full(voter);
-        if voters.is_majority(has_space) || !voters.is_majority(is_there) {
+        let is_reachable = |voter| self.is_heard(now, voter);
+        let has_space = |voter| is_reachable(voter) && !is_full(voter);
+        if voters.is_majority(has_space) || !voters.is_majority(is_reachable) {
             return Ok(());
         }
         let names = voters.members().filter(|(voter, _)| is_full(*voter));
@@ -138,7 +147,8 @@ impl Raft {
         Err(format!("no majority can store writes: disk full on {}", names.join(", ")))
     }
 
-    /// Whether the members' disks have space for writes, as far as this node knows; if not, why.
+    /// Checks that the cluster has disk space for writes. A follower relies on the leader's last
+    /// message.
     pub(crate) fn has_space_for_writes(&self, now: Time) -> Result<(), String> {
         if self.leads() || self.leader().is_none() || self.leader_has_space {
             return self.check_disks(now);
@@ -151,14 +161,16 @@ impl Raft {
         self.free_space.is_full() && !self.leads() && self.last_applied < self.leader_commit
     }
 
-    /// The size of the leader's last entries that had no space. The leader would send them again as
-    /// soon as the disk has a little space.
+    /// The size of the leader's entries that this node last rejected for lack of disk space, or 0
+    /// if its log or term has changed since. The leader would send them again as soon as the disk
+    /// has a little space.
     pub(crate) fn lacked_bytes(&self) -> u64 {
-        let (term, index, bytes) = self.lacked;
+        let (term, index, bytes) = self.rejected_entries;
         if term == self.term && index == self.log.last().index.next() { bytes } else { 0 }
     }
 
-    /// Whether there is space for an entry of the leader.
+    /// Whether this node has disk space for a received entry; if so, charges the entry to the
+    /// reserve. A full disk uses its reserve only if the cluster has no majority with space.
     pub(super) fn has_space_for(&mut self, entry: &Entry, cluster_has_space: bool) -> bool {
         let bytes = cost(entry.bytes());
         let is_taken =
@@ -170,13 +182,13 @@ impl Raft {
     }
 }
 
-/// How much of the reserve an entry of so many bytes takes: it may need its own frame.
+/// How much of the reserve an entry of `bytes` uses, assuming that it needs a frame of its own.
 pub(super) fn cost(bytes: usize) -> u64 {
     (bytes + FRAME_BYTES) as u64
 }
 
-/// The entries that a member is sent next: none if its disk is full, unless the cluster needs it
-/// for a majority.
+/// The entries to send to a member next. A member with a full disk gets none, unless the cluster
+/// needs that member for a majority and the entries fit into its reserve.
 pub(super) fn entries_for(
     progress: &FollowerProgress,
     log: &Log,

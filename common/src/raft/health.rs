@@ -1,19 +1,19 @@
-//! Which members work. A connection proves nothing: a member can answer heartbeats for ever
-//! without storing an entry.
+//! Determines which members work. A connection does not prove that: a member can answer heartbeats
+//! forever without storing an entry.
 //!
 //! 1. Each node measures its own progress (`catch_up`), and reports it to its peers
-//!    (`report_exchange`). Probes, guards, promotion and the choice of feeders all call
-//!    [`Raft::progress_of`].
+//!    (`report_exchange`). Readiness probes, safety checks of membership changes, promotion and the
+//!    choice of feeders all use [`Raft::progress_of`].
 //! 2. A leader also reports what keeps it from committing writes.
-//! 3. If it reaches no majority that can store them, a voter that does reach one volunteers, and
-//!    gets the leadership. The leader does not just step down: it still serves reads, and a hung
-//!    disk can't store a vote for a successor.
+//! 3. If the leader reaches no majority that can store writes, a voter that does reach one
+//!    volunteers, and gets the leadership. The leader does not simply step down, because it still
+//!    serves reads, and a hung disk can't store a vote for a successor.
 //! 4. The disk of an idle member may hang unnoticed. So before a majority comes to depend on a
 //!    member, the leader appends an empty entry, and waits until the member has stored it.
 //! 5. A node also reports its `impairments`: a slow disk, and missing links.
 //!
-//! Reports concern one link and are never stored. So they go to every peer that supports version 3,
-//! and protect a rolling upgrade before it is finalized. None of this affects safety.
+//! Reports are never stored. So they go to every peer that supports cluster version 3, and protect
+//! a rolling upgrade even before it is finalized. None of this affects safety.
 
 mod catch_up;
 mod impairments;
@@ -39,14 +39,16 @@ use crate::storage::FreeSpace;
 use crate::term::{EntryId, Index};
 use crate::time::Time;
 
-/// The first version with reports, and with the other messages for members that lag.
+/// The first cluster version with health reports, and with the other messages about members that
+/// lag.
 const VERSION: u32 = 3;
 
-/// How often the state is checked while time alone can change it.
+/// How often this node's health is reviewed while it can change without any input, as during a
+/// sync.
 const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 
-/// After an election or a start, sound members have caught up within this time.
-const SETTLING: Duration = Duration::from_secs(1);
+/// After an election or a start, healthy members catch up within this time.
+const SETTLING_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct HealthMonitor {
@@ -55,15 +57,16 @@ pub(super) struct HealthMonitor {
     reviewed: Time,
     /// Since when this node has known a leader.
     led_since: Option<Time>,
-    /// Since when it has been leading without a majority that has caught up.
-    short_since: Option<Time>,
+    /// Since when this node has been leading without a majority that has caught up.
+    no_majority_since: Option<Time>,
     is_over_quota: bool,
-    /// Whether raft mode is busy with committed entries. That is progress, however long it takes.
+    /// Whether raft mode is still applying committed entries. That counts as progress, however long
+    /// it takes.
     is_applying: bool,
     blocker: Option<WriteStallCause>,
     impairments: Impairments,
-    /// The configuration for which the missing links were listed, and whether this node led then,
-    /// unless links have changed since.
+    /// The configuration for which the missing links were last listed, and whether this node led
+    /// then. `None` if the links have changed since, so that the list must be rebuilt.
     links_listed_for: Option<(EntryId, bool)>,
 }
 
@@ -80,7 +83,8 @@ impl HealthMonitor {
         self.on_links_changed();
     }
 
-    /// This node's links have changed, or what it knows of the leader's.
+    /// Invalidates the list of missing links, because this node's links or its knowledge of the
+    /// leader's links have changed.
     pub(super) fn on_links_changed(&mut self) {
         self.links_listed_for = None;
     }
@@ -111,9 +115,10 @@ impl Raft {
         self.health.gauge.has_caught_up()
     }
 
-    /// Whether this node has only just met its leader, and has not caught up yet.
+    /// Whether this node has not caught up yet, but has had no time to: it knows no leader, or has
+    /// known one only briefly.
     pub(crate) fn is_settling(&self) -> bool {
-        let is_recent = |since| self.health.reviewed.since(since) < SETTLING;
+        let is_recent = |since| self.health.reviewed.since(since) < SETTLING_TIME;
         !self.has_caught_up() && self.health.led_since.is_none_or(is_recent)
     }
 
@@ -122,8 +127,8 @@ impl Raft {
         self.health.gauge.may_lag(now) || self.free_space.is_full()
     }
 
-    /// Whether this node had no leader for a while, up to its last batch. If it has one now, it
-    /// can't yet tell what it has missed.
+    /// Whether this node had been without a leader for more than a moment at the end of its last
+    /// batch. Even if it has a leader now, it can't yet tell what it has missed.
     pub(crate) fn was_leaderless(&self, now: Time) -> bool {
         self.health.gauge.was_leaderless(now)
     }
@@ -137,7 +142,7 @@ impl Raft {
         self.health.gauge.lacking()
     }
 
-    /// What keeps the leader from committing writes, by its own report.
+    /// The reason why the leader can't commit writes, according to the leader's own report.
     pub(crate) fn write_blocker(&self) -> Option<WriteStallCause> {
         self.report_of(self.leader()?).obstacle
     }
@@ -158,7 +163,8 @@ impl Raft {
         }
     }
 
-    /// For a message that leaves nothing in the log, and so need not wait for the finalization.
+    /// Sends a message if the peer supports `version`, even if the cluster's upgrade to that
+    /// version is not finalized. Only for messages that leave nothing in the log.
     pub(super) fn send_on_link(
         &self,
         version: u32,
@@ -171,7 +177,7 @@ impl Raft {
         }
     }
 
-    /// Whether this node would refuse writes for its quota. That matters only while it leads.
+    /// Records whether this node's quota is used up. Only a leader reports that to its peers.
     pub(crate) fn note_quota(&mut self, is_used_up: bool) {
         self.health.is_over_quota = is_used_up;
     }
@@ -181,7 +187,7 @@ impl Raft {
         self.is_heard(now, member) && self.progress_of(member) != MemberProgress::Stalled
     }
 
-    /// Whether a member is connected, and its disk takes new writes.
+    /// Whether a member is connected, is not stalled, and has disk space for new writes.
     pub(crate) fn can_store(&self, member: NodeId) -> bool {
         let report = self.report_of(member);
         report.progress < MemberProgress::Stalled && !report.is_disk_full
@@ -189,7 +195,8 @@ impl Raft {
 
     fn report_of(&self, member: NodeId) -> HealthReport {
         if member == self.config.node {
-            // No leader promotes a member that has not caught up.
+            // A node that must not be promoted reports that it is catching up, because no leader
+            // promotes such a member.
             let least = if self.avoids_promotion() {
                 MemberProgress::CatchingUp
             } else {
@@ -212,7 +219,8 @@ impl Raft {
     /// Measures and reports this node's progress, at the end of each batch.
     pub(super) fn review_health(&mut self, now: Time, effects: &mut Effects) {
         let led_in = self.leader().map(|_| self.term);
-        // Unless they take long, raft mode applies all committed entries within the same step.
+        // Raft mode normally applies all committed entries within the same step, so they count as
+        // applied unless it has said that it is still busy.
         let committed = self.commit_index;
         let applied = if self.health.is_applying { self.last_applied } else { committed };
         if self.health.is_applying {
@@ -244,7 +252,7 @@ impl Raft {
         let members = self.configuration().len();
         let expired = self.health.exchange.expire(now, members);
         for member in expired.into_iter().chain([self.config.node]) {
-            self.note_state(now, member);
+            self.record_health(now, member);
         }
         self.review_impairments(now);
         let peers = self.health.exchange.due(now, own, &self.health.impairments, members);
@@ -267,15 +275,16 @@ impl Raft {
 
     fn find_write_blocker(&mut self, now: Time) -> Option<WriteStallCause> {
         let stores = |voter| self.is_heard(now, voter) && self.can_store(voter);
-        let is_level = |voter| stores(voter) && self.progress_of(voter) == MemberProgress::CaughtUp;
-        let is_short = self.leads() && !self.configuration().is_majority(is_level);
-        let since = is_short.then(|| self.health.short_since.unwrap_or(now));
-        let blocker = match since.filter(|since| now.since(*since) >= SETTLING) {
+        let is_caught_up =
+            |voter| stores(voter) && self.progress_of(voter) == MemberProgress::CaughtUp;
+        let lacks_majority = self.leads() && !self.configuration().is_majority(is_caught_up);
+        let since = lacks_majority.then(|| self.health.no_majority_since.unwrap_or(now));
+        let blocker = match since.filter(|since| now.since(*since) >= SETTLING_TIME) {
             Some(_) if self.configuration().is_majority(stores) => Some(WriteStallCause::CatchUp),
             Some(_) => Some(WriteStallCause::NoMajority),
             None => (self.leads() && self.health.is_over_quota).then_some(WriteStallCause::Quota),
         };
-        self.health.short_since = since;
+        self.health.no_majority_since = since;
         blocker
     }
 
@@ -288,7 +297,7 @@ impl Raft {
         effects: &mut Effects,
     ) {
         self.health.exchange.on_report(now, from, report, impairments);
-        self.note_state(now, from);
+        self.record_health(now, from);
         self.review_placement();
         if self.leader() == Some(from)
             && report.obstacle == Some(WriteStallCause::NoMajority)
@@ -315,7 +324,8 @@ impl Raft {
         }
     }
 
-    /// Appends an empty entry, to see who stores it. The caller has checked that this node leads.
+    /// Appends an empty entry, to test which members can store it. The caller has checked that this
+    /// node leads.
     pub(crate) fn append_trial(&mut self, effects: &mut Effects) -> Index {
         let entry = Entry { term: self.term, payload: Payload::Noop };
         self.free_space.take(cost(entry.bytes()));

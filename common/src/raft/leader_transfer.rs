@@ -11,7 +11,8 @@ use crate::storage::FreeSpace;
 use crate::term::{Ballot, Index, Term};
 use crate::time::Time;
 
-/// A transfer also waits for the target's disk: for the last entries, and then for its own vote.
+/// A transfer's deadline is extended by this many times the target's storage latency. The target
+/// must sync the last entries, and then its own vote.
 const DELAYS_MAX: u32 = 3;
 
 /// A transfer that is under way.
@@ -25,8 +26,9 @@ pub(super) struct LeaderTransfer {
 }
 
 impl Raft {
-    /// Hands over to `target`, or to a fast member with the most complete log, unless a transfer is
-    /// already under way. Returns the target; `None` if no voter that could lead was heard.
+    /// Begins to transfer leadership to `target`, or to the best successor if `target` is `None`.
+    /// If a transfer is already running, it continues instead. Returns the target of the transfer,
+    /// or `None` if this leader has not heard from a suitable voter.
     pub(crate) fn begin_transfer(
         &mut self,
         now: Time,
@@ -50,7 +52,8 @@ impl Raft {
         Some(target)
     }
 
-    /// Begins a transfer that can wait. Attempts are rare, since one that fails stops writes.
+    /// Begins a transfer that is not urgent, unless one was attempted recently. Attempts are
+    /// limited because even a failed one blocks writes for a while.
     pub(super) fn try_transfer(
         &mut self,
         now: Time,
@@ -58,14 +61,14 @@ impl Raft {
         effects: &mut Effects,
     ) {
         if let RaftRole::Leader(leader) = &mut self.role
-            && now >= leader.stays_until
+            && now >= leader.next_transfer_at
         {
-            leader.stays_until = now + self.config.election_timeout * RETRY_TIMEOUTS;
+            leader.next_transfer_at = now + self.config.election_timeout * RETRY_TIMEOUTS;
             self.begin_transfer(now, target, effects);
         }
     }
 
-    /// Whether leadership is being handed over.
+    /// Whether this node is the leader and is transferring its leadership.
     pub fn is_transferring(&self) -> bool {
         matches!(&self.role, RaftRole::Leader(leader) if leader.transfer.is_some())
     }
@@ -83,16 +86,25 @@ impl Raft {
         let unlinked = self.unlinked_members(self.configuration());
         heard.max_by_key(|voter| {
             let progress = leader.progress.get(voter);
-            // Its own vote has to be synced before it can win, and it must catch up first.
-            let is_fast = |it: &FollowerProgress| {
-                it.delay.at(now) < SLOW_TIME_MIN && it.match_index() >= self.commit_index
+            // Prefer a voter with a fast disk that has caught up: it must store all entries and
+            // then its own vote before it can win.
+            let is_fast = |progress: &FollowerProgress| {
+                progress.delay.at(now) < SLOW_TIME_MIN
+                    && progress.match_index() >= self.commit_index
             };
             let is_preferred = self.configuration().is_in_leader_zone(*voter);
             let is_reliable = !self.is_unreliable(now, *voter);
             let is_linked = !unlinked.contains(voter);
-            progress.map(|it| {
-                let has_space = it.free_space == FreeSpace::Free;
-                (has_space, is_linked, is_fast(it), is_reliable, is_preferred, it.match_index())
+            progress.map(|progress| {
+                let has_space = progress.free_space == FreeSpace::Free;
+                (
+                    has_space,
+                    is_linked,
+                    is_fast(progress),
+                    is_reliable,
+                    is_preferred,
+                    progress.match_index(),
+                )
             })
         })
     }
@@ -119,8 +131,8 @@ impl Raft {
         }
     }
 
-    /// The leader asks this node to take over. It does not wait for its election timeout, and
-    /// voters accept it although the leader is alive.
+    /// Handles the leader's request to take over. This node campaigns at once, and the voters grant
+    /// their votes although they still hear from the leader.
     pub(super) fn on_timeout_now(
         &mut self,
         now: Time,
@@ -128,15 +140,15 @@ impl Raft {
         term: Term,
         effects: &mut Effects,
     ) {
-        let is_its =
+        let is_from_leader =
             matches!(self.role, RaftRole::Follower { leader: Some(leader) } if leader == from);
-        if term == self.term && is_its && self.may_lead() {
+        if term == self.term && is_from_leader && self.may_lead() {
             self.become_candidate(now, Ballot::Transfer, effects);
         }
     }
 
-    /// Hands over for a stop. After a failure, the members will notice on their own that this
-    /// leader is gone.
+    /// Begins a transfer because this leader is about to stop. A failed transfer is not repeated:
+    /// the members will notice on their own that the leader is gone.
     pub(super) fn hand_over_once(&mut self, now: Time, effects: &mut Effects) {
         if !matches!(&self.role, RaftRole::Leader(leader) if !leader.has_handed_over) {
             return;
@@ -147,7 +159,7 @@ impl Raft {
         }
     }
 
-    /// A member has announced its stop, so it is no successor.
+    /// Cancels a running transfer to `member`, which has announced that it is stopping too.
     pub(super) fn cancel_transfer_to(&mut self, member: NodeId) {
         if let RaftRole::Leader(leader) = &mut self.role
             && leader.transfer.take_if(|transfer| transfer.target == member).is_some()

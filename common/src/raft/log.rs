@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::raft::configuration::Configuration;
 use crate::term::{EntryId, Index, Stamp, Term};
 
-/// An entry. Its index is its position in the log.
+/// An entry of the Raft log. Its index is not stored, but follows from its position.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The term of the leader that created it.
+    /// The term of the leader that created the entry.
     pub term: Term,
     pub payload: Payload,
 }
@@ -19,20 +19,21 @@ pub struct Entry {
 /// The content of an entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Payload {
-    /// Nothing: a leader's first entry, with which it can commit those of earlier terms (§8).
+    /// An empty entry. A leader begins its term with one, so that it can commit the entries of
+    /// earlier terms (§8).
     Noop,
     /// The members of the cluster, valid from this entry on (§6, thesis §4.1).
     Configuration(Box<Configuration>),
-    /// A command for the state. Consensus does not read it.
+    /// A command for the replicated state. Consensus does not interpret it.
     Written {
-        /// The leader's clocks.
+        /// The leader's clock readings when it proposed the command.
         stamp: Stamp,
         command: Bytes,
     },
 }
 
 impl Payload {
-    /// The command, if there is one, with the leader's clocks.
+    /// The command and the leader's clock readings for it; `None` if the entry is not a command.
     pub fn command(&self) -> Option<(Stamp, &Bytes)> {
         match self {
             Self::Written { stamp, command } => Some((*stamp, command)),
@@ -42,10 +43,11 @@ impl Payload {
 }
 
 impl Entry {
-    /// The bytes that an entry takes beyond its command.
+    /// The bytes that are counted for an entry in addition to its payload.
     pub const OVERHEAD: usize = 48;
 
-    /// The most bytes that it takes in messages and on the disk, and about what it takes in memory.
+    /// An upper bound on the entry's size in messages and on the disk. It is also about the entry's
+    /// size in memory.
     pub fn bytes(&self) -> usize {
         Self::OVERHEAD
             + match &self.payload {
@@ -56,13 +58,14 @@ impl Entry {
     }
 }
 
-/// The entries after `base`.
+/// The part of the Raft log that is in memory: the entries after its [base](Self::base).
 ///
-/// Invariants: terms never decrease; `end` grows by the size of each entry.
+/// Invariants: terms never decrease; each entry's `end` exceeds the previous one by the entry's
+/// size.
 #[derive(Debug, Clone, Default)]
 pub struct Log {
     base: EntryId,
-    /// The `end` of the base.
+    /// The size of all entries up to the base, which is where the count in `end` continues.
     start: u64,
     entries: VecDeque<StoredRaftEntry>,
 }
@@ -75,17 +78,17 @@ struct StoredRaftEntry {
 }
 
 impl Log {
-    /// An empty log after `base`.
+    /// Creates an empty log that continues after the entry `base`.
     pub fn behind(base: EntryId) -> Self {
         Self { base, ..Self::default() }
     }
 
-    /// The last entry that was dropped.
+    /// The id of the last entry that was dropped from memory. The log continues after it.
     pub fn base(&self) -> EntryId {
         self.base
     }
 
-    /// The last entry, or the base if the log is empty.
+    /// The id of the last entry, or the base if the log is empty.
     pub fn last(&self) -> EntryId {
         let index = Index(self.base.index.0 + self.entries.len() as u64);
         EntryId { term: self.entries.back().map_or(self.base.term, |last| last.entry.term), index }
@@ -111,12 +114,12 @@ impl Log {
         usize::try_from(behind).ok().filter(|position| *position < self.entries.len())
     }
 
-    /// The entry at `index`, if it is there.
+    /// The entry at `index`; `None` if it was dropped or does not exist yet.
     pub fn get(&self, index: Index) -> Option<&Entry> {
         self.position(index).map(|position| &self.entries[position].entry)
     }
 
-    /// The term of the entry at `index`, the base included.
+    /// The term of the entry at `index`, if that entry is in memory or is the base.
     pub fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.base.index {
             return Some(self.base.term);
@@ -124,12 +127,13 @@ impl Log {
         self.get(index).map(|entry| entry.term)
     }
 
-    /// The id of the entry at `index`, the base included.
+    /// The id of the entry at `index`, if that entry is in memory or is the base.
     pub fn id_at(&self, index: Index) -> Option<EntryId> {
         self.term_at(index).map(|term| EntryId { term, index })
     }
 
-    /// The entries from `from` on that fit into `bytes_max`, but at least one.
+    /// Copies as many entries from `from` on as fit into `bytes_max`, but at least one. The result
+    /// is empty if the entry `from` is not in memory.
     pub fn slice(&self, from: Index, bytes_max: usize) -> Vec<Entry> {
         let Some(position) = self.position(from) else { return Vec::new() };
         let mut bytes = 0;
@@ -139,7 +143,8 @@ impl Log {
             before == 0 || bytes <= bytes_max
         };
         let entries = self.entries.range(position..).map(|stored| &stored.entry);
-        // Counted first: a vector that grows to megabytes touches fresh memory at each size.
+        // Count first and allocate once: a vector that grows to megabytes touches fresh memory each
+        // time it is reallocated.
         let count = entries.clone().take_while(fits).count();
         entries.take(count).cloned().collect()
     }
@@ -173,8 +178,8 @@ impl Log {
         self.base = base;
     }
 
-    /// Drops entries up to `index`, which are applied, the oldest first, until the rest takes
-    /// at most `bytes_kept`.
+    /// Drops the oldest entries until the log takes at most `bytes_kept`, but none after `index`.
+    /// The entries up to `index` must have been applied.
     pub fn release(&mut self, index: Index, bytes_kept: usize) {
         self.compact(self.base_after_release(index, bytes_kept));
     }
@@ -188,8 +193,8 @@ impl Log {
         base
     }
 
-    /// Continues after a snapshot. If its last entry is in the log, the snapshot covers a prefix of
-    /// the log, and the entries after it are kept (§7). If not, all are dropped.
+    /// Makes the log continue after a snapshot that ends with the entry `last`. If that entry is in
+    /// the log, the entries after it are kept (§7). Otherwise all entries are dropped.
     pub fn restart(&mut self, last: EntryId) {
         if self.term_at(last.index) == Some(last.term) {
             self.compact(last.index);
@@ -198,7 +203,8 @@ impl Log {
         }
     }
 
-    /// The last entry up to `index` with a term of at most `term`.
+    /// The index of the last entry up to `index` whose term is at most `term`. The search stops at
+    /// the base.
     pub fn last_up_to_term(&self, index: Index, term: Term) -> Index {
         let mut at = index.min(self.last().index);
         while at > self.base.index && self.term_at(at).is_some_and(|t| t > term) {

@@ -1,15 +1,16 @@
 //! Keeps the log in memory for members that are catching up.
 //!
-//! A member that is sent a snapshot then needs all that was written meanwhile. If the next snapshot
-//! cut those entries, it would need that one too, and so on for as long as the writes last.
+//! After receiving a snapshot, a member needs all entries that were written during the transfer. If
+//! the next snapshot dropped those entries, the member would need that snapshot too, and so on for
+//! as long as the writes last.
 //!
-//! 1. The leader, and each feeder of observers, postpones a cut for the members that are connected
-//!    and not stalled. It drops the entries as these members get them.
-//! 2. A member that lacks more than [`Raft::retained_bytes_max`] holds nothing back. A snapshot is
-//!    then shorter, or memory is scarce.
+//! 1. The leader, and each feeder of observers, keeps the entries that connected members still
+//!    need, unless those members are stalled. It drops the entries as the members get them.
+//! 2. No entries are kept for a member that lacks more than [`Raft::retained_bytes_max`]. A
+//!    snapshot is then smaller than the entries, or memory is scarce.
 //! 3. The leader sends a recent snapshot, so that most of that limit is left for new writes.
 //!
-//! The log on the disk is cut as always. None of this affects safety.
+//! The log on the disk is truncated as usual. None of this affects safety.
 
 use crate::identity::NodeId;
 use crate::ops::status::MemberProgress;
@@ -17,21 +18,28 @@ use crate::raft::{Raft, RaftRole};
 use crate::storage::FreeSpace;
 use crate::term::Index;
 
-/// A snapshot is old once one part in so many of the state's size was written after it.
+/// A snapshot counts as old once the entries written after it exceed the state's size divided by
+/// this number.
 const OLD_SNAPSHOT_PARTS: u64 = 8;
 
 impl Raft {
-    /// The position of the slowest member for which the log is kept.
+    /// The index after which entries are kept in memory for the slowest member that is catching up;
+    /// `None` if no member needs any.
     pub(super) fn retained_after(&self) -> Option<Index> {
         let advances = |member: NodeId| self.progress_of(member) < MemberProgress::Stalled;
-        let mut positions: Vec<_> =
-            self.feeding.positions().filter(|(it, _)| advances(*it)).map(|(_, at)| at).collect();
+        let mut positions: Vec<_> = self
+            .feeding
+            .positions()
+            .filter(|(observer, _)| advances(*observer))
+            .map(|(_, at)| at)
+            .collect();
         if let RaftRole::Leader(leader) = &self.role {
-            // While a member reads a large snapshot, nothing arrives, so it reports a stall.
-            let members = leader.progress.iter().filter(|(id, it)| {
-                advances(**id) || it.is_taking_snapshot() && self.is_connected(**id)
+            // A member that is loading a large snapshot receives no entries and so reports a stall.
+            // Keep the entries for it anyway.
+            let members = leader.progress.iter().filter(|(id, progress)| {
+                advances(**id) || progress.is_taking_snapshot() && self.is_connected(**id)
             });
-            positions.extend(members.map(|(_, it)| it.needs_after()));
+            positions.extend(members.map(|(_, progress)| progress.needs_after()));
         }
         let base = self.log.base().index;
         let bytes_max = self.retained_bytes_max();
@@ -41,16 +49,18 @@ impl Raft {
             .min()
     }
 
-    /// A member that is only just faster than the writes lacks a snapshot's size when that has
-    /// arrived. The other half is for the time in which the snapshot is written and read.
+    /// The most bytes of entries that are kept for a member: about one and a half snapshots, if
+    /// memory allows. A member that receives only just faster than the cluster writes is one
+    /// snapshot's size behind when the snapshot has arrived. The extra half covers the time to
+    /// write and load the snapshot.
     fn retained_bytes_max(&self) -> u64 {
         let spare = self.placement.policy.memory_bytes.saturating_sub(self.machine.bytes) / 2;
         let snapshot = self.machine.saved_bytes.max(self.snapshots.bytes);
         (snapshot / 2 * 3).saturating_add(self.config.log_kept_bytes as u64).min(spare)
     }
 
-    /// Whether a member should rather wait for a new snapshot. The age counts from the time when
-    /// the last one was complete, so a new one is never old.
+    /// Whether so much was applied since the last snapshot that a member should wait for a new one.
+    /// Only entries applied after the snapshot was complete count, so a new snapshot is never old.
     pub(super) fn is_snapshot_old(&self) -> bool {
         let since = self.log.bytes_behind(self.snapshots.finished_at);
         let applied = since.saturating_sub(self.unapplied_bytes());

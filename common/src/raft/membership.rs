@@ -15,28 +15,29 @@ use crate::raft::{Effects, Raft, RaftRole, RaftTimer, SendTiming, Standing};
 use crate::term::{EntryId, Index};
 use crate::time::Time;
 
-/// Why the members can't be changed now.
+/// The reason why the members can't be changed now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NotNow {
     /// This node does not lead.
     Follower,
     /// The leader has committed no entry of its own term (Ongaro's erratum of 2015).
     NothingCommitted,
-    /// Only one change at a time is safe (thesis §4.1; M2).
+    /// An earlier change is not committed yet, and only one change at a time is safe (thesis §4.1;
+    /// M2).
     OtherChange,
 }
 
 impl Raft {
-    /// Whether the membership of `node` is committed.
+    /// Whether `node` is a member in the latest committed configuration.
     pub fn has_taken_in(&self, node: NodeId) -> bool {
         self.configurations.at(self.commit_index).get(node).is_some()
     }
 
-    /// Whether the members may change now.
+    /// Checks that this node may propose a membership change now.
     ///
     /// # Errors
     ///
-    /// The reason why not.
+    /// Returns the condition that is not met.
     pub fn check_change(&self) -> Result<(), NotNow> {
         let RaftRole::Leader(leader) = &self.role else { return Err(NotNow::Follower) };
         if self.commit_index < leader.first {
@@ -48,7 +49,8 @@ impl Raft {
         Ok(())
     }
 
-    /// Whether this node leads, and may make a change that can wait and leaves the voters alone.
+    /// Whether this node leads, and now is a good time for a change that is not urgent and does not
+    /// affect the voters.
     pub(super) fn may_reconfigure(&self, now: Time) -> bool {
         self.check_change().is_ok()
             && !self.is_transferring()
@@ -57,7 +59,7 @@ impl Raft {
             && self.check_reserves(now, self.configuration()).is_ok()
     }
 
-    /// Appends the next configuration. The caller has checked that the members may change.
+    /// Appends the configuration `next` to the log. The caller has called [`Self::check_change`].
     pub(crate) fn propose_configuration(
         &mut self,
         now: Time,
@@ -82,7 +84,7 @@ impl Raft {
         let id = self.log.last();
         let RaftRole::Leader(leader) = &mut self.role else { return id };
         leader.progress.retain(|member, _| next.get(*member).is_some());
-        leader.agreement.retain(|member, _| next.get(*member).is_some());
+        leader.state_comparisons.retain(|member, _| next.get(*member).is_some());
         for (member, _) in next.members().filter(|(member, _)| *member != node) {
             let progress =
                 leader.progress.entry(member).or_insert_with(|| FollowerProgress::new(now, index));
@@ -93,9 +95,10 @@ impl Raft {
         id
     }
 
-    /// Shuts out a node that members take for one of theirs, although the log does not have it: a
-    /// removed member may have named it to one that had not heard of the removal. A leader that
-    /// lacks a true member is deposed, and can't commit this.
+    /// Proposes to ban a node that is not in the configuration, but that other members treat as a
+    /// member. A removed member may have introduced it to a member that had not heard of the
+    /// removal. This can't ban a real member: a leader whose log lacks one is already deposed, and
+    /// can't commit.
     pub(crate) fn expel(&mut self, now: Time, node: NodeId, effects: &mut Effects) {
         if self.configuration().get(node).is_none()
             && self.check_change().is_ok()
@@ -106,7 +109,8 @@ impl Raft {
         }
     }
 
-    /// Whether a member is connected, and was heard within an election timeout.
+    /// Whether this node leads, and `member` is this node or is connected and was heard within an
+    /// election timeout.
     pub fn is_heard(&self, now: Time, member: NodeId) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
         let timeout = self.config.election_timeout;
@@ -115,8 +119,8 @@ impl Raft {
                 && leader.progress.get(&member).is_some_and(|p| p.is_active(now, timeout))
     }
 
-    /// Whether connected voters may be alive but had no time to answer yet, because this leadership
-    /// is younger than an election timeout.
+    /// Whether a connected voter has not answered this leader yet, but may just have had no time
+    /// to: the leadership is younger than an election timeout.
     pub fn is_yet_to_hear(&self, now: Time) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
         let is_unheard = |voter: NodeId| {
@@ -130,14 +134,16 @@ impl Raft {
             && self.configuration().voters().any(is_unheard)
     }
 
-    /// Whether a majority of these voters works.
+    /// At the leader: whether a majority of the voters of `configuration` answers and is not
+    /// stalled.
     pub(crate) fn has_quorum(&self, now: Time, configuration: &Configuration) -> bool {
         configuration.voters().next().is_some()
             && configuration.is_majority(|voter| self.is_working(now, voter))
     }
 
-    /// Whether the demotion of a member is not committed yet. It gets no entries until then: with
-    /// that one it could not be elected, and would refuse its vote to all that lack it.
+    /// Whether the demotion of `member` is in the log but not committed. The member gets no entries
+    /// until it is. With the demotion in its log, the member could not be elected, and would refuse
+    /// its vote to all candidates that lack the entry.
     pub(super) fn is_losing_vote(&self, member: NodeId) -> bool {
         !self.configuration().is_voter(member)
             && self.configurations.at(self.commit_index).is_voter(member)
@@ -154,8 +160,8 @@ impl Raft {
         effects.observe(Event::Members { index: index.0, voters: configuration.voters().count() });
         self.snapshots.forget_all_but(self.configurations.latest());
         self.review_placement();
-        // A removed node stops for good when it is notified. If this node alone is a majority, it
-        // must save the removal first.
+        // A removed node stops for good when it is notified. So if this node alone is a majority,
+        // `when` delays the notification until the removal is on its disk.
         for node in self.peers.keys().filter(|node| configuration.is_removed(**node)) {
             self.send_if_connected(*node, Message::Removed, when, effects);
         }
@@ -168,7 +174,8 @@ impl Raft {
         }
     }
 
-    /// This node was removed: it takes part in no elections, and stops (R14).
+    /// Handles this node's removal from the cluster: it takes part in no more elections, and stops
+    /// (R14).
     pub(super) fn on_removed(&mut self, effects: &mut Effects) {
         if self.standing != Standing::Removed {
             self.standing = Standing::Removed;
@@ -179,7 +186,7 @@ impl Raft {
         }
     }
 
-    /// If `node` was removed, notifies it. Returns whether it was.
+    /// Returns whether `node` was removed from the cluster, and if so, notifies it.
     pub(super) fn notify_if_removed(&self, node: NodeId, effects: &mut Effects) -> bool {
         let is_removed = self.has_removed(node);
         if is_removed {

@@ -13,28 +13,31 @@ use crate::sizes::ENTRY_BYTES_MAX;
 use crate::storage::FreeSpace;
 use crate::term::{Ballot, EntryId, Index, Match, Term};
 
-/// Higher numbers come only from faulty peers: no cluster gets this far (R25).
+/// The limit for terms and indexes in messages. No cluster gets this far, so higher numbers come
+/// only from faulty peers (R25).
 pub const NUMBER_MAX: u64 = 1 << 53;
 
-/// The most members in a message: more than a cluster has.
+/// The most members that a message may list. No cluster has that many.
 const LISTED_MAX: usize = 1_024;
 
-/// A message. Add variants only at the end.
+/// A Raft message between two members. Add variants only at the end, because their position is part
+/// of the encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     /// RequestVote (§5.2), or in a pre-vote the question whether one would be granted (thesis
     /// §9.6).
     RequestVote {
-        /// The candidate's; in a pre-vote, the term of the election that it would begin.
+        /// The candidate's term; in a pre-vote, the term of the election that it would begin.
         term: Term,
         /// The candidate's last entry.
         last: EntryId,
-        /// Why the election is held.
+        /// Whether this is a pre-vote, a regular election, or an election for a leadership
+        /// transfer.
         ballot: Ballot,
     },
     /// The answer to `RequestVote`.
     Vote {
-        /// The voter's; in a granted pre-vote, that of the request.
+        /// The voter's term; in a granted pre-vote, the term of the request.
         term: Term,
         /// Copied from the request.
         ballot: Ballot,
@@ -46,57 +49,68 @@ pub enum Message {
     Appended(Appended),
     /// The leader asks this node to start an election at once (thesis §3.10).
     TimeoutNow {
-        /// The leader's.
+        /// The leader's term.
         term: Term,
     },
     /// The receiver was removed from the cluster.
     Removed,
-    /// The receiver's state at `index` differs from that of the others.
+    /// The receiver's state at `index` differs from that of a majority.
     Diverged {
-        /// The index at which the hashes differ.
+        /// The log index at which the state hashes differ.
         index: Index,
     },
-    /// All members have the committed entries up to here, so nobody needs them in memory.
+    /// All members have the committed entries up to this index, so the receiver may drop them from
+    /// memory.
     Everywhere(Index),
-    /// The leader directs an observer to get its entries from this member, or from the leader
-    /// itself.
+    /// The leader directs an observer to get its entries from this member, its feeder. The leader
+    /// may name itself.
     FeedFrom(NodeId),
-    /// An observer asks for the committed entries after this one, as soon as there are any.
+    /// An observer requests from its feeder the committed entries after this index, as soon as
+    /// there are any.
     Hungry(Index),
-    /// The answer to `Hungry`. All its entries are committed; the term is the sender's. It has none
-    /// if they were dropped, and from version 2 on if they were sent before.
+    /// A feeder's answer to `Hungry`, with the feeder's term and only committed entries. It has no
+    /// entries if the feeder has dropped them from memory or, from cluster version 2 on, has
+    /// already sent them.
     Fed(Append),
-    /// The leader's heartbeat on its way down the tree of observers. From version 2 on.
+    /// The leader's heartbeat, which feeders pass down the tree of observers. From cluster version
+    /// 2 on.
     Relayed(Relayed),
-    /// The receiver stops feeding the sender, and forgets what it has sent. From version 2 on.
+    /// An observer asks its feeder to stop feeding it, and to forget which entries it has sent.
+    /// From cluster version 2 on.
     Sated,
-    /// An observer reports to the leader that it gets nothing from this feeder, or from anybody.
-    /// From version 2 on.
+    /// An observer reports to the leader that it gets nothing from this feeder or, with `None`,
+    /// from anybody. From cluster version 2 on.
     Unfed(Option<NodeId>),
-    /// The sender's progress. This and the next two go only to peers that support version 3.
+    /// The sender's health report. Sent only to peers that support cluster version 3.
     Health(HealthReport),
-    /// The sender reaches a majority that can store writes. Its leader does not, or is outside the
-    /// preferred zone.
+    /// The sender offers to take over the leadership, because the leader reaches no majority that
+    /// can store writes or is outside the preferred zone. The sender does reach such a majority.
+    /// Sent only to peers that support cluster version 3.
     Volunteer,
-    /// An observer reports to the leader that only these members can feed it: it has no other
-    /// links.
+    /// An observer reports to the leader that it has links only to these members, so only they can
+    /// feed it. Sent only to peers that support cluster version 3.
     Reaches(Vec<NodeId>),
-    /// The sender is about to stop. This and the next two are sent from version 3 on.
+    /// The sender is about to stop. From cluster version 3 on.
     Stopping,
-    /// The absent members: from the leader to the voters, or from one to a new leader.
+    /// How long each absent member has been absent. The leader sends this to the voters, and a
+    /// voter to a new leader. From cluster version 3 on.
     Absent(Vec<(NodeId, MemberAbsence)>),
-    /// The sender asks the leader to record its settings.
+    /// The sender asks the leader to record its settings in the configuration. From cluster version
+    /// 3 on.
     Profile(Profile),
-    /// `Profile` with the settings that it does not encode. From version 4 on.
+    /// `Profile` together with the voting settings, which a profile's encoding omits. From cluster
+    /// version 4 on.
     VotingProfile(Profile, VotingSettings),
-    /// The answer to `Stopping`. This and the next go only to peers that support version 4.
+    /// The answer to `Stopping`. Sent only to peers that support cluster version 4.
     StopConfirmed,
-    /// How often these members have failed lately.
+    /// How often each of these members has failed recently. Sent only to peers that support cluster
+    /// version 4.
     Failures(Vec<(NodeId, u32)>),
-    /// `Failures` with the time since each member's last one, and since the sender's start. This
-    /// and the next go only to peers that support version 5.
+    /// `Failures` with the time since each member's last failure, and the sender's uptime. Sent
+    /// only to peers that support cluster version 5.
     AgedFailures { uptime: Duration, counts: Vec<(NodeId, u32, Duration)> },
-    /// `Health` of a member that has impairments.
+    /// The health report of a member with a slow disk or missing links. Sent only to peers that
+    /// support cluster version 5.
     ImpairedHealth(HealthReport, Impairments),
 }
 
@@ -104,24 +118,24 @@ pub enum Message {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct MemberAbsence {
-    /// How long it has been down, silent, behind or unreliable.
+    /// How long the member has been down, silent, behind or unreliable.
     pub(super) idle: Duration,
-    /// How long it has not been connected.
+    /// How long the member has been disconnected.
     pub(super) down: Duration,
-    /// Whether it had announced its stop.
+    /// Whether the member had announced its stop.
     pub(super) has_stopped: bool,
 }
 
 #[doc(hidden)]
 pub use MemberAbsence as Absence;
 
-/// What a member reports of itself.
+/// A member's report of its own health.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct HealthReport {
     pub(super) progress: MemberProgress,
     pub(super) is_disk_full: bool,
-    /// Only from a leader.
+    /// Why the sender can't commit writes. Only a leader sets this.
     pub(super) obstacle: Option<WriteStallCause>,
 }
 
@@ -135,16 +149,17 @@ impl HealthReport {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct Impairments {
-    /// Whether its syncs take longer than a second.
+    /// Whether the member's syncs take longer than a second.
     pub(super) is_disk_slow: bool,
-    /// Only from a voter that does not lead: the members that it has no link to, and that may vote.
+    /// The voters and possible voters to which the member has no link. Only a voter that does not
+    /// lead lists any.
     pub(super) unreached: Vec<NodeId>,
 }
 
 /// What keeps a leader from committing writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum WriteStallCause {
-    /// The leader reaches no majority that can store them.
+    /// The leader reaches no majority that can store writes.
     NoMajority,
     /// The majority that can store writes includes a voter which is catching up.
     CatchUp,
@@ -152,61 +167,63 @@ pub(crate) enum WriteStallCause {
     Quota,
 }
 
-/// A heartbeat that feeders pass on.
+/// A heartbeat of the leader that feeders pass on to their observers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Relayed {
-    /// The leader's.
+    /// The leader's term.
     pub term: Term,
-    /// The leader's latest round. It tells heartbeats apart, and is not acknowledged.
+    /// The leader's latest heartbeat round. It identifies this heartbeat, and is not acknowledged.
     pub round: u64,
     /// The leader's commit index.
     pub commit: Index,
-    /// As in [`Message::Everywhere`].
+    /// The last committed entry that all members have; see [`Message::Everywhere`].
     pub everywhere: Index,
-    /// As [`Append::has_room`].
+    /// Whether the cluster has disk space for writes; see [`Append::has_room`].
     pub has_space: bool,
-    /// The time until the next one.
+    /// The time until the leader's next relayed heartbeat.
     pub interval_ms: u32,
-    /// How many members have passed it on.
+    /// How many members have passed this heartbeat on.
     pub hops: u8,
 }
 
 /// The content of AppendEntries.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Append {
-    /// The leader's.
+    /// The sender's term.
     pub term: Term,
-    /// The entry before the first one.
+    /// The id of the entry that precedes `entries`.
     pub prev: EntryId,
-    /// In the order of the log.
+    /// The entries to append, in the order of the log.
     pub entries: Vec<Entry>,
     /// The leader's commit index.
     pub commit: Index,
-    /// The latest round of reads (thesis §6.4). Never used twice in a term.
+    /// The leader's latest heartbeat round, whose acknowledgement confirms reads (thesis §6.4). A
+    /// leader never begins the same round twice in a term.
     pub round: u64,
-    /// Whether the cluster accepts writes. If it has no space for them, a member whose disk is full
-    /// still stores these entries: without it there is no majority. This name and
-    /// [`Appended::room`] are released, and a field can't have an alias.
+    /// Whether the cluster has disk space for writes. If not, a member with a full disk still
+    /// stores these entries in its reserve, because the majority needs that member. This field and
+    /// [`Appended::room`] keep their released names, since a field can't have an alias.
     pub has_room: bool,
 }
 
 /// The answer to AppendEntries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Appended {
-    /// The follower's.
+    /// The follower's term.
     pub term: Term,
-    /// Copied from the request.
+    /// The latest heartbeat round that the follower has received.
     pub round: u64,
-    /// Whether the entries are in its log, durably.
+    /// How far the follower's durable log matches the leader's, or where the logs conflict.
     pub outcome: Match,
-    /// The follower's last checkpoint: an index, and the hash of its state there.
+    /// A log index and the hash of the follower's state at that index, for the leader to compare
+    /// with its own.
     pub checkpoint: Option<(Index, u64)>,
     /// The free space on the follower's disk.
     pub room: FreeSpace,
 }
 
 impl Message {
-    /// Whether its term is credible for a node in `term`.
+    /// Whether the term in this message is credible to a receiver whose own term is `term`.
     pub fn is_believable(&self, term: Term) -> bool {
         let theirs = match self {
             Self::RequestVote { term, .. } | Self::Vote { term, .. } => *term,
@@ -238,8 +255,8 @@ impl Message {
         theirs.is_believable(term)
     }
 
-    /// Whether a correct node could have sent it: its numbers are within bounds, its entries in
-    /// order.
+    /// Whether a correct node could have sent this message: its numbers are within bounds, and the
+    /// terms of its entries are in order.
     pub fn is_plausible(&self) -> bool {
         let id_is_plausible = |id: &EntryId| id.term.0 < NUMBER_MAX && id.index.0 < NUMBER_MAX;
         match self {
@@ -277,15 +294,17 @@ impl Message {
             Self::Reaches(members) => members.len() <= LISTED_MAX,
             Self::Absent(members) => {
                 members.len() <= LISTED_MAX
-                    && members.iter().all(|(_, it)| it.idle.max(it.down).as_secs() < NUMBER_MAX)
+                    && members
+                        .iter()
+                        .all(|(_, absence)| absence.idle.max(absence.down).as_secs() < NUMBER_MAX)
             }
             Self::Failures(members) => members.len() <= LISTED_MAX,
             Self::AgedFailures { counts, .. } => counts.len() <= LISTED_MAX,
             Self::ImpairedHealth(report, impairments) => {
                 report.progress != MemberProgress::Down && impairments.unreached.len() <= LISTED_MAX
             }
-            Self::Profile(it) | Self::VotingProfile(it, _) => {
-                it.zone.as_ref().is_none_or(|zone| read_zone(zone).is_ok())
+            Self::Profile(profile) | Self::VotingProfile(profile, _) => {
+                profile.zone.as_ref().is_none_or(|zone| read_zone(zone).is_ok())
             }
             Self::Stopping
             | Self::StopConfirmed

@@ -4,8 +4,8 @@
 //! | module | job |
 //! |---|---|
 //! | `feeding` | moves the entries from a feeder to its observers |
-//! | `heartbeat_relay` | passes the leader's heartbeat down, and notices a feeder that fails |
-//! | `feeder_assignment` | the leader names the feeders, and polls the observers |
+//! | `heartbeat_relay` | passes the leader's heartbeat down, and detects a failed feeder |
+//! | `feeder_assignment` | the leader assigns the feeders, and polls the observers |
 //! | `feed_status` | what the leader knows of each observer |
 //! | `tree` | the shape of the tree, as a pure function |
 

@@ -1,4 +1,5 @@
-//! Which changes are saved next, which are being synced, and which are durable.
+//! Tracks which changes of Raft's persistent state are unsaved, being synced, or durable. A *frame*
+//! is one record in the write-ahead log.
 
 use std::time::Duration;
 
@@ -14,18 +15,19 @@ use crate::time::Time;
 /// An election waits for slow disks for at most so many additional election timeouts.
 const VOTING_TIMEOUTS_MAX: u32 = 5;
 
-/// Changes since the last frame.
+/// The changes since the last frame was handed to the write-ahead log.
 #[derive(Debug, Default)]
 pub(super) struct UnsavedRaftChanges {
-    /// Whether a frame is needed even without entries: for term, vote or commit index.
+    /// Whether a frame must be written even without new entries, to save the term, vote or commit
+    /// index.
     pub(super) vote: bool,
-    /// The first changed entry of the log.
+    /// The index of the first log entry that must be written; `None` if there is none.
     pub(super) from: Option<Index>,
     /// The commit index in the last frame.
     pub(super) commit_index: Index,
 }
 
-/// What a frame has beside its entries.
+/// The persistent state that every frame contains besides its entries.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct HardState {
     pub(super) term: Term,
@@ -39,7 +41,7 @@ pub(super) struct RunningSync {
     saved: HardState,
     /// The last entry in the frames.
     last: EntryId,
-    /// The last entry in the frames that is still in the log.
+    /// The last entry in the frames that has not been truncated from the log since.
     kept: Index,
     since: Time,
 }
@@ -55,12 +57,13 @@ impl UnsavedRaftChanges {
 }
 
 impl Raft {
-    /// The size of the log entries in the next frames.
+    /// The size of the log entries that the next save will write.
     pub(crate) fn unsaved_bytes(&self) -> u64 {
         self.unsaved.from.map_or(0, |from| self.log.bytes_behind(from.previous()))
     }
 
-    /// The number of entries in the next frames; `None` if they have a new term or vote.
+    /// The number of entries that the next save will write; `None` if a new term or vote is not
+    /// durable yet.
     pub(crate) fn unsaved_entries(&self) -> Option<u64> {
         let count = |from: Index| self.log.last().index.next().0.saturating_sub(from.0);
         self.is_vote_durable().then(|| self.unsaved.from.map_or(0, count))
@@ -81,12 +84,12 @@ impl Raft {
         self.log.bytes_behind(self.durable)
     }
 
-    /// Whether so much waits for the disk that a leader must not add more.
+    /// Whether so many bytes wait for the background sync that a leader must not append more.
     pub(crate) fn is_backlog_full(&self) -> bool {
         self.has_writer && self.unsynced_bytes() >= UNSYNCED_BYTES_MAX as u64
     }
 
-    /// The next batch saves the commit index, even if nothing else has changed.
+    /// Makes the next batch save the commit index, even if nothing else has changed.
     pub(crate) fn save_commit(&mut self) {
         self.unsaved.vote = true;
     }
@@ -96,17 +99,17 @@ impl Raft {
         self.saved.commit_index
     }
 
-    /// The last entry that is on the disk.
+    /// The index of the last entry that is synced to this node's disk.
     pub fn durable_index(&self) -> u64 {
         self.durable.0
     }
 
     /// Whether a sync has been running for an election timeout.
     pub(crate) fn is_disk_stalled(&self, now: Time) -> bool {
-        self.syncing.is_some_and(|it| now.since(it.since) >= self.config.election_timeout)
+        self.syncing.is_some_and(|sync| now.since(sync.since) >= self.config.election_timeout)
     }
 
-    /// Nothing is sent in a term before this holds.
+    /// Whether the current term is on the disk. No message is sent in a term before that.
     pub(super) fn is_term_durable(&self) -> bool {
         self.saved.term == self.term
     }
@@ -115,8 +118,9 @@ impl Raft {
         self.is_term_durable() && self.saved.voted_for == self.voted_for
     }
 
-    /// What an effect waits for that promises the state after a flush. Changes that follow the
-    /// save within a flush promise nothing.
+    /// The sync that an effect must wait for if it promises this node's state after a flush.
+    /// `is_postponed` says that the flush has saved nothing. Changes made after the save within a
+    /// flush need no wait, because no effect promises them.
     pub(crate) fn wait(&self, is_postponed: bool) -> AwaitedSyncGroup {
         if is_postponed && !self.unsaved.is_empty() {
             return AwaitedSyncGroup::Next;
@@ -124,8 +128,9 @@ impl Raft {
         if self.syncing.is_some() { AwaitedSyncGroup::Running } else { AwaitedSyncGroup::Over }
     }
 
-    /// Saves term, vote, commit index and new log entries, in one frame, or in several if they are
-    /// long. A crash between two frames only loses entries that were not acknowledged yet.
+    /// Saves the term, vote, commit index and new log entries in one frame, or in several if the
+    /// entries are large. A crash between two frames only loses entries that were not acknowledged
+    /// yet.
     pub(super) fn save(&mut self, now: Time, effects: &mut Effects) {
         self.has_writer = effects.saving != FlushSaveMode::Blocking;
         let last = self.log.last();
@@ -164,8 +169,9 @@ impl Raft {
         }
     }
 
-    /// The entries after `index` were removed from the log, so a sync of them no longer counts.
-    pub(super) fn keep_only(&mut self, index: Index) {
+    /// Limits the durable position and the running sync to `index`, because later entries were
+    /// removed from the log.
+    pub(super) fn limit_durable_to(&mut self, index: Index) {
         self.durable = self.durable.min(index);
         if let Some(syncing) = &mut self.syncing {
             syncing.kept = syncing.kept.min(index);
@@ -178,25 +184,26 @@ impl Raft {
         self.end_sync(now, effects);
         self.health.on_synced(now);
         effects.release_durable_events();
-        // The vote, or the request for votes, leaves only now: the election has just begun. The
-        // other voters may have to end a sync as long as this one, and then make their own.
+        // A vote or a request for votes is sent only after this sync, so the election has only just
+        // begun. Allow time for two such syncs: the other voters may have to finish one, and then
+        // sync their votes.
         if was_voting && self.leader().is_none() && self.standing != Standing::Removed {
-            self.await_leader(
+            self.restart_election_timer(
                 now + (took * 2).min(self.config.election_timeout * VOTING_TIMEOUTS_MAX),
             );
         }
         self.advance_commit(now, effects, SendTiming::Now);
     }
 
-    /// Spec: Sync.
+    /// Marks the frames of the running sync as durable. Spec: Sync.
     fn end_sync(&mut self, now: Time, effects: &mut Effects) {
         let Some(RunningSync { saved, last, kept, .. }) = self.syncing.take() else { return };
-        // A snapshot may have got ahead of these frames.
+        // `durable` never falls here: an installed snapshot may have moved it beyond these frames.
         self.saved = saved;
         self.durable = self.durable.max(kept);
         let HardState { term, voted_for, .. } = saved;
         self.trace(effects, |_| RaftEvent::Sync { term: term.0, voted_for, last });
-        self.time_own_disk(now);
+        self.measure_own_disk(now);
         if let RaftRole::Leader(leader) = &mut self.role {
             leader.steering.on_stored();
         }

@@ -1,5 +1,5 @@
-//! Connects the [autopilot](super::autopilot) to consensus. This file takes the steps that it
-//! decides on; there are no rules here.
+//! Connects the [autopilot](super::autopilot) to consensus. This file carries out the autopilot's
+//! decisions, and has no rules of its own.
 //!
 //! | module | job |
 //! |---|---|
@@ -8,8 +8,9 @@
 //! | `clean_stop` | announces a stop, and delays it |
 //! | `profiles` | gets the members' zones and flags into the configuration |
 //!
-//! A vote moves in two entries. One entry for both steps would change two voters, and the
-//! majorities before and after it need not overlap (thesis §4.1). Spec: Promote, Demote.
+//! A vote moves from one member to another in two log entries. One entry for both steps would
+//! change two voters, and the majorities before and after it need not overlap (thesis §4.1). Spec:
+//! Promote, Demote.
 
 mod clean_stop;
 mod facts;
@@ -32,11 +33,11 @@ use crate::raft::{Effects, HANG_TIME, Raft, RaftRole};
 use crate::term::Index;
 use crate::time::{Time, millis};
 
-/// A trial entry proves nothing after this time. A member that works needs at most two syncs for
-/// it, each shorter than a hang.
+/// A trial entry, which tests the members' disks before a vote moves, is replaced after this time.
+/// A working member stores it within two syncs, each shorter than [`HANG_TIME`].
 const TRIAL_TIME_MAX: Duration = HANG_TIME.saturating_mul(2);
 
-/// What every member keeps for the autopilot.
+/// The state that every member keeps for the autopilot.
 #[derive(Debug)]
 pub(super) struct Placement {
     pub(super) policy: Policy,
@@ -48,21 +49,21 @@ pub(super) struct Placement {
     pub(super) profiles: ProfileExchange,
 }
 
-/// What a leader keeps between two decisions.
+/// The state that a leader keeps between two decisions of the autopilot.
 #[derive(Debug, Default)]
 pub(super) struct Steering {
-    /// Whether the facts may have changed.
+    /// Whether the autopilot must decide again, because its inputs may have changed.
     is_due: bool,
     volunteer: Option<NodeId>,
-    /// The entry that members must store before a vote moves, and when it was chosen.
+    /// The trial entry, which members must store before a vote moves, and when it was chosen.
     trial: Option<(Index, Time)>,
-    /// The commit index, and since when it has been that.
+    /// The commit index, and when it last changed.
     committed: (Index, Time),
     /// The observers that are to be promoted.
     pub(super) successors: Vec<NodeId>,
     /// The observer for which this leader has last demoted a voter.
     tried_successor: Option<NodeId>,
-    /// Whether stopping voters wait for votes to move.
+    /// Whether stopping voters are waiting for their votes to move to other members.
     pub(super) is_hurried: bool,
 }
 
@@ -91,10 +92,11 @@ impl Raft {
         self.placement.policy = policy;
     }
 
-    /// Why the next stop should wait for the votes, if that is so. Every member can tell.
+    /// A message that says why the next node should not be stopped until a vote has moved; `None`
+    /// if there is no such reason. Any member can answer this.
     #[doc(hidden)]
     pub fn pending_vote(&self, now: Time) -> Option<String> {
-        decide(&self.facts(now, self.configuration())).pending.map(|it| it.to_string())
+        decide(&self.facts(now, self.configuration())).pending.map(|pending| pending.to_string())
     }
 
     /// Whether this leader would promote a member of `zone` if it had these `members`.
@@ -107,8 +109,9 @@ impl Raft {
         successors_in_time(&self.facts(now, members)).any(|successor| successor.zone == zone)
     }
 
-    /// The configuration at `index` is being applied. `joining_as` lists the nodes that have asked
-    /// to join under a name.
+    /// Called when the configuration at `index` is applied. If that removes a voter so that a new
+    /// node can take its name, reserves the vote for that node. `joining_as` lists the nodes that
+    /// have asked to join under a name.
     pub(crate) fn reserve_seat(
         &mut self,
         now: Time,
@@ -119,15 +122,15 @@ impl Raft {
         self.placement.reservations.on_applied(now, change, joining_as);
     }
 
-    /// Lets a leader decide again at the end of this batch.
+    /// Makes the leader run the autopilot again at the end of this batch.
     pub(super) fn review_placement(&mut self) {
         if let RaftRole::Leader(leader) = &mut self.role {
             leader.steering.is_due = true;
         }
     }
 
-    /// The leader's work in each batch.
-    pub(super) fn steer(&mut self, now: Time, effects: &mut Effects) {
+    /// At the leader: asks the autopilot for the next step and takes it, if a decision is due.
+    pub(super) fn run_autopilot(&mut self, now: Time, effects: &mut Effects) {
         let RaftRole::Leader(leader) = &mut self.role else { return };
         let steering = &mut leader.steering;
         if steering.committed.0 != self.commit_index {
@@ -137,7 +140,8 @@ impl Raft {
             return;
         }
         steering.trial.take_if(|(_, since)| now.since(*since) > TRIAL_TIME_MAX);
-        // The configuration may have the wrong zone for a member until then.
+        // Record new profiles first, so that the autopilot does not decide on a member's outdated
+        // zone.
         self.record_profiles(now, effects);
         let mut step = self.next_step(now);
         if step == Some(Step::Trial) && self.begin_trial(now, effects) {
@@ -148,7 +152,8 @@ impl Raft {
         }
     }
 
-    /// Decides, and notes the result. There is a step only if the members may change now.
+    /// Runs the autopilot's decision, and stores its results in the leader's state. Returns a step
+    /// only if the members may change now.
     fn next_step(&mut self, now: Time) -> Option<Step> {
         let facts = self.facts(now, self.configuration());
         let has_vacancy = facts.vacancy.is_some();
@@ -163,8 +168,9 @@ impl Raft {
         step
     }
 
-    /// Chooses the trial entry, unless there is one: the last entry if that is recent, or else a
-    /// new one. Returns whether it has.
+    /// Chooses the trial entry that members must store before a vote moves: the last entry if that
+    /// is recent, or else a new empty one. Returns `false` if there already is a trial entry, or
+    /// the disks have no space.
     fn begin_trial(&mut self, now: Time, effects: &mut Effects) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
         let has_space = self.check_reserves(now, self.configuration()).is_ok();
@@ -190,7 +196,7 @@ impl Raft {
             Step::Transfer(None) => self.try_transfer(now, None, effects),
             Step::Transfer(Some(_)) | Step::Remove(_) if !self.may_reconfigure(now) => {}
             Step::Transfer(target) => self.try_transfer(now, target, effects),
-            Step::Remove(nodes) => self.forget(now, &nodes, effects),
+            Step::Remove(nodes) => self.remove_absent(now, &nodes, effects),
         }
     }
 
@@ -214,7 +220,7 @@ impl Raft {
         }
     }
 
-    fn forget(&mut self, now: Time, nodes: &[NodeId], effects: &mut Effects) {
+    fn remove_absent(&mut self, now: Time, nodes: &[NodeId], effects: &mut Effects) {
         let members = self.configuration();
         for (node, member) in members.members().filter(|(node, _)| nodes.contains(node)) {
             let down_ms = millis(self.down_for(node));

@@ -12,15 +12,16 @@ use crate::storage::FreeSpace;
 use crate::term::Index;
 use crate::time::Time;
 
-/// The most bytes of entries under way to one member: enough to keep a link busy until the answers
-/// arrive, but not so many that a slow member takes much of the leader's memory.
+/// The most bytes of entries in flight to one member. This is enough to keep a link busy until the
+/// answers arrive, and limits how much of the leader's memory a slow member takes.
 const IN_FLIGHT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The most messages with entries under way to one member: they count until its disk has them.
+/// The most messages with entries in flight to one member. A message is in flight until the member
+/// has its entries on disk.
 const IN_FLIGHT_MAX: usize = 4_096;
 
-/// The replication state of a member (Raft Figure 2: nextIndex, matchIndex), and how fast it is
-/// sent entries.
+/// A leader's replication state for one member (Raft Figure 2: nextIndex, matchIndex), with the
+/// flow control for that member.
 ///
 /// Invariants: `match_index` is below `next_index`, and only grows while the leader leads, unless
 /// the member's disk loses entries.
@@ -33,49 +34,52 @@ pub(super) struct FollowerProgress {
     in_flight: VecDeque<(Index, usize)>,
     in_flight_bytes: usize,
     pub(super) delay: AckLatency,
-    /// The leader's round when `match_index` last grew.
+    /// The leader's heartbeat round when `match_index` last grew.
     pub(super) last_match_round: u64,
-    /// The leader's round when it last confirmed a snapshot.
+    /// The leader's heartbeat round when the member last confirmed a snapshot.
     pub(super) last_snapshot_round: Option<u64>,
-    /// The last entry of the last snapshot that it was sent.
+    /// The last entry in the snapshot that was last sent to the member.
     snapshot_index: Index,
     pub(super) rate: ReceiveRateMeter,
     /// When the member last answered, or bytes of a long message arrived from it.
     pub(super) last_heard_at: Option<Time>,
-    /// When the member last answered without being stalled, or else when this leader first knew of
-    /// it.
+    /// When the member last answered without being stalled. Initially, when this leader began to
+    /// track the member.
     pub(super) last_working_at: Time,
-    /// The highest round of reads that it acknowledged.
+    /// The highest heartbeat round that the member has acknowledged.
     pub(super) round: u64,
-    /// The highest round that it was sent.
+    /// The highest heartbeat round that was sent to the member.
     pub(super) round_sent: u64,
-    /// The last commit index that it was sent.
+    /// The last commit index that was sent to the member.
     pub(super) commit_sent: Index,
-    /// The messages that it had to answer since the last heartbeat.
+    /// The number of messages that need an answer and were sent to the member since the last
+    /// heartbeat.
     pub(super) messages: u32,
-    /// The free space on its disk, by its last answer.
+    /// The free space on the member's disk, according to its last answer.
     pub(super) free_space: FreeSpace,
     pub(super) feed: ObserverFeedStatus,
 }
 
-/// How fast a member is sent entries.
+/// How the leader sends entries to a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ReplicationPace {
-    /// The leader does not know where the logs match: one message at a time.
+    /// The leader does not know where the logs match, and sends one message at a time to find out.
     Probe {
-        /// Whether that message is under way.
+        /// Whether a probe is in flight.
         is_sent: bool,
     },
-    /// Many messages without waiting for answers (thesis §10.2.1: pipelining).
+    /// The logs match, so the leader sends many messages without waiting for answers (thesis
+    /// §10.2.1: pipelining).
     Stream,
-    /// The member needs entries that were dropped: a snapshot is being sent.
+    /// The member needs entries that the leader has dropped, so a snapshot is being sent.
     Snapshot,
     /// The member is an observer, and gets its entries from another member.
     Fed,
 }
 
 impl FollowerProgress {
-    /// For a member of which nothing is known, but that may have everything up to `last`.
+    /// Creates the state for a member whose log is unknown. The first probe assumes that it has all
+    /// entries up to `last`.
     pub(super) fn new(now: Time, last: Index) -> Self {
         Self {
             match_index: Index(0),
@@ -99,7 +103,7 @@ impl FollowerProgress {
         }
     }
 
-    /// The member has everything up to here.
+    /// The last entry that the member is known to have stored.
     pub(super) fn match_index(&self) -> Index {
         self.match_index
     }
@@ -109,12 +113,12 @@ impl FollowerProgress {
         self.next_index
     }
 
-    /// The last entry that was sent, also in a probe.
+    /// The last entry that was sent to the member, including the entries of a probe.
     pub(super) fn last_sent(&self) -> Index {
         self.in_flight.back().map_or(self.next_index.previous(), |(last, _)| *last)
     }
 
-    /// The member needs the entries after this one, as far as the leader knows.
+    /// The index after which the member needs entries, as far as the leader knows.
     pub(super) fn needs_after(&self) -> Index {
         match self.pace {
             ReplicationPace::Snapshot => self.snapshot_index,
@@ -135,13 +139,15 @@ impl FollowerProgress {
         }
     }
 
-    /// Whether a snapshot is under way, or has arrived and the member has not answered since.
+    /// Whether a snapshot is being sent to the member, or has arrived but the member has not
+    /// acknowledged its entries yet.
     pub(super) fn is_taking_snapshot(&self) -> bool {
         self.pace == ReplicationPace::Snapshot
             || self.last_snapshot_round.is_some() && self.match_index < self.snapshot_index
     }
 
-    /// The member has connected again: earlier messages don't count.
+    /// Resets the state after the member has reconnected, since messages on the old connection may
+    /// be lost.
     pub(super) fn reconnect(&mut self) {
         self.probe(self.next_index);
         self.delay = AckLatency::default();
@@ -151,7 +157,7 @@ impl FollowerProgress {
         self.commit_sent = Index(0);
     }
 
-    /// Checks whether the logs match before `next`.
+    /// Switches to probing, to find out whether the logs match up to the entry before `next`.
     pub(super) fn probe(&mut self, next: Index) {
         self.next_index = next.max(self.match_index.next());
         self.pace = ReplicationPace::Probe { is_sent: false };
@@ -159,7 +165,8 @@ impl FollowerProgress {
         self.in_flight_bytes = 0;
     }
 
-    /// Lets another member feed it, or else the leader. Returns whether that is a change.
+    /// Sets the member that feeds this one, or `None` for the leader. Returns whether that is a
+    /// change.
     pub(super) fn set_feeder(&mut self, feeder: Option<NodeId>) -> bool {
         let was_fed = self.pace == ReplicationPace::Fed;
         if feeder == self.feed.feeder && feeder.is_some() == was_fed {
@@ -186,19 +193,20 @@ impl FollowerProgress {
         }
     }
 
-    /// Whether it has yet to be sent this entry, this commit index or this round.
+    /// Whether the member has yet to be sent the entry `entry`, the commit index `commit` or the
+    /// heartbeat round `round`.
     pub(super) fn lacks(&self, entry: Index, commit: Index, round: u64) -> bool {
         self.next_index <= entry || self.commit_sent < commit || self.round_sent < round
     }
 
-    /// The member was sent a message that it has to answer.
+    /// Records that the member was sent a message that it must answer.
     pub(super) fn on_append_sent(&mut self, round: u64, commit: Index) {
         self.round_sent = round;
         self.commit_sent = commit;
         self.messages = self.messages.saturating_add(1);
     }
 
-    /// Entries up to `last` were sent.
+    /// Records that a message with the entries up to `last` is in flight.
     pub(super) fn on_sent(&mut self, last: Index, bytes: usize) {
         match &mut self.pace {
             ReplicationPace::Probe { is_sent } => *is_sent = true,
@@ -209,8 +217,8 @@ impl FollowerProgress {
         self.in_flight_bytes += bytes;
     }
 
-    /// The member's log matches up to `index`. Returns whether that is new. Late and duplicate
-    /// answers change nothing (R8).
+    /// Records that the member's log matches up to `index`, and returns whether the match index has
+    /// grown. Late and duplicate answers change nothing (R8).
     pub(super) fn on_match(&mut self, index: Index) -> bool {
         while let Some((last, bytes)) = self.in_flight.front().copied()
             && last <= index
@@ -224,7 +232,8 @@ impl FollowerProgress {
         match self.pace {
             ReplicationPace::Probe { .. } if index.next() >= self.next_index => {
                 self.pace = ReplicationPace::Stream;
-                // The probe's own entries may still wait for the member's disk.
+                // Continue after the probe's own entries, which may still be waiting for the
+                // member's disk.
                 self.next_index = self.last_sent().next();
             }
             ReplicationPace::Probe { .. }
@@ -235,7 +244,8 @@ impl FollowerProgress {
         is_new
     }
 
-    /// The member has stored more of `log`, in the leader's `round`.
+    /// Records that the match index has grown in the leader's heartbeat `round`. Measures the
+    /// member's receive rate unless it has `reported` that it has caught up.
     pub(super) fn on_advanced(
         &mut self,
         now: Time,
@@ -255,20 +265,22 @@ impl FollowerProgress {
         }
     }
 
-    /// Whether a refusal at `prev` shows that the member lacks entries that it has acknowledged.
-    /// Its `round` tells it from a late copy of an earlier refusal.
+    /// Whether a rejection at `prev` shows that the member has lost entries which it had
+    /// acknowledged. The rejection's `round` distinguishes it from a late copy of an earlier
+    /// rejection.
     pub(super) fn has_fallen_back(&self, prev: Index, round: u64) -> bool {
         prev <= self.match_index && round > self.last_match_round
     }
 
-    /// Nothing is known of the member's log any more; the search begins before `next`.
+    /// Resets the match index after the member has lost entries, and probes from the entry before
+    /// `next`.
     pub(super) fn forget_match(&mut self, next: Index) {
         self.match_index = Index(0);
         self.probe(next);
     }
 
-    /// Whether a refusal at `prev` belongs to a current message, and not to an old one.
-    pub(super) fn concerns(&self, prev: Index) -> bool {
+    /// Whether a rejection at `prev` answers a current message, rather than an outdated one.
+    pub(super) fn is_current_rejection(&self, prev: Index) -> bool {
         match self.pace {
             ReplicationPace::Probe { .. } => {
                 prev.next() == self.next_index || prev == self.last_sent()
@@ -278,13 +290,14 @@ impl FollowerProgress {
         }
     }
 
-    /// Whether an answer in `round` may be older than the member's last snapshot, which is
-    /// confirmed on another connection. If the refusal is true, the next heartbeat gets it again.
+    /// Whether an answer in `round` may have been sent before the member installed its last
+    /// snapshot, which is confirmed on another connection. Ignoring such a rejection is safe: if it
+    /// still holds, the next heartbeat is rejected too.
     pub(super) fn may_precede_snapshot(&self, round: u64) -> bool {
         self.last_snapshot_round.is_some_and(|confirmed| round <= confirmed)
     }
 
-    /// Whether it was heard recently.
+    /// Whether the member was heard within the time `within`.
     pub(super) fn is_active(&self, now: Time, within: std::time::Duration) -> bool {
         self.last_heard_at.is_some_and(|last_heard_at| now.since(last_heard_at) <= within)
     }
@@ -305,7 +318,9 @@ mod tests {
         assert!(progress.on_match(Index(6)));
         assert!(!progress.on_match(Index(3)));
         assert_eq!((progress.match_index(), progress.next_index()), (Index(6), Index(10)));
-        assert!(!progress.concerns(Index(5)) && progress.concerns(Index(7)));
+        assert!(
+            !progress.is_current_rejection(Index(5)) && progress.is_current_rejection(Index(7))
+        );
         progress.probe(Index(2));
         assert_eq!(progress.next_index(), Index(7));
     }

@@ -1,40 +1,44 @@
 //! Linearizable reads without a write (thesis §6.4: ReadIndex).
 //!
 //! 1. A leader that has committed an entry of its term knows all committed entries (§6.4 step 1).
-//! 2. For the reads that have arrived it records its commit index, and begins a round: each message
-//!    to a member carries the round's number, which is never used again in the term (R10).
-//! 3. If a majority acknowledges the round, it was still in this term after the reads had arrived.
-//!    So no other leader had committed anything after the recorded index by then.
+//! 2. For the reads that have arrived, the leader records its commit index and begins a heartbeat
+//!    round. Each message to a member carries the round's number, which is never used again in the
+//!    term (R10).
+//! 3. If a majority acknowledges the round, that majority was still in this term after the reads
+//!    had arrived. So no other leader had committed anything after the recorded index by then.
 //! 4. The reads are answered from a state that includes that index.
 //!
-//! A member that asks for the index sends its term, after its reads have arrived. For these reads,
-//! that shows as much as its acknowledgement of a round. Among three voters, they need no round.
+//! A member that requests the read index sends its term, after its own reads have arrived. For
+//! those reads, the request proves as much as the member's acknowledgement of a round. So with
+//! three voters, a follower's reads need no round.
 
 use crate::identity::NodeId;
 use crate::raft::{Raft, RaftRole};
 use crate::term::Index;
 
-/// A leader's rounds of messages to all members.
+/// Numbers a leader's heartbeat rounds. In each round, the leader sends a message to the members,
+/// and they acknowledge its number.
 #[derive(Debug, Default)]
 pub(super) struct HeartbeatRounds {
-    /// The last one that was begun.
+    /// The number of the latest round.
     pub(super) last: u64,
-    /// Whether to begin one even without reads, so that the leader hears from its members.
+    /// Whether the next flush begins a round even without reads, so that the leader hears from its
+    /// members.
     pub(super) is_due: bool,
 }
 
-/// A round that confirms reads.
+/// A heartbeat round that confirms a group of reads once a majority has acknowledged it.
 #[derive(Debug, Clone, Copy)]
 pub struct Round {
-    /// Counted from 1 in each term.
+    /// The round's number, counted from 1 in each term.
     pub number: u64,
-    /// The reads must see at least this entry.
+    /// The read index: the reads must be answered from a state that includes this entry.
     pub index: Index,
 }
 
 impl Raft {
-    /// Begins a round for all reads that have arrived. `None` if this node does not lead, or does
-    /// not know yet what is committed.
+    /// Begins a heartbeat round that confirms all reads which have arrived. Returns `None` if this
+    /// node does not lead, or has not committed an entry of its term yet.
     pub fn begin_read(&mut self) -> Option<Round> {
         let index = self.commit_index;
         let RaftRole::Leader(leader) = &mut self.role else { return None };
@@ -45,8 +49,9 @@ impl Raft {
         })
     }
 
-    /// The index for the reads of a member that has asked in this term, if that member and this
-    /// leader are a majority. Spec: ServeAsked.
+    /// The read index for `asker`, which has requested it in the current term. `None` unless
+    /// `asker` and this leader form a majority, and the leader has committed an entry of its term.
+    /// Spec: ServeAsked.
     pub(crate) fn read_index_without_round(&self, asker: NodeId) -> Option<Index> {
         let RaftRole::Leader(leader) = &self.role else { return None };
         let is_in_term = |voter| u64::from(voter == asker || voter == self.config.node);

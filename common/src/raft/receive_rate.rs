@@ -1,4 +1,5 @@
-//! Compares how fast a member that is behind receives with how fast the cluster writes.
+//! Detects a member that keeps falling behind, by comparing its receive rate with the cluster's
+//! write rate.
 
 use std::time::Duration;
 
@@ -10,18 +11,20 @@ use crate::time::{Time, millis};
 /// The rates are averages over at least this time, which evens out syncs and bursts.
 const WINDOW: Duration = Duration::from_secs(5);
 
-/// A leader's measurement of one member. Samples are taken when the member advances, so the time
-/// in which it stalls, or reads a snapshot, ends no window.
+/// A leader's measurement of one member's receive rate. Samples are taken only when the member
+/// advances, so no window ends while it is stalled or is loading a snapshot.
 #[derive(Debug, Default)]
 pub(super) struct ReceiveRateMeter {
     /// The first sample of the window: its time, and the bytes received and written.
     first: Option<(Time, u64, u64)>,
-    /// The bytes received and written in a second, if the member fell behind in the last window.
+    /// The bytes per second that the member received and that the cluster wrote in the last window;
+    /// `None` unless the member fell behind.
     outpaced: Option<(u64, u64)>,
 }
 
 impl ReceiveRateMeter {
-    /// The next samples count other bytes: those of a snapshot, or of the log after it.
+    /// Begins a new window, because the next samples count different bytes: those of a snapshot, or
+    /// those of the log after it.
     pub(super) fn restart_window(&mut self) {
         self.first = None;
     }
@@ -40,7 +43,7 @@ impl ReceiveRateMeter {
 }
 
 impl Raft {
-    /// So many bytes of a snapshot were sent to a member.
+    /// Records that `bytes` of a snapshot have been sent to the member `to` so far.
     pub(crate) fn on_snapshot_progress(&mut self, now: Time, to: NodeId, bytes: u64) {
         if let RaftRole::Leader(leader) = &mut self.role
             && let Some(progress) = leader.progress.get_mut(&to)
@@ -49,8 +52,8 @@ impl Raft {
         }
     }
 
-    /// At the leader: the bytes that a member receives and that the cluster writes in a second, if
-    /// the member keeps falling behind.
+    /// At the leader: the bytes per second that `member` receives and that the cluster writes;
+    /// `None` unless the member keeps falling behind.
     pub(crate) fn outpaced_rates(&self, member: NodeId) -> Option<(u64, u64)> {
         let RaftRole::Leader(leader) = &self.role else { return None };
         let rates = leader.progress.get(&member)?.rate.outpaced;

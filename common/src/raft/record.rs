@@ -11,31 +11,33 @@ use crate::term::{EntryId, Index, Term};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     pub term: Term,
-    /// The vote in this term.
+    /// The candidate that the node has voted for in `term`.
     pub voted_for: Option<NodeId>,
-    /// The last commit index that it knew.
+    /// The node's commit index when it wrote this record.
     pub commit_index: Index,
-    /// The new end of the log; `None` if it did not change.
+    /// The change at the end of the log; `None` if the log did not change.
     pub tail: Option<Tail>,
 }
 
 /// A change at the end of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tail {
-    /// The entry before the new ones; all entries after it were removed. If the log has no such
-    /// entry, a snapshot up to it has replaced the log.
+    /// The entry before the new ones. All earlier-written entries after it are removed. If the log
+    /// does not have this entry, a snapshot that ends with it has replaced the log.
     pub prev: EntryId,
     /// The entries after `prev`.
     pub entries: Vec<Entry>,
 }
 
 impl Record {
-    /// The last entry in the record. It can be deleted once a snapshot covers that entry.
+    /// The index of the last entry in the record, or 0 if it has no tail. The record can be deleted
+    /// once a snapshot covers that entry.
     pub fn mark(&self) -> u64 {
         self.tail.as_ref().map_or(0, |tail| tail.prev.index.0 + tail.entries.len() as u64)
     }
 
-    /// This record without entries: a newer frame must include this before the old one is deleted.
+    /// Returns this record without its entries. A newer frame must repeat the term, vote and commit
+    /// index before this record's frame is deleted.
     pub fn without_tail(&self) -> Self {
         let Self { term, voted_for, commit_index, tail: _ } = *self;
         Self { term, voted_for, commit_index, tail: None }
@@ -43,7 +45,7 @@ impl Record {
 }
 
 impl Tail {
-    /// Repeats the change on `log`.
+    /// Applies this change to `log`, during recovery.
     pub fn replay(self, log: &mut Log) {
         if log.id_at(self.prev.index) == Some(self.prev) {
             log.truncate(self.prev.index.next());

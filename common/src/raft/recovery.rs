@@ -35,21 +35,22 @@ pub enum RecoverError {
     },
 }
 
-/// The records of a log while they are read. Committed entries move on to the member one record at
-/// a time, so that it can apply and drop them.
+/// Replays the records of the write-ahead log into a [`Raft`] at a restart. Committed entries are
+/// passed on after each record, so that the member can apply them and drop them from memory.
 ///
-/// Invariant: until the end, the member's log has only committed entries.
+/// Invariant: until [`Self::finish`], the member's log has only committed entries.
 #[derive(Debug, Default)]
 pub(crate) struct RaftLogReplay {
-    /// The log as the records so far describe it, without what the member has. It need not continue
-    /// the member's: a snapshot may have replaced it, or a later record may fill a gap.
+    /// The entries of the records so far that were not passed on to the member. They need not
+    /// continue the member's log: a snapshot may have replaced them, or a later record may fill a
+    /// gap.
     log: Log,
     commit_index: Index,
     has_records: bool,
 }
 
 impl RaftLogReplay {
-    /// Repeats the next record.
+    /// Replays the next record.
     pub(crate) fn add(&mut self, raft: &mut Raft, record: Record) {
         raft.term = record.term;
         raft.voted_for = record.voted_for;
@@ -106,13 +107,13 @@ impl RaftLogReplay {
 }
 
 impl Raft {
-    /// Restores the member from `records`, and the last entry and the members of the newest
-    /// snapshot. If there are none, it is the first member of a new cluster if it `bootstraps` one;
-    /// if not, it has yet to join.
+    /// Restores a member from its log `records` and from the last entry and configuration of its
+    /// newest `snapshot`. With neither, the node creates a new cluster if `bootstraps` is set, and
+    /// otherwise has yet to join one.
     ///
     /// # Errors
     ///
-    /// The files do not belong together.
+    /// Fails if entries are missing between the snapshot and the records.
     pub fn recover(
         config: Config,
         bootstraps: bool,
@@ -129,13 +130,13 @@ impl Raft {
         Ok(raft)
     }
 
-    /// Drops applied entries during a [`RaftLogReplay`], as a running member does once all members have
-    /// them. A member that lacks them gets a snapshot.
+    /// Drops applied entries from memory during a [`RaftLogReplay`], which bounds the memory that a
+    /// restart needs. A member that lacks those entries gets a snapshot.
     pub(crate) fn drop_replayed(&mut self) {
         self.log.release(self.last_applied, self.config.keeping.log_memory_bytes);
     }
 
-    /// The member as of its snapshot, before a [`RaftLogReplay`].
+    /// Creates a member in the state of its snapshot, before a [`RaftLogReplay`] adds the log.
     pub(crate) fn blank(config: Config, snapshot: Option<(EntryId, Configuration)>) -> Self {
         let (last, configuration) = snapshot.unwrap_or_default();
         Self {
@@ -156,7 +157,7 @@ impl Raft {
             syncing: None,
             saved: HardState::default(),
             durable: last.index,
-            everywhere: Index(0),
+            stored_by_all: Index(0),
             peers: BTreeMap::new(),
             acknowledgement: None,
             round: 0,
@@ -164,7 +165,7 @@ impl Raft {
             snapshots: SnapshotTracker::of(last.index),
             standing: Standing::Good,
             free_space: FreeSpace::Free,
-            lacked: Default::default(),
+            rejected_entries: Default::default(),
             leader_has_space: true,
             leader_commit: Index(0),
             is_retiring: false,
@@ -177,7 +178,8 @@ impl Raft {
         }
     }
 
-    /// Writes the first configuration of a new cluster, which needs no votes.
+    /// Appends and commits the first configuration of a new cluster, in which this node is the only
+    /// member.
     fn bootstrap(&mut self) {
         let configuration =
             Configuration::alone(self.config.node, self.config.name.clone(), self.config.key)
@@ -191,8 +193,8 @@ impl Raft {
         self.unsaved.log_from(index);
     }
 
-    /// Takes the whole log for committed. Only for a survivor that begins anew: it can't know which
-    /// of its last entries were acknowledged.
+    /// Treats the whole log as committed. Only for a survivor that recovers a cluster alone, since
+    /// it can't know which of its last entries were acknowledged to clients.
     pub(crate) fn commit_all(&mut self) {
         self.commit_index = self.log.last().index;
     }

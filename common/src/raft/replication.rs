@@ -18,12 +18,13 @@ use crate::raft::{Effects, Raft, RaftRole, RaftTimer, SendTiming, trace};
 use crate::term::{EntryId, Index, Match, Stamp};
 use crate::time::Time;
 
-/// How long the commit index may be held back: under load it is sent with the next entries, which
-/// saves a message each time the index advances.
-const NOTICE_DELAY: Duration = Duration::from_millis(2);
+/// How long the leader may hold back a new commit index. Under load, the index is sent with the
+/// next entries, which saves a message each time it advances.
+const COMMIT_HOLD_TIME_MAX: Duration = Duration::from_millis(2);
 
 impl Raft {
-    /// Appends a command. The caller has checked that this node leads.
+    /// Appends a command to the log, and returns the id of its entry. The caller has checked that
+    /// this node leads.
     pub fn propose(&mut self, stamp: Stamp, command: Bytes) -> EntryId {
         self.free_space.take(cost(command.len() + Entry::OVERHEAD));
         let payload = Payload::Written { stamp, command };
@@ -31,9 +32,10 @@ impl Raft {
         EntryId { term: self.term, index }
     }
 
-    /// The regular work of a leader: checks that a majority still follows (thesis §6.2), and sends
-    /// heartbeats.
-    pub(super) fn lead_on(&mut self, now: Time, effects: &mut Effects) {
+    /// At each heartbeat of the leader: steps down unless a majority has answered recently (thesis
+    /// §6.2), and begins a heartbeat round. Also hands over the leadership if the disk is full or
+    /// slow.
+    pub(super) fn on_leader_heartbeat(&mut self, now: Time, effects: &mut Effects) {
         let timeout = self.config.election_timeout;
         let node = self.config.node;
         let RaftRole::Leader(leader) = &mut self.role else { return };
@@ -47,18 +49,19 @@ impl Raft {
             self.become_follower(now, self.term, None, effects);
             return;
         }
-        // A probe is not sent again, since it may be long and still under way. If it was lost, the
-        // answer to this heartbeat says whether the logs match.
+        // An unanswered probe is not sent again, since it may be long and still in flight. If it
+        // was lost, the answer to this heartbeat shows whether the logs match.
         leader.rounds.is_due = true;
         for progress in leader.progress.values_mut() {
             progress.messages = 0;
         }
         self.end_late_transfer(now);
-        self.leave_full_disk(now, effects);
-        self.leave_slow_disk(now, effects);
+        self.transfer_if_disk_full(now, effects);
+        self.transfer_if_disk_slow(now, effects);
     }
 
-    /// Sends each member what it lacks: entries, the commit index, the round of reads.
+    /// At the leader: sends the members the entries, commit index and heartbeat round that they
+    /// lack.
     pub(super) fn replicate(&mut self, now: Time, effects: &mut Effects) {
         if !self.is_term_durable() && effects.saving != FlushSaveMode::Blocking {
             return;
@@ -66,20 +69,24 @@ impl Raft {
         let has_space = self.check_disks(now).is_ok();
         for member in self.choose_members(now) {
             if self.replicate_to(now, member, has_space, effects) {
-                self.timers.set_first(RaftTimer::Notice, now + NOTICE_DELAY);
+                self.timers.set_first(RaftTimer::HeldBack, now + COMMIT_HOLD_TIME_MAX);
             }
         }
         if let RaftRole::Leader(leader) = &mut self.role {
-            leader.is_notice_due = false;
-            leader.had_space = if has_space { now } else { leader.had_space };
+            leader.must_send_held_back = false;
+            leader.had_space_at = if has_space { now } else { leader.had_space_at };
         }
     }
 
-    /// A client of this member waits until it has all that is committed.
+    /// Makes the leader send the commit index and held-back entries without delay if `member` lacks
+    /// them, because a client of that member is waiting.
     pub fn tell_commit(&mut self, member: NodeId) {
         let commit = self.commit_index;
         if let RaftRole::Leader(leader) = &self.role
-            && leader.progress.get(&member).is_some_and(|it| it.lacks(commit, commit, 0))
+            && leader
+                .progress
+                .get(&member)
+                .is_some_and(|progress| progress.lacks(commit, commit, 0))
         {
             self.send_held_back();
         }
@@ -88,17 +95,21 @@ impl Raft {
     /// Whether this node leads, and has found where the member's log matches its own.
     pub fn is_streaming_to(&self, member: NodeId) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
-        leader.progress.get(&member).is_some_and(|it| it.pace == ReplicationPace::Stream)
+        leader
+            .progress
+            .get(&member)
+            .is_some_and(|progress| progress.pace == ReplicationPace::Stream)
     }
 
-    /// Sends the members what was held back.
+    /// Makes the next flush send the commit index and the entries that the leader has held back.
     pub(super) fn send_held_back(&mut self) {
         if let RaftRole::Leader(leader) = &mut self.role {
-            leader.is_notice_due = true;
+            leader.must_send_held_back = true;
         }
     }
 
-    /// Returns whether the member does not know the commit index yet.
+    /// Sends the member `to` what it lacks, or starts a snapshot transfer. Returns whether the
+    /// commit index is still held back from it.
     fn replicate_to(
         &mut self,
         now: Time,
@@ -110,7 +121,7 @@ impl Raft {
         let is_old = self.is_snapshot_old();
         let RaftRole::Leader(leader) = &mut self.role else { return false };
         let round = leader.rounds.last;
-        let is_notice_due = leader.is_notice_due;
+        let must_send_held_back = leader.must_send_held_back;
         let Some(progress) = leader.progress.get_mut(&to) else { return false };
         let last = self.log.last().index;
         let base = self.log.base().index;
@@ -126,12 +137,13 @@ impl Raft {
         };
         if progress.next_index().previous() < base
             && progress.pace != ReplicationPace::Snapshot
-            && self.snapshots.reach(base)
+            && self.snapshots.ensure_covers(base)
             && let Some(task) = self.snapshots.begin_sending(now, to, is_old)
         {
             progress.begin_snapshot(self.snapshots.index);
-            // It was computed before this member came.
-            self.everywhere = self.everywhere.min(self.snapshots.index);
+            // The index may have been computed before this member joined, and the member will need
+            // the entries after the snapshot.
+            self.stored_by_all = self.stored_by_all.min(self.snapshots.index);
             effects.observe(Event::SendSnapshot { to });
             effects.task(task);
         }
@@ -156,7 +168,7 @@ impl Raft {
         if is_begun {
             progress.on_append_sent(round, commit);
             send(prev, Vec::new(), effects);
-        } else if is_new && is_notice_due {
+        } else if is_new && must_send_held_back {
             progress.commit_sent = commit;
             send(prev, Vec::new(), effects);
         }
@@ -181,7 +193,7 @@ impl Raft {
         };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
         if appended.term < self.term {
-            return; // It answers an earlier leader, maybe this node (R8).
+            return; // The answer is for an earlier term, even if this node led that one (R8).
         }
         progress.last_heard_at = Some(now);
         progress.free_space = appended.room;
@@ -199,10 +211,11 @@ impl Raft {
                     leader.steering.on_stored();
                 }
                 if appended.room.is_full() {
-                    // Other messages that are under way will be refused as well.
+                    // The member's disk is full, so it will also reject the other messages in
+                    // flight.
                     progress.probe(progress.match_index().next());
                 }
-                effects.observe(handled(from, &appended, true, index));
+                effects.observe(appended_event(from, &appended, true, index));
                 if is_new {
                     self.advance_commit(now, effects, SendTiming::Now);
                 }
@@ -211,7 +224,8 @@ impl Raft {
             Match::Up(_) => {}
             Match::Conflict { prev, hint } => {
                 if progress.has_fallen_back(prev, appended.round) {
-                    // Its disk was put back to an older state. It gets the log again.
+                    // The member's disk was restored to an older state, so it must be sent the lost
+                    // entries again.
                     let acknowledged = progress.match_index().0;
                     effects.observe(Event::FellBack { member: from, acknowledged });
                     let members = self.configurations.latest();
@@ -219,13 +233,15 @@ impl Raft {
                     self.fell_back.insert(from, now);
                     progress.forget_match(prev.next());
                 }
-                if progress.concerns(prev) && !progress.may_precede_snapshot(appended.round) {
+                if progress.is_current_rejection(prev)
+                    && !progress.may_precede_snapshot(appended.round)
+                {
                     // The hint skips a whole conflicting term at once (§5.3).
                     let index = hint.index.min(prev.min(progress.next_index()).previous());
                     progress.probe(self.log.last_up_to_term(index, hint.term).next());
                 }
                 if self.config.is_traced {
-                    effects.observe(handled(from, &appended, false, prev));
+                    effects.observe(appended_event(from, &appended, false, prev));
                 }
             }
         }
@@ -266,7 +282,8 @@ impl Raft {
         }
     }
 
-    /// Sends a message that promises only the current term.
+    /// Sends a message that depends on no unsynced state except the current term: at once if the
+    /// term is durable, or else after the sync.
     pub(super) fn send_in_term(&self, to: NodeId, message: Message, effects: &mut Effects) {
         send(to, message, self.when_term_is_durable(), effects);
     }
@@ -283,7 +300,7 @@ pub(super) fn send(to: NodeId, message: Message, when: SendTiming, effects: &mut
     }
 }
 
-fn handled(from: NodeId, appended: &Appended, ok: bool, Index(index): Index) -> Event {
+fn appended_event(from: NodeId, appended: &Appended, ok: bool, Index(index): Index) -> Event {
     let term = appended.term.0;
     let round = appended.round;
     Event::HandleAppended { from, term, round, ok, index }

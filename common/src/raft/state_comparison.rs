@@ -12,21 +12,22 @@ use crate::raft::{Effects, Raft, RaftRole, SendTiming, Standing};
 use crate::term::{EntryId, Index};
 use crate::time::Time;
 
-/// The hash of the state is kept after each multiple of this index.
+/// The state's hash is recorded as a checkpoint at each log index that is a multiple of this
+/// number.
 const CHECKPOINT_EVERY: u64 = 256;
 
-/// The number of hashes that are kept. Followers are rarely further behind; if one is, the next
-/// hash is compared.
+/// The number of checkpoints that are kept. If a follower is further behind, which is rare, the
+/// leader skips the comparison until it reports a later checkpoint.
 const CHECKPOINTS_MAX: usize = 64;
 
-/// What consensus knows of the state that results from the applied entries.
+/// A summary of the replicated state, which is all that consensus knows of it.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Machine {
-    /// Equal for equal states.
+    /// A hash that is the same for equal states.
     pub hash: u64,
     /// The state's size in memory, in bytes.
     pub bytes: u64,
-    /// The size of a snapshot of it, in bytes.
+    /// The size of a snapshot of the state, in bytes.
     pub saved_bytes: u64,
 }
 
@@ -37,7 +38,7 @@ pub(super) struct StateHashComparison {
     agrees: bool,
 }
 
-/// Hashes of the state at certain indexes, the latest last.
+/// The state's hashes at recent checkpoint indexes, the latest last.
 #[derive(Debug, Default)]
 pub(super) struct StateHashCheckpoints {
     all: VecDeque<(Index, u64)>,
@@ -62,8 +63,9 @@ impl StateHashCheckpoints {
 
 impl Raft {
     /// The next entry to apply: "If commitIndex > lastApplied: increment lastApplied, apply
-    /// `log[lastApplied]` to state machine" (Raft Figure 2). It stops before the entry that begins
-    /// a version that this node does not know: it could only guess what later entries mean.
+    /// `log[lastApplied]` to state machine" (Raft Figure 2). Returns `None` from the entry on that
+    /// raises the cluster to a version which this node does not support, because the node could
+    /// misread later entries.
     pub fn next_committed(&self) -> Option<(EntryId, Entry)> {
         let index = self.last_applied.next();
         (index <= self.commit_index && self.configurations.at(index).version() <= PROTOCOL).then(
@@ -74,25 +76,27 @@ impl Raft {
         )
     }
 
-    /// Records that the entry from [`Self::next_committed`] was applied. Only some states are
-    /// hashed.
+    /// Records that the entry from [`Self::next_committed`] was applied. `hash` computes the
+    /// state's hash, and is called only at checkpoints.
     pub fn on_applied(&mut self, hash: impl FnOnce() -> u64) {
         self.last_applied = self.last_applied.next();
         assert!(self.last_applied <= self.commit_index, "only what is committed is applied");
-        let bytes = self.log.get(self.last_applied).map_or(0, |it| it.bytes() - Entry::OVERHEAD);
+        let bytes =
+            self.log.get(self.last_applied).map_or(0, |entry| entry.bytes() - Entry::OVERHEAD);
         self.snapshots.applied_bytes += bytes as u64;
         if self.last_applied.0.is_multiple_of(CHECKPOINT_EVERY) {
             self.checkpoints.note(self.last_applied, hash());
         }
     }
 
-    /// Describes the state after the last applied entry.
+    /// Records the hash and size of the state after the last applied entry.
     pub fn describe(&mut self, machine: Machine) {
         self.machine = machine;
     }
 
-    /// The checkpoint that a follower reports to its leader. While entries flow, it is the latest
-    /// regular one, because the leader has that, too. If none flow, it is the current state.
+    /// The index and state hash that a follower reports to its leader. While entries arrive, this
+    /// is the latest checkpoint, which the leader has recorded too. If the leader `is_idle`, it is
+    /// the current state.
     pub(super) fn checkpoint(&self, is_idle: bool) -> Option<(Index, u64)> {
         if is_idle {
             Some((self.last_applied, self.machine.hash))
@@ -101,8 +105,9 @@ impl Raft {
         }
     }
 
-    /// Compares the hash that a follower has reported. If a majority differs from a member, that
-    /// member's state is wrong; this may be the leader itself.
+    /// At the leader: compares the state hash that a follower has reported with the leader's own. A
+    /// member whose state differs from that of a majority has diverged, and that may be the leader
+    /// itself.
     pub(super) fn compare_checkpoint(
         &mut self,
         now: Time,
@@ -116,13 +121,15 @@ impl Raft {
         let Some(ours) = ours else { return };
         let node = self.config.node;
         let RaftRole::Leader(leader) = &mut self.role else { return };
-        leader.agreement.insert(from, StateHashComparison { index, agrees: ours == theirs });
-        let compared = &leader.agreement;
+        leader
+            .state_comparisons
+            .insert(from, StateHashComparison { index, agrees: ours == theirs });
+        let compared = &leader.state_comparisons;
         let Some(first) = compared.values().filter(|c| !c.agrees).map(|c| c.index).min() else {
             return;
         };
-        // States that were equal at a later index were equal before, and those that differed still
-        // do.
+        // A voter that agrees at or after the first difference also agreed at that index. A voter
+        // that has differed once is assumed to still differ.
         let agrees = |voter| {
             let is_known = compared.get(&voter).is_some_and(|c| c.agrees && c.index >= first);
             voter == node || is_known
@@ -145,8 +152,8 @@ impl Raft {
         }
     }
 
-    /// This node's state differs from that of the others: it serves nothing, and can't lead. Its
-    /// log may be intact, so it still votes and acknowledges.
+    /// Marks this node's state as diverged from the others': the node serves no requests, and can't
+    /// lead. Its log may be intact, so it still votes and acknowledges entries.
     pub(super) fn on_diverged(&mut self, now: Time, index: Index, effects: &mut Effects) {
         if self.standing == Standing::Good {
             self.standing = Standing::Diverged;

@@ -1,4 +1,4 @@
-//! Details for traces, which `spec/TraceRaft.tla` checks against the specification.
+//! Builds the trace events that `spec/TraceRaft.tla` checks against the specification.
 
 use crate::identity::NodeId;
 use crate::observe::{Held, RaftEvent};
@@ -8,14 +8,14 @@ use crate::raft::{Effects, Raft, RaftRole};
 use crate::term::{Index, Match};
 
 impl Raft {
-    /// Records an event if the node is traced. If not, `event` is never called.
+    /// Records an event if tracing is enabled. Otherwise `event` is never called.
     pub(super) fn trace(&self, effects: &mut Effects, event: impl FnOnce(&Self) -> RaftEvent) {
         if self.config.is_traced {
             effects.observe(event(self));
         }
     }
 
-    /// The state at the end of a step.
+    /// The trace event that describes this node's state at the end of a step.
     pub(crate) fn observed_state(&self) -> RaftEvent {
         let last = self.log.last();
         RaftEvent::RaftState {
@@ -28,7 +28,7 @@ impl Raft {
                 RaftRole::Leader(_) => "leader",
             },
             last,
-            holds: self.log.get(last.index).map(held),
+            holds: self.log.get(last.index).map(traced_entry),
             commit: self.commit_index.0,
             applied: self.last_applied.0,
             base: self.snapshots.index.0,
@@ -47,20 +47,22 @@ impl Raft {
                 base: raft.log.id_at(base).unwrap_or(prev),
                 commit: raft.commit_index.0,
                 prev,
-                entries: entries.iter().map(held).collect(),
+                entries: entries.iter().map(traced_entry).collect(),
                 voters: raft.configuration().voters().collect(),
                 members: raft.configuration().members().map(|(node, _)| node).collect(),
             }
         });
     }
 
-    /// What a trace needs of entries from a feeder; `None` if the node is not traced.
+    /// Prepares the trace event for entries from a feeder, before they are consumed. The returned
+    /// function takes the index up to which they were accepted. `None` if tracing is disabled.
     pub(super) fn traced_fed(
         &self,
         from: NodeId,
         fed: &Append,
     ) -> Option<impl FnOnce(Index) -> RaftEvent + use<>> {
-        let entries = self.config.is_traced.then(|| fed.entries.iter().map(held).collect())?;
+        let entries =
+            self.config.is_traced.then(|| fed.entries.iter().map(traced_entry).collect())?;
         let term = fed.term.0;
         let prev = fed.prev;
         Some(move |Index(last)| RaftEvent::HandleFed { from, term, prev, entries, last })
@@ -79,20 +81,20 @@ impl Raft {
     }
 }
 
-/// The event of a leader that sends entries.
+/// The trace event for an `Append` that the leader sends.
 pub(super) fn sent(to: NodeId, append: &Append) -> RaftEvent {
     let Append { term, prev, entries, commit, round, has_room: _ } = append;
     RaftEvent::SendAppend {
         to,
         term: term.0,
         prev: *prev,
-        entries: entries.iter().map(held).collect(),
+        entries: entries.iter().map(traced_entry).collect(),
         commit: commit.0,
         round: *round,
     }
 }
 
-fn held(entry: &Entry) -> Held {
+fn traced_entry(entry: &Entry) -> Held {
     let bytes = postcard::to_allocvec(&entry.payload).expect("a payload has no open end");
     let digest = xxhash_rust::xxh3::xxh3_64(&bytes).to_le_bytes();
     let digest = u32::from_le_bytes([digest[0], digest[1], digest[2], digest[3]]);

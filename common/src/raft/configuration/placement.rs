@@ -1,4 +1,4 @@
-//! What a configuration holds from cluster version 3 on, and how that is encoded.
+//! The fields that a configuration has from cluster version 3 on, and their encoding.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,19 +9,20 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::config::{Profile, VotingSettings};
 use crate::identity::{NAME_BYTES_MAX, NodeId};
 
-/// The most bytes of a member's id and profile, and of the other fields together.
+/// An upper bound on the encoded size of one member's id and profile. It also bounds the other
+/// fields of [`VoterPlacement`] together.
 pub(super) const PROFILE_BYTES: usize = NAME_BYTES_MAX + 24;
 
-/// The most bytes of a member's id and voting settings.
+/// An upper bound on the encoded size of one member's id and voting settings.
 pub(super) const VOTING_BYTES: usize = 24;
 
-/// The inputs for the choice of voters and leader.
+/// The settings from which the autopilot chooses the voters and the leader.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct VoterPlacement {
-    /// Only those that differ from the default.
+    /// The profiles that differ from the default.
     pub(super) profiles: BTreeMap<NodeId, Profile>,
     pub(super) leader_zone: Option<String>,
-    /// The voter that a swap demotes next.
+    /// The voter to demote next, after its replacement has been promoted.
     pub(super) outgoing: Option<NodeId>,
 }
 
@@ -42,9 +43,9 @@ impl VoterPlacement {
 
 /// The last field of an encoded configuration: its version, and the placement unless that is empty.
 ///
-/// The encoding is positional, and more data follows a configuration. So a bit of the version says
-/// whether a placement follows, and another whether voting settings follow that. Without them, the
-/// bytes are those of the earlier versions.
+/// The encoding is positional, and more data follows a configuration. So one bit of the version
+/// says whether a placement follows, and another whether voting settings follow the placement. If
+/// neither bit is set, the bytes are the same as in earlier cluster versions.
 pub(super) struct ConfigVersionAndPlacement(pub(super) u32, pub(super) VoterPlacement);
 
 const HAS_PLACEMENT: u32 = 1 << 31;
@@ -108,8 +109,8 @@ impl<'de> Visitor<'de> for ConfigVersionVisitor {
             let voting: BTreeMap<NodeId, VotingSettings> =
                 fields.next_element()?.ok_or_else(|| missing("voting"))?;
             for (node, settings) in voting {
-                // JSON may omit a default profile. A binary message may not: it would grow when it
-                // is encoded again.
+                // JSON may omit a member's default profile. A binary message must not, because it
+                // would grow when it is encoded again.
                 if self.is_binary && !placement.profiles.contains_key(&node) {
                     return Err(missing("profile"));
                 }

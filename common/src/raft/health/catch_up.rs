@@ -6,9 +6,9 @@
 //! | caught up | has stored and applied what was committed [`LAG_MAX`] ago |
 //! | catching up | all others, including one that has had no leader, or was paused, for that time |
 //!
-//! The lag is measured in rounds (thesis §4.2.1): the time until the node has what was committed
-//! when the round began. So neither idleness nor the size of the load matters, and slow syncs
-//! extend the limits.
+//! The lag is measured in rounds (thesis §4.2.1). A round lasts until the node has the entries that
+//! were committed when the round began. So the lag depends neither on idle time nor on the size of
+//! the load. The limits are extended by the duration of the node's syncs.
 
 use std::time::Duration;
 
@@ -16,30 +16,33 @@ use crate::ops::status::MemberProgress;
 use crate::term::{Index, Term};
 use crate::time::Time;
 
-/// A disk hangs if a sync takes longer than a client waits by default.
+/// A disk counts as hung if a sync takes this long, which is a client's default timeout.
 pub(crate) const HANG_TIME: Duration = Duration::from_secs(5);
 
-/// A member that lags by more would let requests time out, if a majority needed it.
+/// A member that lags by this much is no longer caught up: if a majority needed it, requests would
+/// time out.
 const LAG_MAX: Duration = HANG_TIME;
 
-/// To count as caught up again, it must lag by less. The gap keeps its state from flapping.
-const LAG_REGAINED: Duration = Duration::from_secs(2);
+/// A member counts as caught up again once it lags by at most this much. The gap to [`LAG_MAX`]
+/// keeps its state from flapping.
+const CAUGHT_UP_LAG_MAX: Duration = Duration::from_secs(2);
 
-/// If the disk keeps committed entries out for this long, it is no passing delay.
+/// A disk that delays committed entries for less than this time is not considered a fault.
 const BLOCKED_MIN: Duration = Duration::from_millis(500);
 
-/// A sound node stores and applies an entry within this time.
-const MOMENT: Duration = Duration::from_millis(100);
+/// A healthy node stores and applies an entry within this time.
+const HEALTHY_DELAY_MAX: Duration = Duration::from_millis(100);
 
-/// After a pause, the messages that have waited in its sockets are read within this time.
-const OLD_MESSAGES: Duration = Duration::from_millis(400);
+/// After the process was paused, it reads the old messages that have queued up in its sockets
+/// within this time.
+const BACKLOG_READ_TIME: Duration = Duration::from_millis(400);
 
 /// A node's position at the end of a batch.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct ApplyProgressSample {
     /// The term of the leader, if one is known.
     pub(super) led_in: Option<Term>,
-    /// The commit index, by the leader's last message.
+    /// The commit index, according to the leader's last message.
     pub(super) committed: Index,
     pub(super) applied: Index,
     pub(super) applied_term: Term,
@@ -53,21 +56,22 @@ pub(super) struct ApplyProgressSample {
 pub(crate) enum ApplyStatus {
     #[default]
     Advancing,
-    /// The node's disk can't take the entries, so its state is out of date.
+    /// The node's disk is full or slow and holds up committed entries, so its state is out of date.
     Blocked,
     /// The node has applied no entry for so long that its clients should not wait.
     Stuck,
 }
 
-/// How close a node is to its leader. A node is ready from `Lagging` on.
+/// How close a node is to its leader. The phases are ordered, and a node is ready to serve from
+/// `Lagging` on.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum FollowerCatchUpPhase {
     #[default]
     Started,
-    /// The node was stuck, paused, or without a leader.
+    /// The node was stuck, paused or without a leader, and has not caught up since.
     Returning,
     Lagging,
-    Level,
+    CaughtUp,
 }
 
 #[derive(Debug, Default)]
@@ -75,15 +79,16 @@ pub(super) struct FollowerLagGauge {
     phase: FollowerCatchUpPhase,
     applying: ApplyStatus,
     is_stalled: bool,
-    /// The highest commit index of the latest leader: a heartbeat can overtake older entries.
+    /// The term of the latest leader, and the highest commit index that it has sent. The last one
+    /// received may be lower, because a heartbeat can overtake older entries.
     committed: (Term, Index),
     applied: Index,
-    /// The entry that ends the current round, and when that began.
+    /// The running lag measurement: the entry that the node must reach, and the start time.
     round: Option<(Index, Time)>,
     /// Since when the node has lacked committed entries without receiving any.
     starved_since: Option<Time>,
     leaderless_since: Option<Time>,
-    /// When a long pause of the process has ended, if that was recently.
+    /// When the process resumed after a long pause, if that was recently.
     resumed: Option<Time>,
     syncing_since: Option<Time>,
     last_sync: Duration,
@@ -94,7 +99,7 @@ impl FollowerLagGauge {
     pub(super) fn progress(&self) -> MemberProgress {
         match self.phase {
             _ if self.is_stalled => MemberProgress::Stalled,
-            FollowerCatchUpPhase::Level => MemberProgress::CaughtUp,
+            FollowerCatchUpPhase::CaughtUp => MemberProgress::CaughtUp,
             FollowerCatchUpPhase::Started
             | FollowerCatchUpPhase::Returning
             | FollowerCatchUpPhase::Lagging => MemberProgress::CatchingUp,
@@ -115,12 +120,13 @@ impl FollowerLagGauge {
         self.committed.1.0.saturating_sub(self.applied.0)
     }
 
-    /// Whether the last sync took so long that the disk must prove itself with another one.
+    /// Whether the last sync took so long that the disk counts as hung until another sync is
+    /// faster.
     pub(super) fn has_hung(&self) -> bool {
         self.last_sync >= HANG_TIME
     }
 
-    /// The time of the last sync, or of the running one if that is already longer.
+    /// The duration of the last sync, or of the running one if that is already longer.
     pub(super) fn sync_time(&self, now: Time) -> Duration {
         self.last_sync.max(elapsed(now, self.syncing_since))
     }
@@ -129,18 +135,19 @@ impl FollowerLagGauge {
         now.since(self.synced_at)
     }
 
-    /// Whether the node may have missed more than the last moment, even if it can't know yet.
+    /// Whether the node may be more than a moment behind the leader, even if it does not know yet
+    /// that it lacks entries.
     pub(super) fn may_lag(&self, now: Time) -> bool {
         let waits = [self.round.map(|(_, since)| since), self.syncing_since, self.leaderless_since];
         self.progress() != MemberProgress::CaughtUp
-            || waits.into_iter().any(|since| elapsed(now, since) >= MOMENT)
+            || waits.into_iter().any(|since| elapsed(now, since) >= HEALTHY_DELAY_MAX)
     }
 
     pub(super) fn was_leaderless(&self, now: Time) -> bool {
-        elapsed(now, self.leaderless_since) >= MOMENT
+        elapsed(now, self.leaderless_since) >= HEALTHY_DELAY_MAX
     }
 
-    /// Whether time alone can change the result.
+    /// Whether the node's progress can change merely because time passes.
     pub(super) fn is_running(&self) -> bool {
         self.round.is_some()
             || self.is_stalled
@@ -148,7 +155,8 @@ impl FollowerLagGauge {
             || self.leaderless_since.is_some() && self.has_caught_up()
     }
 
-    /// The node has not run for some time, while others may have gone on.
+    /// Records that the process has not run for `pause`, during which the other members may have
+    /// committed entries.
     pub(super) fn on_paused(&mut self, now: Time, pause: Duration) {
         if pause >= LAG_MAX && self.phase > FollowerCatchUpPhase::Started {
             self.resumed = Some(now);
@@ -161,7 +169,8 @@ impl FollowerLagGauge {
         self.synced_at = now;
     }
 
-    /// A long message or a snapshot is arriving. That helps only if the disk can take it.
+    /// Records that a long message or a snapshot is arriving. That counts as progress only if the
+    /// disk is neither full nor late with a sync.
     pub(super) fn on_receiving(&mut self, now: Time, is_disk_full: bool) {
         if !is_disk_full && !self.is_sync_late(now) {
             self.starved_since = None;
@@ -179,9 +188,11 @@ impl FollowerLagGauge {
             || elapsed(now, self.syncing_since) >= HANG_TIME
             || self.has_hung() && !sample.is_disk_full;
         self.resumed.take_if(|at| now.since(*at) >= LAG_MAX);
-        // Old heartbeats prove nothing, and a link that ends after them has ended in the pause.
-        let was_away =
-            self.resumed.is_some_and(|at| now.since(at) < OLD_MESSAGES || sample.led_in.is_none());
+        // Just after a pause, heartbeats are old and don't prove that the node is up to date. If
+        // the leader is lost soon after, the link has really ended during the pause.
+        let was_away = self
+            .resumed
+            .is_some_and(|at| now.since(at) < BACKLOG_READ_TIME || sample.led_in.is_none());
         let is_cut_off = was_away || elapsed(now, self.leaderless_since) >= LAG_MAX;
         if is_cut_off || self.applying == ApplyStatus::Stuck {
             self.phase = self.phase.min(FollowerCatchUpPhase::Returning);
@@ -199,12 +210,13 @@ impl FollowerLagGauge {
             self.starved_since = None;
         }
         let is_sync_late = self.is_sync_late(now);
-        // Without a leader, nothing arrives even at a sound node.
+        // Without a leader, even a healthy node receives nothing, so only a fault of its disk
+        // counts then.
         let is_starved =
             self.lacking() > 0 && (sample.led_in.is_some() || sample.is_disk_full || is_sync_late);
         self.starved_since = is_starved.then(|| self.starved_since.unwrap_or(now));
         let starved = elapsed(now, self.starved_since);
-        let is_behind_disk = is_sync_late && starved >= MOMENT;
+        let is_behind_disk = is_sync_late && starved >= HEALTHY_DELAY_MAX;
         self.applying = if starved >= if sample.is_disk_full { BLOCKED_MIN } else { HANG_TIME } {
             ApplyStatus::Stuck
         } else if is_starved && sample.is_disk_full || is_behind_disk {
@@ -217,18 +229,20 @@ impl FollowerLagGauge {
     fn time_round(&mut self, now: Time, term: Term, sample: &ApplyProgressSample) {
         let position = sample.applied.min(sample.stored);
         let committed = self.committed.1;
-        // What it lacks may have been committed as soon as it lost its leader.
+        // If the node had lost its leader, the entries that it lacks may have been committed right
+        // then, so the round begins at that time.
         let begun = self.leaderless_since.take().filter(|_| self.has_caught_up()).unwrap_or(now);
         let (target, since) = *self.round.get_or_insert((committed, begun));
-        // An entry waits for the running sync, and then for its own.
+        // Allow for two syncs: an entry waits for the running sync, and then for its own.
         let lag = now.since(since).saturating_sub(self.last_sync * 2);
         // A new leader knows the commit index only when an entry of its term is committed (Raft
         // §8).
         let is_known = self.phase > FollowerCatchUpPhase::Started || sample.applied_term == term;
-        if is_known && (position >= committed || position >= target && lag <= LAG_REGAINED) {
-            self.phase = FollowerCatchUpPhase::Level;
+        if is_known && (position >= committed || position >= target && lag <= CAUGHT_UP_LAG_MAX) {
+            self.phase = FollowerCatchUpPhase::CaughtUp;
         } else if self.phase == FollowerCatchUpPhase::Returning && sample.applied >= committed {
-            self.phase = FollowerCatchUpPhase::Lagging; // Its clients need not wait for its disk.
+            // The node has applied everything, so its clients need not wait for its disk.
+            self.phase = FollowerCatchUpPhase::Lagging;
         } else if lag >= LAG_MAX {
             self.phase = self.phase.min(FollowerCatchUpPhase::Lagging);
         }

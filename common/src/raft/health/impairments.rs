@@ -1,8 +1,9 @@
 //! The faults that a member's progress does not show: a slow disk, and missing links.
 //!
-//! Two followers without a link to each other both keep up, but can't elect a leader. So each voter
-//! that does not lead reports whom it lacks a link to. Of the observers, it leaves out those that
-//! the leader lacks as well, or an absent one would keep the reports going for ever.
+//! Two followers without a link to each other both keep up, but can't elect a leader together. So
+//! each voter that does not lead reports the members to which it has no link. It omits observers
+//! that the leader can't reach either, because an absent observer would otherwise cause reports
+//! forever.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,27 +16,35 @@ use crate::raft::health::catch_up::HANG_TIME;
 use crate::raft::message::Impairments;
 use crate::time::Time;
 
-/// A disk is slow if a sync takes longer. A stop that waits for a vote can lose this much time.
+/// A disk counts as slow if a sync takes longer than this. A stop that waits for a vote to move can
+/// afford to lose this much time.
 const SYNC_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// An idle node with a slow disk syncs again after this time, to see if it still is.
+/// An idle node with a slow disk syncs again after this time, to see whether the disk is still
+/// slow.
 const RETEST_PAUSE: Duration = Duration::from_secs(5);
 
 impl Raft {
-    /// Two voters that are connected to this node but not to each other, in words.
+    /// A message that names two voters which are connected to this node but not to each other;
+    /// `None` if there are none.
     pub(crate) fn unlinked_voters(&self) -> Option<String> {
         let members = self.configuration();
-        let (one, other) = self.missing_links(members).find(|it| members.is_voter(it.1))?;
+        let (one, other) =
+            self.missing_links(members).find(|(_, other)| members.is_voter(*other))?;
         Some(format!("{} has no link to {}", members.get(one)?.name, members.get(other)?.name))
     }
 
-    /// The voters that lack a link, each with a member at its other end that this node does reach.
-    /// The links of a member that is stopping end one by one, and don't count.
+    /// The missing links, as pairs of a voter and a member that this node reaches but the voter
+    /// does not. Stopping members are omitted, because their links end one by one.
     fn missing_links(&self, members: &Configuration) -> impl Iterator<Item = (NodeId, NodeId)> {
         let stays = |node: &NodeId| !self.is_stopping(*node);
         members.voters().filter(stays).flat_map(move |voter| {
-            let unreached = self.impairments_of(voter).into_iter().flat_map(|it| &it.unreached);
-            let others = unreached.copied().filter(move |it| self.is_connected(*it) && stays(it));
+            let unreached = self
+                .impairments_of(voter)
+                .into_iter()
+                .flat_map(|impairments| &impairments.unreached);
+            let others =
+                unreached.copied().filter(move |other| self.is_connected(*other) && stays(other));
             others.map(move |other| (voter, other))
         })
     }
@@ -53,10 +62,11 @@ impl Raft {
     }
 
     pub(in crate::raft) fn has_slow_disk(&self, member: NodeId) -> bool {
-        self.impairments_of(member).is_some_and(|it| it.is_disk_slow)
+        self.impairments_of(member).is_some_and(|impairments| impairments.is_disk_slow)
     }
 
-    /// Whether this node is stalled, or half way there. Its links end at about that time.
+    /// Whether this node is stalled, or its sync has taken half of [`HANG_TIME`]. A node with a
+    /// hung disk loses its links at about that time.
     pub(in crate::raft) fn may_hang(&self, now: Time) -> bool {
         self.health.gauge.progress() == MemberProgress::Stalled
             || self.health.gauge.sync_time(now) >= HANG_TIME / 2

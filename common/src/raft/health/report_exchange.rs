@@ -1,8 +1,8 @@
 //! The health reports that this node has sent and received.
 //!
-//! A report goes to each peer when it connects, and to all when it changes. A bad one is repeated,
-//! and expires otherwise. So a lost message does no lasting harm, and a sound cluster sends
-//! nothing.
+//! A node sends its report to each peer that connects, and to all peers when the report changes. A
+//! report of a problem is repeated, and expires at the receiver if the repetitions stop. So a lost
+//! message does no lasting harm, and a healthy cluster sends no reports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,24 +12,26 @@ use crate::ops::status::MemberProgress;
 use crate::raft::message::{HealthReport, Impairments};
 use crate::time::Time;
 
-/// A bad report is repeated after this time for each member, which bounds a node's message rate.
+/// The interval at which a report of a problem is repeated, per member of the cluster. Scaling it
+/// with the cluster's size bounds a node's message rate.
 const REPEAT_PER_MEMBER: Duration = Duration::from_millis(100);
 
-/// Smaller clusters repeat it as if they had this many.
+/// Smaller clusters repeat reports as if they had this many members.
 const MEMBERS_MIN: u32 = 10;
 
-/// A report expires if so many repetitions are missing. By then, a silent link is given up.
+/// A report expires once this many repetitions are missing. By then, a silent link has been closed.
 const REPEATS_MISSED_MAX: u32 = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct HealthReportExchange {
-    /// The connected peers that know reports, and the newest version of each.
+    /// The connected peers that support health reports, each with the newest cluster version that
+    /// it supports.
     peers: BTreeMap<NodeId, u32>,
     /// The peers that have not been sent a report yet.
     new: Vec<NodeId>,
-    /// The last report to all of them.
+    /// The last report that was sent to all peers.
     sent: Option<DatedReport>,
-    /// The peers' bad reports.
+    /// The reports of the peers that have a problem.
     received: BTreeMap<NodeId, DatedReport>,
 }
 
@@ -37,7 +39,7 @@ pub(super) struct HealthReportExchange {
 struct DatedReport {
     report: HealthReport,
     impairments: Impairments,
-    /// When it was sent, or arrived.
+    /// When the report was sent or received.
     at: Time,
 }
 
@@ -48,7 +50,7 @@ impl DatedReport {
 }
 
 impl HealthReportExchange {
-    /// A peer counts as catching up until its first report arrives.
+    /// Registers a connected peer, which counts as catching up until its first report arrives.
     pub(super) fn on_peer_up(&mut self, now: Time, peer: NodeId, version: u32) {
         self.peers.insert(peer, version);
         self.new.push(peer);
@@ -81,13 +83,14 @@ impl HealthReportExchange {
         self.peers.get(&peer).copied()
     }
 
-    /// A peer of an older version counts as sound.
+    /// The report of `peer`. A peer that has reported no problem counts as healthy, and so does one
+    /// whose version has no reports.
     pub(super) fn of(&self, peer: NodeId) -> HealthReport {
-        self.received.get(&peer).map_or(HealthReport::SOUND, |it| it.report)
+        self.received.get(&peer).map_or(HealthReport::SOUND, |dated| dated.report)
     }
 
     pub(super) fn impairments_of(&self, peer: NodeId) -> Option<&Impairments> {
-        self.received.get(&peer).map(|it| &it.impairments)
+        self.received.get(&peer).map(|dated| &dated.impairments)
     }
 
     /// Whether a report has to be repeated, or can expire.
@@ -99,11 +102,12 @@ impl HealthReportExchange {
     /// Drops the expired reports, and returns their senders.
     pub(super) fn expire(&mut self, now: Time, members: usize) -> Vec<NodeId> {
         let lifetime = repeat_interval(members) * REPEATS_MISSED_MAX;
-        let expired = self.received.extract_if(.., |_, it| now.since(it.at) >= lifetime);
+        let expired = self.received.extract_if(.., |_, dated| now.since(dated.at) >= lifetime);
         expired.map(|(peer, _)| peer).collect()
     }
 
-    /// The peers that get this node's `own` report now.
+    /// Returns the peers to which this node's `own` report must be sent now, and records it as
+    /// sent.
     pub(super) fn due(
         &mut self,
         now: Time,

@@ -1,5 +1,6 @@
-//! Followers feed observers, and observers feed further ones, so that no member's work grows with
-//! their number.
+//! Moves committed entries to the observers. A *feeder* is the member from which an observer gets
+//! them. Followers feed observers, and observers feed further observers, so that no member's work
+//! grows with their number.
 //!
 //! ```text
 //!  leader                     observer                  feeder
@@ -16,18 +17,18 @@
 //! does not matter whom they come from. Writes and linearizable reads go straight to the leader.
 //!
 //! An observer repeats its request while entries are missing, because a message may have been lost.
-//! But the answer may also be long and still under way. So from version 2 on, a feeder sends each
-//! entry once, and answers a repeated request with an empty `Fed` that follows those entries. If
-//! the observer finds a gap before it, it starts again with `Sated` and `Hungry`.
+//! But the answer may also be long and still in flight. So from cluster version 2 on, a feeder
+//! sends each entry once. It answers a repeated request with an empty `Fed` whose `prev` is the
+//! last entry sent. If the observer lacks that entry, it starts again with `Sated` and `Hungry`.
 //!
 //! An observer that stays behind although entries arrive asks the leader for another feeder. It
 //! does so between two messages, so nothing is sent twice if its own link is the slow one.
 //!
-//! An observer that is given a feeder to which it has no link reports to the leader whom it
-//! `Reaches`. It then gets only those.
+//! If an observer is assigned a feeder to which it has no link, it sends the leader a list of its
+//! links in `Reaches`. The leader then chooses only among those members.
 //!
-//! This file moves the entries. The leader names the feeders in [`super::feeder_assignment`], with
-//! the shape from [`super::tree`]. [`super::heartbeat_relay`] notices a feeder that fails.
+//! The leader assigns the feeders in [`super::feeder_assignment`], with the shape from
+//! [`super::tree`]. [`super::heartbeat_relay`] detects a feeder that fails.
 //!
 //! Spec: TraceHandleFed in `TraceRaft.tla`.
 
@@ -42,29 +43,33 @@ use crate::raft::{Effects, Raft, RaftTimer, SendTiming};
 use crate::term::{EntryId, Index, Match};
 use crate::time::Time;
 
-/// The shortest time between two feedings: a message costs as much as dozens of entries.
+/// The shortest time between two deliveries to observers. It lets entries accumulate, because a
+/// message costs as much as dozens of entries.
 const FEED_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Both ends of feeding.
+/// This node's state as an observer that is fed, and as a feeder of other observers.
 #[derive(Debug, Default)]
 pub(in crate::raft) struct ObserverReplicationState {
     /// At an observer: the member that feeds it.
     feeder: Option<NodeId>,
-    /// When that last brought new entries.
+    /// When the feeder last delivered new entries.
     fed_at: Time,
-    /// When this node last started again because of a gap, if no entries have come since then.
+    /// When this node last restarted the feed because of a gap in the entries; `None` if entries
+    /// have arrived since.
     restarted_at: Option<Time>,
-    /// Whether the gap was still there an election timeout later.
+    /// Whether the gap was still there an election timeout after the feed was restarted.
     is_gap_lasting: bool,
-    /// The committed entry that it still lacked after a delivery, and the time of that.
+    /// A committed entry that this observer still lacked after a delivery, and the time of that
+    /// delivery.
     owed: Option<(Index, Time)>,
-    /// Until then it asks for nothing, because it expects another feeder.
+    /// Until this time, the observer repeats no request, because it has asked the leader for
+    /// another feeder.
     paused_until: Time,
-    /// When it last reported to a leader which members it reaches, and whether it has more links by
-    /// now.
+    /// When this observer last reported its links to a leader, and whether it has gained a link
+    /// since.
     links_reported: Option<(Time, bool)>,
     /// At a feeder: its observers.
-    hungry: BTreeMap<NodeId, ObserverProgress>,
+    observers: BTreeMap<NodeId, ObserverProgress>,
     next: Time,
 }
 
@@ -73,31 +78,33 @@ pub(in crate::raft) struct ObserverReplicationState {
 struct ObserverProgress {
     /// The observer's last committed entry, while it waits for an answer.
     after: Option<Index>,
-    /// The last entry that it was sent.
+    /// The last entry that was sent to the observer.
     sent: Index,
 }
 
 impl ObserverReplicationState {
     pub(in crate::raft) fn observers(&self) -> impl Iterator<Item = NodeId> {
-        self.hungry.keys().copied()
+        self.observers.keys().copied()
     }
 
-    /// The entry after which each observer continues.
+    /// Each observer of this feeder, with the index after which it needs entries.
     pub(in crate::raft) fn positions(&self) -> impl Iterator<Item = (NodeId, Index)> {
-        self.hungry.iter().map(|(observer, it)| (*observer, it.after.unwrap_or(it.sent)))
+        self.observers
+            .iter()
+            .map(|(observer, progress)| (*observer, progress.after.unwrap_or(progress.sent)))
     }
 
     pub(in crate::raft) fn on_new_link(&mut self) {
         self.links_reported = self.links_reported.map(|(at, _)| (at, true));
     }
 
-    /// An observer has another feeder, or is disconnected.
+    /// Stops feeding `observer`, which has disconnected, has another feeder, or restarts its feed.
     pub(in crate::raft) fn forget(&mut self, observer: NodeId) {
-        self.hungry.remove(&observer);
+        self.observers.remove(&observer);
     }
 
-    /// Whether the entries that this observer lacks may be among the bytes that `from` is sending,
-    /// or behind them.
+    /// Whether bytes that are arriving from `from` may bring the entries that this observer lacks:
+    /// `from` is its feeder, and has not left a lasting gap.
     pub(in crate::raft) fn is_awaited(&self, from: NodeId) -> bool {
         self.feeder == Some(from) && !self.is_gap_lasting
     }
@@ -107,8 +114,9 @@ impl ObserverReplicationState {
         self.is_gap_lasting = false;
     }
 
-    /// A delivery has brought the entries up to `commit`, of those up to `known`. Returns for how
-    /// long an earlier one has left this observer behind, if it still is.
+    /// Records a delivery that has brought the entries up to `commit`, while those up to `known`
+    /// are known to be committed. Returns how long ago an earlier delivery left this observer
+    /// behind, or zero if it has caught up.
     fn on_delivery(&mut self, now: Time, commit: Index, known: Index) -> Duration {
         let since = self.owed.filter(|_| commit < known).map_or(now, |(_, since)| since);
         let owed = self.owed.filter(|(index, _)| commit < *index);
@@ -118,7 +126,8 @@ impl ObserverReplicationState {
 }
 
 impl Raft {
-    /// The member that feeds this observer; `None` if the leader does.
+    /// The member from which this observer gets its entries; `None` if it gets them from the
+    /// leader.
     pub fn feeder(&self) -> Option<NodeId> {
         self.feeding.feeder
     }
@@ -139,8 +148,12 @@ impl Raft {
             self.report_links(now, effects);
         }
         if is_unreachable && !self.has_relay() {
-            // There is no way to complain at version 1.
-            feeder = self.configuration().voters().find(|it| *it != from && self.is_connected(*it));
+            // At cluster version 1, an observer can't ask for another feeder, so it picks a
+            // connected follower itself.
+            feeder = self
+                .configuration()
+                .voters()
+                .find(|voter| *voter != from && self.is_connected(*voter));
         }
         if self.set_feeder(now, feeder, effects) || !self.has_relay() {
             self.request_entries(effects);
@@ -149,8 +162,8 @@ impl Raft {
         }
     }
 
-    /// Reports new links to the leader, if it has a list of them; at most once per election
-    /// timeout.
+    /// Reports this observer's links again if it has gained one since its last report, at most once
+    /// per election timeout.
     pub(in crate::raft) fn update_links(&mut self, now: Time, effects: &mut Effects) {
         let is_due = |(at, has_more)| has_more && now.since(at) >= self.config.election_timeout;
         if self.feeding.links_reported.is_some_and(is_due) {
@@ -170,7 +183,7 @@ impl Raft {
         }
     }
 
-    /// Returns whether it is another one.
+    /// Switches to `feeder`, or to the leader if it is `None`. Returns whether that is a change.
     pub(in crate::raft) fn set_feeder(
         &mut self,
         now: Time,
@@ -188,12 +201,12 @@ impl Raft {
         self.feeding.owed = None;
         self.feeding.paused_until = now;
         self.relay.restart(now);
-        self.await_leader(now);
+        self.restart_election_timer(now);
         true
     }
 
-    /// Reads and watches wait for the answer, so the request waits for the disk only if the
-    /// backlog is full.
+    /// Requests the next committed entries from the feeder. Reads and watches wait for those
+    /// entries, so the request waits for this node's sync only if its unsynced backlog is full.
     pub(in crate::raft) fn request_entries(&self, effects: &mut Effects) {
         if let Some(feeder) = self.feeding.feeder {
             let when = if self.is_backlog_full() { SendTiming::AfterSync } else { SendTiming::Now };
@@ -201,7 +214,8 @@ impl Raft {
         }
     }
 
-    /// If entries are missing and none flow, the request or its answer may have been lost.
+    /// Requests entries again if some are missing and none have arrived recently, since the request
+    /// or its answer may have been lost.
     pub(in crate::raft) fn repeat_request(&self, now: Time, effects: &mut Effects) {
         let is_flowing = now.since(self.feeding.fed_at) < self.config.heartbeat_interval;
         let is_paused = now < self.feeding.paused_until;
@@ -221,8 +235,8 @@ impl Raft {
             return;
         }
         let has_relay = self.has_relay();
-        let is_new = !self.feeding.hungry.contains_key(&from);
-        let progress = self.feeding.hungry.entry(from).or_default();
+        let is_new = !self.feeding.observers.contains_key(&from);
+        let progress = self.feeding.observers.entry(from).or_default();
         let sent = progress.sent;
         if has_relay && after < sent {
             let prev = self.log.id_at(sent).unwrap_or(self.log.base());
@@ -234,29 +248,31 @@ impl Raft {
         }
     }
 
-    /// Answers the observers for which there is something new.
+    /// Sends newly committed entries to the observers that have requested them.
     pub(in crate::raft) fn feed(&mut self, now: Time, effects: &mut Effects) {
         let commit = self.commit_index;
-        if self.feeding.hungry.values().filter_map(|it| it.after).all(|after| after >= commit) {
+        let requested = self.feeding.observers.values().filter_map(|progress| progress.after);
+        if requested.min().is_none_or(|after| after >= commit) {
             return;
         }
         if now < self.feeding.next {
             return self.timers.set(RaftTimer::Feed, self.feeding.next);
         }
         self.feeding.next = now + FEED_INTERVAL;
-        let due = self.feeding.hungry.iter_mut().filter_map(|(observer, it)| {
-            it.after.take_if(|after| *after < commit).map(|after| (*observer, after))
+        let due = self.feeding.observers.iter_mut().filter_map(|(observer, progress)| {
+            progress.after.take_if(|after| *after < commit).map(|after| (*observer, after))
         });
         for (observer, after) in due.collect::<Vec<_>>() {
             let Some(prev) = self.log.id_at(after) else {
-                // The entries were dropped here. The leader has them, or a snapshot.
+                // This feeder has dropped the entries. The observer must get them, or a snapshot,
+                // from the leader.
                 self.send_fed(observer, self.log.base(), Vec::new(), effects);
                 continue;
             };
             let mut entries = self.log.slice(after.next(), APPEND_BYTES_MAX);
             entries.truncate(usize::try_from(commit.0 - after.0).unwrap_or(usize::MAX));
             let sent = Index(after.0 + entries.len() as u64);
-            self.feeding.hungry.entry(observer).and_modify(|it| it.sent = sent);
+            self.feeding.observers.entry(observer).and_modify(|progress| progress.sent = sent);
             self.send_fed(observer, prev, entries, effects);
         }
     }
@@ -287,7 +303,7 @@ impl Raft {
         let end = Index(fed.prev.index.0 + fed.entries.len() as u64);
         let has_entries = end > fed.prev.index;
         let traced = self.traced_fed(from, &fed);
-        match self.take(fed.prev, fed.entries, fed.has_room) {
+        match self.accept_entries(fed.prev, fed.entries, fed.has_room) {
             Ok(Match::Up(index)) => {
                 if let Some(event) = traced {
                     effects.observe(event(index));
@@ -298,7 +314,8 @@ impl Raft {
             Err(_) => {} // The leader will find that, too.
         }
         if self.configuration().is_voter(self.config.node) {
-            // These entries have promoted it, and the leader sends no `FeedFrom` to voters.
+            // These entries have promoted this node. It drops its feeder itself, because the leader
+            // sends no `FeedFrom` to voters.
             self.set_feeder(now, None, effects);
         }
         let has_advanced = self.commit_index > before;
@@ -310,21 +327,26 @@ impl Raft {
                 return;
             }
         }
-        // At version 1, two requests may be answered, and each answer would prompt another.
+        // Request more after progress, and after a duplicate delivery. At cluster version 1, a
+        // duplicate prompts no request: a feeder answers every request, so the duplicates would
+        // never end.
         if has_advanced || self.has_relay() && has_entries && end <= self.commit_index {
             self.request_entries(effects);
         }
     }
 
-    /// After a delivery: returns whether this observer has asked the leader for another feeder.
+    /// After a delivery, asks the leader for another feeder if this observer has stayed behind for
+    /// an election timeout. Returns whether it has asked.
     fn give_up_slow_feeder(&mut self, now: Time, effects: &mut Effects) -> bool {
         let behind = self.feeding.on_delivery(now, self.commit_index, self.leader_commit);
         if self.is_backlog_full() {
-            self.feeding.owed = None; // The next delivery waits for this node's disk.
+            // This node's own disk delays the next delivery, so the feeder is not to blame.
+            self.feeding.owed = None;
             return false;
         }
         let is_slow = self.has_relay() && behind >= self.leader_timeout();
-        let Some(leader) = self.leader().filter(|it| is_slow && self.is_connected(*it)) else {
+        let Some(leader) = self.leader().filter(|leader| is_slow && self.is_connected(*leader))
+        else {
             return false;
         };
         self.feeding.owed = None;
@@ -338,12 +360,15 @@ impl Raft {
         true
     }
 
-    /// Entries were lost, this node had no space for them, or the feeder has dropped them. It
-    /// starts again at most once in each election timeout.
+    /// Handles a delivery that does not continue this node's log, by restarting the feed at most
+    /// once per election timeout. Entries were lost, this node had no space for them, or the feeder
+    /// has dropped them.
     fn on_gap(&mut self, now: Time, feeder: NodeId, effects: &mut Effects) {
         let before = self.feeding.restarted_at;
-        // An earlier report of the gap may have left before the new start arrived.
-        let is_due = before.is_none_or(|it| now.since(it) >= self.leader_timeout());
+        // Wait between restarts, because the feeder may have sent this delivery before it received
+        // the last restart.
+        let is_due =
+            before.is_none_or(|restarted_at| now.since(restarted_at) >= self.leader_timeout());
         self.feeding.is_gap_lasting |= is_due && before.is_some();
         self.feeding.owed = None;
         if self.has_relay() && is_due {

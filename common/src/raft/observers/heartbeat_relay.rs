@@ -1,14 +1,14 @@
 //! How an observer stays in contact with the leader through its feeder, from cluster version 2 on.
 //!
 //! Once in each election timeout, the leader sends a heartbeat to the roots of the tree. Each
-//! member passes it on once, when it arrives, and nobody answers. So a feeder needs no timer for
-//! it, and it cannot loop. A member that lags does not pass it on.
+//! member passes the heartbeat on once, when it arrives, and nobody answers. So a feeder needs no
+//! timer, and a heartbeat cannot loop. A member that lags does not pass heartbeats on.
 //!
-//! An observer complains to the leader if its feeder disconnects, passes on no heartbeat, or does
-//! not send entries that are known to be committed. Deeper observers wait a little longer, so that
-//! the one below the fault complains first. Only if the leader does not answer within an election
-//! timeout does the observer consider the leader lost. A new leader sends to all members at once,
-//! so a failover does not wait for any of this.
+//! An observer reports its feeder to the leader if the feeder disconnects, passes on no heartbeat,
+//! or does not send entries that are known to be committed. Deeper observers wait a little longer,
+//! so that the one directly below the fault reports first. The observer considers the leader lost
+//! only if the leader does not answer within an election timeout. A new leader sends to all members
+//! directly, so a failover does not wait for any of this.
 
 use std::time::Duration;
 
@@ -18,25 +18,28 @@ use crate::raft::{Effects, Raft, SendTiming};
 use crate::term::Index;
 use crate::time::Time;
 
-/// The most hops that prolong a wait. A tree is deeper only if most members can't feed.
+/// An observer's timeouts grow with its depth in the tree, up to this many hops. A tree is deeper
+/// only if most members can't feed.
 const HOPS_MAX: u8 = 4;
 
 #[derive(Debug, Default)]
 pub(in crate::raft) struct HeartbeatRelay {
-    /// The newest heartbeat.
+    /// The newest relayed heartbeat that this node has received.
     last: Option<Relayed>,
-    /// When it came, if this node has passed it on.
+    /// When the newest heartbeat arrived; `None` if this node lagged and did not pass it on.
     passed: Option<Time>,
-    /// When the feeder was named, last passed on a heartbeat, or was last complained of.
+    /// The start of the wait for the feeder: when it was assigned, last relayed a heartbeat, or was
+    /// last reported to the leader.
     last_heard_at: Time,
     /// Since when this node has lacked committed entries without getting any.
     waiting_since: Option<Time>,
-    /// The last leader, which may still lead.
+    /// The last leader that sent to this node directly. Failures of the feeder are reported to it
+    /// even after an election timeout, since it may still lead.
     pub(in crate::raft) leader: Option<NodeId>,
 }
 
 impl HeartbeatRelay {
-    /// Starts both waits again.
+    /// Restarts the waits for the feeder's next heartbeat and for its next entries.
     pub(in crate::raft) fn restart(&mut self, now: Time) {
         self.last_heard_at = now;
         self.waiting_since = None;
@@ -46,14 +49,15 @@ impl HeartbeatRelay {
         self.waiting_since = None;
     }
 
-    /// The heartbeat for an observer that has just come, and may have missed it by a moment.
+    /// The last heartbeat, if it was passed on recently. A new observer of this feeder gets it,
+    /// because it may have just missed it.
     pub(in crate::raft) fn recent(&self, now: Time) -> Option<Relayed> {
         let (last, passed) = self.last.zip(self.passed)?;
         (now.since(passed) < last.interval() / 2).then(|| last.passed_on())
     }
 
     fn hops(&self) -> u32 {
-        self.last.map_or(HOPS_MAX, |it| it.hops.min(HOPS_MAX)).into()
+        self.last.map_or(HOPS_MAX, |last| last.hops.min(HOPS_MAX)).into()
     }
 }
 
@@ -68,24 +72,25 @@ impl Relayed {
 }
 
 impl Raft {
-    /// Whether all members know relayed heartbeats.
+    /// Whether the cluster version has relayed heartbeats.
     pub(in crate::raft) fn has_relay(&self) -> bool {
         self.version() >= 2
     }
 
-    /// Whether this node hears of the leader through a feeder.
+    /// Whether this node gets the leader's heartbeats through a feeder.
     fn depends_on_relay(&self) -> bool {
         self.feeder().is_some()
             && self.has_relay()
             && !self.configuration().is_voter(self.config.node)
     }
 
-    /// How long the feeder may be silent. The leader may be silent for that much longer than usual.
+    /// How long the feeder may go without relaying a heartbeat; zero if this node does not depend
+    /// on one. This time is also added to the election timeout.
     pub(in crate::raft) fn relay_timeout(&self) -> Duration {
         if !self.depends_on_relay() {
             return Duration::ZERO;
         }
-        let interval = self.relay.last.map_or(self.leader_timeout(), |it| it.interval());
+        let interval = self.relay.last.map_or(self.leader_timeout(), |last| last.interval());
         interval + interval / 2 + interval / 5 * self.relay.hops()
     }
 
@@ -105,10 +110,11 @@ impl Raft {
         }
         self.relay.last_heard_at = now;
         let before = self.relay.last;
-        if before.is_some_and(|it| (it.term, it.round) >= (relayed.term, relayed.round)) {
+        if before.is_some_and(|before| (before.term, before.round) >= (relayed.term, relayed.round))
+        {
             return;
         }
-        let keeps_up = before.is_none_or(|it| it.commit <= self.commit_index);
+        let keeps_up = before.is_none_or(|before| before.commit <= self.commit_index);
         self.relay.last = Some(relayed);
         self.relay.passed = keeps_up.then_some(now);
         for observer in self.feeding.observers().filter(|_| keeps_up) {
@@ -121,28 +127,31 @@ impl Raft {
         }
         if is_feeder && self.leader().is_some() {
             self.leader_has_space = relayed.has_space;
-            self.everywhere = relayed.everywhere;
+            self.stored_by_all = relayed.everywhere;
             self.expect_commit(relayed.commit);
             self.leader_heard_at = now;
-            self.await_leader(now);
+            self.restart_election_timer(now);
             self.repeat_request(now, effects);
         }
     }
 
-    /// The leader has said that this entry is committed, so the feeder must send it.
+    /// Records that the leader has reported `index` as committed, so that this observer expects the
+    /// entry from its feeder.
     pub(crate) fn expect_commit(&mut self, index: Index) {
         if self.feeder().is_some() {
             self.leader_commit = self.leader_commit.max(index);
         }
     }
 
-    /// Notes in each batch whether this node waits for its feeder, and not for its own disk.
-    pub(in crate::raft) fn time_feeder(&mut self, now: Time) {
+    /// At the end of each batch, starts or ends the wait for entries from the feeder. Time in which
+    /// this node's own disk is syncing does not count.
+    pub(in crate::raft) fn track_feeder_wait(&mut self, now: Time) {
         let waits = self.commit_index < self.leader_commit && self.syncing.is_none();
         self.relay.waiting_since = waits.then(|| self.relay.waiting_since.unwrap_or(now));
     }
 
-    /// When this node complains of its feeder.
+    /// When this observer will report its feeder to the leader, unless the feeder relays a
+    /// heartbeat and sends the missing entries first.
     pub(in crate::raft) fn feeder_deadline(&self) -> Option<Time> {
         if !self.depends_on_relay() || self.leader().is_none() {
             return None;
@@ -153,7 +162,7 @@ impl Raft {
     }
 
     /// Reports to the leader that this node gets nothing from `feeder`, or from anybody.
-    pub(in crate::raft) fn complain(
+    pub(in crate::raft) fn report_feeder_failure(
         &mut self,
         now: Time,
         feeder: Option<NodeId>,

@@ -1,33 +1,35 @@
 //! The shape of the tree through which observers get the log: which member feeds which.
 //!
-//! It is built level by level from the roots, which the leader feeds. So it has no cycles, and the
-//! same input gives the same tree. An observer keeps its feeder unless there is a free position
+//! The tree is built level by level from the roots, which the leader feeds, so it has no cycles.
+//! The same input gives the same tree. An observer keeps its feeder unless there is a free position
 //! nearer to the roots, so a change moves few members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::identity::NodeId;
 
-/// The most observers that a member feeds. With two followers, 256 members need three levels.
+/// The most observers that one member passes entries on to. With two followers, 256 members need
+/// three levels.
 pub const FED_MAX: usize = 8;
 
 /// An observer that needs a feeder.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ObserverNeedingFeeder<'a> {
     pub(super) node: NodeId,
-    /// The observer's feeder so far.
+    /// The observer's current feeder.
     pub(super) feeder: Option<NodeId>,
-    /// Whether it answers and keeps up. If not, it feeds others only if nobody else can.
+    /// Whether the observer answers and keeps up. If not, it feeds others only if nobody else can.
     pub(super) is_fit: bool,
-    /// The feeders that have failed it.
+    /// The feeders that have failed this observer.
     pub(super) avoided: &'a [NodeId],
-    /// The members that it has links to, if not all.
+    /// The members that this observer has links to; `None` if it has reported no missing link.
     pub(super) reachable: Option<&'a BTreeSet<NodeId>>,
 }
 
 impl ObserverNeedingFeeder<'_> {
     fn accepts(&self, feeder: &NodeId) -> bool {
-        !self.avoided.contains(feeder) && self.reachable.is_none_or(|it| it.contains(feeder))
+        !self.avoided.contains(feeder)
+            && self.reachable.is_none_or(|reachable| reachable.contains(feeder))
     }
 }
 
@@ -36,13 +38,17 @@ pub(super) fn arrange(
     roots: &[NodeId],
     observers: &[ObserverNeedingFeeder<'_>],
 ) -> BTreeMap<NodeId, NodeId> {
-    let mut tree =
-        ObserverTree { feeders: BTreeMap::new(), open: roots.iter().map(|it| (*it, 0)).collect() };
+    let mut tree = ObserverTree {
+        feeders: BTreeMap::new(),
+        open: roots.iter().map(|root| (*root, 0)).collect(),
+    };
     let (mut fit, unfit): (Vec<&ObserverNeedingFeeder<'_>>, Vec<_>) =
-        observers.iter().partition(|it| it.is_fit);
-    let able: BTreeSet<_> = fit.iter().map(|it| it.node).chain(roots.iter().copied()).collect();
-    // Those that have to move anyway take the free positions first.
-    fit.sort_by_cached_key(|it| it.feeder.is_some_and(|feeder| able.contains(&feeder)));
+        observers.iter().partition(|observer| observer.is_fit);
+    let able: BTreeSet<_> =
+        fit.iter().map(|observer| observer.node).chain(roots.iter().copied()).collect();
+    // Observers that need a new feeder anyway take the free positions first, so that fewer others
+    // move.
+    fit.sort_by_cached_key(|observer| observer.feeder.is_some_and(|feeder| able.contains(&feeder)));
     for mut waiting in [fit, unfit] {
         while tree.add_level(&mut waiting) {}
     }
@@ -51,16 +57,19 @@ pub(super) fn arrange(
 
 struct ObserverTree {
     feeders: BTreeMap<NodeId, NodeId>,
-    /// The members that can feed one more, and how many each feeds.
+    /// The members that can feed another observer, each with the number that it feeds already.
     open: BTreeMap<NodeId, usize>,
 }
 
 impl ObserverTree {
     /// Gives the free positions to waiting observers. Returns whether it has attached any.
     fn add_level(&mut self, waiting: &mut Vec<&ObserverNeedingFeeder<'_>>) -> bool {
-        let mut level: Vec<_> = waiting.extract_if(.., |it| self.attach(it, it.feeder)).collect();
-        level.extend(waiting.extract_if(.., |it| self.attach(it, self.least_busy(it))));
-        self.open.extend(level.iter().map(|it| (it.node, 0)));
+        let mut level: Vec<_> =
+            waiting.extract_if(.., |observer| self.attach(observer, observer.feeder)).collect();
+        level.extend(
+            waiting.extract_if(.., |observer| self.attach(observer, self.least_busy(observer))),
+        );
+        self.open.extend(level.iter().map(|observer| (observer.node, 0)));
         !level.is_empty()
     }
 
@@ -69,9 +78,10 @@ impl ObserverTree {
         usable.min_by_key(|(_, fed)| **fed).map(|(feeder, _)| *feeder)
     }
 
-    /// Returns whether `feeder` takes the observer.
+    /// Attaches the observer to `feeder`, if the observer accepts that feeder and the feeder has a
+    /// free position. Returns whether it was attached.
     fn attach(&mut self, observer: &ObserverNeedingFeeder<'_>, feeder: Option<NodeId>) -> bool {
-        let Some(feeder) = feeder.filter(|it| observer.accepts(it)) else { return false };
+        let Some(feeder) = feeder.filter(|feeder| observer.accepts(feeder)) else { return false };
         let Some(fed) = self.open.get_mut(&feeder) else { return false };
         *fed += 1;
         if *fed == FED_MAX {
@@ -101,14 +111,16 @@ mod tests {
         };
         let mut observers: Vec<_> = (3..256).map(fresh).collect();
         let before = arrange(&ROOTS, &observers);
-        assert_eq!(observers.iter().map(|it| depth(&before, it.node)).max(), Some(3));
-        for it in &mut observers {
-            it.feeder = Some(before[&it.node]);
+        assert_eq!(observers.iter().map(|observer| depth(&before, observer.node)).max(), Some(3));
+        for observer in &mut observers {
+            observer.feeder = Some(before[&observer.node]);
         }
         observers[0].is_fit = false;
         let after = arrange(&ROOTS, &observers);
         assert!(after.values().all(|feeder| *feeder != NodeId(3)));
-        assert!(after.iter().filter(|(node, it)| before[*node] != **it).count() <= 3 * FED_MAX);
+        assert!(
+            after.iter().filter(|(node, feeder)| before[*node] != **feeder).count() <= 3 * FED_MAX
+        );
     }
 
     proptest! {
@@ -117,7 +129,7 @@ mod tests {
         fn any_input_gives_a_tree_within_the_limit_that_then_stays(
             inputs in prop::collection::vec((0_u64..70, any::<bool>(), 0_u64..200), 0..60),
         ) {
-            let avoided: Vec<_> = inputs.iter().map(|it| [NodeId(it.2)]).collect();
+            let avoided: Vec<_> = inputs.iter().map(|input| [NodeId(input.2)]).collect();
             let mut observers: Vec<_> = (3..).zip(&inputs).zip(&avoided)
                 .map(|((node, (feeder, is_fit, _)), avoided)| ObserverNeedingFeeder {
                     node: NodeId(node),
@@ -131,15 +143,15 @@ mod tests {
             for observer in &mut observers {
                 let feeder = tree[&observer.node];
                 prop_assert!(depth(&tree, observer.node) <= 4 && !observer.avoided.contains(&feeder));
-                prop_assert!(tree.values().filter(|it| **it == feeder).count() <= FED_MAX);
+                prop_assert!(tree.values().filter(|other| **other == feeder).count() <= FED_MAX);
                 observer.feeder = Some(feeder);
             }
             prop_assert_eq!(arrange(&ROOTS, &observers), tree);
         }
     }
 
-    /// 99 in a cycle.
+    /// The number of feeders above `node`, or 99 if they form a cycle.
     fn depth(tree: &BTreeMap<NodeId, NodeId>, node: NodeId) -> usize {
-        std::iter::successors(tree.get(&node), |it| tree.get(*it)).take(99).count()
+        std::iter::successors(tree.get(&node), |feeder| tree.get(*feeder)).take(99).count()
     }
 }

@@ -39,7 +39,7 @@ impl Raft {
 
     pub(in crate::raft) fn on_stopping(&mut self, now: Time, from: NodeId) {
         self.placement.stops.on_notice(from);
-        self.note_state(now, from);
+        self.record_health(now, from);
         if self.is_stopping(self.config.node) {
             self.cancel_transfer_to(from);
         }
@@ -79,7 +79,7 @@ impl Raft {
         self.placement.stops.on_retire(now);
         self.retire_when_ready(now, effects);
         if self.leader().is_none() && self.is_stop_waiting() {
-            self.await_leader(now);
+            self.restart_election_timer(now);
         }
     }
 

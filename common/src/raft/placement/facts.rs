@@ -12,14 +12,16 @@ use crate::raft::{Raft, RaftRole};
 use crate::storage::FreeSpace;
 use crate::time::{Time, millis};
 
-/// A member of a version without health reports has not caught up if it lacks more entries.
+/// A member whose version sends no health reports counts as catching up if it lacks more than this
+/// many entries.
 const UNREPORTED_LAG_MAX: u64 = 1_000;
 
-/// While stops have to wait, an observer that needs longer for the trial counts as impaired.
+/// While voters wait to stop, an observer counts as impaired if it takes longer than this to store
+/// the trial entry that tests its disk.
 const HURRIED_TRIAL_MAX: Duration = Duration::from_millis(300);
 
 impl Raft {
-    /// The facts if the cluster had these `members`.
+    /// Collects the autopilot's inputs, as if `members` were the cluster's configuration.
     pub(super) fn facts<'a>(&'a self, now: Time, members: &'a Configuration) -> Facts<'a> {
         let steering = match &self.role {
             RaftRole::Leader(leader) => Some(&leader.steering),
@@ -27,11 +29,11 @@ impl Raft {
             | RaftRole::PreCandidate { .. }
             | RaftRole::Candidate { .. } => None,
         };
-        let trial = steering.and_then(|it| it.trial);
+        let trial = steering.and_then(|steering| steering.trial);
         let times = self.seat_times();
         let mut impaired = self.impaired_members(members);
         if let Some((entry, since)) = trial
-            && steering.is_some_and(|it| it.is_hurried)
+            && steering.is_some_and(|steering| steering.is_hurried)
             && now.since(since) >= HURRIED_TRIAL_MAX
         {
             impaired.extend(members.spares().filter(|node| !self.has_stored(*node, entry)));
@@ -55,7 +57,7 @@ impl Raft {
                 has_passed_trial: trial.is_some_and(|(entry, _)| self.has_stored(node, entry)),
             }
         });
-        let unwilling = members.members().filter(|(_, it)| it.votes && it.is_observer);
+        let unwilling = members.members().filter(|(_, member)| member.votes && member.is_observer);
         Facts {
             members: statuses.collect(),
             seats: members.seats(),
@@ -66,11 +68,12 @@ impl Raft {
             unwilling: unwilling.map(|(node, _)| node).collect(),
             swapped: members.outgoing(),
             reserved: self.placement.reservations.names(now, members, times.usual),
-            volunteer: steering.and_then(|it| it.volunteer),
+            volunteer: steering.and_then(|steering| steering.volunteer),
         }
     }
 
-    /// The log shows a vacancy, so every member knows of it, and so does the next leader.
+    /// The vacancy that a demotion has left among the voters, if any. It is derived from the log,
+    /// so every member knows of it, including the next leader.
     fn vacancy(&self, members: &Configuration, successor: Option<NodeId>) -> Option<Vacancy> {
         if members.voters().count() >= members.seats() {
             return None;
@@ -97,7 +100,8 @@ impl Raft {
         }
     }
 
-    /// A member's own report, and what a leader knows beside it.
+    /// A member's condition, from its own health report and, at the leader, from its answers to
+    /// replication.
     fn condition_of(&self, now: Time, node: NodeId, is_impaired: bool) -> Condition {
         let mut progress = self.progress_of(node);
         let mut has_space = self.can_store(node);
@@ -105,7 +109,8 @@ impl Raft {
             && let Some(known) = leader.progress.get(&node)
         {
             has_space &= known.free_space == FreeSpace::Free;
-            // A new leader has had no time to hear from anybody.
+            // A new leader has had no time to hear from the members, so their silence does not
+            // count yet.
             let has_had_time = now.since(leader.since) >= self.config.election_timeout;
             if has_had_time && !self.is_heard(now, node) {
                 progress = MemberProgress::Down;
@@ -117,14 +122,16 @@ impl Raft {
             MemberProgress::Down | MemberProgress::Stalled => Condition::Down,
             _ if self.is_stopping(node) => Condition::Stopping,
             _ if !has_space => Condition::Full,
-            // A leader has the whole log, whatever it has applied.
+            // A leader never counts as catching up: it has the whole log, even if it has not
+            // applied all of it.
             MemberProgress::CatchingUp if self.leader() != Some(node) => Condition::CatchingUp,
             _ if is_impaired => Condition::Impaired,
             MemberProgress::CatchingUp | MemberProgress::CaughtUp => Condition::Sound,
         }
     }
 
-    /// The names of the observers that may vote, but are passed over because they are impaired.
+    /// The names of the observers that could be promoted, but are passed over because of a slow
+    /// disk or a missing link.
     pub(crate) fn impaired_spares(&self) -> Vec<&NodeName> {
         let members = self.configuration();
         let impaired = self.impaired_members(members);
@@ -132,8 +139,8 @@ impl Raft {
         spares.filter_map(|node| members.get(node)).map(|member| &member.name).collect()
     }
 
-    /// The spares with a slow disk, unless the leader's is slow as well, and the members that lack
-    /// a link to a voter.
+    /// The members that lack a link to a voter, and the promotable non-voters with a slow disk.
+    /// Slow disks don't count if the leader's is slow as well.
     fn impaired_members(&self, members: &Configuration) -> BTreeSet<NodeId> {
         let mut impaired = self.unlinked_members(members);
         if !self.leader().is_some_and(|leader| self.has_slow_disk(leader)) {
@@ -142,7 +149,8 @@ impl Raft {
         impaired
     }
 
-    /// A non-voter has its own `--forget-after`, or else this leader's.
+    /// Whether a non-voter has been down long enough to be removed. The limit is its own
+    /// `--forget-after`, or else this node's.
     fn grace_of_non_voter(&self, members: &Configuration, node: NodeId) -> Grace {
         let own = members.profile_of(node).forget_after_ms;
         let limit = own.or(self.placement.policy.profile.forget_after_ms);

@@ -11,21 +11,24 @@ use crate::raft::message::{MemberAbsence, Message};
 use crate::raft::{Effects, Raft, RaftRole};
 use crate::time::Time;
 
-/// Clients are still sent to a member for this long after its link ended without notice.
+/// After a member's link has ended without a stop notice, clients are still directed to the member
+/// for this long.
 const GONE_AFTER: Duration = Duration::from_secs(10);
 
-/// After this time, the log is no longer kept in memory for a non-voter.
+/// Once a non-voter has been down for this long, the entries that it lacks are no longer kept in
+/// memory.
 const LOG_KEPT_FOR: Duration = Duration::from_secs(30);
 
-/// A member that the leader has never heard gets so many election timeouts to connect.
+/// A member that has never connected to this leader gets this many election timeouts to do so.
 const ARRIVAL_TIMEOUTS: u32 = 3;
 
-/// A member that this leader has added gets so many election timeouts: it has yet to learn that,
-/// and to create its files.
+/// A member that this leader has just added gets this many election timeouts to connect. It must
+/// first learn that it was added, and create its files.
 const JOINING_TIMEOUTS: u32 = 10;
 
 impl Raft {
-    /// How long a member has not been connected to the leader. Only voters know that.
+    /// How long `member` has been disconnected from the leader. Only voters know this; other
+    /// members get zero.
     pub(crate) fn down_for(&self, member: NodeId) -> Duration {
         self.placement.absences.of(member).down
     }
@@ -34,7 +37,8 @@ impl Raft {
         self.placement.probations.is_unreliable(now, member)
     }
 
-    /// Whether another member has stopped, or has had no link to this node for long.
+    /// Whether `member` is another node that is stopping or has stopped, or that has long had no
+    /// link to this node.
     pub(crate) fn is_gone(&self, now: Time, member: NodeId) -> bool {
         let unlinked_at = self.placement.probations.unlinked_at(member);
         let is_long = unlinked_at.is_none_or(|at| now.since(at) >= GONE_AFTER);
@@ -42,7 +46,8 @@ impl Raft {
             && (self.is_stopping(member) || !self.is_connected(member) && is_long)
     }
 
-    /// Whether the entries that a member lacks stay in memory. If not, it may need a snapshot.
+    /// Whether the entries that `member` lacks are kept in memory for it. If not, it may need a
+    /// snapshot when it returns.
     pub(in crate::raft) fn keeps_log_for(&self, member: NodeId) -> bool {
         self.configuration().is_voter(member) || self.down_for(member) < LOG_KEPT_FOR
     }
@@ -50,8 +55,10 @@ impl Raft {
     /// At the leader: whether a member without a link may just have had no time to connect.
     pub(crate) fn may_be_arriving(&self, member: NodeId) -> bool {
         let RaftRole::Leader(leader) = &self.role else { return false };
-        let is_new =
-            leader.progress.get(&member).is_some_and(|it| it.last_working_at > leader.since);
+        let is_new = leader
+            .progress
+            .get(&member)
+            .is_some_and(|progress| progress.last_working_at > leader.since);
         let timeouts = if is_new { JOINING_TIMEOUTS } else { ARRIVAL_TIMEOUTS };
         self.placement.probations.unlinked_at(member).is_none()
             && self.down_for(member) < self.config.election_timeout * timeouts
@@ -59,13 +66,14 @@ impl Raft {
 
     /// The other members that neither vote nor are connected.
     pub(crate) fn absent_non_voters(&self) -> impl Iterator<Item = NodeId> {
-        let non_voters = self.configuration().members().filter(|(_, it)| !it.votes);
+        let non_voters = self.configuration().members().filter(|(_, member)| !member.votes);
         let others = non_voters.map(|(node, _)| node).filter(|node| *node != self.config.node);
         others.filter(|node| !self.is_connected(*node))
     }
 
-    /// The report of a connected member, or this node's own, may have changed.
-    pub(in crate::raft) fn note_state(&mut self, now: Time, member: NodeId) {
+    /// Passes the current health of a connected member, or of this node, to the autopilot's record
+    /// of failures.
+    pub(in crate::raft) fn record_health(&mut self, now: Time, member: NodeId) {
         let is_fit = self.is_fit(member);
         let is_stalled = self.progress_of(member) == MemberProgress::Stalled;
         self.placement.probations.on_state(now, member, is_fit, is_stalled);
@@ -78,13 +86,20 @@ impl Raft {
             && !self.is_stopping(member)
     }
 
-    /// A link has come up. Only now is it known whether the peer has failed.
-    pub(in crate::raft) fn note_return(&mut self, now: Time, hello: &Hello, effects: &mut Effects) {
+    /// Updates the records of absences and failures when a link to a peer has come up. Only the
+    /// peer's greeting shows whether it had crashed or just lost the link.
+    pub(in crate::raft) fn record_link_up(
+        &mut self,
+        now: Time,
+        hello: &Hello,
+        effects: &mut Effects,
+    ) {
         let peer = hello.node;
         self.placement.absences.on_link_up(peer);
         let (kind, unlinked_at) =
             self.placement.probations.on_link_up(now, peer, hello.incarnation);
-        // One that stops may connect again just before it ends.
+        // A stopping peer may reconnect just before it exits, so only a restart clears its stop
+        // notice.
         let has_announced = match kind {
             Return::First | Return::Restarted => self.placement.stops.on_restart(peer),
             Return::Reconnected | Return::Excused => self.is_stopping(peer),
@@ -97,13 +112,14 @@ impl Raft {
         if !self.supports(peer, 5) {
             self.placement.probations.on_uptime(now, peer, Duration::ZERO);
         }
-        // A voter does not need its links to the others, so only voters count lost links.
+        // Only voters count a lost link as a failure, because a voter does not need its links to
+        // non-voters.
         let votes = self.configuration().is_voter(self.config.node);
         if may_have_failed && kind == Return::Reconnected && votes {
             self.placement.probations.count(now, peer, unlinked_at, Duration::ZERO);
             self.report_lost_link(now, peer, effects);
         }
-        self.note_state(now, peer);
+        self.record_health(now, peer);
         self.send_failures(now, peer, effects);
         if self.is_stopping(self.config.node) {
             self.placement.stops.on_repeated(peer);
@@ -111,33 +127,38 @@ impl Raft {
         }
     }
 
-    pub(in crate::raft) fn note_departure(&mut self, now: Time, peer: NodeId) {
+    pub(in crate::raft) fn record_link_down(&mut self, now: Time, peer: NodeId) {
         let members = self.configurations.latest();
         let is_reached = |voter| voter == self.config.node || self.is_connected(voter);
-        // The only voter is always a majority, and a node whose disk hangs may drop sound links.
+        // Don't blame the peer if the fault may be this node's: it has lost its majority, or its
+        // disk may hang, which drops healthy links. A sole voter is always a majority, so also
+        // check whether all links have ended at once.
         let have_all_links_ended = self.peers.is_empty()
             && self.placement.probations.has_lost_link_within(now, self.config.election_timeout);
         let is_cut_off =
             !members.is_majority(is_reached) || have_all_links_ended || self.may_hang(now);
         self.placement.probations.on_link_down(now, peer, is_cut_off);
-        // This node's log may not have a new member yet.
+        // Keep the records of connected peers too: this node's log may not have a new member yet.
         let is_known = |node| members.get(node).is_some() || self.peers.contains_key(&node);
         self.placement.probations.retain(is_known);
         self.placement.stops.retain(is_known);
         self.placement.profiles.on_peer_down(peer);
     }
 
-    /// Nobody else may have seen it. Observers need only the counts of voters, for `health`.
+    /// Sends this node's failure counts to its peers after its link to `failed` was lost, which no
+    /// other member may have seen. Non-voters get them only if `failed` votes, for the `health`
+    /// command.
     fn report_lost_link(&self, now: Time, failed: NodeId, effects: &mut Effects) {
         let members = self.configuration();
         for peer in self.peers().filter(|peer| *peer != failed) {
-            // A voter of version 4 would count it again when its own link returns.
-            let is_told = if members.is_voter(peer) {
+            // Skip voters of version 4: they would count the failure again when their own link
+            // returns.
+            let is_notified = if members.is_voter(peer) {
                 self.supports(peer, 5)
             } else {
                 members.is_voter(failed)
             };
-            if is_told {
+            if is_notified {
                 self.send_failures(now, peer, effects);
             }
         }
@@ -151,8 +172,10 @@ impl Raft {
             self.send_on_link(5, to, Message::AgedFailures { uptime, counts }, effects);
             return;
         }
-        // A peer of version 4 takes each count for a new one.
-        let current = counts.into_iter().filter(|it| probations.is_unreliable(now, it.0));
+        // A peer of version 4 treats each count as a new failure, so it gets only those of members
+        // that are still unreliable.
+        let current =
+            counts.into_iter().filter(|(member, ..)| probations.is_unreliable(now, *member));
         let current: Vec<_> = current.map(|(member, count, _)| (member, count)).collect();
         if !current.is_empty() {
             self.send_on_link(4, to, Message::Failures(current), effects);
@@ -168,7 +191,8 @@ impl Raft {
         effects: &mut Effects,
     ) {
         if self.placement.probations.on_uptime(now, from, uptime) {
-            // Its own `health` has to know of its crash, too.
+            // The peer has crashed. Send it the new count, so that its own `health` command shows
+            // the crash too.
             self.send_failures(now, from, effects);
         }
         self.merge_failures(now, counts);
@@ -182,15 +206,19 @@ impl Raft {
         }
     }
 
-    /// Counts of version 4 have no age. Those above this node's own are taken as new.
+    /// Merges the failure counts of a peer of version 4, which carry no age. Counts above this
+    /// node's own are treated as new failures.
     pub(in crate::raft) fn on_failures(&mut self, now: Time, counts: Vec<(NodeId, u32)>) {
         let probations = &self.placement.probations;
-        let new = counts.into_iter().filter(|it| it.1 > probations.current_count(now, it.0));
+        let new = counts
+            .into_iter()
+            .filter(|(member, count)| *count > probations.current_count(now, *member));
         let aged = new.map(|(member, count)| (member, count, Duration::ZERO)).collect();
         self.merge_failures(now, aged);
     }
 
-    /// This node or another has become the leader, and gets this node's copy of the absences.
+    /// Hands this node's copy of the members' absence times to a new `leader`, which may be this
+    /// node itself.
     pub(in crate::raft) fn pass_on_absences(
         &mut self,
         now: Time,
@@ -218,18 +246,20 @@ impl Raft {
             return;
         }
         let RaftRole::Leader(leader) = &self.role else { return };
-        // What has worked under this leader has begun another absence.
+        // Ignore the old absence of a member that has worked under this leader since, unless the
+        // member is still unreliable.
         listed.retain(|(node, _)| {
             let progress = leader.progress.get(node);
-            progress.is_some_and(|it| {
-                it.last_working_at == leader.since || self.is_unreliable(now, *node)
+            progress.is_some_and(|progress| {
+                progress.last_working_at == leader.since || self.is_unreliable(now, *node)
             })
         });
         self.placement.absences.merge(listed);
     }
 
-    /// The leader's work at each heartbeat.
-    pub(in crate::raft) fn time_absences(&mut self, now: Time, effects: &mut Effects) {
+    /// At each heartbeat of the leader: advances the absence times of the members that are down,
+    /// behind or unreliable, and copies them to the voters.
+    pub(in crate::raft) fn advance_absences(&mut self, now: Time, effects: &mut Effects) {
         let RaftRole::Leader(leader) = &self.role else { return };
         let is_present = |node| {
             self.is_heard(now, node)

@@ -1,11 +1,12 @@
-//! Gets the members' zones and flags into the configuration, and lets them offer to lead.
+//! Records the members' profiles, which hold their zones and flags, in the configuration. Also lets
+//! a member in the preferred zone offer to lead.
 //!
-//! A member sends its profile to the leader for as long as the configuration has another. A voter
-//! in the preferred zone volunteers to lead: only it knows whom it reaches, and whether it has just
-//! left the leadership because of its disk.
+//! A member sends its profile to the leader for as long as the configuration has a different one. A
+//! voter in the preferred zone volunteers to lead, instead of being chosen: only that voter knows
+//! whom it reaches, and whether it has just given up the leadership because of its disk.
 //!
-//! It volunteers only once the leader has led for five election timeouts, so a `member transfer`
-//! out of the zone lasts at least that long.
+//! A leader accepts a volunteer only after it has led for five election timeouts, so a `member
+//! transfer` out of the zone lasts at least that long.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +18,8 @@ use crate::raft::message::Message;
 use crate::raft::{Effects, Raft, RaftRole};
 use crate::time::Time;
 
-/// A leader that hands over because of its slow disk does not volunteer for this long.
+/// After giving up the leadership because of its slow disk, a node does not volunteer to lead for
+/// this long.
 const SLOW_DISK_PAUSE: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
@@ -25,7 +27,7 @@ pub(in crate::raft) struct ProfileExchange {
     /// At the leader: the profiles that wait for the next change of the configuration.
     unrecorded: BTreeMap<NodeId, Profile>,
     /// When this node may next send its profile or volunteer.
-    speaks_at: Time,
+    next_send_at: Time,
     volunteers_from: Time,
 }
 
@@ -40,12 +42,13 @@ impl ProfileExchange {
 }
 
 impl Raft {
-    /// Sends this node's profile or volunteers, if there is a reason to.
+    /// Sends this node's profile to the leader if the configuration has a different one. Otherwise
+    /// volunteers to lead if this node is in the preferred zone and the leader is not.
     pub(in crate::raft) fn report_zone(&mut self, now: Time, effects: &mut Effects) {
         let is_due =
-            now >= self.placement.profiles.speaks_at && self.version() >= 3 && self.is_member();
+            now >= self.placement.profiles.next_send_at && self.version() >= 3 && self.is_member();
         let Some(leader) = self.leader().filter(|_| is_due) else { return };
-        self.placement.profiles.speaks_at = now + self.config.election_timeout / 2;
+        self.placement.profiles.next_send_at = now + self.config.election_timeout / 2;
         let own = self.config.node;
         let members = self.configuration();
         let profile = self.recordable(self.placement.policy.profile.clone());
@@ -74,7 +77,8 @@ impl Raft {
         Profile { voting, ..profile }
     }
 
-    /// Whether this node should not vote, but the configuration does not say so.
+    /// Whether this node was started with `--observer`, but the configuration does not record that
+    /// yet.
     fn is_unrecorded_observer(&self) -> bool {
         let own = self.config.node;
         let members = self.configuration();
@@ -83,18 +87,20 @@ impl Raft {
             && !members.is_permanent_observer(own)
     }
 
-    /// Whether this node has to keep the leader from promoting it. Before version 4 that may last
-    /// for a whole upgrade, so it does so only while the leader may look for a voter.
+    /// Whether this node must keep the leader from promoting it, because its `--observer` flag is
+    /// not recorded yet. Before cluster version 4 the flag can't be recorded, which may last for a
+    /// whole upgrade. The node then resists only while the leader may be looking for a voter.
     pub(in crate::raft) fn avoids_promotion(&self) -> bool {
         let members = self.configuration();
         self.is_unrecorded_observer()
             && !members.is_voter(self.config.node)
             && (self.version() >= 4
                 || members.has_zones()
-                || members.voters().filter(|it| self.is_fit(*it)).count() < members.seats())
+                || members.voters().filter(|voter| self.is_fit(*voter)).count() < members.seats())
     }
 
-    /// Why `--observer` is not recorded, if it waits for the cluster's version.
+    /// A warning if this node's `--observer` flag can't be recorded until the cluster is upgraded
+    /// to version 4.
     pub(crate) fn observer_warning(&self) -> Option<String> {
         let warning = "--observer needs cluster version 4; remove the flag until you have run \
                        distdbctl upgrade finalize";
@@ -115,7 +121,8 @@ impl Raft {
         }
     }
 
-    /// The leader puts the profiles that have arrived into one entry.
+    /// At the leader: proposes one configuration with all profiles that have arrived, if a change
+    /// is possible now.
     pub(in crate::raft) fn record_profiles(&mut self, now: Time, effects: &mut Effects) {
         if self.placement.profiles.unrecorded.is_empty() || !self.may_reconfigure(now) {
             return;
@@ -127,13 +134,16 @@ impl Raft {
         }
     }
 
-    /// A voter in the preferred zone has offered to lead.
+    /// Records that a voter in the preferred zone has offered to lead, for the autopilot's next
+    /// decision.
     pub(in crate::raft) fn note_volunteer(&mut self, now: Time, from: NodeId) {
         let RaftRole::Leader(leader) = &mut self.role else { return };
-        // An operator who has moved the leadership gets the time to stop the former leader.
+        // Ignore offers early in the term, so that an operator who has just moved the leadership
+        // has time to stop the former leader.
         let has_waited =
             now.since(leader.since) >= self.config.election_timeout * PROBATION_TIMEOUTS_MIN;
-        if has_waited && leader.progress.get(&from).is_some_and(|it| !it.feed.lags(now)) {
+        if has_waited && leader.progress.get(&from).is_some_and(|progress| !progress.feed.lags(now))
+        {
             leader.steering.volunteer = Some(from);
             self.review_placement();
         }

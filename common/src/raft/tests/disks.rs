@@ -4,7 +4,7 @@ use super::*;
 use crate::protocol::Group;
 use crate::protocol::held_effects::{EffectsAwaitingSync, FlushSaveMode};
 
-/// A disk that is synced beside its node.
+/// A disk whose syncs run in the background, and finish when the test says so.
 pub(crate) struct SlowDisk<P: TestMember> {
     held: EffectsAwaitingSync<P>,
     syncing: Option<Vec<Record>>,
@@ -55,7 +55,7 @@ impl<P: TestMember<Message: Clone + From<Message>>> TestCluster<P> {
     }
 }
 
-/// Three voters, led by node 1, of which these have slow disks.
+/// Three voters, led by node 1. The given nodes have slow disks.
 fn led_with_slow(slow: &[u64]) -> Cluster {
     let mut cluster = Cluster::led(3);
     cluster.beat(1);

@@ -39,7 +39,7 @@ fn a_probe_is_sent_once_and_a_lost_one_is_made_up_for() {
         cluster.now = cluster.now + HEARTBEAT;
         cluster.tick(1);
     }
-    let has_entries = |it: &&Message| matches!(it, Message::Append(it) if !it.entries.is_empty());
+    let has_entries = |message: &&Message| matches!(message, Message::Append(append) if !append.entries.is_empty());
     assert_eq!(cluster.take(1, 3).iter().filter(has_entries).count(), 1);
     cluster.beat(1);
     assert_eq!(cluster.log(3), cluster.log(1));
@@ -63,7 +63,8 @@ fn a_follower_that_is_receiving_keeps_its_leader_and_confirms_nothing() {
     assert_eq!(cluster.raft(1).commit_index, committed);
 }
 
-/// Node 1 has stepped down. Node 2 does not know, and is receiving data of another mode from it.
+/// Node 1 has stepped down. Node 2 does not know that, and is receiving another mode's data from
+/// node 1.
 fn stepped_down() -> Cluster {
     let mut cluster = Cluster::led(2);
     while cluster.raft(1).leads() {
@@ -93,18 +94,18 @@ fn a_follower_that_is_receiving_from_a_former_leader_votes_again() {
     assert!(cluster.raft(1).leads() && cluster.raft(1).term > term);
 }
 
-/// The objection is overtaken by the next election.
+/// The former leader's notice that it no longer leads arrives only after the next election.
 #[test]
 fn a_late_objection_does_not_concern_a_later_term() {
     let mut cluster = stepped_down();
-    for it in cluster.take(2, 1) {
-        cluster.receive(2, 1, it);
+    for message in cluster.take(2, 1) {
+        cluster.receive(2, 1, message);
     }
     let objections = cluster.take(1, 2);
     assert_eq!(objections.len(), 1);
     cluster.elect(1);
-    for it in objections {
-        cluster.receive(1, 2, it);
+    for objection in objections {
+        cluster.receive(1, 2, objection);
     }
     assert_eq!(cluster.raft(2).leader(), Some(NodeId(1)));
 }
@@ -141,8 +142,8 @@ fn lagging() -> Cluster {
     cluster
 }
 
-/// A follower that dropped them, and later led with a full disk, could never bring node 3 up to
-/// date.
+/// If a follower dropped the entries that node 3 lacks, and later led with a full disk, it could
+/// never bring node 3 up to date.
 #[test]
 fn all_keep_old_entries_in_memory_while_a_member_lacks_them() {
     let mut cluster = lagging();
@@ -166,7 +167,7 @@ fn voters_take_turns_if_a_large_snapshot_is_due_on_all_at_once() {
     let waits = cluster.nodes.values_mut().map(|raft| {
         raft.take_snapshots_often();
         raft.machine.saved_bytes = 512 * 1024 * 1024;
-        (0..60).find(|it| raft.begin_snapshot(Time(Duration::from_secs(*it))).is_some())
+        (0..60).find(|seconds| raft.begin_snapshot(Time(Duration::from_secs(*seconds))).is_some())
     });
     assert_eq!(waits.collect::<Vec<_>>(), [Some(8), Some(4), Some(0)]);
 }
@@ -177,7 +178,9 @@ fn a_leader_that_has_dropped_entries_first_takes_a_snapshot_that_covers_them() {
     // As if node 3 had joined later.
     cluster.receive(1, 2, Message::Everywhere(Index(50)));
     cluster.elect_among(2, &[2, 3]);
-    let is_sent = |it: &Cluster| it.tasks.iter().any(|(_, it)| matches!(it, Task::SendSnapshot(_)));
+    let is_sent = |cluster: &Cluster| {
+        cluster.tasks.iter().any(|(_, task)| matches!(task, Task::SendSnapshot(_)))
+    };
     assert!(!is_sent(&cluster));
     let leader = cluster.nodes.get_mut(&2).expect("it is up");
     let (last, _) = leader.begin_snapshot(Time::default()).expect("it is wanted");

@@ -11,9 +11,9 @@ fn observers_that_reach_only_the_voters_keep_to_them_until_they_have_links() {
         tree.cluster.step(a, Input::PeerDown(NodeId(b)));
     }
     tree.run(ELECTION * 4, &[]);
-    // That is longer than the leader remembers feeders that have failed.
+    // The test has run for longer than the leader remembers failed feeders.
     let sent = tree.run(ELECTION * 70, &[]);
-    assert!(!sent.iter().any(|it| matches!(it.2, Message::FeedFrom(NodeId(4..)))));
+    assert!(!sent.iter().any(|sent| matches!(sent.2, Message::FeedFrom(NodeId(4..)))));
     tree.cluster.propose(1);
     tree.run(HEARTBEAT, &[]);
     tree.assert_current(&[]);
@@ -31,7 +31,7 @@ fn entries_reach_every_level_and_the_leader_sends_them_only_to_its_followers() {
     tree.cluster.propose(1);
     let sent = tree.run(HEARTBEAT, &[]);
     tree.assert_current(&[]);
-    let has_entries = |it: &Message| matches!(it, Message::Append(it) if !it.entries.is_empty());
+    let has_entries = |message: &Message| matches!(message, Message::Append(append) if !append.entries.is_empty());
     assert!(sent.iter().all(|(_, to, message)| *to <= 3 || !has_entries(message)));
     tree.run(ELECTION * 4, &[]);
     assert!((2..=30).all(|node| tree.cluster.raft(1).lag_of(NodeId(node)) == Some(0)));
@@ -45,7 +45,8 @@ fn the_leaders_messages_do_not_grow_with_the_observers_and_idle_observers_are_si
         tree.assert_current(&[]);
         let from = |nodes: std::ops::Range<u64>| {
             let own = sent.iter().filter(|(from, ..)| nodes.contains(from));
-            own.filter(|(from, _, it)| *from == 1 || !matches!(it, Message::Relayed(_))).count()
+            own.filter(|(from, _, message)| *from == 1 || !matches!(message, Message::Relayed(_)))
+                .count()
         };
         (from(1..2), from(4..99))
     });
@@ -113,7 +114,8 @@ fn a_read_that_waits_for_a_hung_feeder_hastens_its_replacement() {
 fn observers_notice_that_the_leader_hangs_and_follow_the_next_at_once() {
     let mut tree = ObserverCluster::of(30, 3, PROTOCOL);
     tree.run(ELECTION * 2, &[1]);
-    let leader = tree.cluster.raft(2).leader().filter(|it| *it != NodeId(1)).expect("elected");
+    let leader =
+        tree.cluster.raft(2).leader().filter(|leader| *leader != NodeId(1)).expect("elected");
     assert!((2..=30).all(|node| tree.cluster.raft(node).leader() == Some(leader)));
     tree.run(ELECTION * 4, &[1, 2, 3]);
     assert!((4..=30).all(|node| tree.cluster.raft(node).leader().is_none()));
@@ -127,7 +129,7 @@ fn an_observer_gets_an_entry_once_however_long_it_takes_to_arrive() {
     tree.cluster.propose(1);
     let sent: Vec<_> = (0..6).flat_map(|_| tree.receive(4, feeder, &[])).collect();
     assert_eq!((tree.feeder(4), tree.cluster.raft(4).leader()), (feeder, Some(NodeId(1))));
-    assert!(!sent.iter().any(|(.., it)| matches!(it, Message::Unfed(_))));
+    assert!(!sent.iter().any(|(.., message)| matches!(message, Message::Unfed(_))));
     tree.starved = None;
     tree.cluster.pool.append(&mut tree.withheld);
     let all = [sent, tree.run(ELECTION, &[])].concat();
@@ -170,7 +172,8 @@ fn a_slow_transfer_moves_to_another_feeder_only_if_the_feeders_link_is_the_conge
             let node = tree.deepest();
             let feeder = tree.feeder(node);
             let late = [(is_feeder_late, feeder), (is_observer_late, node)];
-            tree.congested = late.into_iter().filter(|it| it.0).map(|it| it.1).collect();
+            tree.congested =
+                late.into_iter().filter(|(is_late, _)| *is_late).map(|(_, node)| node).collect();
             tree.starved = Some(node);
             tree.cluster.propose(1);
             let sent = tree.receive(node, feeder, &[]);
@@ -264,7 +267,7 @@ fn bytes_of_a_feeder_that_has_dropped_the_entries_do_not_starve_an_observer() {
     tree.starved = None;
     let sent = tree.receive(4, feeder, &[]);
     tree.assert_current(&[]);
-    let restarts = sent.iter().filter(|it| **it == (4, feeder, Message::Sated));
+    let restarts = sent.iter().filter(|sent| **sent == (4, feeder, Message::Sated));
     assert!((2..=4).contains(&restarts.count()), "a few new starts, and one farewell");
 }
 
@@ -285,7 +288,7 @@ fn an_observer_that_cannot_reach_the_leader_is_fed_after_a_long_lack_of_space() 
 fn an_observer_that_is_receiving_forgets_a_leader_that_has_stepped_down() {
     let mut tree = ObserverCluster::of(6, 5, PROTOCOL);
     let feeder = tree.feeder(6);
-    let hung: Vec<_> = (2..=5).filter(|it| *it != feeder).collect();
+    let hung: Vec<_> = (2..=5).filter(|node| *node != feeder).collect();
     tree.assert_current(&[]);
     tree.receive(6, feeder, &hung);
     assert!(!tree.cluster.raft(1).leads());
@@ -346,8 +349,9 @@ fn at_version_1_the_tree_needs_only_released_messages() {
     tree.cluster.propose(1);
     let sent = tree.run(ELECTION * 2, &[hung]);
     tree.assert_current(&[hung]);
-    let is_new =
-        |it: &Message| matches!(it, Message::Relayed(_) | Message::Sated | Message::Unfed(_));
+    let is_new = |message: &Message| {
+        matches!(message, Message::Relayed(_) | Message::Sated | Message::Unfed(_))
+    };
     assert!(!sent.iter().any(|(_, _, message)| is_new(message)));
 }
 
@@ -356,7 +360,7 @@ struct ObserverCluster {
     cluster: Cluster,
     /// The member that gets no `Fed`.
     starved: Option<u64>,
-    /// What it did not get.
+    /// The `Fed` messages that were withheld from the `starved` member.
     withheld: Vec<(u64, u64, Message)>,
     /// The member that exchanges no messages with the leader.
     cut_off: Option<u64>,
@@ -368,7 +372,9 @@ struct ObserverCluster {
 
 fn entries_for(node: u64, sent: &[(u64, u64, Message)]) -> usize {
     let entries = sent.iter().map(|sent| match sent {
-        (_, to, Message::Fed(it) | Message::Append(it)) if *to == node => it.entries.len(),
+        (_, to, Message::Fed(append) | Message::Append(append)) if *to == node => {
+            append.entries.len()
+        }
         _ => 0,
     });
     entries.sum()
@@ -431,7 +437,7 @@ impl ObserverCluster {
             while !self.cluster.pool.is_empty() {
                 let (from, to, message) = self.cluster.pool.remove(0);
                 let is_cut =
-                    self.cut_off.is_some_and(|it| [(1, it), (it, 1)].contains(&(from, to)));
+                    self.cut_off.is_some_and(|node| [(1, node), (node, 1)].contains(&(from, to)));
                 if self.starved == Some(to) && matches!(message, Message::Fed(_)) {
                     self.withheld.push((from, to, message));
                 } else if to == 1 && self.congested.contains(&from) {
@@ -460,7 +466,7 @@ impl ObserverCluster {
         self.cluster.raft(node).feeder().expect("it has one").0
     }
 
-    /// The members between it and the leader; 99 in a cycle.
+    /// The number of members between `node` and the leader, or 99 if they form a cycle.
     fn depth(&self, node: u64) -> usize {
         let feeder = |node: &NodeId| self.cluster.raft(node.0).feeder();
         std::iter::successors(feeder(&NodeId(node)), feeder).take(99).count()
@@ -475,12 +481,12 @@ impl ObserverCluster {
     #[track_caller]
     fn assert_current(&self, hung: &[u64]) {
         let last = self.cluster.raft(1).log().last().index.0;
-        let running: Vec<_> = self.all().into_iter().filter(|it| !hung.contains(it)).collect();
+        let running: Vec<_> = self.all().into_iter().filter(|node| !hung.contains(node)).collect();
         for node in &running {
             let raft = self.cluster.raft(*node);
             assert_eq!((raft.commit_index(), raft.leader()), (last, Some(NodeId(1))), "{node}");
             assert!(raft.is_fresh(self.cluster.now) && self.depth(*node) <= 3, "{node}");
-            let is_fed = |it: &&u64| self.cluster.raft(**it).feeder() == Some(NodeId(*node));
+            let is_fed = |other: &&u64| self.cluster.raft(**other).feeder() == Some(NodeId(*node));
             assert!(running.iter().filter(is_fed).count() <= FED_MAX, "{node}");
         }
     }

@@ -25,7 +25,9 @@ fn seated() -> (TestCluster<Raft>, u64, Vec<u64>) {
 }
 
 fn has_entries(messages: &[Message]) -> bool {
-    messages.iter().any(|it| matches!(it, Message::Append(append) if !append.entries.is_empty()))
+    messages
+        .iter()
+        .any(|message| matches!(message, Message::Append(append) if !append.entries.is_empty()))
 }
 
 #[test]
@@ -36,8 +38,11 @@ fn each_observer_is_fed_by_another_follower_and_not_by_the_leader() {
     for _ in 0..3 {
         cluster.beat(1);
     }
-    let feeders: Vec<_> = observers.iter().map(|it| cluster.raft(*it).feeder()).collect();
-    assert!(feeders[0] != feeders[1] && feeders.iter().all(|it| it.is_some_and(|it| it.0 != 1)));
+    let feeders: Vec<_> =
+        observers.iter().map(|observer| cluster.raft(*observer).feeder()).collect();
+    assert!(
+        feeders[0] != feeders[1] && feeders.iter().all(|feeder| feeder.is_some_and(|id| id.0 != 1))
+    );
     for node in observers {
         assert_eq!(cluster.raft(node).commit_index(), cluster.raft(1).log().last().index.0);
         assert_eq!(cluster.raft(1).lag_of(NodeId(node)), Some(0));
@@ -99,7 +104,8 @@ fn a_reserved_seat_goes_to_a_successor_that_has_started_over() {
     assert_eq!(pending.as_deref(), Some("a vote is reserved for n3, which is being replaced"));
 }
 
-/// With that entry it could not lead, and would not vote for those that lack it.
+/// With its demotion in its log, the voter could not lead, and would not vote for candidates that
+/// lack the entry.
 #[test]
 fn a_voter_hears_of_its_demotion_only_when_that_is_committed() {
     let mut cluster = TestCluster::<Raft>::led(4);
