@@ -43,13 +43,17 @@
 //!    after it are kept while the member makes progress (`log_retention`).
 //! 8. **Transfer** (`leader_transfer`). A leader brings another member up to date, and asks it to
 //!    begin an election at once (thesis §3.10).
+//! 9. **Feeding** (`append`; not in Raft). Any member may pass committed entries on to a non-voter,
+//!    since those are in the log of every later leader (§5.4.3). The receiver adopts the sender's
+//!    term if that is later, appends the entries as in rule 3, and commits them. A voter ignores
+//!    such entries. Spec: TraceHandleFed in `TraceRaft.tla`.
 //!
 //! Safety depends on these rules alone. The rest of this module is policy:
 //!
 //! - `health`: a member counts as working if it stores and applies entries. Only working members
 //!   are promoted, feed observers, or count when the voters are changed.
-//! - `observers`: the number of voters is limited. The other members get committed entries through
-//!   a tree of followers and observers.
+//! - `observers`: the number of voters is limited. A tree of followers and observers determines
+//!   who feeds each of the other members under rule 9.
 //! - `autopilot`: decides who votes, who leads and who is removed. `placement` connects it to this
 //!   type.
 //!

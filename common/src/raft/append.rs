@@ -1,9 +1,10 @@
-//! A follower's side of replication (Raft §5.3).
+//! A follower's side of replication (Raft §5.3), and the rule by which a non-voter gets committed
+//! entries from a member other than the leader.
 
 use crate::identity::NodeId;
 use crate::observe::Event;
-use crate::raft::free_space::cost;
-use crate::raft::log::Payload;
+use crate::raft::free_space::{APPEND_BYTES_MAX, cost};
+use crate::raft::log::{Entry, Payload};
 use crate::raft::message::{Append, Appended, Message};
 use crate::raft::replication::send;
 use crate::raft::{Effects, Raft, SendTiming};
@@ -27,6 +28,20 @@ pub(super) struct PendingAppendAck {
     is_urgent: bool,
     /// Whether the leader's last message had no entries.
     is_idle: bool,
+}
+
+/// What a node has done with the entries from its feeder.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum FedOutcome {
+    /// This node votes, so it accepts entries only from the leader.
+    Ignored,
+    /// The entries are in the log and committed, as far as the disk had space for them.
+    Committed,
+    /// The log lacks the entry that precedes them.
+    Gap,
+    /// The entries contradict committed ones. This is not reported, because the leader will find
+    /// the contradiction too.
+    Contradiction,
 }
 
 impl Raft {
@@ -94,13 +109,53 @@ impl Raft {
         }
     }
 
+    /// The entries after `after` that a feeder may send in one message. They must all be committed,
+    /// because the receiver commits whatever it is fed (rule 9).
+    pub(super) fn committed_entries_after(&self, after: Index) -> Vec<Entry> {
+        let committed = self.commit_index.0.saturating_sub(after.0);
+        let mut entries = self.log.slice(after.next(), APPEND_BYTES_MAX);
+        entries.truncate(usize::try_from(committed).unwrap_or(usize::MAX));
+        entries
+    }
+
+    /// Appends and commits the entries that a feeder has sent (rule 9). Like an append from the
+    /// leader, this may raise the term and truncate the log. Spec: TraceHandleFed.
+    pub(super) fn append_fed(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        fed: Append,
+        effects: &mut Effects,
+    ) -> FedOutcome {
+        if self.configuration().is_voter(self.config.node) {
+            return FedOutcome::Ignored;
+        }
+        if fed.term > self.term {
+            // Adopt the feeder's term, so that this node rejects the leader of an earlier term,
+            // whose entries these may replace.
+            self.become_follower(now, fed.term, None, effects);
+        }
+        let traced = self.traced_fed(from, &fed);
+        match self.accept_entries(fed.prev, fed.entries, fed.has_room) {
+            Ok(Match::Up(index)) => {
+                if let Some(event) = traced {
+                    effects.observe(event(index));
+                }
+                self.commit_up_to(now, index, SendTiming::Now, effects);
+                FedOutcome::Committed
+            }
+            Ok(Match::Conflict { .. }) => FedOutcome::Gap,
+            Err(CommittedEntryConflict) => FedOutcome::Contradiction,
+        }
+    }
+
     /// Appends the entries that follow `prev`, and returns how far the log matches the sender's. An
     /// existing entry is removed only if it conflicts with a new one, so a late message loses
     /// nothing (R6). `has_space` says whether the cluster has disk space for writes.
-    pub(super) fn accept_entries(
+    fn accept_entries(
         &mut self,
         prev: EntryId,
-        entries: Vec<crate::raft::log::Entry>,
+        entries: Vec<Entry>,
         has_space: bool,
     ) -> Result<Match, CommittedEntryConflict> {
         let base = self.log.base();
@@ -143,7 +198,7 @@ impl Raft {
     fn append_received(
         &mut self,
         index: Index,
-        entry: crate::raft::log::Entry,
+        entry: Entry,
     ) -> Result<(), CommittedEntryConflict> {
         if entry.term < self.log.last().term {
             return Err(CommittedEntryConflict);
@@ -245,4 +300,4 @@ impl Raft {
 /// A message contradicts committed entries, so either its sender or this node is broken. No
 /// committed entry was changed.
 #[derive(Debug)]
-pub(super) struct CommittedEntryConflict;
+struct CommittedEntryConflict;

@@ -1,5 +1,8 @@
-//! How the members that do not vote get the log. They get only committed entries, so none of this
-//! affects safety.
+//! How the members that do not vote get the log: from a *feeder*, in a tree below the leader.
+//!
+//! These modules decide who feeds whom, and when; safety does not depend on those choices. It does
+//! depend on which entries are fed and how they are appended, because an observer may be promoted
+//! and then votes with that log. That is [rule 9](crate::raft), and its code is in `append`.
 //!
 //! | module | job |
 //! |---|---|

@@ -13,8 +13,9 @@
 //!    │── Append, FeedFrom ──────▶│── Sated ──────────────▶│
 //! ```
 //!
-//! Only committed entries are passed on. These are in the log of every later leader (§5.4.3), so it
-//! does not matter whom they come from. Writes and linearizable reads go straight to the leader.
+//! This file decides only when entries are requested and sent. What a feeder may send, and how an
+//! observer appends it, is [rule 9](crate::raft) in `append`. Writes and linearizable reads go
+//! straight to the leader.
 //!
 //! An observer repeats its request while entries are missing, because a message may have been lost.
 //! But the answer may also be long and still in flight. So from cluster version 2 on, a feeder
@@ -29,18 +30,16 @@
 //!
 //! The leader assigns the feeders in [`super::feeder_assignment`], with the shape from
 //! [`super::tree`]. [`super::heartbeat_relay`] detects a feeder that fails.
-//!
-//! Spec: TraceHandleFed in `TraceRaft.tla`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::identity::NodeId;
-use crate::raft::free_space::APPEND_BYTES_MAX;
+use crate::raft::append::FedOutcome;
 use crate::raft::log::Entry;
 use crate::raft::message::{Append, Message};
 use crate::raft::{Effects, Raft, RaftTimer, SendTiming};
-use crate::term::{EntryId, Index, Match};
+use crate::term::{EntryId, Index};
 use crate::time::Time;
 
 /// The shortest time between two deliveries to observers. It lets entries accumulate, because a
@@ -269,8 +268,7 @@ impl Raft {
                 self.send_fed(observer, self.log.base(), Vec::new(), effects);
                 continue;
             };
-            let mut entries = self.log.slice(after.next(), APPEND_BYTES_MAX);
-            entries.truncate(usize::try_from(commit.0 - after.0).unwrap_or(usize::MAX));
+            let entries = self.committed_entries_after(after);
             let sent = Index(after.0 + entries.len() as u64);
             self.feeding.observers.entry(observer).and_modify(|progress| progress.sent = sent);
             self.send_fed(observer, prev, entries, effects);
@@ -292,26 +290,16 @@ impl Raft {
         fed: Append,
         effects: &mut Effects,
     ) {
-        if self.feeding.feeder != Some(from) || self.configuration().is_voter(self.config.node) {
+        if self.feeding.feeder != Some(from) {
             return;
-        }
-        if fed.term > self.term {
-            // An earlier leader must not go on from entries that these replace.
-            self.become_follower(now, fed.term, None, effects);
         }
         let before = self.commit_index;
         let end = Index(fed.prev.index.0 + fed.entries.len() as u64);
         let has_entries = end > fed.prev.index;
-        let traced = self.traced_fed(from, &fed);
-        match self.accept_entries(fed.prev, fed.entries, fed.has_room) {
-            Ok(Match::Up(index)) => {
-                if let Some(event) = traced {
-                    effects.observe(event(index));
-                }
-                self.commit_up_to(now, index, SendTiming::Now, effects);
-            }
-            Ok(Match::Conflict { .. }) => self.on_gap(now, from, effects),
-            Err(_) => {} // The leader will find that, too.
+        match self.append_fed(now, from, fed, effects) {
+            FedOutcome::Ignored => return,
+            FedOutcome::Gap => self.on_gap(now, from, effects),
+            FedOutcome::Committed | FedOutcome::Contradiction => {}
         }
         if self.configuration().is_voter(self.config.node) {
             // These entries have promoted this node. It drops its feeder itself, because the leader
