@@ -70,12 +70,16 @@
 //! # Invariants
 //!
 //! - Term, commit index and applied index only grow; a node votes once in a term.
-//! - A committed entry is never removed. Asserted in `append`.
+//! - A committed entry is never removed: `append` refuses a message that would remove one.
 //! - [`Effects::send_early`] sends before the sync, so it is used only for messages that promise
 //!   nothing unsynced: entries of a durable term, pre-votes, what a majority has stored, and the
 //!   durable position.
 //! - `durable` is the last entry in a synced frame (`persistence`): a follower acknowledges, and a
 //!   leader counts itself, only up to there.
+//! - Each change of the term, the vote or the log is durable, being synced, or marked as unsaved.
+//!
+//! `invariants` asserts what a node can check by itself; debug builds run the checks that need no
+//! pass over the log after each flush.
 //!
 //! # Not done
 //!
@@ -92,6 +96,7 @@ mod election;
 mod fastest_majority;
 mod free_space;
 mod health;
+mod invariants;
 mod leader_transfer;
 pub mod log;
 mod log_retention;
@@ -350,6 +355,9 @@ impl Protocol for Raft {
         self.update_links(now, effects);
         self.report_zone(now, effects);
         self.review_health(now, effects);
+        if cfg!(debug_assertions) {
+            self.check_cheap_invariants();
+        }
     }
 
     fn deadline(&self) -> Option<Time> {

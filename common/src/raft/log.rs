@@ -212,4 +212,16 @@ impl Log {
         }
         at
     }
+
+    /// Panics if the terms or the sizes of the entries are inconsistent. Reads every entry.
+    pub(super) fn check_invariants(&self) {
+        let mut term = self.base.term;
+        let mut end = self.start;
+        for stored in &self.entries {
+            assert!(stored.entry.term >= term, "terms never fall in a log");
+            term = stored.entry.term;
+            end += stored.entry.bytes() as u64;
+            assert_eq!(stored.end, end, "`end` grows by the size of each entry");
+        }
+    }
 }

@@ -208,4 +208,25 @@ impl Raft {
             leader.steering.on_stored();
         }
     }
+
+    /// Panics if the state in memory contradicts what was saved, or has a change that no save
+    /// would write.
+    pub(super) fn check_persistence(&self) {
+        let written = self.syncing.map_or(self.saved, |sync| sync.saved);
+        for earlier in [self.saved, written] {
+            assert!(earlier.term <= self.term, "terms never fall");
+            assert!(earlier.commit_index <= self.commit_index, "the commit index never falls");
+            if earlier.term == self.term && earlier.voted_for.is_some() {
+                assert_eq!(earlier.voted_for, self.voted_for, "a node votes once in a term");
+            }
+        }
+        let is_vote_written = written.term == self.term && written.voted_for == self.voted_for;
+        assert!(is_vote_written || self.unsaved.vote, "a new term or vote is saved");
+
+        let last = self.log.last().index;
+        let last_written = self.syncing.map_or(self.durable, |sync| sync.kept.max(self.durable));
+        assert!(last_written <= last, "only entries in the log count as durable");
+        let first_unsaved = self.unsaved.from.unwrap_or(last.next());
+        assert!(first_unsaved <= last_written.next(), "every entry is saved");
+    }
 }

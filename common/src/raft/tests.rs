@@ -5,6 +5,7 @@
 
 mod disks;
 mod elections;
+mod invariants;
 mod load;
 mod logs;
 mod observers;

@@ -262,8 +262,9 @@ fn bytes_of_a_feeder_that_has_dropped_the_entries_do_not_starve_an_observer() {
     tree.starved = Some(4);
     tree.cluster.propose(1);
     tree.receive(4, feeder, &[]);
-    let log = &mut tree.cluster.nodes.get_mut(&feeder).expect("it runs").log;
-    *log = crate::raft::log::Log::behind(log.last());
+    let raft = tree.cluster.nodes.get_mut(&feeder).expect("it runs");
+    raft.last_applied = raft.log.last().index;
+    raft.log = Log::behind(raft.log.last());
     tree.starved = None;
     let sent = tree.receive(4, feeder, &[]);
     tree.assert_current(&[]);
