@@ -301,19 +301,44 @@ impl Accounts {
     }
 
     fn set_user(&mut self, name: &str, user: Option<EtcdUserAccount>) -> bool {
-        let size =
-            |user: &EtcdUserAccount| user.roles.iter().map(|role| ROW_BYTES + role.len()).sum();
-        set_row(&mut self.users, name, user, &mut self.bytes, size)
+        set_row(&mut self.users, name, user, &mut self.bytes, EtcdUserAccount::bytes)
     }
 
     fn set_role(&mut self, name: &str, role: Option<EtcdRole>) -> bool {
         set_row(&mut self.roles, name, role, &mut self.bytes, EtcdRole::bytes)
+    }
+
+    /// Panics if an invariant of this type is broken. Reads every user and role.
+    pub(super) fn check_invariants(&self) {
+        self.check_cheap_invariants();
+        let mut bytes = 0;
+        for (name, user) in &self.users {
+            bytes += ROW_BYTES + name.len() + user.bytes();
+        }
+        for (name, role) in &self.roles {
+            role.check_invariants();
+            bytes += ROW_BYTES + name.len() + role.bytes();
+        }
+        assert_eq!(self.bytes, bytes, "`bytes` is the size of all users and roles");
+    }
+
+    /// Checks the invariants that need no pass over the users or roles.
+    pub(super) fn check_cheap_invariants(&self) {
+        if self.is_enabled() {
+            let has_root = self.user(ROOT).is_ok_and(|user| user.has(ROOT));
+            assert!(has_root, "while authentication is enabled, the user root has the role root");
+        }
     }
 }
 
 impl EtcdUserAccount {
     pub(crate) fn has(&self, role: &str) -> bool {
         self.roles.contains(role)
+    }
+
+    /// The approximate size of the user's list of roles.
+    fn bytes(&self) -> usize {
+        self.roles.iter().map(|role| ROW_BYTES + role.len()).sum()
     }
 }
 

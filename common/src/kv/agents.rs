@@ -518,6 +518,26 @@ impl Agents {
             Row::Awaited(name, agent) => self.awaited.insert(name, agent).is_none(),
         }
     }
+
+    /// Panics if an invariant of this type is broken. Reads every agent.
+    pub(super) fn check_invariants(&self) {
+        self.check_cheap_invariants();
+        let invited = self.invitations.iter().map(|invitation| invitation.verifier.id());
+        assert!(invited.eq(self.roles.keys().copied()), "`roles` has the ids of `invitations`");
+        for (name, agent) in &self.enrolled {
+            let is_former = self.former.contains_key(&(name.clone(), agent.key));
+            assert!(!is_former, "no key is both enrolled and former under one name");
+        }
+        // The version is not stored, so it is 0 in a state that was just loaded.
+        if self.version.0 != 0 && !self.allows_former_keys() {
+            assert!(self.former.is_empty(), "there are no former keys before cluster version 5");
+        }
+    }
+
+    /// Checks the invariants that take constant time.
+    pub(super) fn check_cheap_invariants(&self) {
+        assert_eq!(self.roles.len(), self.invitations.iter().len(), "each invitation has a role");
+    }
 }
 
 /// The entry for an agent in an invitation's list of users. Agents have no node id, so it is 0.

@@ -24,6 +24,7 @@ mod saved;
 pub use saved::Kept;
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
 use imbl::Vector;
 use serde::{Deserialize, Serialize};
@@ -502,6 +503,37 @@ impl History {
         }
         high
     }
+
+    /// Panics if an invariant of this type is broken. Reads every change.
+    pub(super) fn check_invariants(&self) {
+        self.check_cheap_invariants();
+        assert!(
+            self.events.iter().is_sorted_by_key(|event| event.revision),
+            "revisions never fall"
+        );
+        assert!(self.events.iter().is_sorted_by_key(|event| event.log_ms), "`log_ms` never falls");
+        let bytes: u64 = self.events.iter().map(Event::weight).sum();
+        assert_eq!(self.bytes, bytes, "`bytes` is the size of all changes");
+        let mut deleted = BTreeMap::new();
+        for event in &self.events {
+            if event.after.is_none() {
+                deleted.insert(&event.key, event.revision);
+            } else {
+                deleted.remove(&event.key);
+            }
+        }
+        assert_eq!(self.deleted.len(), deleted.len(), "`deleted` has only deleted keys");
+        for (key, revision) in deleted {
+            let known = self.deleted.get(key).map(|deletion| deletion.0);
+            assert_eq!(known, Some(revision), "`deleted` has the last change of each deleted key");
+        }
+    }
+
+    /// Checks the invariants that take constant time.
+    pub(super) fn check_cheap_invariants(&self) {
+        assert_eq!(self.events.is_empty(), self.bytes == 0, "only an empty history has no size");
+        assert!(self.deleted.len() <= self.events.len(), "each deleted key has a change");
+    }
 }
 
 impl Event {
@@ -581,6 +613,7 @@ mod tests {
                 } else {
                     kept.push((unix_ms, revision));
                 }
+                history.check_invariants();
                 for limit in 0..8 {
                     let behind = kept.iter().rev().take_while(|(time, _)| *time > limit).last();
                     prop_assert_eq!(history.first_behind(limit), behind.map(|change| change.1));

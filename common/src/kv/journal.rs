@@ -191,6 +191,23 @@ impl Journal {
             self.origin = oldest.mark;
         }
     }
+
+    /// Panics if the steps are out of order, or `bytes` is not their size. Reads every step.
+    #[cfg(test)]
+    pub(super) fn check_invariants(&self) {
+        self.check_cheap_invariants();
+        assert!(self.steps.iter().is_sorted_by_key(|step| step.mark.index), "steps are in order");
+        let bytes: usize = self.steps.iter().map(|step| step.bytes()).sum();
+        assert_eq!(self.bytes, bytes, "`bytes` is the size of all steps");
+    }
+
+    /// Checks the invariants that take constant time. Debug builds do so after each flush.
+    pub(crate) fn check_cheap_invariants(&self) {
+        assert_eq!(self.steps.is_empty(), self.bytes == 0, "only an empty journal has no size");
+        if let Some(first) = self.steps.front() {
+            assert!(first.mark.index > self.origin.index, "all steps follow `origin`");
+        }
+    }
 }
 
 impl JournalRowDelta {

@@ -340,4 +340,20 @@ impl Leases {
             )
             .is_none()
     }
+
+    /// Panics if an invariant of this type is broken. Reads every lease.
+    pub(super) fn check_invariants(&self) {
+        self.check_cheap_invariants();
+        let mut members = 0;
+        for (id, lease) in self.iter() {
+            assert!(self.by_end.contains(&(lease.ends_ms, id)), "each lease is indexed by its end");
+            members += (lease.keys.len() + lease.locks.len()) as u64;
+        }
+        assert_eq!(self.members, members, "`members` counts the attached keys and claims");
+    }
+
+    /// Checks the invariants that take constant time.
+    pub(super) fn check_cheap_invariants(&self) {
+        assert_eq!(self.by_end.len(), self.all.len(), "`by_end` has each lease once");
+    }
 }

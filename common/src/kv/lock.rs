@@ -300,6 +300,37 @@ impl Locks {
             }
         }
     }
+
+    /// Panics if an invariant of this type is broken. Reads every claim.
+    pub(super) fn check_invariants(&self) {
+        self.check_cheap_invariants();
+        let mut fences = OrdMap::new();
+        let mut idle = OrdMap::new();
+        let mut claims = 0;
+        let mut bytes = 0;
+        for (name, queue) in &self.all {
+            for token in queue.holders.iter().chain(&queue.former) {
+                assert!(fences.insert(*token, name.clone()).is_none(), "tokens are unique");
+            }
+            if queue.claims.is_empty()
+                && let Some(first) = queue.former.get_min()
+            {
+                idle.insert(*first, name.clone());
+            }
+            claims += queue.claims.len() as u64;
+            bytes += queue.claims.values().map(|claim| weight(name, claim)).sum::<u64>();
+        }
+        assert_eq!(self.fences, fences, "`fences` has each valid token, with its lock");
+        assert_eq!(self.idle, idle, "`idle` has the unclaimed locks");
+        assert_eq!(self.claims, claims, "`claims` counts all claims");
+        assert_eq!(self.bytes, bytes, "`bytes` is the size of all claims");
+    }
+
+    /// Checks the invariants that take constant time.
+    pub(super) fn check_cheap_invariants(&self) {
+        assert!(self.idle.len() <= self.fences.len(), "each idle lock has a valid token");
+        assert_eq!(self.claims == 0, self.bytes == 0, "only claims have a size");
+    }
 }
 
 fn weight(name: &Key, claim: &Claim) -> u64 {

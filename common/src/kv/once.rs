@@ -119,6 +119,25 @@ impl Once {
         self.by_end.insert((done.ends_ms, id.clone()));
         self.done.insert(id, done).is_none()
     }
+
+    /// Panics if an invariant of this type is broken. Reads every remembered write.
+    pub(super) fn check_invariants(&self) {
+        self.check_cheap_invariants();
+        let mut bytes = 0;
+        for (id, done) in &self.done {
+            assert!(
+                self.by_end.contains(&(done.ends_ms, id.clone())),
+                "each id is indexed by its end"
+            );
+            bytes += weight(id, done);
+        }
+        assert_eq!(self.bytes, bytes, "`bytes` is the size of all remembered writes");
+    }
+
+    /// Checks the invariants that take constant time.
+    pub(super) fn check_cheap_invariants(&self) {
+        assert_eq!(self.by_end.len(), self.done.len(), "`by_end` has each id once");
+    }
 }
 
 fn weight(id: &OnceId, done: &Done) -> u64 {

@@ -358,6 +358,39 @@ impl Sessions {
             }
         }
     }
+
+    /// Panics if an invariant of this type is broken. Reads every remembered write.
+    pub(super) fn check_invariants(&self) {
+        self.check_cheap_invariants();
+        let mut bytes = 0;
+        let mut clients_with_values = 0;
+        for (client, session) in &self.sessions {
+            assert_eq!(
+                self.by_use.get(&session.used),
+                Some(client),
+                "each client is indexed by use"
+            );
+            let with_values = session.done.iter().filter(|done| done.has_values()).count();
+            assert_eq!(session.long, with_values, "a session counts its outcomes with values");
+            if with_values > 0 {
+                assert_eq!(
+                    self.long.get(&session.used),
+                    Some(client),
+                    "`long` has each client with values"
+                );
+                clients_with_values += 1;
+            }
+            bytes += session.done.iter().map(|done| done.outcome.weight()).sum::<u64>();
+        }
+        assert_eq!(self.long.len(), clients_with_values, "`long` has only clients with values");
+        assert_eq!(self.bytes, bytes, "`bytes` is the size of all outcomes");
+    }
+
+    /// Checks the invariants that take constant time.
+    pub(super) fn check_cheap_invariants(&self) {
+        assert_eq!(self.by_use.len(), self.sessions.len(), "`by_use` has each client once");
+        assert!(self.long.len() <= self.by_use.len(), "`long` is a part of `by_use`");
+    }
 }
 
 /// The error for a write of a new client while the session table is full.

@@ -449,6 +449,32 @@ impl State {
         ];
         xxh3_64(parts.map(u64::to_le_bytes).as_flattened())
     }
+
+    /// Panics if an invariant of one of the tables is broken. This reads the whole state, so it is
+    /// meant for the simulator and for tests.
+    #[doc(hidden)]
+    pub fn check_invariants(&self) {
+        self.store.check_invariants();
+        self.history.check_invariants();
+        self.leases.check_invariants();
+        self.locks.check_invariants();
+        self.once.check_invariants();
+        self.sessions.check_invariants();
+        self.accounts.check_invariants();
+        self.agents.check_invariants();
+    }
+
+    /// Checks the invariants that need no pass over a table. Debug builds do so after each flush.
+    pub(crate) fn check_cheap_invariants(&self) {
+        self.store.check_cheap_invariants();
+        self.history.check_cheap_invariants();
+        self.leases.check_cheap_invariants();
+        self.locks.check_cheap_invariants();
+        self.once.check_cheap_invariants();
+        self.sessions.check_cheap_invariants();
+        self.accounts.check_cheap_invariants();
+        self.agents.check_cheap_invariants();
+    }
 }
 
 /// Returns the request id of a proposal together with its hash; `None` if it has no request id.

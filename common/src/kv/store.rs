@@ -130,6 +130,24 @@ impl Store {
     pub fn hash(&self) -> u64 {
         self.hash
     }
+
+    /// Panics if an invariant of this type is broken. Reads every key and value.
+    pub(super) fn check_invariants(&self) {
+        self.check_cheap_invariants();
+        let mut bytes = 0;
+        let mut sum = 0_u64;
+        for (key, item) in self.iter() {
+            bytes += weight(key, item);
+            sum = sum.wrapping_add(hash(key, item));
+        }
+        assert_eq!(self.bytes, bytes, "`bytes` is the size of all keys and values");
+        assert_eq!(self.hash, sum, "`hash` is the sum of the items' hashes");
+    }
+
+    /// Checks the invariants that take constant time.
+    pub(super) fn check_cheap_invariants(&self) {
+        assert_eq!(self.keys() == 0, self.bytes == 0, "only an empty store has no size");
+    }
 }
 
 impl Item {

@@ -345,6 +345,14 @@ impl Watches {
         let id = open.watch.id.clone();
         Some(Answer::Watch(WatchLine::Progress { id, progress: revision }))
     }
+
+    /// Panics if a queue of unsent keys is inconsistent. Debug builds check this after each flush.
+    /// The module's invariants concern the lines that were sent, so tests check those instead.
+    pub(crate) fn check_invariants(&self) {
+        for unsent in self.unsent.values() {
+            unsent.check_invariants();
+        }
+    }
 }
 
 /// Whether the changes after `revision` can't be sent to live watches in one step, because they are

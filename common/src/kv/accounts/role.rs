@@ -79,6 +79,18 @@ impl EtcdRole {
             .iter()
             .position(|permission| permission.key == *key && permission.range_end == *range_end)
     }
+
+    /// Panics if an invariant of this type is broken. Reads every permission.
+    pub(super) fn check_invariants(&self) {
+        let is_sorted = self.permissions.iter().is_sorted_by_key(|permission| &permission.key);
+        assert!(is_sorted, "permissions are sorted by their start key");
+        for ranges in [&self.readable, &self.writable] {
+            for ((_, end), (next_start, _)) in ranges.iter().zip(ranges.iter().skip(1)) {
+                let is_apart = *end < PermissionRangeEnd::Before(next_start.clone());
+                assert!(is_apart, "merged ranges neither overlap nor touch");
+            }
+        }
+    }
 }
 
 impl PermissionRangeEnd {

@@ -1,4 +1,5 @@
 mod adapter;
+mod invariants;
 mod oracle;
 mod past_reads;
 mod ranges;
@@ -25,7 +26,9 @@ fn restore(state: &State) -> State {
         let bytes = postcard::to_stdvec(&part).expect("bytes");
         assembly.add(postcard::from_bytes(&bytes).expect("the same"));
     }
-    assembly.finish(&state.head()).expect("whole")
+    let restored = assembly.finish(&state.head()).expect("whole");
+    restored.check_invariants();
+    restored
 }
 
 fn put(seq: Option<u64>, value: &str) -> Bytes {

@@ -167,6 +167,13 @@ impl UnsentWatchKeyQueue {
             }
         }
     }
+
+    /// Panics if the queue keeps keys that no watch needs.
+    pub(super) fn check_invariants(&self) {
+        let is_needed = !self.backlogs.is_empty();
+        assert!(is_needed || self.keys.is_empty(), "keys are queued only for a backlog");
+        assert_eq!(self.keys.is_empty(), self.bytes == 0, "only an empty queue has no size");
+    }
 }
 
 impl Watches {

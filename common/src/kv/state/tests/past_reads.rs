@@ -61,6 +61,7 @@ proptest! {
         }
         state.history.compact(floor);
         state.history.sweep(100);
+        state.check_invariants();
         for state in [restore(&state), state] {
             for store in stores.iter().filter(|store| store.0 >= floor) {
                 assert_finds(&state, store.0, &store.1);

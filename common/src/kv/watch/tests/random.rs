@@ -110,6 +110,7 @@ proptest! {
         }
         node.advance();
         node.catch_all_up();
+        node.state.check_invariants();
         for (request, watch, from) in &begun {
             check(&node, &all, *request, watch, *from);
         }
