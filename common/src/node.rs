@@ -265,6 +265,9 @@ impl Protocol for Node {
             self.answer_waits(now, effects);
             self.filter_answers(effects);
         });
+        if cfg!(debug_assertions) {
+            self.watches.check_invariants();
+        }
     }
 
     fn deadline(&self) -> Option<Time> {

@@ -212,6 +212,10 @@ impl Protocol for RaftMode {
         self.plan_maintenance(now);
         self.report_agents(now, effects);
         self.trace_state(before, effects);
+        if cfg!(debug_assertions) {
+            self.state().check_cheap_invariants();
+            self.journal().check_cheap_invariants();
+        }
     }
 
     fn deadline(&self) -> Option<Time> {
