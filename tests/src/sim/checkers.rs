@@ -44,6 +44,7 @@ impl ModeCheckers {
 
     /// A process has started.
     pub(super) fn on_start(&mut self, node: NodeId, state: &Node) -> Result<(), Violation> {
+        check_raft_mode_invariants(state);
         match self {
             Self::Broadcast(_) => Ok(()),
             Self::Raft(checks) => checks.on_start(node, state),
@@ -63,6 +64,10 @@ impl ModeCheckers {
         outbox: &Outbox<Node>,
         state: &Node,
     ) -> Result<(), Violation> {
+        // The check reads the whole log and state, so only a sample of the rounds gets it.
+        if state.clock().is_multiple_of(32) {
+            check_raft_mode_invariants(state);
+        }
         match self {
             Self::Broadcast(checks) => checks.on_batch(node, inputs, outbox, state),
             Self::Raft(checks) => checks.on_round(node, inputs, records, outbox, state),
@@ -113,5 +118,13 @@ impl ModeCheckers {
             Self::Broadcast(_) | Self::Raft(_) => None,
             Self::Causal(checks) => Some(&checks.1),
         }
+    }
+}
+
+/// Panics if the node's Raft log or replicated state breaks one of its invariants.
+fn check_raft_mode_invariants(node: &Node) {
+    if let Some(raft_mode) = node.raft_mode() {
+        raft_mode.raft().check_invariants();
+        raft_mode.state().check_invariants();
     }
 }
