@@ -300,10 +300,10 @@ impl Configuration {
                 member.votes = false;
                 member.is_observer = false;
             }
-            Change::Seats(seats) => {
-                next.seats = Some(*seats).filter(|seats| *seats != self.seats)?
-            }
-            Change::Version(to) => next.version = Some(*to).filter(|to| *to > self.version)?,
+            Change::Seats(seats) if *seats == self.seats => return None,
+            Change::Seats(seats) => next.seats = *seats,
+            Change::Version(to) if *to <= self.version => return None,
+            Change::Version(to) => next.version = *to,
             Change::Remove(node) if self.get(*node).is_none() && self.is_removed(*node) => {
                 return None;
             }

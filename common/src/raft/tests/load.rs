@@ -39,7 +39,8 @@ fn a_probe_is_sent_once_and_a_lost_one_is_made_up_for() {
         cluster.now = cluster.now + HEARTBEAT;
         cluster.tick(1);
     }
-    let has_entries = |message: &&Message| matches!(message, Message::Append(append) if !append.entries.is_empty());
+    let has_entries =
+        |sent: &&Message| matches!(sent, Message::Append(append) if !append.entries.is_empty());
     assert_eq!(cluster.take(1, 3).iter().filter(has_entries).count(), 1);
     cluster.beat(1);
     assert_eq!(cluster.log(3), cluster.log(1));

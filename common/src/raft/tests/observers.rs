@@ -31,7 +31,8 @@ fn entries_reach_every_level_and_the_leader_sends_them_only_to_its_followers() {
     tree.cluster.propose(1);
     let sent = tree.run(HEARTBEAT, &[]);
     tree.assert_current(&[]);
-    let has_entries = |message: &Message| matches!(message, Message::Append(append) if !append.entries.is_empty());
+    let has_entries =
+        |sent: &Message| matches!(sent, Message::Append(append) if !append.entries.is_empty());
     assert!(sent.iter().all(|(_, to, message)| *to <= 3 || !has_entries(message)));
     tree.run(ELECTION * 4, &[]);
     assert!((2..=30).all(|node| tree.cluster.raft(1).lag_of(NodeId(node)) == Some(0)));
