@@ -233,11 +233,9 @@ impl Raft {
             self.snapshots.index = index;
             self.trace(effects, |_| RaftEvent::SaveSnapshot { index: index.0 });
             effects.task(Task::Release(Kind::Raft, index.0));
-            self.release_log(if self.is_snapshot_smaller_than_lag() {
-                0
-            } else {
-                self.config.log_kept_bytes
-            });
+            let bytes_kept =
+                if self.is_snapshot_smaller_than_lag() { 0 } else { self.config.log_kept_bytes };
+            self.release_log(bytes_kept);
         }
     }
 

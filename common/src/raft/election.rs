@@ -247,10 +247,8 @@ impl Raft {
     fn retry_if_split(&mut self, now: Time) {
         let RaftRole::Candidate { refusals, .. } = &self.role else { return };
         let is_reachable = |voter| voter == self.config.node || self.peers.contains_key(&voter);
-        if !self
-            .configuration()
-            .is_majority(|voter| is_reachable(voter) && !refusals.contains(&voter))
-        {
+        let may_grant = |voter| is_reachable(voter) && !refusals.contains(&voter);
+        if !self.configuration().is_majority(may_grant) {
             let soon = self.random_duration(self.config.heartbeat_interval * 2);
             self.timers.set(RaftTimer::Election, now + soon);
         }

@@ -1,5 +1,6 @@
-//! Asserts the invariants of [`Raft`] that a node can check by itself. Release builds call none of
-//! this. The simulator's checkers cover the invariants that involve messages or other nodes.
+//! Asserts the invariants of [`Raft`] that a node can check by itself. A node in a release build
+//! runs none of these checks. The simulator covers the invariants that involve messages or other
+//! nodes.
 
 use crate::raft::log::Payload;
 use crate::raft::{Raft, RaftRole};

@@ -1,4 +1,5 @@
-//! A clean stop does not cost the majority while an observer could take the vote.
+//! Delays a voter's clean stop until an observer has taken its vote, if the stop would otherwise
+//! cost the cluster its majority.
 //!
 //! 1. A node that is about to stop notifies all its peers, which confirm that. Links keep their
 //!    order, so of two voters that stop at once, at least one hears of the other before it exits.
@@ -73,7 +74,7 @@ impl Raft {
         self.placement.stops.on_confirmed(from);
     }
 
-    /// The daemon wants to exit.
+    /// Handles the daemon's request to exit: announces the stop, and retires unless it must wait.
     pub(in crate::raft) fn on_retire(&mut self, now: Time, effects: &mut Effects) {
         self.announce_stop(effects);
         self.placement.stops.on_retire(now);
@@ -83,12 +84,14 @@ impl Raft {
         }
     }
 
-    /// Whether the daemon wants to exit, but has to wait.
+    /// Whether the daemon wants to exit, but must wait for a vote to move or for its peers to
+    /// confirm the stop.
     pub(in crate::raft) fn is_stop_waiting(&self) -> bool {
         self.placement.stops.is_due() && !self.is_retiring
     }
 
-    /// Gives up leading, unless the stop has to wait.
+    /// Once the daemon wants to exit and need not wait, stops campaigning and hands over the
+    /// leadership.
     pub(in crate::raft) fn retire_when_ready(&mut self, now: Time, effects: &mut Effects) {
         self.is_retiring = self.placement.stops.is_due() && !self.must_delay_stop(now);
         if self.is_retiring {
@@ -108,7 +111,8 @@ impl Raft {
         self.awaits_confirmation(now) || self.is_needed_for_move(now, own)
     }
 
-    /// Whether `member` votes, and stopping voters have to wait for a move or for its commit.
+    /// Whether `member` is a voter, and stopping voters must wait until a vote has moved to
+    /// another member and that change is committed.
     fn is_needed_for_move(&self, now: Time, member: NodeId) -> bool {
         let is_needed_in = |members: &Configuration| {
             members.is_voter(member) && decide(&self.facts(now, members)).delays_stops
