@@ -24,11 +24,8 @@ impl BroadcastReplica {
 
     fn check_while_ready(&self) -> Result<(), &'static str> {
         let has_session = self.sync.is_under_way();
-        let is_repairing = self.sync.repair.is_some();
-        require(
-            has_session == is_repairing,
-            "a ready node has a session exactly while it repairs",
-        )?;
+        // The converse is false: a node that stops ends its repair, but keeps the session.
+        require(has_session || self.sync.repair.is_none(), "a running repair has a session")?;
         require(!(has_session && self.rounds.is_open()), "no round is open during a merge")
     }
 

@@ -253,6 +253,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::broadcast::peer_links::BroadcastPeer;
     use crate::broadcast::store::{Entry, Write};
     use crate::clock::version::Version;
     use crate::config::Keeping;
@@ -323,6 +324,18 @@ mod tests {
             Err("each write of this node has advanced its clock")
         );
         assert_eq!(check_after(|replica| replica.ready = false), Err("only a ready node writes"));
+    }
+
+    #[test]
+    fn the_invariants_hold_after_a_stop_during_a_repair() {
+        let now = Time::default();
+        let mut node = restored(Store::default());
+        let donor = BroadcastPeer::new("a".parse().expect("a name"), Incarnation(1));
+        node.replica.links.connect(NodeId(1), BroadcastPeer { ready: true, ..donor });
+        node.replica.begin_repair(now, None, [NodeId(1)].into(), &mut Effects::default());
+        assert!(node.replica.sync.is_under_way());
+        node.step(now, Input::Stop, &mut Effects::default());
+        assert_eq!(node.replica.check_invariants(), Ok(()));
     }
 
     #[cfg(debug_assertions)]

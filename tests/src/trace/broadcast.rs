@@ -168,7 +168,9 @@ impl Converter {
             "Repair" => json!({"changed": field("changed")}),
             "BroadcastState" => self.state(line)?,
             "RaiseClock" => json!({"clock": field("clock")}),
-            "Member" | "NameTaken" | "ImplausibleWallClock" | "SelectRepairKeys" => return Ok(None),
+            "Member" | "NameTaken" | "ImplausibleWallClock" | "SelectRepairKeys" => {
+                return Ok(None);
+            }
             other => return Err(format!("{other} is no event of this mode")),
         };
         let selection = self.selections.remove(&own_id(line)?);
