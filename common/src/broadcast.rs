@@ -22,11 +22,11 @@
 //!    all members that it can reach. The first heartbeat of each member shows from which write
 //!    number on this node receives that member's writes directly. Then the node requests the keys
 //!    of a ready peer, the *donor*, in chunks in key order. The first chunk reports how many writes
-//!    of each node the donor had seen. Writes would be lost if these end before the direct writes
-//!    begin, or if the donor is connected to a peer that this node is not. In both cases the node
-//!    repeats its request a little later. All chunks are merged by version, and after the last
-//!    chunk the node is ready. If the donor fails, the node drops its chunks and chooses another
-//!    donor.
+//!    of each node the donor had seen. Writes would be lost if there is a gap between the donor's
+//!    writes and the direct ones, or if the donor is connected to a peer that this node is not. In
+//!    both cases the node repeats its request a little later. All chunks are merged by version, and
+//!    after the last chunk the node is ready. If the donor fails, the node drops its chunks and
+//!    chooses another donor.
 //! 5. **Bootstrap.** If all members are connected with each other and none is ready (all have
 //!    restarted), the member with the lowest id becomes ready with the keys that it has. Heartbeats
 //!    report each node's connections, so no node does this while another may still finish its sync.
@@ -226,8 +226,8 @@ impl BroadcastReplica {
                 }
                 BroadcastTimer::Retry => self.on_donor_silent(now, effects),
                 BroadcastTimer::RepairTurn => self.serve_next_repair(now, effects),
-                // These two make themselves due again for their next batch. It belongs to the next
-                // tick, so that messages and requests are handled in between.
+                // End the tick after one batch, so that messages and requests are handled between
+                // batches. The loop would run them all, because each makes its timer due again.
                 BroadcastTimer::Deletion => return self.continue_deleting(now, effects),
                 BroadcastTimer::DropTombstones => return self.drop_tombstones(now, effects),
             }

@@ -84,7 +84,7 @@ struct OpenRound {
 impl ComparisonRounds {
     /// Checks the rounds' invariants. `clock` is this node's Lamport clock.
     pub(super) fn check_invariants(&self, clock: u64) -> Result<(), &'static str> {
-        // Otherwise a new write could be older than a tombstone that the members have dropped.
+        // A new write must be later than every tombstone that the members may have dropped.
         require(self.agreed_clock <= clock, "new writes are above the agreed clock")?;
         if let Some(open) = &self.open {
             require(open.clock <= clock, "the clock has not gone back since the mark")?;
@@ -313,7 +313,8 @@ impl BroadcastReplica {
     }
 
     /// Returns the clock up to which tombstones may be dropped: the lowest that any member had when
-    /// it joined the round. `None` unless all members have the same outcome as `own`.
+    /// it joined the round. `None` unless the cluster drops tombstones, and all members report the
+    /// same values and the same member list as this node's outcome, `own`.
     fn clock_agreed_with(&self, own: RoundOutcome) -> Option<u64> {
         if !self.rounds.drops_tombstones || own.members != Some(self.roster.hash) {
             return None;

@@ -54,8 +54,8 @@ impl BroadcastReplica {
         }
     }
 
-    /// Queues the prefix deletions that clients made since this node's restart again, because a
-    /// merge may have brought back keys from before the restart (rule 3 of `restart`).
+    /// Repeats the prefix deletions that clients made while this node lacked the keys from before
+    /// its restart. A repair may have brought those keys back (rule 3 of `restart`).
     pub(super) fn repeat_prefix_deletions(&mut self, now: Time) {
         self.deletions.all.retain(|deletion| deletion.request.is_some());
         for prefix in self.restart.deleted_prefixes().clone() {

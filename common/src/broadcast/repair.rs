@@ -64,8 +64,8 @@ use crate::ops::reply::{Reply, Synced};
 use crate::protocol::{Answer, RequestId};
 use crate::time::Time;
 
-/// How often the pause between two repairs from the same peer doubles, starting from one heartbeat
-/// interval.
+/// The pause between two repairs from the same peer starts at one heartbeat interval, and doubles
+/// at most this many times.
 const DOUBLINGS_MAX: u32 = 6;
 
 /// The exponential backoff between automatic repairs from one peer.
@@ -87,7 +87,8 @@ impl RepairBackoff {
 pub(super) struct RepairProgress {
     /// The client's request; `None` if the node began the repair by itself.
     pub(super) request: Option<RequestId>,
-    /// The peers whose keys have yet to be merged, not counting the current donor.
+    /// The peers whose sessions have yet to begin. The current donor is among them only if a
+    /// client's request has arrived during its session.
     pub(super) left: BTreeSet<NodeId>,
     /// The peers whose keys have been merged.
     pub(super) from: Vec<NodeName>,

@@ -12,17 +12,18 @@
 //! 2. If the node is in [doubt](super::doubt), it lacks its earlier keys. Deleting a key that it
 //!    does not have then leaves a tombstone: a *blind deletion*. This rule ends when the node's
 //!    copy equals those of all members, or after [`BLIND_DELETIONS_MAX`] blind deletions.
-//! 3. Deleting a prefix counts as one blind deletion. The node remembers the prefix. After each
-//!    repair, complete or not, it deletes the keys with that prefix whose values its earlier
-//!    processes wrote.
+//! 3. Deleting a prefix counts as one blind deletion. The node remembers the prefix. After a
+//!    repair has merged keys, even if it then failed, the node deletes the keys with that prefix
+//!    whose values its earlier processes wrote.
 //!
 //! Peers of any release treat a raised clock like any other. The Lamport clock never goes back, so
 //! later writes stay above the clock up to which the members have agreed to drop tombstones.
 //!
 //! # Not done
 //!
-//! - Under rule 3, the earlier keys can be read from their arrival until the repair has ended. Their
-//!   deletion then is a new write, which can beat a peer's write that is still on its way.
+//! - Under rule 3, the earlier keys can be read from their arrival until the first heartbeat at
+//!   which no repair is running. Deleting them is a new write, which can override a peer's write
+//!   that is still in flight.
 //! - A wall clock that was ahead at an earlier restart, on any member, has raised the Lamport
 //!   clocks above the present readings. Rule 1 then has no effect until the readings catch up.
 
@@ -51,7 +52,7 @@ pub(super) struct RestartGuard {
     /// The prefixes that clients have deleted while this node lacked its earlier keys. They are
     /// deleted again after each repair (rule 3).
     deleted_prefixes: BTreeSet<String>,
-    /// Whether a peer's keys have been merged since those prefixes were last deleted.
+    /// Whether a repair has changed the store, so that `deleted_prefixes` must be deleted again.
     has_merged: bool,
 }
 

@@ -17,16 +17,16 @@ use crate::observe::{BroadcastEvent, Event, Readiness};
 use crate::protocol::RequestId;
 use crate::time::Time;
 
-/// How often a session retries or polls a silent donor before it gives up on that donor.
+/// How many times a session retries or polls a silent donor before it gives up on that donor.
 pub(super) const TRIES_MAX: u32 = 5;
 
 /// The longest wait for a chunk, in election timeouts. The wait grows while the donor's writes keep
 /// arriving, because the chunk may be queued behind them.
 const WAIT_TIMEOUTS_MAX: u32 = 64;
 
-/// How often a sync requests its first chunk again, one heartbeat apart, because the donor lacks
-/// writes that this node won't get directly. The donor was connected to the writer all the time, so
-/// writes that have not reached it by then never will.
+/// How many times a session rejects its first chunk because the donor lacks writes that this node
+/// won't get directly. The retries are one heartbeat apart. The donor was connected to the writer
+/// all the time, so writes that have not reached the donor by the last retry never will.
 const BEHIND_MAX: u32 = 10;
 
 /// The state of this node's sync at its start, and of its later repairs.
@@ -64,7 +64,7 @@ pub(super) struct BroadcastStateTransfer {
     pub(super) wait: Duration,
     /// The number of the donor's latest write when the wait began. If it rises, the link works.
     pub(super) donor_writes: u64,
-    /// How often the first chunk was rejected because the donor lacked writes.
+    /// How many times the first chunk was rejected because the donor lacked writes.
     behind: u32,
     /// The donor's [`Doubt`] when the session began.
     doubt: Option<Doubt>,

@@ -61,8 +61,9 @@
 //!   stored. If one of the two remaining voters crashes, is cut off, or reaches the deadline of its
 //!   stop in that time, writes need both of them back. A leader or a follower of release 0.6.0 does
 //!   not wait for the promotion, so its clean stop can have the same effect.
-//! - A voter of release 0.6.0 does not return the confirmation of its stop. If another voter fails
-//!   while it stops, no vote moves, and writes need one of the two back.
+//! - Once the leader has confirmed the stop of a voter of release 0.6.0, that voter never offers to
+//!   keep running. If another voter fails during the stop, no vote moves, and writes need one of
+//!   the two back.
 //! - A slow disk does not weaken a voter's claim. An impaired observer that had to be promoted
 //!   keeps its vote when a sound member returns.
 

@@ -98,7 +98,7 @@ fn must_replace_stopping(facts: &Facts<'_>) -> bool {
 
 /// Returns the observer that fills an empty seat, whatever its condition, if no healthy observer
 /// can (rule 5). The planned successor comes first, and then the demoted voter. Returns `None` if
-/// there is no vacancy, or if most voters would be down after the promotion.
+/// there is no vacancy or no observer, or if no majority would be up after the promotion.
 fn fallback_for_vacancy<'f, 'a>(facts: &'f Facts<'a>) -> Option<&'f MemberStatus<'a>> {
     let vacancy = facts.vacancy?;
     let fallback = facts.spares().min_by_key(|spare| {

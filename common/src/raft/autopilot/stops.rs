@@ -10,8 +10,8 @@ use crate::time::Time;
 const CONFIRMATION_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The shortest pause between two repetitions of a stop notice that the leader has confirmed. A
-/// leader that sees no need for the node confirms again at once, so without a pause the two would
-/// exchange messages endlessly.
+/// leader that does not need the stopping node confirms again at once, so the two would otherwise
+/// exchange messages in a tight loop.
 const RETURN_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ impl StopNotices {
         self.stopping.contains(&member)
     }
 
-    /// Whether this node's daemon has asked to exit.
+    /// Whether this node's daemon is waiting to exit.
     pub(in crate::raft) fn is_due(&self) -> bool {
         self.due_since.is_some()
     }
