@@ -169,7 +169,7 @@ impl BroadcastReplica {
     /// Begins a repair or a comparison round, if one is due. Spec: Repair.
     pub(super) fn consider_repair(&mut self, now: Time, effects: &mut Effects) {
         self.consider_doubt(now, effects);
-        self.review_restart_guard(now);
+        self.review_restart_guard();
         if self.clock == 0 || self.sync.is_under_way() {
             return;
         }

@@ -21,9 +21,8 @@
 //!
 //! # Not done
 //!
-//! - Under rule 3, the earlier keys can be read from their arrival until the first heartbeat at
-//!   which no repair is running. Deleting them is a new write, which can override a peer's write
-//!   that is still in flight.
+//! - Under rule 3, the earlier keys can be read from their arrival until the merge with that peer
+//!   has ended. Deleting them is a new write, which can override a peer's write that is in flight.
 //! - A wall clock that was ahead at an earlier restart, on any member, has raised the Lamport
 //!   clocks above the present readings. Rule 1 then has no effect until the readings catch up.
 
@@ -52,8 +51,6 @@ pub(super) struct RestartGuard {
     /// The prefixes that clients have deleted while this node lacked its earlier keys. They are
     /// deleted again after each repair (rule 3).
     deleted_prefixes: BTreeSet<String>,
-    /// Whether a repair has changed the store, so that `deleted_prefixes` must be deleted again.
-    has_merged: bool,
 }
 
 impl RestartGuard {
@@ -74,10 +71,6 @@ impl RestartGuard {
         if !self.deleted_prefixes.contains(prefix) && self.take_blind_deletion() {
             self.deleted_prefixes.insert(prefix.to_owned());
         }
-    }
-
-    pub(super) fn on_keys_merged(&mut self) {
-        self.has_merged |= !self.deleted_prefixes.is_empty();
     }
 
     pub(super) fn deleted_prefixes(&self) -> &BTreeSet<String> {
@@ -121,17 +114,14 @@ impl BroadcastReplica {
         }
     }
 
-    /// Repeats the deletions of prefixes after a repair (rule 3). Ends blind and repeated deletions
-    /// (rules 2 and 3) once all members have reported the same hash as this node has.
-    pub(super) fn review_restart_guard(&mut self, now: Time) {
+    /// Ends blind and repeated deletions (rules 2 and 3) once all members have reported the same
+    /// hash as this node has.
+    pub(super) fn review_restart_guard(&mut self) {
         let is_active =
             self.restart.blind_deletions_left > 0 || !self.restart.deleted_prefixes.is_empty();
-        if !is_active || self.sync.is_under_way() {
-            return;
-        }
-        if std::mem::take(&mut self.restart.has_merged) {
-            self.repeat_prefix_deletions(now);
-        } else if self.is_copy_equal_on_all() {
+        // Wait for a running merge: it may have just fetched earlier keys, which make the copies
+        // equal but have yet to be deleted.
+        if is_active && !self.sync.is_under_way() && self.is_copy_equal_on_all() {
             self.restart.blind_deletions_left = 0;
             self.restart.deleted_prefixes.clear();
         }

@@ -338,9 +338,6 @@ impl BroadcastReplica {
         for write in writes {
             won += usize::from(self.merge(write, effects));
         }
-        if won > 0 {
-            self.restart.on_keys_merged();
-        }
         let session = self.sync.session.as_mut().expect("a chunk of it has just come");
         session.tries = 0;
         session.chunk += 1;
@@ -350,7 +347,7 @@ impl BroadcastReplica {
     }
 
     pub(super) fn finish_session(&mut self, now: Time, effects: &mut Effects) {
-        let session = self.end_session(effects).expect("a chunk of it has just come");
+        let session = self.end_session(now, effects).expect("a chunk of it has just come");
         self.sync.failed.clear();
         self.links.deduct_supplied_writes(&session.before, &session.theirs, !self.ready);
         self.update_doubt_after_merge(session.donor, session.doubt);
@@ -370,12 +367,15 @@ impl BroadcastReplica {
     }
 
     /// Ends the current session, and lets the donor of an incremental repair serve its next peer.
-    fn end_session(&mut self, effects: &mut Effects) -> Option<BroadcastStateTransfer> {
+    fn end_session(&mut self, now: Time, effects: &mut Effects) -> Option<BroadcastStateTransfer> {
         let session = self.sync.session.take()?;
         self.timers.cancel(BroadcastTimer::Retry);
         if session.search.is_some() && self.links.get(session.donor).is_some() {
             let end = RepairMessage::End { session: session.number };
             effects.send(session.donor, Message::Repair(end));
+        }
+        if session.won > 0 && !self.restart.deleted_prefixes().is_empty() {
+            self.repeat_prefix_deletions(now);
         }
         Some(session)
     }
@@ -437,7 +437,7 @@ impl BroadcastReplica {
     /// A node that is not ready also clears its store. The incomplete copy may have keys that no
     /// other node has, and would make this node differ from the others.
     pub(super) fn on_donor_failed(&mut self, now: Time, effects: &mut Effects) {
-        let Some(session) = self.end_session(effects) else { return };
+        let Some(session) = self.end_session(now, effects) else { return };
         if self.config.is_traced {
             let donor = session.donor;
             let session = session.number;
