@@ -18,7 +18,7 @@ use common::ops::request::Request;
 use crate::term::client::{CliNodeClient, decode};
 use crate::term::error::CliError;
 
-/// The most changes in the first request. A history of at most this length needs no search.
+/// The most changes in the first request. If that returns the whole history, no search is needed.
 const FIRST_PAGE_CHANGES: u64 = 64;
 
 /// The factor by which each window is wider than the one before it.
@@ -37,7 +37,7 @@ pub(super) fn last_versions(
     let line = client.call_raw(&request(None, page_limit), None)?;
     let first = decode::reply::<reply::History>(&line)?;
     let page = first.result.expect("a success has a result");
-    // In another mode, the header's revision is not one of the history's.
+    // Only in raft mode is the header's revision the end of the key's history.
     let last = first.header.revision.filter(|_| first.header.mode == Some(Mode::Raft));
     if let Some(last) = last.filter(|_| page.more && page_limit.is_some()) {
         let read = |from, count| client.call(&request(Some(from), Some(count)));
@@ -69,7 +69,7 @@ fn search(
     let Range { start: mut floor, mut end } = revisions;
     let mut latest = VecDeque::new();
     let mut width = limit as u64;
-    // A revision that is known to be no later than any of the missing changes.
+    // All missing changes are known to be at or after this revision.
     let mut lower_bound: Option<u64> = None;
     while latest.len() < limit && floor < end {
         let missing = (limit - latest.len()) as u64;

@@ -30,8 +30,8 @@ use crate::term::output::CliOutputStreams;
 /// while the cluster is written to.
 const ATTEMPTS_MAX: usize = 10;
 
-/// The multiples of `--limit` for which the start of a prefix's last changes is estimated, in
-/// this order. An estimate falls short if transactions have written a key more than once.
+/// If the replay of a prefix finds too few changes, the search for its start is repeated for these
+/// multiples of `--limit`. That happens if transactions have written a key more than once.
 const ESTIMATE_MARGINS: [u64; 3] = [1, 4, 32];
 
 /// The progress interval of the watch that replays history: how soon the node reports that there
@@ -178,8 +178,8 @@ fn replay_tail(
     Ok(None)
 }
 
-/// Returns the keys with `prefix` at the moment `at`, or at least the last `limit` of them in the
-/// order of their revisions and names. Keys with the same revision are in the order of their names.
+/// Returns at least the `limit` most recently written keys with `prefix` at the moment `at`. The
+/// keys of one revision are in the order of their names, and later names count as newer.
 fn newest_items(
     client: &mut CliNodeClient,
     prefix: &str,
@@ -197,7 +197,8 @@ fn newest_items(
     scan.limit = limit.max(1) as u64;
     let mut items = scan_items(client, scan.clone())?;
     if let Some(oldest) = items.get(limit.max(1) - 1).map(|item| item.mod_revision) {
-        // Of the keys with one revision, that scan has returned the first, but the last are needed.
+        // The limit may cut through the keys of one revision. The scan keeps their first names, but
+        // the output ends with their last, so that revision is read again in descending order.
         items.retain(|item| item.mod_revision > oldest);
         scan.sort = Sort::Key;
         scan.min_mod_revision = oldest;

@@ -9,10 +9,12 @@
 //! The estimate decides only how much is replayed, never what is printed: the caller checks that
 //! the replay has found enough changes.
 //!
-//! Not done: keys that are created and deleted again between two samples go unnoticed, so their
-//! changes are replayed. A watch also sends all changes of a revision, however few are needed. The
-//! search stops at the revisions that a restore has skipped, so if the wanted changes begin before
-//! those, the whole history is replayed.
+//! # Limits
+//!
+//! Keys that are created and deleted again between two samples go unnoticed, so their changes are
+//! replayed. A watch also sends all changes of a revision, however few are needed. The search stops
+//! at the revisions that a restore has skipped, so if the wanted changes begin before those, the
+//! whole history is replayed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -129,8 +131,8 @@ impl TailSearch {
         if self.proven_start().is_some() || first <= self.oldest {
             return self.newest_unclear().map(|interval| interval.split()).unwrap_or_default();
         }
-        // A sample costs the node more, the more keys have changed since. So if the current keys
-        // already show enough puts, go back no further than to just before these.
+        // Older samples cost the node more. If the newest sample already lists `wanted` keys, the
+        // next one is taken just before the oldest of their puts.
         let shows_enough = first == self.last && sample.newest.len() as u64 >= self.wanted;
         if let Some(item) = sample.newest.last().filter(|_| shows_enough) {
             return BTreeSet::from([item.mod_revision.saturating_sub(1).max(self.oldest)]);
@@ -139,7 +141,8 @@ impl TailSearch {
         (1..=SAMPLES_PER_ROUND).map(step_back).collect()
     }
 
-    /// The newest of the needed intervals that may hold more changes than are needed or proven.
+    /// The newest interval that is worth splitting: the replay would include it, and it may hide
+    /// more changes than its samples prove.
     fn newest_unclear(&self) -> Option<SampleInterval<'_>> {
         let mut missing = self.wanted;
         let mut intervals = self.intervals().peekable();
@@ -156,10 +159,14 @@ impl TailSearch {
         None
     }
 
-    /// The distance between the samples of the first pass. It is odd, so that a key which is
-    /// created and deleted in alternate revisions is seen by every other sample.
+    /// The distance between the samples of the first pass. It has no small factor. Otherwise, a key
+    /// that is created and deleted in a short cycle could be absent at every sample.
     fn stride(&self) -> u64 {
-        (self.last.saturating_sub(self.oldest) / STRIDES).max(STRIDE_MIN) | 1
+        let mut stride = (self.last.saturating_sub(self.oldest) / STRIDES).max(STRIDE_MIN);
+        while [2, 3, 5, 7].iter().any(|factor| stride.is_multiple_of(*factor)) {
+            stride += 1;
+        }
+        stride
     }
 
     /// The intervals between adjacent samples, newest first.
@@ -266,6 +273,18 @@ mod tests {
                 sample(exists.then(|| item(revision, revision, 1)))
             });
             prop_assert!(start.is_some_and(|start| (end - 20..end).contains(&start)), "{start:?}");
+        }
+    }
+
+    #[test]
+    fn a_key_with_a_short_cycle_is_noticed_in_every_phase() {
+        for period in 3..8 {
+            for last in 4_000..4_000 + period {
+                let start = run(last, 5, |revision| {
+                    sample(revision.is_multiple_of(period).then(|| item(revision, revision, 1)))
+                });
+                assert!(start.is_some_and(|start| start > 2_000), "{period}, {last}: {start:?}");
+            }
         }
     }
 
