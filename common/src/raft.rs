@@ -185,14 +185,14 @@ pub struct Raft {
     saved: HardState,
     /// The index of the last entry that is synced to this node's disk.
     durable: Index,
-    /// The last committed entry that all members are known to have. Entries up to here may be
-    /// dropped from memory.
+    /// The last committed entry that all members are known to have, not counting non-voters that
+    /// have long been down. Entries up to here may be dropped from memory.
     stored_by_all: Index,
     /// The connected peers, each with the election timeout that applies while that peer leads.
     peers: BTreeMap<NodeId, Duration>,
     /// The acknowledgement that this node still owes the leader.
     acknowledgement: Option<PendingAppendAck>,
-    /// The highest heartbeat round that the leader has sent to this node in the current term.
+    /// The highest heartbeat round that this node has received from the leader in the current term.
     round: u64,
     timers: Timers<RaftTimer>,
     snapshots: SnapshotTracker,
@@ -263,8 +263,8 @@ struct LeaderState {
     steering: Steering,
     /// Whether this leader has begun a leadership transfer because it is about to stop.
     has_handed_over: bool,
-    /// The earliest time for the next transfer that the autopilot requests, as for the preferred
-    /// zone or to replace this voter.
+    /// The earliest time for the next leadership transfer that is not urgent, such as one to the
+    /// preferred zone, or one that lets this voter be replaced.
     next_transfer_at: Time,
 }
 

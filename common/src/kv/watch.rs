@@ -347,7 +347,7 @@ impl Watches {
     }
 
     /// Panics if a queue of unsent keys is inconsistent. Debug builds check this after each flush.
-    /// The module's invariants concern the lines that were sent, so tests check those instead.
+    /// Only tests can check which lines the watches were sent.
     pub(crate) fn check_invariants(&self) {
         for unsent in self.unsent.values() {
             unsent.check_invariants();

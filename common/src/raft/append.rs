@@ -37,7 +37,7 @@ pub(super) enum FedOutcome {
     Ignored,
     /// The entries are in the log and committed, as far as the disk had space for them.
     Committed,
-    /// The log lacks the entry that precedes them.
+    /// This node's log lacks the entry that precedes the fed ones.
     Gap,
     /// The entries contradict committed ones. This is not reported, because the leader will find
     /// the contradiction too.
@@ -109,8 +109,8 @@ impl Raft {
         }
     }
 
-    /// The entries after `after` that a feeder may send in one message. They must all be committed,
-    /// because the receiver commits whatever it is fed (rule 9).
+    /// The entries after `after` that this node may feed to an observer in one message. They must
+    /// all be committed, because the observer commits whatever it is fed ([rule 9](crate::raft)).
     pub(super) fn committed_entries_after(&self, after: Index) -> Vec<Entry> {
         let committed = self.commit_index.0.saturating_sub(after.0);
         let mut entries = self.log.slice(after.next(), APPEND_BYTES_MAX);
@@ -118,8 +118,9 @@ impl Raft {
         entries
     }
 
-    /// Appends and commits the entries that a feeder has sent (rule 9). Like an append from the
-    /// leader, this may raise the term and truncate the log. Spec: TraceHandleFed.
+    /// Appends and commits the entries that this observer's feeder has sent ([rule
+    /// 9](crate::raft)). Like an append from the leader, this may raise the term and truncate the
+    /// log. Spec: TraceHandleFed.
     pub(super) fn append_fed(
         &mut self,
         now: Time,

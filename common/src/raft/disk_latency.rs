@@ -27,8 +27,8 @@ const SLOW_FACTOR: u32 = 4;
 /// either in one sync, or in total over at least this many slow syncs in a row.
 const SLOW_TIMEOUTS: u32 = 3;
 
-/// The pause between two attempts to transfer leadership, in election timeouts. Each attempt blocks
-/// writes, even if it fails.
+/// The pause between two attempts at a leadership transfer that is not urgent, in election
+/// timeouts. Each attempt blocks writes, even if it fails.
 pub(super) const RETRY_TIMEOUTS: u32 = 10;
 
 /// The time that a member gets to store an entry, on top of twice its last latency, before the

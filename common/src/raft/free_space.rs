@@ -169,8 +169,8 @@ impl Raft {
         if term == self.term && index == self.log.last().index.next() { bytes } else { 0 }
     }
 
-    /// Whether this node has disk space for a received entry; if so, charges the entry to the
-    /// reserve. A full disk uses its reserve only if the cluster has no majority with space.
+    /// Whether this node has disk space for a received entry; if so, counts that space as used. A
+    /// full disk uses its reserve only while the leader reports that the cluster has no space.
     pub(super) fn has_space_for(&mut self, entry: &Entry, cluster_has_space: bool) -> bool {
         let bytes = cost(entry.bytes());
         let is_taken =

@@ -12,8 +12,9 @@
 //!    member, the leader appends an empty entry, and waits until the member has stored it.
 //! 5. A node also reports its `impairments`: a slow disk, and missing links.
 //!
-//! Reports are never stored. So they go to every peer that supports cluster version 3, and protect
-//! a rolling upgrade even before it is finalized. None of this affects safety.
+//! Reports concern only one link, and are never stored. So they go to every peer that supports
+//! cluster version 3, and protect a rolling upgrade even before it is finalized. None of this
+//! affects safety.
 
 mod catch_up;
 mod impairments;

@@ -28,7 +28,7 @@ pub(super) struct LeaderTransfer {
 impl Raft {
     /// Begins to transfer leadership to `target`, or to the best successor if `target` is `None`.
     /// If a transfer is already running, it continues instead. Returns the target of the transfer,
-    /// or `None` if this leader has not heard from a suitable voter.
+    /// or `None` if this node does not lead or finds no suitable voter.
     pub(crate) fn begin_transfer(
         &mut self,
         now: Time,
@@ -73,7 +73,8 @@ impl Raft {
         matches!(&self.role, RaftRole::Leader(leader) if leader.transfer.is_some())
     }
 
-    /// Whether the node is about to stop.
+    /// Whether this node is about to stop, and no longer waits for a vote to move or for its peers
+    /// to confirm the stop.
     pub(crate) fn is_retiring(&self) -> bool {
         self.is_retiring
     }

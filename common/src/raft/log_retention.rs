@@ -18,8 +18,8 @@ use crate::raft::{Raft, RaftRole};
 use crate::storage::FreeSpace;
 use crate::term::Index;
 
-/// A snapshot counts as old once the entries written after it exceed the state's size divided by
-/// this number.
+/// A snapshot can count as old only once the entries applied after it exceed the state's size
+/// divided by this number.
 const OLD_SNAPSHOT_PARTS: u64 = 8;
 
 impl Raft {

@@ -195,7 +195,7 @@ pub struct Append {
     pub prev: EntryId,
     /// The entries to append, in the order of the log.
     pub entries: Vec<Entry>,
-    /// The leader's commit index.
+    /// The sender's commit index.
     pub commit: Index,
     /// The leader's latest heartbeat round, whose acknowledgement confirms reads (thesis §6.4). A
     /// leader never begins the same round twice in a term.

@@ -198,8 +198,8 @@ impl Raft {
     /// Marks the frames of the running sync as durable. Spec: Sync.
     fn end_sync(&mut self, now: Time, effects: &mut Effects) {
         let Some(RunningSync { saved, last, kept, .. }) = self.syncing.take() else { return };
-        // `durable` never falls here: an installed snapshot may have moved it beyond these frames.
         self.saved = saved;
+        // An installed snapshot may already have moved `durable` beyond these frames.
         self.durable = self.durable.max(kept);
         let HardState { term, voted_for, .. } = saved;
         self.trace(effects, |_| RaftEvent::Sync { term: term.0, voted_for, last });

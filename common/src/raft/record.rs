@@ -22,8 +22,8 @@ pub struct Record {
 /// A change at the end of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tail {
-    /// The entry before the new ones. All earlier-written entries after it are removed. If the log
-    /// does not have this entry, a snapshot that ends with it has replaced the log.
+    /// The entry that precedes `entries`, which replace everything after it. If the log does not
+    /// have this entry, a snapshot that ends with it has replaced the log.
     pub prev: EntryId,
     /// The entries after `prev`.
     pub entries: Vec<Entry>,

@@ -141,8 +141,8 @@ impl Raft {
             && let Some(task) = self.snapshots.begin_sending(now, to, is_old)
         {
             progress.begin_snapshot(self.snapshots.index);
-            // The index may have been computed before this member joined, and the member will need
-            // the entries after the snapshot.
+            // `stored_by_all` may have been computed before this member joined. Lower it, because
+            // the member will need the entries after the snapshot.
             self.stored_by_all = self.stored_by_all.min(self.snapshots.index);
             effects.observe(Event::SendSnapshot { to });
             effects.task(task);

@@ -63,9 +63,9 @@ impl StateHashCheckpoints {
 
 impl Raft {
     /// The next entry to apply: "If commitIndex > lastApplied: increment lastApplied, apply
-    /// `log[lastApplied]` to state machine" (Raft Figure 2). Returns `None` from the entry on that
-    /// raises the cluster to a version which this node does not support, because the node could
-    /// misread later entries.
+    /// `log[lastApplied]` to state machine" (Raft Figure 2). Applying stops before an entry that
+    /// raises the cluster version beyond what this node supports, because the node could misread
+    /// later entries.
     pub fn next_committed(&self) -> Option<(EntryId, Entry)> {
         let index = self.last_applied.next();
         (index <= self.commit_index && self.configurations.at(index).version() <= PROTOCOL).then(

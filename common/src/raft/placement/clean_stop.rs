@@ -1,19 +1,22 @@
 //! Delays a voter's clean stop until an observer has taken its vote, if the stop would otherwise
 //! cost the cluster its majority.
 //!
-//! 1. A node that is about to stop notifies all its peers, which confirm that. Links keep their
-//!    order, so of two voters that stop at once, at least one hears of the other before it exits.
-//!    And an observer hears of a promotion that has crossed its notice.
-//! 2. A voter keeps running while the autopilot moves votes for the stop. The leader and the voter
-//!    decide that by the same function, from the same reports. The daemon limits the time.
-//! 3. Reports reach the two at different moments, so the voter may see no move where the leader has
-//!    just begun one. So the leader withholds its confirmation for as long as it needs the voter.
-//! 4. The leader can't count on a voter whose stop it has confirmed. If such a voter finds that it
-//!    is needed after all, as when another voter has just failed, it returns the confirmation by
-//!    repeating its notice.
-//! 5. While it waits, the node may still lead: all voters may be stopping, and one has to move the
-//!    votes. A leader hands over only afterwards, because on slow disks an election would use up
-//!    the time.
+//! 1. A node that is about to stop sends all its peers a *stop notice*, which they confirm.
+//!    Messages on a link keep their order. So if two voters stop at once, at least one hears of the
+//!    other's stop before it exits. Likewise, if the leader has promoted an observer while that
+//!    observer's notice was in flight, the promotion arrives before the confirmation.
+//! 2. A stopping voter keeps running while the autopilot *moves votes* for the stop: it promotes
+//!    observers, and demotes stopping voters. The leader and the voter call the same function on
+//!    the same health reports to decide whether a move is needed. The daemon limits the wait.
+//! 3. Reports reach the leader and the voter at different times, so the voter may not see the need
+//!    for a move that the leader has just begun. The leader therefore withholds its confirmation
+//!    for as long as it needs the voter.
+//! 4. Once the leader has confirmed a voter's stop, it must assume that the voter may exit at any
+//!    time. The voter may then find that it is needed after all, as when another voter has just
+//!    failed. In that case it repeats its notice, which voids the confirmation.
+//! 5. A node that waits to stop may still lead or be elected, because all voters may be stopping,
+//!    and one of them has to move the votes. A leader transfers its leadership only after the wait,
+//!    because on slow disks an election would use up the time that the daemon allows.
 
 use crate::identity::NodeId;
 use crate::raft::autopilot::decide;
@@ -47,8 +50,8 @@ impl Raft {
         self.review_placement();
     }
 
-    /// Confirms the peers' notices at the end of a batch, except those of voters that this node
-    /// needs as the leader.
+    /// Confirms the peers' stop notices at the end of a batch. A leader withholds the confirmation
+    /// from a voter that it needs in order to move a vote.
     pub(in crate::raft) fn confirm_stops(&mut self, now: Time, effects: &mut Effects) {
         self.return_confirmation(now, effects);
         for peer in self.placement.stops.unanswered() {
@@ -59,7 +62,8 @@ impl Raft {
         }
     }
 
-    /// Rule 4: repeats this node's notice to the leader, if a move needs this node after all.
+    /// Repeats this node's stop notice if the leader has confirmed the stop, but needs this node
+    /// after all to move a vote. That voids the confirmation (rule 4 of this module).
     fn return_confirmation(&mut self, now: Time, effects: &mut Effects) {
         let Some(leader) = self.leader() else { return };
         if self.placement.stops.can_return_to(now, leader)
@@ -121,8 +125,9 @@ impl Raft {
             || is_needed_in(self.configurations.at(self.commit_index))
     }
 
-    /// Whether votes can move, and a voter has yet to confirm this node's stop. An observer that is
-    /// down counts, because the leader may have begun a move just before.
+    /// Whether this node must wait for a voter to confirm its stop notice. It waits only if there
+    /// is a spare or a surplus voter, so that a vote could move. Even a spare that is down counts,
+    /// because the leader may have begun to promote it just before.
     fn awaits_confirmation(&self, now: Time) -> bool {
         let own = self.config.node;
         let members = self.configuration();

@@ -27,8 +27,8 @@ const ARRIVAL_TIMEOUTS: u32 = 3;
 const JOINING_TIMEOUTS: u32 = 10;
 
 impl Raft {
-    /// How long `member` has been disconnected from the leader. Only voters know this; other
-    /// members get zero.
+    /// How long `member` has been disconnected from the leader. Only voters know this, because the
+    /// leader sends these times only to them.
     pub(crate) fn down_for(&self, member: NodeId) -> Duration {
         self.placement.absences.of(member).down
     }

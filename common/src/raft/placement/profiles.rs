@@ -5,8 +5,8 @@
 //! voter in the preferred zone volunteers to lead, instead of being chosen: only that voter knows
 //! whom it reaches, and whether it has just given up the leadership because of its disk.
 //!
-//! A leader accepts a volunteer only after it has led for five election timeouts, so a `member
-//! transfer` out of the zone lasts at least that long.
+//! A leader accepts an offer from the preferred zone only after it has led for five election
+//! timeouts, so a `member transfer` out of the zone lasts at least that long.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
