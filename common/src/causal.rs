@@ -1,42 +1,44 @@
 //! Lab 2: causal replication.
 //!
 //! Every node accepts reads and writes at any time, even if it can reach no other node. A write is
-//! durable on this node before it is acknowledged, and is resent to each member until that member
-//! acknowledges it. Every member applies it exactly once, after all writes that its writer had
-//! seen. So nothing is lost or applied twice, and no client sees an effect before its cause.
-//! Concurrent writes are kept as siblings, and every node computes the same result from them.
+//! durable on the node that accepts it before it is acknowledged, and is resent to each member
+//! until that member acknowledges it. Every member applies the write exactly once, after all writes
+//! that its writer had seen. So nothing is lost or applied twice, and no client sees an effect
+//! before its cause. Concurrent writes are kept as siblings, from which every node computes the
+//! same result.
 //!
 //! # The rules
 //!
-//! 1. **Dots and clocks** (`clock`). A write is named by its dot: its writer, and a counter. A
-//!    node's vector clock counts how many writes of each node it has applied (Fidge 1988; Mattern
-//!    1989). A node id is fresh with each data directory, and a counter is durable before it is
-//!    sent, so a dot is never used twice.
-//! 2. **Write** (`client_writes`). A write replaces the versions of its key that its client has
-//!    seen, and adds one; a deletion adds none. It carries its causal past: what its writer has
-//!    seen since its previous write.
-//! 3. **Deliver** (`delivery`). A write is applied if it is the next of its writer, and its past
-//!    was applied (waiting causal broadcast: Cachin, Guerraoui, Rodrigues 2011, §3.9.4). Until then
-//!    it waits in a bounded buffer.
-//! 4. **Links** (`reliable_links`). Unacknowledged writes are sent again, with exponential
-//!    back-off. A node that sees that a member lacks another node's writes relays them. Writes that
-//!    some member lacks are kept in a bounded, durable log.
-//! 5. **Join** (`patch`, `antientropy`). A node that lacks more than the log holds fetches a
-//!    member's state. A version that both states have stays; one that only one state has stays if
-//!    the other has not seen its dot. The result takes effect in a single step. A node without a
-//!    state is ready once it has received one. If all members are connected and none has a state,
-//!    the one with the lowest id becomes ready.
-//! 6. **Acknowledgements** (`acks`). A write is acknowledged to its client once the requested
-//!    number of members have it on their disks.
-//! 7. **Sessions** (`waiting_requests`). A request may carry what its client has seen. It waits
-//!    until this node has seen that, too. This gives read-your-writes, monotonic reads, and
-//!    writes-follow-reads (Terry et al. 1994), across all nodes.
-//! 8. **Resolvers** (`resolver`) decide what readers see of concurrent versions. They do not change
-//!    the stored state.
-//! 9. **Failure detector** ([`crate::cluster::detector`]). Suspicion decides whose writes are
-//!    relayed. It never changes data.
-//! 10. **Unsent writes** (`unsent`) are counted, so that `health` fails, and a removal is refused,
-//!     while a member is the only one that has them.
+//! 1. **Dots and clocks** ([`crate::clock`]). A write is named by its dot: its writer, and a
+//!    counter. A node's vector clock counts how many writes of each node it has applied (Fidge
+//!    1988; Mattern 1989). Each data directory gets a fresh node id, and a write is durable before
+//!    it is sent, so a dot is never used twice.
+//! 2. **Write** (`clients::writes`). A write replaces the versions of its key that its client has
+//!    seen, and adds one version; a deletion adds none. It carries its causal past: the writes that
+//!    its writer has seen since its previous write.
+//! 3. **Deliver** (`replication::delivery`). A write is applied once it is the next of its writer,
+//!    and its causal past is applied (waiting causal broadcast: Cachin, Guerraoui, Rodrigues 2011,
+//!    §3.9.4). Until then it waits in a bounded buffer.
+//! 4. **Links** (`replication::reliable_links`). Unacknowledged writes are sent again, with
+//!    exponential back-off. A node relays another node's writes to a member that lacks them. Writes
+//!    that some member lacks are kept in a bounded, durable [`log`].
+//! 5. **Join** ([`patch`], `transfer`). A node that lacks more writes than the log holds fetches a
+//!    member's state, and merges it with its own. A version that both states have stays. A version
+//!    that only one state has stays if the other has not seen its dot. The result takes effect in a
+//!    single step. A new node is ready to serve once it has received a state. If all members are
+//!    connected and none is ready, the one with the lowest id becomes ready.
+//! 6. **Acknowledgements** (`clients::acks`). A write is acknowledged to its client once the
+//!    requested number of members have it on their disks.
+//! 7. **Sessions** (`clients::parked_requests`). A request may carry a context: the writes that its
+//!    client has seen. The request waits until this node has those writes, too. This gives
+//!    read-your-writes, monotonic reads, and writes-follow-reads (Terry et al. 1994), across all
+//!    nodes.
+//! 8. **Resolvers** ([`resolver`]) decide what readers see of concurrent versions. They do not
+//!    change the stored state.
+//! 9. **Failure detector** (`heartbeats`, [`crate::cluster::detector`]). Suspicion decides whose
+//!    writes are relayed. It never changes data.
+//! 10. **Unsent writes** (`replication::unsent`), which only one member has, are counted. While
+//!     they are overdue, `health` fails and that member's removal is refused.
 //!
 //! ```text
 //!  client      writer                      member
@@ -51,86 +53,74 @@
 //! # Invariants
 //!
 //! - A node has applied each writer's writes up to its clock, each once, and everything they depend
-//!   on. Asserted in `delivery`.
+//!   on. Asserted in `replication::delivery`.
 //! - Nodes with equal clocks hold equal versions.
-//! - A message or an answer is sent only after everything that it reports is synced (`durability`):
-//!   if a member is known to have a write, it has it on its disk.
+//! - A message or an answer is sent only after everything that it reports is synced (`disk`). So a
+//!   member that is known to have a write has that write on its disk.
 //! - There are no tombstones. The clock shows that a version is gone, so there is nothing to
 //!   collect, and a node may be away for any time (Bieniusa et al. 2012).
+//!
+//! `invariants` checks the parts of these that a single node can: the cheap ones after each flush
+//! of a debug build, and all of them in tests and in the simulator.
 //!
 //! # Not done
 //!
 //! - Clocks keep an entry for each data directory that ever accepted a write, even if its node is
-//!   no longer a member: a key may still have one of its versions. That is 16 bytes each.
+//!   no longer a member: a key may still have a version of that node. An entry takes 16 bytes.
 //! - A put or a deletion that is concurrent with an `incr` of the same key does not undo what the
 //!   incrementing node has counted before.
 
-mod acks;
-mod antientropy;
-mod client_writes;
-mod delivery;
-mod durability;
+mod clients;
+mod disk;
+mod heartbeats;
 pub mod hybrid;
+mod invariants;
 pub mod log;
 pub mod message;
 pub mod patch;
-mod peer;
-mod persistence;
-mod prefix_deletion;
-mod probe_heartbeats;
-mod read;
 pub mod record;
-mod recovery;
-mod reliable_links;
-mod request_checks;
+mod replication;
 pub mod snapshot;
-mod staged_state;
 mod status_report;
 pub mod store;
 #[cfg(test)]
 mod tests;
 mod trace_events;
-mod transfer_donor;
+mod transfer;
 pub mod tree;
-mod unsent;
 pub mod version;
-mod waiting_requests;
 pub mod write;
-mod write_receipt;
 
+pub(crate) use disk::recovery::CausalLogReplay;
+pub use disk::recovery::RecoverError;
 pub use distdb_protocol::resolver;
-pub(crate) use recovery::CausalLogReplay;
-pub use recovery::RecoverError;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use rand_chacha::ChaCha8Rng;
 
-use crate::causal::acks::AckWaiters;
-use crate::causal::antientropy::IncomingTransfer;
-use crate::causal::delivery::DeliveryBuffer;
-use crate::causal::durability::{ClocksAtWalRecordEnd, WalRecordAwaitingFsync};
+use crate::causal::clients::acks::AckWaiters;
+use crate::causal::clients::parked_requests::ParkedRequests;
+use crate::causal::clients::prefix_deletion::CausalPrefixDeletions;
+use crate::causal::disk::durability::{ClocksAtWalRecordEnd, WalRecordAwaitingFsync};
+use crate::causal::disk::persistence::{SnapshotSchedule, UnsavedWalSteps};
+use crate::causal::heartbeats::state::Heartbeats;
 use crate::causal::hybrid::HybridClock;
 use crate::causal::log::Log;
 use crate::causal::message::Message;
-use crate::causal::peer::CausalPeer;
-use crate::causal::persistence::{SnapshotSchedule, UnsavedWalSteps};
-use crate::causal::prefix_deletion::CausalPrefixDeletions;
-use crate::causal::probe_heartbeats::AnnouncedHeartbeatState;
 use crate::causal::record::{Record, Step};
+use crate::causal::replication::delivery::DeliveryBuffer;
+use crate::causal::replication::peer::CausalPeer;
+use crate::causal::replication::unsent::DelayedClock;
 use crate::causal::store::Store;
 use crate::causal::trace_events::TracedChanges;
-use crate::causal::transfer_donor::PinnedTransferSnapshot;
-use crate::causal::unsent::DelayedClock;
-use crate::causal::waiting_requests::ParkedRequests;
+use crate::causal::transfer::state::Transfers;
 use crate::clock::VectorClock;
-use crate::cluster::detector::{Detector, Transition};
 use crate::config::Config;
 use crate::identity::{NodeId, NodeName};
 use crate::key::Key;
 use crate::kv::session::Sessions;
 use crate::modes::ModeTable;
-use crate::observe::CausalEvent;
 use crate::ops::failure::DiskFullPeriod;
 use crate::protocol::held_effects::{AwaitedSyncGroup, FlushSaveMode};
 use crate::protocol::{Input, Protocol};
@@ -140,98 +130,94 @@ use crate::time::{Time, Timers};
 
 type Effects = crate::protocol::Effects<Causal>;
 
-/// A node's part in causal mode.
+/// One node's replica of the keys in causal mode, and the protocol that replicates them.
 #[derive(Debug)]
 pub struct Causal {
     config: Config,
-    dice: ChaCha8Rng,
+    rng: ChaCha8Rng,
     /// All members, this node included.
     members: BTreeMap<NodeId, NodeName>,
     /// Whether this node is a member, as far as it knows.
     is_member: bool,
+    /// The member that has reported this node's removal from the cluster, if any.
     removed_by: Option<NodeId>,
-    /// The mode table, for the resolvers of keys.
+    /// The mode table, which gives each key its mode and its resolver.
     modes: ModeTable,
-    /// The revision of raft mode with this table.
-    modes_at: u64,
+    /// The revision of raft mode at which this node last saw `modes` change; 0 if it never has.
+    modes_revision: u64,
     // Persistent state.
+    /// The writes that this node has applied, synced or not.
     clock: VectorClock,
-    /// Lamport's: at least as high as every clock seen.
+    /// The Lamport clock, which clients see as the revision. It follows the highest one that this
+    /// node has seen.
     lamport: u64,
     hybrid: HybridClock,
     store: Store,
+    /// The outcomes of requests that carry an id, so that a retry is not executed again.
     sessions: Sessions,
     log: Log,
-    /// Numbers the steps on the disk.
+    /// The number of steps (changes of the persistent state) that were handed to the WAL.
     position: u64,
+    /// Whether this node has a complete state, and so serves clients.
     ready: bool,
     // Volatile state.
-    /// When this process began, and the log's clock at that time.
-    log_begun: (Time, u64),
-    /// The steps for the next record.
+    /// When this process started, and the value of the log's clock ([`Record::log_ms`]) at that
+    /// time.
+    log_clock_at_start: (Time, u64),
     steps: UnsavedWalSteps,
     syncing: Option<WalRecordAwaitingFsync>,
+    /// The position and the clocks as of the last WAL record that is synced.
     durable: ClocksAtWalRecordEnd,
-    /// The clock at this node's last write.
+    /// The writes of other nodes that this process has already named as dependencies of its own
+    /// writes. The next write names only newer ones.
     last_write_clock: VectorClock,
+    /// This node's vector clock as of a few seconds ago, to find writes that should have been
+    /// replicated by now.
     delayed_clock: DelayedClock,
-    incoming: DeliveryBuffer,
+    delivery_buffer: DeliveryBuffer,
     /// The connected peers.
     peers: BTreeMap<NodeId, CausalPeer>,
     /// The writes that each member is known to have on its disk.
-    known: BTreeMap<NodeId, VectorClock>,
-    detectors: BTreeMap<NodeId, Detector>,
-    /// Disconnected members that did not hear this node, by their last heartbeat.
-    deaf: BTreeSet<NodeId>,
-    acks: AckWaiters,
+    member_clocks: BTreeMap<NodeId, VectorClock>,
+    heartbeats: Heartbeats,
+    transfers: Transfers,
+    ack_waiters: AckWaiters,
     parked: ParkedRequests,
     deletions: CausalPrefixDeletions,
-    pull: Option<IncomingTransfer>,
-    pinned_states: BTreeMap<NodeId, PinnedTransferSnapshot>,
-    /// For each peer, the last session in which it asked for this node's state on its connection.
-    pinned: BTreeMap<NodeId, u64>,
-    sessions_begun: u64,
-    /// Other nodes have writes of this node up to this counter, which its disk has lost: these
-    /// numbers are not used again.
-    owed: u64,
+    /// The highest counter of this node's own writes that a peer has reported. If the local clock
+    /// is lower, the disk has lost writes, and new ones are refused so that no dot is used twice.
+    own_counter_at_peers: u64,
     snapshots: SnapshotSchedule,
     timers: Timers<CausalTimer>,
     free_space: FreeSpace,
-    /// When the disk last had free space.
-    had_space: Time,
-    refusals: DiskFullPeriod,
-    /// The number of heartbeats.
-    beats: u64,
-    /// The last one that has left. Like acknowledgements, they wait for the disk.
-    beats_sent: u64,
-    /// `None` while heartbeats go to all peers at each interval.
-    probed: Option<AnnouncedHeartbeatState>,
-    /// When writes were last sent.
-    pumped: Time,
-    /// Whether there may be writes to send.
-    is_pump_due: bool,
-    /// Whether some writes may now have enough acknowledgements.
+    last_free_space_at: Time,
+    /// Tracks for how long writes have been refused because the disk is full.
+    disk_full_period: DiskFullPeriod,
+    /// When this node last sent writes to any peer.
+    writes_sent_at: Time,
+    /// Whether the next flush must look for writes to send to peers.
+    is_send_due: bool,
+    /// Whether the next flush must look for clients whose writes now have enough acknowledgements.
     are_acks_due: bool,
-    /// Whether the last commit was full, and may have left work for the next.
-    is_rest_due: bool,
-    /// Keys that were changed by a state transfer since the node last asked.
-    taken_over: Vec<Key>,
-    /// Whether there are watches.
+    /// Whether the next flush must retry buffered writes, which may not have fitted in the last WAL
+    /// record or on the disk.
+    has_deferred_work: bool,
+    /// Whether any client watches keys. If none does, applied writes are not turned into events.
     is_watched: bool,
-    /// Only if the node is traced.
+    /// The changes to report in the trace; `None` unless the node is traced.
     traced: Option<Box<TracedChanges>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum CausalTimer {
-    /// Time to send heartbeats, and to check those of peers.
+    /// Heartbeats must be sent, and the failure detectors evaluated.
     Beat,
     /// A client's request may have reached its deadline.
     Deadline,
-    /// Work that did not fit in the last commit continues.
-    Rest,
-    /// Writes that were held back to be sent with others are sent now.
-    Pump,
+    /// Work that did not fit in the last WAL record, such as a prefix deletion, must continue.
+    DeferredWork,
+    /// Writes that were held back to form a batch must be sent.
+    SendWrites,
 }
 
 impl Protocol for Causal {
@@ -248,7 +234,7 @@ impl Protocol for Causal {
             Input::Message { from, message } => self.on_message(now, from, message, effects),
             Input::Request { id, call } => self.on_request(now, id, call, effects),
             Input::Abandoned(request) => {
-                self.acks.forget(request);
+                self.ack_waiters.forget(request);
                 self.parked.forget(request);
             }
             Input::Receiving(from) => self.on_receiving(now, from, effects),
@@ -259,10 +245,10 @@ impl Protocol for Causal {
             }
             Input::Disk(free_space) => self.on_disk(now, free_space, effects),
             Input::CausalWritten(position) => self.on_snapshot_written(position, effects),
-            Input::SnapshotWritten(_) => self.on_raft_written(),
+            Input::SnapshotWritten(_) => self.on_raft_snapshot_written(),
             Input::SnapshotLacking(Kind::Causal) => self.on_snapshot_lacking(),
             Input::SnapshotLacking(Kind::Raft) => {}
-            // These belong to other labs.
+            // Other parts of the node handle these inputs.
             Input::SnapshotReceived(_)
             | Input::SnapshotSent { .. }
             | Input::Verified { .. }
@@ -286,7 +272,7 @@ impl Protocol for Causal {
                 self.end_all_acks(effects);
                 self.end_all_parked(effects);
                 self.end_all_deletions(effects);
-                self.give_up(effects, "the node is shutting down");
+                self.abandon_transfer(effects, "the node is shutting down");
             }
         }
     }
@@ -294,22 +280,23 @@ impl Protocol for Causal {
     fn flush(&mut self, now: Time, effects: &mut Effects) {
         self.trace_members(effects);
         let is_postponed = effects.saving == FlushSaveMode::Postponed;
-        if !is_postponed || self.steps.have_space() {
-            self.do_the_rest(now, effects);
+        if !is_postponed || self.steps.has_space() {
+            self.continue_deferred_work(now, effects);
         }
         if std::mem::take(&mut self.are_acks_due) {
             self.answer_acknowledged(effects);
         }
-        self.pump(now, effects);
+        self.send_writes(now, effects);
         self.acknowledge(effects);
         if !is_postponed {
             self.save(effects);
             self.take_snapshot(effects);
         }
         if self.wait() == AwaitedSyncGroup::Over {
-            self.beats_sent = self.beats;
+            self.heartbeats.note_sent_up_to(self.heartbeats.last_number());
         }
         self.trace_state(effects);
+        debug_assert_eq!(self.check_cheap_invariants(), Ok(()));
     }
 
     fn deadline(&self) -> Option<Time> {
@@ -320,8 +307,8 @@ impl Protocol for Causal {
 impl Causal {
     fn on_start(&mut self, now: Time, effects: &mut Effects) {
         self.trace_start(effects);
-        self.durable = self.mark();
-        self.log_begun = (now, self.sessions.log_ms());
+        self.durable = self.current_clocks();
+        self.log_clock_at_start = (now, self.sessions.log_ms());
         self.timers.set(CausalTimer::Beat, now.next_beat(self.config.heartbeat_interval));
         if self.ready && self.position == 0 {
             self.steps.push(Step::Ready);
@@ -333,73 +320,34 @@ impl Causal {
             match timer {
                 CausalTimer::Beat => self.on_beat_due(now, effects),
                 CausalTimer::Deadline => self.on_deadline(now, effects),
-                // `flush` continues with these.
-                CausalTimer::Rest | CausalTimer::Pump => {}
+                // These timers only cause a flush, which does the work.
+                CausalTimer::DeferredWork | CausalTimer::SendWrites => {}
             }
         }
     }
 
-    fn on_beat_due(&mut self, now: Time, effects: &mut Effects) {
-        self.timers.set(CausalTimer::Beat, now.next_beat(self.config.heartbeat_interval));
-        self.look_at_peers(now, effects);
-        let to: Vec<NodeId> = self.peers.keys().copied().collect();
-        self.beats += 1;
-        effects.send_each(&to.into(), self.beat(now, self.heard()));
-        for (id, peer) in &mut self.peers {
-            peer.mark(self.beats, &self.clock, self.known.get(id));
-        }
-        self.maintain(now, effects);
-    }
-
-    fn look_at_peers(&mut self, now: Time, effects: &mut Effects) {
-        let interval = self.config.heartbeat_interval;
-        for id in self.members.keys().filter(|id| **id != self.config.node) {
-            // A member that was never heard is suspected as well, after the same time.
-            self.detectors.entry(*id).or_insert_with(|| Detector::new(now, interval));
-        }
-        for (id, detector) in &mut self.detectors {
-            if detector.look(now) == Some(Transition::Suspect) {
-                effects.observe(CausalEvent::Suspect { peer: *id });
-            }
-        }
-    }
-
-    /// The periodic work.
+    /// Does the work that is due once per heartbeat interval, with or without probes.
     fn maintain(&mut self, now: Time, effects: &mut Effects) {
         self.delayed_clock.sample(now, &self.clock);
-        self.want(effects);
-        self.consider_founding(effects);
-        self.look_at_donor(now, effects);
-        self.drop_old_pinned_states(now);
-        if self.probed.is_none() || self.log.len() > 0 {
+        self.request_awaited_writes(effects);
+        self.become_ready_if_no_donor(effects);
+        self.check_donor(now, effects);
+        self.expire_pinned_snapshots(now);
+        if !self.heartbeats.is_probing() || self.log.len() > 0 {
             self.release_log(effects);
         }
     }
 
-    /// The peer's heartbeats, and its answers in a state transfer, wait behind a long message.
+    /// Counts a long message that is still arriving as a sign of life: the peer's heartbeats, and
+    /// its answers in a state transfer, are queued behind that message.
     fn on_receiving(&mut self, now: Time, from: NodeId, effects: &mut Effects) {
         self.hear_from(now, from, effects);
         self.await_transfer_from(now, from);
     }
 
-    /// Whether another message of `peer` has to count as its heartbeat, which may be waiting for
-    /// its disk.
-    pub(crate) fn is_beat_overdue(&self, now: Time, peer: NodeId) -> bool {
-        self.detectors.get(&peer).is_some_and(|detector| detector.is_overdue(now))
-    }
-
-    pub(crate) fn hear_from(&mut self, now: Time, peer: NodeId, effects: &mut Effects) {
-        // The gaps between probes say nothing; a suspected peer is probed at each interval.
-        let counts = |detector: &&mut Detector| self.probed.is_none() || detector.is_suspected();
-        let detector = self.detectors.get_mut(&peer).filter(counts);
-        if detector.and_then(|detector| detector.hear(now)) == Some(Transition::Trust) {
-            effects.observe(CausalEvent::Trust { peer });
-        }
-    }
-
     fn on_message(&mut self, now: Time, from: NodeId, message: Message, effects: &mut Effects) {
         if !self.peers.contains_key(&from) {
-            return; // It was sent before we disconnected.
+            return; // The message is left over from a connection that has ended.
         }
         match message {
             Message::Writes { writes, is_urgent } => {
@@ -411,7 +359,7 @@ impl Causal {
                 self.on_beat(now, from, beat, effects);
             }
             Message::Want(ack) => self.on_want(now, from, ack, effects),
-            Message::Behind => self.begin_sync(now, from, effects),
+            Message::Behind => self.begin_transfer(now, from, effects),
             Message::SyncAsk { session } => self.on_sync_ask(now, from, session, effects),
             Message::SyncTree { session, clock, lamport, tops } => {
                 self.on_sync_tree(now, from, session, (clock, lamport), &tops, effects);
@@ -430,8 +378,8 @@ impl Causal {
         }
     }
 
-    /// Sets the members. A write that waited for a former member may now have enough
-    /// acknowledgements.
+    /// Sets the cluster's members. A write that waited for a removed member may then have enough
+    /// acknowledgements; the next flush answers its client.
     pub fn set_members<'a>(
         &mut self,
         members: impl Iterator<Item = (NodeId, &'a NodeName)> + Clone,
@@ -450,20 +398,20 @@ impl Causal {
         if let Some(traced) = &mut self.traced {
             traced.note_members();
         }
-        let is_there = |id: &NodeId| self.members.contains_key(id) || self.peers.contains_key(id);
-        self.known.retain(|id, _| is_there(id));
-        self.detectors.retain(|id, _| is_there(id));
-        self.deaf.retain(&is_there);
+        let is_kept = |id: &NodeId| self.members.contains_key(id) || self.peers.contains_key(id);
+        self.member_clocks.retain(|id, _| is_kept(id));
+        self.heartbeats.retain(is_kept);
         self.are_acks_due = true;
     }
 
-    /// Sets whether there are watches.
+    /// Sets whether any client watches keys. Only then are applied writes reported as changes.
     pub fn set_watched(&mut self, is_watched: bool) {
         self.is_watched = is_watched;
     }
 
-    /// Returns the keys that were changed by a state transfer since the last call.
+    /// Returns the keys that state transfers have changed since the last call. A transfer reports
+    /// no changes of its own, so the caller must notify the watches of these keys.
     pub fn take_jump(&mut self) -> Vec<Key> {
-        std::mem::take(&mut self.taken_over)
+        self.transfers.take_changed_keys()
     }
 }

@@ -162,6 +162,17 @@ fn no_parts_of_raft_mode_import_one_another() {
 }
 
 #[test]
+fn no_parts_of_causal_mode_import_one_another() {
+    assert_no_circle("src/causal", "crate::causal::");
+    let folders =
+        [("clients", 6), ("disk", 2), ("heartbeats", 0), ("replication", 2), ("transfer", 6)];
+    for (name, arrows_min) in folders {
+        let folder = format!("src/causal/{name}");
+        assert_no_circle_among(arrows_min, &folder, &format!("crate::causal::{name}::"));
+    }
+}
+
+#[test]
 fn no_modules_of_the_operations_import_one_another() {
     assert_no_circle("protocol/src/ops", "crate::ops::");
 }

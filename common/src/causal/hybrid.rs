@@ -1,74 +1,77 @@
-//! The hybrid logical clock (Kulkarni et al. 2014). It stays close to the wall clock, and normally
-//! never goes back.
+//! The hybrid logical clock (Kulkarni et al. 2014), which stays close to the wall clock, and
+//! normally never goes back.
 //!
-//! It gives each write a time that people can read, and that orders concurrent writes. Dependencies
-//! between writes are decided by [`crate::clock::VectorClock`], never by this clock. So a wrong
-//! wall clock can only affect the order of concurrent writes.
+//! The clock gives each write a time that people can read, and that orders concurrent writes.
+//! Dependencies between writes are decided by [`crate::clock::VectorClock`], never by this clock.
+//! So a wrong wall clock can only affect the order of concurrent writes.
 //!
-//! Wall clocks are sometimes wrong, so two limits of [`SKEW_MS_MAX`] apply. A connected node
-//! ignores its own wall clock if that is further ahead of most other nodes' ([`limit_ms`]). And a
-//! peer's timestamp that is further ahead of the local wall clock does not change the local hybrid
-//! clock ([`HybridClock::see`]). So a single clock that is far in the future does not affect other
-//! nodes.
+//! Wall clocks are sometimes wrong, so [`SKEW_MS_MAX`] limits them in two ways. A connected node
+//! caps its own wall clock at that much ahead of most other nodes' ([`limit_ms`]). And a peer's
+//! timestamp that is more than that ahead of the local wall clock is ignored
+//! ([`HybridClock::see`]). So a single clock that is far in the future does not affect other nodes.
 //!
-//! If a wall clock was a year ahead for a moment, its writes must not win for a year: after the
-//! correction, the hybrid clock goes back to it. Even then, a version is always later than those it
-//! replaces.
+//! If a wall clock was a year ahead for a moment, its node's writes must not win for a year. So
+//! once the wall clock is corrected, the hybrid clock goes back to it. Even then, a version is
+//! always later than the versions that it replaces.
 //!
-//! Departures from the paper: received messages get no timestamp, only writes do. And both parts
-//! are one number, in which the counter overflows into the next millisecond.
+//! Departures from the paper: only writes get a timestamp, received messages do not. And the
+//! physical and the logical part are one number, so the counter overflows into the next
+//! millisecond.
 
 use serde::{Deserialize, Serialize};
 
 use crate::time::{Time, millis};
 
-/// How far ahead a wall clock may be, in milliseconds. Hosts with NTP differ by some tens, and by
-/// up to 128 before ntpd corrects them at once; CockroachDB tolerates 500.
+/// How far a wall clock may be ahead of other nodes' clocks, in milliseconds. Hosts with NTP differ
+/// by some tens, and by up to 128 before ntpd steps the clock; CockroachDB tolerates 500.
 pub const SKEW_MS_MAX: u64 = 500;
 
-/// The latest credible time of a wall clock, in milliseconds since 1970: the year 4199. A later one
-/// is an error, and is replaced by this.
+/// The latest credible reading of a wall clock, in milliseconds since 1970: the year 4199. Later
+/// readings are capped at this value.
 const WALL_MS_MAX: u64 = 1 << 46;
 
-/// A wall clock with an earlier time was not set yet, in milliseconds since 1970: the year 2025.
+/// A wall clock that reads less than this (the year 2025, in milliseconds since 1970) is taken to
+/// be not set yet.
 const WALL_MS_MIN: u64 = 1_735_689_600_000;
 
 /// The end of valid timestamps, in milliseconds since 1970. It is twice [`WALL_MS_MAX`], so that
 /// counting can continue from the latest wall clock.
 const UNIX_MS_END: u64 = 1 << 47;
 
-/// The bits of a timestamp for the counter within a millisecond.
+/// The number of low bits in a timestamp that hold the counter within a millisecond.
 const LOGICAL_BITS: u32 = 16;
 
-/// A hybrid time: milliseconds since 1970, and a counter within the millisecond.
+/// A timestamp of the hybrid clock: milliseconds since 1970, and a counter within the millisecond.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Timestamp(u64);
 
 impl Timestamp {
-    /// The first timestamp of a millisecond, limited to the last valid one.
+    /// Returns the first timestamp of the millisecond `unix_ms`, capped at the last millisecond
+    /// that a timestamp can hold.
     pub fn of_ms(unix_ms: u64) -> Self {
         Self(unix_ms.min(u64::MAX >> LOGICAL_BITS) << LOGICAL_BITS)
     }
 
-    /// As a number with the same order.
+    /// Returns the timestamp as a number that sorts in the same order.
     pub fn bits(self) -> u64 {
         self.0
     }
 
-    /// Milliseconds since 1970.
+    /// Returns the timestamp's time in milliseconds since 1970, without the counter.
     pub fn unix_ms(self) -> u64 {
         self.0 >> LOGICAL_BITS
     }
 
-    /// The next timestamp; in the next millisecond if the counter is at its end.
+    /// Returns the next higher timestamp. If the counter overflows, that is in the next
+    /// millisecond.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
 
-    /// Whether a correct node can have issued it.
+    /// Whether the timestamp is in the range that a correct node can issue.
     pub fn is_plausible(self) -> bool {
         self.unix_ms() < UNIX_MS_END
     }
@@ -76,36 +79,38 @@ impl Timestamp {
 
 /// A node's hybrid clock.
 ///
-/// Invariant: `latest` is plausible if the restored value is. Until the wall clock is set, it is at
-/// 1970.
+/// Invariant: `latest` is plausible ([`Timestamp::is_plausible`]) if the restored value is. Until
+/// [`Self::set_wall`] is called, the wall clock counts from 1970.
 #[derive(Debug, Clone, Default)]
 pub struct HybridClock {
     /// The latest timestamp that was issued or seen.
     latest: Timestamp,
     /// The last reading of the wall clock, in milliseconds since 1970.
     wall_ms: u64,
-    /// When it was read.
-    wall_set: Time,
+    /// The monotonic time at which `wall_ms` was read.
+    wall_read_at: Time,
 }
 
 impl HybridClock {
     /// Sets the wall clock: at `now` it reads `unix_ms`, in milliseconds since 1970.
     pub fn set_wall(&mut self, now: Time, unix_ms: u64) {
         self.wall_ms = unix_ms;
-        self.wall_set = now;
+        self.wall_read_at = now;
     }
 
     /// The time of the wall clock at `now`, in milliseconds since 1970: its last reading, plus the
     /// monotonic time since then.
     pub fn wall_ms(&self, now: Time) -> u64 {
-        let passed = millis(now.since(self.wall_set));
+        let passed = millis(now.since(self.wall_read_at));
         self.wall_ms.saturating_add(passed).min(WALL_MS_MAX)
     }
 
-    /// The time for a new write. It is later than all timestamps that were issued or seen, and not
-    /// before the wall clock, which counts only up to a limit (see [`limit_ms`]). If the last
-    /// timestamp is far ahead of both the wall clock and the peers, it was an error, and the clock
-    /// goes back. The result is always later than `held`, the versions of the key.
+    /// Issues the timestamp for a new write. The result is always later than `held`, the latest
+    /// timestamp among the key's versions.
+    ///
+    /// Normally it is also later than all timestamps issued or seen, and not before the wall clock,
+    /// which is capped at `limit_ms` (see [`limit_ms`]). But if the latest timestamp is far ahead
+    /// of both the wall clock and that limit, it came from a wrong clock, and this clock goes back.
     pub fn tick(&mut self, now: Time, limit_ms: Option<u64>, held: Timestamp) -> Timestamp {
         let wall_ms = self.wall_ms(now);
         let reference_ms = wall_ms.max(limit_ms.unwrap_or(0)).min(WALL_MS_MAX);
@@ -122,23 +127,23 @@ impl HybridClock {
         self.latest
     }
 
-    /// A write of another node has arrived: later writes of this node get a later time. A timestamp
-    /// too far ahead of the own wall clock is ignored.
+    /// Observes the timestamp of an applied write, so that this node's next writes get a later one.
+    /// A timestamp more than [`SKEW_MS_MAX`] ahead of the local wall clock is ignored.
     pub fn see(&mut self, now: Time, remote: Timestamp) {
         if remote.unix_ms() <= self.wall_ms(now) + SKEW_MS_MAX {
             self.latest = self.latest.max(remote);
         }
     }
 
-    /// Restores the last timestamp from before a restart: new writes get a later time.
+    /// Restores the latest timestamp from before a restart, so that new writes get a later one.
     pub fn restore(&mut self, own_latest: Timestamp) {
         self.latest = self.latest.max(own_latest);
     }
 }
 
-/// The latest time that a node may use, in milliseconds since 1970: [`SKEW_MS_MAX`] after the lower
-/// median of its own wall clock and those of connected peers. If more than half of these are right,
-/// no write gets a time beyond that. Without peers there is no limit.
+/// Computes the cap for a node's wall clock, in milliseconds since 1970: [`SKEW_MS_MAX`] after the
+/// lower median of its own and its peers' wall clocks. If more than half of those clocks are right,
+/// so is the median. Returns `None` without peers.
 pub fn limit_ms(own_wall: u64, peers: impl Iterator<Item = u64>) -> Option<u64> {
     let mut walls: Vec<u64> = peers.chain([own_wall]).map(|wall| wall.min(WALL_MS_MAX)).collect();
     walls.sort_unstable();
@@ -154,7 +159,7 @@ mod tests {
 
     use super::*;
 
-    /// For a new key.
+    /// The `held` timestamp of a key that has no versions.
     const NONE: Timestamp = Timestamp(0);
 
     const HOUR_MS: u64 = 3_600_000;

@@ -1,7 +1,8 @@
-//! The writes that some members may still lack, kept for retries and relays.
+//! The log of recent writes that some members may still lack, kept to resend and relay them. It is
+//! not the write-ahead log (WAL).
 //!
-//! The log is part of the persistent state, so that a restart does not forget writes that others
-//! need. It is bounded: a member that lacks more gets the whole state.
+//! The log is part of the persistent state, so that a restart does not forget writes that other
+//! members need. Its size is limited: a member that lacks older writes gets a state transfer.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,10 +11,10 @@ use crate::causal::write::Write;
 use crate::clock::{Dot, VectorClock};
 use crate::identity::NodeId;
 
-/// The latest writes of all writers.
+/// The most recent writes of each writer, kept until all members have them or the log is full.
 ///
-/// Invariant: of each writer it has the writes after `base` that the node has applied, without a
-/// gap; together they take at most `bytes_max` (L3).
+/// Invariants: for each writer, the log has every applied write after the last dropped one, without
+/// a gap. All writes together take at most `bytes_max` (L3 in `spec/PROPERTIES.md`).
 #[derive(Debug, Clone)]
 pub struct Log {
     writers: BTreeMap<NodeId, RecentWritesOfWriter>,
@@ -21,23 +22,25 @@ pub struct Log {
     bytes_max: usize,
 }
 
-/// The latest writes of one writer.
+/// The part of the log that holds one writer's writes.
 #[derive(Debug, Clone, Default)]
 struct RecentWritesOfWriter {
+    /// The counter of the last write that the log no longer has; `writes` begins after it.
     base: u64,
-    /// Each write with the total size of this writer's writes up to it, since the log began.
+    /// The writes in order, each with the running total of this writer's bytes up to and including
+    /// it.
     writes: VecDeque<(u64, Arc<Write>)>,
-    /// The total size of the writes that were dropped.
-    gone: u64,
+    dropped_bytes: u64,
 }
 
 impl Log {
-    /// An empty log.
+    /// Creates an empty log that holds at most `bytes_max` bytes of writes.
     pub fn new(bytes_max: usize) -> Self {
         Self { writers: BTreeMap::new(), bytes: 0, bytes_max }
     }
 
-    /// The log of a node that has seen `clock` and kept `writes`, in any order.
+    /// Rebuilds the log of a node whose vector clock is `clock`. `writes` are the last writes of
+    /// each writer, in any order.
     pub fn of(clock: &VectorClock, mut writes: Vec<Arc<Write>>, bytes_max: usize) -> Self {
         let mut log = Self::new(bytes_max);
         writes.sort_unstable_by_key(|write| write.dot);
@@ -51,76 +54,80 @@ impl Log {
         log
     }
 
-    /// Adds the next write of a writer. If the log is full, the oldest writes are dropped.
+    /// Appends a write, which must be its writer's next one. If the log is then too large, the
+    /// writer with the most writes in it loses its oldest ones.
     pub fn push(&mut self, write: Arc<Write>) {
         let kept = self.writers.entry(write.dot.node).or_default();
         assert_eq!(kept.last() + 1, write.dot.counter, "a writer's writes come in order");
         self.bytes += write.weight();
         let total = kept.total_at(kept.last()) + write.weight() as u64;
         kept.writes.push_back((total, write));
-        self.keep(self.bytes_max);
+        self.trim_to(self.bytes_max);
     }
 
-    /// Shrinks the log to an eighth of its limit.
+    /// Drops old writes until the log takes at most an eighth of its limit. The limit stays the
+    /// same.
     pub fn shrink(&mut self) {
-        self.keep(self.bytes_max / 8);
+        self.trim_to(self.bytes_max / 8);
     }
 
-    fn keep(&mut self, bytes_max: usize) {
+    fn trim_to(&mut self, bytes_max: usize) {
         while self.bytes > bytes_max {
             let longest = self.writers.values_mut().max_by_key(|kept| kept.writes.len());
-            let gone = longest
+            let dropped = longest
                 .and_then(RecentWritesOfWriter::pop)
                 .expect("what is past the bound is there");
-            self.bytes -= gone.weight();
+            self.bytes -= dropped.weight();
         }
     }
 
-    /// Drops the writes that all members have.
+    /// Drops the writes that `stable` covers, which all members have.
     pub fn release(&mut self, stable: &VectorClock) {
         for (node, kept) in &mut self.writers {
             let counter = stable.get(*node);
             while kept.base < counter {
-                let Some(gone) = kept.pop() else { break };
-                self.bytes -= gone.weight();
+                let Some(dropped) = kept.pop() else { break };
+                self.bytes -= dropped.weight();
             }
         }
     }
 
-    /// The state up to `dot` came by a state transfer: drops all writes of its writer.
+    /// Drops all writes of `dot`'s writer, and continues its log after `dot`. A state transfer
+    /// needs this, because it advances the clock without delivering the writes.
     pub fn restart(&mut self, dot: Dot) {
         let kept = self.writers.entry(dot.node).or_default();
         self.bytes -= kept.writes.iter().map(|(_, write)| write.weight()).sum::<usize>();
         *kept = RecentWritesOfWriter { base: dot.counter, ..RecentWritesOfWriter::default() };
     }
 
-    /// The writes of `node` after `counter`, if all of them are still in the log.
+    /// Iterates over the writes of `node` after `counter`. Returns `None` if some of them were
+    /// dropped, or if the log does not know that writer.
     pub fn behind(&self, node: NodeId, counter: u64) -> Option<impl Iterator<Item = &Arc<Write>>> {
         let kept = self.writers.get(&node).filter(|kept| counter >= kept.base)?;
         let skipped = usize::try_from(counter - kept.base).unwrap_or(usize::MAX);
         Some(kept.writes.range(skipped.min(kept.writes.len())..).map(|(_, write)| write))
     }
 
-    /// The size of the writes of `node` after one counter up to another, in bytes, as far as they
-    /// are in the log.
+    /// The size in bytes of the writes of `node` with counters above `from` and up to `to`. Writes
+    /// that are not in the log do not count.
     pub fn bytes_between(&self, node: NodeId, from: u64, to: u64) -> u64 {
         let kept = self.writers.get(&node);
         kept.map_or(0, |kept| kept.total_at(to).saturating_sub(kept.total_at(from)))
     }
 
-    /// All writes, those of each writer in order.
+    /// Iterates over all writes, ordered by writer and then by counter.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Write>> {
         self.writers.values().flat_map(|kept| &kept.writes).map(|(_, write)| write)
     }
 
-    /// Of each writer, the last write that was dropped.
+    /// Returns the dot of each writer's last write that the log no longer has, if there is one.
     pub fn bases(&self) -> Vec<Dot> {
         let bases = self.writers.iter().map(|(node, kept)| (*node, kept.base));
         let bases = bases.filter(|(_, base)| *base > 0);
         bases.map(|(node, counter)| Dot { node, counter }).collect()
     }
 
-    /// The number of writes.
+    /// The number of writes in the log.
     pub(crate) fn len(&self) -> usize {
         self.writers.values().map(|kept| kept.writes.len()).sum()
     }
@@ -129,6 +136,21 @@ impl Log {
     pub fn bytes(&self) -> usize {
         self.bytes
     }
+
+    /// The counter of the last write of `writer` that was added, even if it was dropped since.
+    pub(super) fn last_counter(&self, writer: NodeId) -> u64 {
+        self.writers.get(&writer).map_or(0, RecentWritesOfWriter::last)
+    }
+
+    /// Checks that the recorded size is that of the writes, and is within the limit.
+    pub(super) fn check_size(&self) -> Result<(), String> {
+        let Self { bytes, bytes_max, .. } = self;
+        let actual: usize = self.iter().map(|write| write.weight()).sum();
+        if actual != *bytes || actual > *bytes_max {
+            return Err(format!("{actual} bytes are counted as {bytes}; the limit is {bytes_max}"));
+        }
+        Ok(())
+    }
 }
 
 impl RecentWritesOfWriter {
@@ -136,17 +158,17 @@ impl RecentWritesOfWriter {
         self.base + self.writes.len() as u64
     }
 
-    /// The total size up to a counter.
+    /// The running total of this writer's bytes up to `counter`, clamped to the range in the log.
     fn total_at(&self, counter: u64) -> u64 {
         let position = counter.min(self.last()).checked_sub(self.base + 1);
         let found = position.and_then(|position| self.writes.get(usize::try_from(position).ok()?));
-        found.map_or(self.gone, |(total, _)| *total)
+        found.map_or(self.dropped_bytes, |(total, _)| *total)
     }
 
     fn pop(&mut self) -> Option<Arc<Write>> {
-        let (total, gone) = self.writes.pop_front()?;
+        let (total, dropped) = self.writes.pop_front()?;
         self.base += 1;
-        self.gone = total;
-        Some(gone)
+        self.dropped_bytes = total;
+        Some(dropped)
     }
 }

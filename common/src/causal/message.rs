@@ -1,4 +1,4 @@
-//! The messages of causal mode.
+//! The messages that nodes exchange in causal mode.
 
 use std::sync::Arc;
 
@@ -12,82 +12,86 @@ use crate::clock::{Dot, VectorClock};
 use crate::identity::NodeId;
 use crate::key::Key;
 
-/// Encoded by postcard: add variants only at the end, and never change a struct but add a new
-/// variant. `tests/wire_causal.rs` checks the bytes.
+/// A message of causal mode from one node to another.
+///
+/// The postcard encoding is a wire format: add variants only at the end, and add a new variant
+/// rather than change a struct. `tests/wire_causal.rs` checks the bytes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
-    /// Writes of one writer, in order: of the sender, or relayed by it.
+    /// Writes of one writer, in order. The sender is their writer, or relays them.
     Writes {
         writes: Vec<Arc<Write>>,
         /// Whether a client waits for the acknowledgement.
         is_urgent: bool,
     },
-    /// All writes that the sender has on its disk.
+    /// Acknowledges the writes that the sender has received.
     Ack(Ack),
-    /// The sender is alive. The first heartbeat on a connection tells which writes to send next.
+    /// A heartbeat. The first one on a connection reports which writes the sender has, so that the
+    /// receiver can begin to send the missing ones.
     Beat(Beat),
-    /// A client of the sender waits for writes that the sender lacks.
+    /// Requests all writes that the sender lacks, whoever wrote them, because a client is waiting.
     Want(Ack),
     /// The receiver lacks writes that the sender no longer keeps: it needs a state transfer.
     Behind,
-    /// Asks for the receiver's state.
+    /// Begins a state transfer, in which the sender fetches the receiver's keys.
     SyncAsk {
-        /// Numbers the asker's sessions.
+        /// Identifies the transfer. The sender increments it for each transfer that it begins.
         session: u64,
     },
-    /// Describes the sender's state, which is kept unchanged for the session.
+    /// Answers `SyncAsk`: describes the snapshot from which the sender serves this transfer.
     SyncTree {
-        /// The session of the request.
+        /// The `session` of the `SyncAsk` that began the transfer.
         session: u64,
-        /// The writes that the state has seen.
+        /// The vector clock of the snapshot.
         clock: VectorClock,
         /// The sender's Lamport clock.
         lamport: u64,
-        /// The hashes of the branches of its hash tree.
+        /// The hashes of the 256 branches of the snapshot's hash tree.
         tops: Vec<u64>,
     },
-    /// Asks for the leaves of some branches.
+    /// Requests the leaf hashes of those branches of the hash tree in which the two nodes differ.
     SyncBranches {
-        /// The session of the first request.
+        /// The `session` of the `SyncAsk` that began the transfer.
         session: u64,
         branches: Vec<u8>,
     },
-    /// The hashes of the requested leaves.
+    /// Answers `SyncBranches` with the leaf hashes.
     SyncLeaves {
-        /// The session of the request.
+        /// The `session` of the `SyncAsk` that began the transfer.
         session: u64,
-        /// Each branch with its leaves; without any if the branch is empty.
+        /// Each requested branch with its leaf hashes. An empty branch has an empty list.
         leaves: Vec<(u8, Vec<u64>)>,
     },
-    /// Asks for the next keys of some buckets.
+    /// Requests the next chunk of versions from the buckets in which the two nodes differ.
     SyncFetch {
-        /// The session of the first request.
+        /// The `session` of the `SyncAsk` that began the transfer.
         session: u64,
-        /// The buckets; only in the first of these requests.
+        /// The buckets to fetch. Only the transfer's first `SyncFetch` has them.
         buckets: Option<BucketSet>,
-        /// The last position that the asker has.
+        /// The position up to which the sender has merged versions; `None` at the beginning.
         after: Option<Cursor>,
     },
-    /// A part of the sender's state, in the order of keys.
+    /// Answers `SyncFetch` with the next versions, in the order of their keys.
     SyncChunk(SyncChunk),
-    /// The sender can't give its state.
+    /// Refuses a request of a state transfer, because the sender is not ready, serves too many
+    /// transfers, or no longer has the session's snapshot.
     SyncRefused {
-        /// The session of the request.
+        /// The `session` of the `SyncAsk` that began the transfer.
         session: u64,
     },
 }
 
-/// The writes that a node has.
+/// An acknowledgement: the writes that a node has received.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ack {
-    /// All of these are applied and durable: the cumulative acknowledgement.
+    /// The cumulative acknowledgement: all writes in this clock are applied and durable.
     pub clock: VectorClock,
-    /// Writes that have arrived but wait for others, and are not durable: the selective
-    /// acknowledgement.
+    /// The selective acknowledgement: writes that are buffered but not applied yet. They are not
+    /// durable.
     pub beyond: Vec<Dot>,
 }
 
-/// A heartbeat.
+/// A heartbeat, which also acknowledges writes and summarises the sender's state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Beat {
     /// The writes that the sender has.
@@ -96,37 +100,39 @@ pub struct Beat {
     pub wall_ms: u64,
     /// Whether the sender serves clients.
     pub ready: bool,
-    /// Numbers the sender's heartbeats.
+    /// The heartbeat's sequence number, which peers confirm in their `hears`.
     pub number: u64,
     /// The nodes that the sender hears, with the number of the last heartbeat from each.
     pub hears: Vec<(NodeId, u64)>,
-    /// A hash of the sender's state; equal for equal states.
+    /// The hash of the sender's keys and versions. Nodes with equal clocks should have equal
+    /// hashes.
     pub hash: u64,
     pub disk_full: bool,
 }
 
-/// A part of a donor's state.
+/// One part of a state transfer: consecutive versions of the node that sends its state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncChunk {
-    /// The session of the request.
+    /// The `session` of the `SyncAsk` that began the transfer.
     pub session: u64,
-    /// The cursor of the request, to recognise duplicates.
+    /// The `after` of the `SyncFetch` that this chunk answers, by which duplicates are recognised.
     pub after: Option<Cursor>,
     /// The versions in the requested buckets.
     pub entries: Vec<(Key, Version)>,
-    /// The last position that was checked; `None` in the last part.
+    /// The position up to which the sender has scanned its versions; `None` in the last chunk.
     pub last: Option<Cursor>,
 }
 
-/// The most single writes that an acknowledgement names beyond its clock.
+/// The most dots in an acknowledgement's `beyond`.
 pub(super) const BEYOND_MAX: usize = 256;
 
-/// The most nodes in `hears`: at least as many as there may be members.
+/// The most nodes in a heartbeat's `hears`. It must be at least the limit for the number of
+/// members.
 const HEARS_MAX: usize = 1_024;
 
 impl Message {
-    /// Whether its values are within bounds. Only a faulty node sends others, and these must not
-    /// reach a clock.
+    /// Whether all values in the message are within their limits. A message that fails this check
+    /// comes from a faulty node, and must be dropped before it can advance a clock.
     pub fn is_plausible(&self) -> bool {
         match self {
             Self::Writes { writes, .. } => writes.iter().all(|write| write.is_plausible()),
@@ -137,22 +143,25 @@ impl Message {
             }
             Self::SyncBranches { branches, .. } => branches.len() <= BRANCHES,
             Self::SyncLeaves { leaves, .. } => {
-                let is_whole = |leaves: &Vec<u64>| [0, BRANCHES].contains(&leaves.len());
-                leaves.len() <= BRANCHES && leaves.iter().all(|(_, leaves)| is_whole(leaves))
+                let is_complete = |leaves: &Vec<u64>| [0, BRANCHES].contains(&leaves.len());
+                leaves.len() <= BRANCHES && leaves.iter().all(|(_, leaves)| is_complete(leaves))
             }
             Self::SyncFetch { buckets, .. } => buckets.as_ref().is_none_or(BucketSet::is_plausible),
             Self::SyncChunk(chunk) => {
                 let cursor = |(key, version): &'_ (Key, Version)| Cursor::of(key, version);
                 let are_sorted = chunk.entries.is_sorted_by(|one, next| cursor(one) < cursor(next));
                 are_sorted
-                    && chunk.entries.iter().all(|(key, it)| !key.is_binary() && it.is_plausible())
+                    && chunk
+                        .entries
+                        .iter()
+                        .all(|(key, version)| !key.is_binary() && version.is_plausible())
             }
             Self::Behind | Self::SyncAsk { .. } | Self::SyncRefused { .. } => true,
         }
     }
 }
 
-/// Branches in a tree, and leaves in a branch.
+/// The number of branches in a hash tree, and of leaves in each branch.
 const BRANCHES: usize = 256;
 
 impl Ack {

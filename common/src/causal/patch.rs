@@ -1,5 +1,5 @@
-//! Merges two states. The result is a patch for one of them, which is small if the states have much
-//! in common, and can be split after any version.
+//! Merges the versions of two nodes. The result is a patch for one node's store. It is small if the
+//! nodes have much in common, and can be split after any version.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ use crate::sizes::DOT_BYTES;
 #[doc(hidden)]
 pub use Cursor as Place;
 
-/// The position of a version in a state: ordered by key, then by dot.
+/// The position of a version in a store, ordered by key and then by dot.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Cursor {
     pub key: Key,
@@ -19,7 +19,7 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    /// The position of a version.
+    /// Returns the position of this version of `key`.
     pub fn of(key: &Key, version: &Version) -> Self {
         Self { key: key.clone(), dot: version.dot }
     }
@@ -30,7 +30,7 @@ impl Cursor {
     }
 }
 
-/// A change of a state, with both lists in order.
+/// The versions to remove from a store and to add to it. Both lists are sorted by key and dot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Patch {
     /// The versions to remove.
@@ -40,10 +40,13 @@ pub struct Patch {
 }
 
 impl Patch {
-    /// The change that turns one state into the merged one. A version that both have stays. One
-    /// that only one state has stays if the other has not seen it; if it has, it was replaced
-    /// there. If two writes have the same dot, because a copy of a disk has used it again, the
-    /// greater one stays. Both lists of versions cover the same range, in order.
+    /// Computes the patch that turns our versions into the merge of ours and theirs. Both inputs
+    /// must be sorted, and cover the same range of positions.
+    ///
+    /// A version that both sides have stays. A version that only one side has stays unless the
+    /// other side's clock covers it, which means that it was replaced there. If two different
+    /// versions have the same dot, because a copy of a disk has reused the dot, the greater version
+    /// stays.
     pub fn join<'a>(
         (ours, our_clock): (impl Iterator<Item = (&'a Key, &'a Version)>, &VectorClock),
         (theirs, their_clock): (Vec<(Key, Version)>, &VectorClock),
@@ -53,9 +56,10 @@ impl Patch {
         let is_unseen = |(_, version): &(Key, Version)| !our_clock.contains(version.dot);
         for (key, version) in ours {
             let here = (key, version.dot);
-            let before = std::iter::from_fn(|| theirs.next_if(|(key, it)| (key, it.dot) < here));
+            let before =
+                std::iter::from_fn(|| theirs.next_if(|(key, other)| (key, other.dot) < here));
             patch.added.extend(before.filter(is_unseen));
-            let same = theirs.next_if(|(key, it)| (key, it.dot) == here);
+            let same = theirs.next_if(|(key, other)| (key, other.dot) == here);
             let is_gone = match &same {
                 Some((_, theirs)) => theirs > version,
                 None => their_clock.contains(version.dot),
@@ -69,19 +73,19 @@ impl Patch {
         patch
     }
 
-    /// The most bytes that it takes in a record.
+    /// The most bytes that the patch takes in a WAL record.
     pub fn weight(&self) -> usize {
         let gone = self.gone.iter().map(|(key, _)| key.as_str().len() + 2 * DOT_BYTES);
         let added = self.added.iter().map(|(key, version)| version.weight(key));
         DOT_BYTES + gone.sum::<usize>() + added.sum::<usize>()
     }
 
-    /// Whether it changes nothing.
+    /// Whether the patch neither removes nor adds a version.
     pub fn is_empty(&self) -> bool {
         self.gone.is_empty() && self.added.is_empty()
     }
 
-    /// The keys that it changes, without duplicates, in order.
+    /// Returns the keys that the patch changes, sorted and without duplicates.
     pub fn keys(&self) -> Vec<Key> {
         let gone = self.gone.iter().map(|(key, _)| key);
         let mut keys: Vec<Key> =

@@ -1,5 +1,5 @@
-//! Snapshots, which replace the beginning of the write-ahead log. They hold the state, and the
-//! writes that members may still need.
+//! Snapshots of causal mode, which replace the beginning of the write-ahead log (WAL). A snapshot
+//! holds the keys, the clocks, and the recent writes that members may still need.
 
 use std::io::Read;
 use std::sync::Arc;
@@ -16,28 +16,28 @@ use crate::kv::session::{self, Sessions};
 use crate::sizes::{DOT_BYTES, ITEM_BYTES_MAX};
 use crate::storage::snapshot::{self, Content, Kind, SnapshotError};
 
-/// The state after some steps. It is only for this node's own disk: peers get writes, or the parts
-/// that their state lacks.
+/// A node's persistent causal state at one WAL position. It is never sent to peers, which get
+/// single writes or a state transfer instead.
 #[derive(Debug, Clone, Default)]
 pub struct Snapshot {
-    /// The last step that it covers.
+    /// The WAL position of the last step that the snapshot covers.
     pub position: u64,
     /// The writes that the node has seen.
     pub clock: VectorClock,
-    /// The Lamport clock of the last write.
+    /// The node's Lamport clock.
     pub lamport: u64,
-    /// The hybrid clock of the last write.
+    /// The latest timestamp of the node's hybrid clock.
     pub time: Timestamp,
-    /// Whether the node is ready.
+    /// Whether the node has a complete state, and so serves clients.
     pub ready: bool,
-    /// The writes that some members lack, in the order in which they were applied.
+    /// The recent writes that some members may still lack, with each writer's writes in order.
     pub log: Vec<Arc<Write>>,
-    /// The tagged requests that were carried out.
+    /// The outcomes of executed requests that carry an id, by which retries are recognised.
     pub sessions: Sessions,
     pub store: Store,
 }
 
-/// The first item of a snapshot.
+/// The first item of a snapshot file. Its counts and its hash verify the items that follow.
 #[derive(Debug, Serialize, Deserialize)]
 struct CausalSnapshotHead {
     position: u64,
@@ -50,9 +50,9 @@ struct CausalSnapshotHead {
     hash: u64,
 }
 
-/// The items after the head: first the log, then the versions of each key. Versions are separate,
-/// because all versions of a key together may be longer than a frame. Borrowed for writing, owned
-/// after reading.
+/// An item after the head of a snapshot file: first the log's writes, then the versions, then the
+/// sessions. Each version is its own item, because all versions of a key may not fit in one frame.
+/// The type parameters are references for writing, and owned values for reading.
 #[derive(Serialize, Deserialize)]
 enum CausalSnapshotItem<W, K, V> {
     Write(W),
@@ -92,26 +92,26 @@ impl Content for Snapshot {
     }
 
     fn read(input: &mut impl Read) -> Result<Self, SnapshotError> {
-        let mut parts = DecodedSnapshot { is_sound: true, ..DecodedSnapshot::default() };
+        let mut parts = DecodedSnapshot { is_valid: true, ..DecodedSnapshot::default() };
         let head: CausalSnapshotHead = snapshot::read(input, |item| match item {
             CausalSnapshotItem::Write(write) => parts.log.push(write),
             CausalSnapshotItem::Version(key, version) => parts.add(key, version),
-            CausalSnapshotItem::Session(row) => parts.is_sound &= parts.sessions.load(row),
+            CausalSnapshotItem::Session(row) => parts.is_valid &= parts.sessions.load(row),
         })?;
         parts.assemble(head).ok_or(SnapshotError::Damaged("its parts are inconsistent"))
     }
 }
 
-/// The items read after the head.
+/// Collects the items of a snapshot file while they are read.
 #[derive(Default)]
 struct DecodedSnapshot {
     log: Vec<Arc<Write>>,
     store: Store,
-    /// The last key, and its versions so far.
+    /// The key that is being read, and its versions so far.
     open: Option<(Key, Vec<Version>)>,
     sessions: Sessions,
-    /// Whether all items were in a valid order.
-    is_sound: bool,
+    /// Whether all rows of the sessions came in a valid order.
+    is_valid: bool,
 }
 
 impl DecodedSnapshot {
@@ -131,12 +131,13 @@ impl DecodedSnapshot {
         }
     }
 
-    /// The snapshot, if the items fit the head.
+    /// Builds the snapshot. Returns `None` if the items are invalid, or do not match the counts and
+    /// the hash in `head`.
     fn assemble(mut self, head: CausalSnapshotHead) -> Option<Snapshot> {
         self.close();
-        let Self { log, store, open: _, sessions, is_sound } = self;
+        let Self { log, store, open: _, sessions, is_valid } = self;
         let counts = (log.len() as u64, store.keys(), store.hash());
-        if !is_sound || counts != (head.writes, head.keys, head.hash) {
+        if !is_valid || counts != (head.writes, head.keys, head.hash) {
             return None;
         }
         let CausalSnapshotHead { position, clock, lamport, time, ready, .. } = head;

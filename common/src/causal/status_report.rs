@@ -1,7 +1,7 @@
 //! The status that causal mode reports to operators.
 
 use crate::causal::Causal;
-use crate::causal::peer::CausalPeer;
+use crate::causal::replication::peer::CausalPeer;
 use crate::causal::store::Store;
 use crate::clock::VectorClock;
 use crate::cluster::detector::Detector;
@@ -11,7 +11,8 @@ use crate::ops::status::{CausalStatus, Suspicion};
 use crate::time::{Time, millis};
 
 impl Causal {
-    /// Fails until the node is ready: an incomplete state is never served (S8).
+    /// Fails until this node has a complete state, because an incomplete one is never served (S8 in
+    /// `spec/PROPERTIES.md`).
     pub fn check_ready(&self) -> Result<(), Failure> {
         if self.ready {
             return Ok(());
@@ -23,7 +24,7 @@ impl Causal {
     }
 
     fn unready_reason(&self) -> String {
-        match self.donor().and_then(|donor| self.members.get(&donor)) {
+        match self.transfers.donor().and_then(|donor| self.members.get(&donor)) {
             Some(donor) => format!("it is copying the causal keys from {donor}"),
             None => "no ready member is connected to copy the causal keys from".to_owned(),
         }
@@ -34,9 +35,9 @@ impl Causal {
         self.ready
     }
 
-    /// The state of this node in causal mode.
+    /// Summarises this node's causal state for the `status` operation.
     pub fn status(&self) -> CausalStatus {
-        let donor = self.donor().and_then(|donor| self.members.get(&donor));
+        let donor = self.transfers.donor().and_then(|donor| self.members.get(&donor));
         CausalStatus {
             clock: self.durable.clock.to_string(),
             lamport: self.lamport,
@@ -44,53 +45,54 @@ impl Causal {
             conflicts: self.count_conflicts(),
             log_writes: self.log.len() as u64,
             log_bytes: self.log.bytes() as u64,
-            waiting: self.incoming.len() as u64,
+            waiting: self.delivery_buffer.len() as u64,
             syncing: donor.cloned(),
         }
     }
 
-    /// The failure detector's view of a member; `None` if it was never heard.
+    /// Reports the failure detector's view of `member`; `None` if the member is not monitored yet.
     pub fn suspicion_of(&self, now: Time, member: NodeId) -> Option<Suspicion> {
-        let detector = self.detectors.get(&member)?;
+        let detector = self.heartbeats.detector(member)?;
         let since = detector.since().map(|since| now.since(since));
         let hears_us = self.peers.get(&member).and_then(CausalPeer::hears_us);
         Some(Suspicion {
             level: detector.level(now),
             suspected: detector.is_suspected(),
             since_ms: since.map(millis),
-            // A one-way link is soon given up, but must still be reported as one-way.
-            hears_us: hears_us.or_else(|| self.deaf.contains(&member).then_some(false)),
+            // A connection that works in only one direction is soon closed, but must still be
+            // reported as one-way afterwards.
+            hears_us: hears_us.or_else(|| self.heartbeats.was_deaf(member).then_some(false)),
         })
     }
 
-    /// Whether a member did not hear this node when its link ended.
+    /// Whether `member` did not hear this node when their connection ended.
     pub(crate) fn was_deaf(&self, member: NodeId) -> bool {
-        self.deaf.contains(&member)
+        self.heartbeats.was_deaf(member)
     }
 
-    /// Whether a member is suspected, connected or not.
+    /// Whether the failure detector suspects `member`, which may be connected or not.
     pub fn is_suspected(&self, member: NodeId) -> bool {
-        self.detectors.get(&member).is_some_and(Detector::is_suspected)
+        self.heartbeats.detector(member).is_some_and(Detector::is_suspected)
     }
 
-    /// A connected member that has seen the same writes but has a different state: one of the two
-    /// has lost something.
+    /// Returns a connected member whose heartbeats keep reporting this node's vector clock but
+    /// different keys, if there is one. One of the two nodes has then lost data.
     pub fn differing_peer(&self) -> Option<&NodeName> {
-        let differing = self.peers.iter().find(|(_, peer)| peer.differs > 2);
+        let differing = self.peers.iter().find(|(_, peer)| peer.differing_beats > 2);
         differing.and_then(|(id, _)| self.members.get(id))
     }
 
-    /// The keys.
+    /// Returns this node's keys and their versions.
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// The writes that this node has seen.
+    /// Returns this node's vector clock: the writes that it has applied, synced or not.
     pub fn clock(&self) -> &VectorClock {
         &self.clock
     }
 
-    /// The Lamport clock, which serves as the revision.
+    /// Returns this node's Lamport clock, which serves as the revision in causal mode.
     pub fn revision(&self) -> u64 {
         self.lamport
     }

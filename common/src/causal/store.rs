@@ -1,8 +1,8 @@
 //! The keys of causal mode, each with its current versions.
 //!
-//! It is an optimised OR-set of versions (Bieniusa et al. 2012). There are no tombstones: if a
-//! version is missing but the node has seen its dot, it was replaced or deleted. So a node learns
-//! of deletions however long it was away, and there is no garbage to collect.
+//! The store is an optimised OR-set of versions (Bieniusa et al. 2012). There are no tombstones: if
+//! a version is missing but the node's clock covers its dot, the version was replaced or deleted.
+//! So a node learns of deletions however long it was away, and there is no garbage to collect.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -24,8 +24,8 @@ const VERSION_BYTES: u64 = 64;
 /// The versions of a key, in the order of their dots. A clone shares them.
 pub type Versions = Arc<[Version]>;
 
-/// Keys in the order of their bytes. A clone takes no time, and shares all unchanged data: that is
-/// a snapshot.
+/// A sorted map from keys to their current versions. A clone is cheap and shares all unchanged
+/// data, so it serves as a snapshot.
 ///
 /// Invariants: each key has at least one version, and no dot twice; `differing`, `bytes`,
 /// `versions` and `tree` are computed from `keys`.
@@ -39,7 +39,7 @@ pub struct Store {
     tree: HashTree,
 }
 
-/// The versions of a key.
+/// The versions of one key, with their cached hash.
 ///
 /// Invariant: `hash` is computed from key and versions.
 #[derive(Debug, Clone, PartialEq)]
@@ -48,7 +48,7 @@ struct KeyVersions {
     hash: u64,
 }
 
-/// A change of a key's versions.
+/// A key's versions before and after a change.
 #[derive(Debug, Clone)]
 pub struct Changed {
     /// `None` if the key did not exist.
@@ -79,12 +79,13 @@ impl Store {
         self.set(&key, |_| versions)
     }
 
-    /// Applies a change. The versions that it adds must not be here yet.
+    /// Applies a patch. The store must not already have the versions that the patch adds.
     pub fn change(&mut self, patch: &Patch) {
         for of_key in patch.gone.chunk_by(|(key, _), (next, _)| key == next) {
             let key = &of_key[0].0;
-            let stays =
-                |version: &&Version| of_key.binary_search_by_key(&version.dot, |it| it.1).is_err();
+            let stays = |version: &&Version| {
+                of_key.binary_search_by_key(&version.dot, |(_, dot)| *dot).is_err()
+            };
             self.set(key, |all| all.iter().filter(stays).cloned().collect());
         }
         for of_key in patch.added.chunk_by(|(key, _), (next, _)| key == next) {
@@ -94,7 +95,8 @@ impl Store {
         }
     }
 
-    /// Gives a key the versions that `next` makes of its old ones.
+    /// Replaces a key's versions by those that `next` computes from the old ones, and updates the
+    /// sizes, the hash tree and `differing`.
     fn set(&mut self, key: &Key, next: impl FnOnce(&[Version]) -> Vec<Version>) -> Changed {
         let key_hash = hash_of_key(key);
         let mut after = None;
@@ -125,7 +127,7 @@ impl Store {
         Changed { before: versions(before), after: versions(after) }
     }
 
-    /// The keys with `prefix` that are not below `start`.
+    /// Iterates over the keys with `prefix` and their versions, from `start` on.
     pub fn from<'a>(
         &'a self,
         prefix: &'a str,
@@ -134,7 +136,7 @@ impl Store {
         self.keys.range(prefix, start).map(|(key, entry)| (key, &*entry.versions))
     }
 
-    /// The keys with `prefix` after `after`.
+    /// Iterates over the keys with `prefix` and their versions, beginning after the key `after`.
     pub fn range<'a>(
         &'a self,
         prefix: &'a str,
@@ -143,7 +145,7 @@ impl Store {
         self.from(prefix, after.map(Key::as_str)).skip_while(move |(key, _)| Some(*key) == after)
     }
 
-    /// The versions of all keys after the position `after`.
+    /// Iterates over the single versions of all keys, beginning after the position `after`.
     pub fn behind<'a>(
         &'a self,
         after: Option<&'a Cursor>,
@@ -161,7 +163,7 @@ impl Store {
         self.differing.range::<_, str>((start, Bound::Unbounded)).next()
     }
 
-    /// All keys.
+    /// Iterates over all keys and their versions, in the order of the keys.
     pub fn iter(&self) -> impl Iterator<Item = (&Key, &[Version])> {
         self.from("", None)
     }
@@ -186,14 +188,42 @@ impl Store {
         self.bytes + self.versions * VERSION_BYTES
     }
 
-    /// The hash tree over its keys.
+    /// Returns the hash tree over the keys, with which two nodes find where they differ.
     pub fn tree(&self) -> &HashTree {
         &self.tree
     }
 
-    /// Equal for stores with the same content; for others, equal only with a probability of 2^-64.
+    /// Returns a hash of all keys and versions. Different stores have the same hash only with a
+    /// probability of 2^-64.
     pub fn hash(&self) -> u64 {
         self.tree.root()
+    }
+
+    /// Checks that no key is without versions, and that the sizes, the hash tree and the set of
+    /// keys with differing values match the keys.
+    pub(super) fn check_summaries(&self) -> Result<(), String> {
+        let mut expected = Self::default();
+        for (key, entry) in self.keys.range("", None) {
+            if entry.versions.is_empty() {
+                return Err(format!("{key} is stored without a version"));
+            }
+            expected.bytes += weight(key, &entry.versions);
+            expected.versions += entry.versions.len() as u64;
+            expected.tree.add(Bucket::at_hash(hash_of_key(key)), entry.hash);
+            if entry.differs() {
+                expected.differing.insert(key.clone());
+            }
+        }
+        let totals = |store: &Self| (store.bytes, store.versions, store.hash());
+        let recorded = totals(self);
+        let actual = totals(&expected);
+        if recorded != actual {
+            return Err(format!("bytes, versions and hash are {actual:?}, not {recorded:?}"));
+        }
+        if self.differing != expected.differing {
+            return Err("the set of keys with differing values is wrong".to_owned());
+        }
+        Ok(())
     }
 }
 
@@ -214,7 +244,7 @@ impl KeyVersions {
     }
 }
 
-/// The hash that places a key in the tree.
+/// The hash that selects a key's bucket in the hash tree.
 fn hash_of_key(key: &Key) -> u64 {
     xxh3_64(key.as_str().as_bytes())
 }
@@ -280,7 +310,8 @@ mod tests {
 
         fn joined(&self, other: &Self) -> Self {
             let mut joined = self.clone();
-            let theirs = other.store.behind(None).map(|(key, it)| (key.clone(), it.clone()));
+            let theirs =
+                other.store.behind(None).map(|(key, version)| (key.clone(), version.clone()));
             let theirs = (theirs.collect(), &other.clock);
             joined.store.change(&Patch::join((self.store.behind(None), &self.clock), theirs));
             joined.clock.merge(&other.clock);
@@ -347,7 +378,26 @@ mod tests {
                 anew.load(key.clone(), versions.to_vec());
             }
             prop_assert_eq!((anew.bytes(), anew.hash()), (a.store.bytes(), a.store.hash()));
+            prop_assert_eq!(a.store.check_summaries(), Ok(()));
             prop_assert_eq!(anew.differing, a.store.differing);
+        }
+    }
+
+    #[test]
+    fn a_tombstone_or_a_wrong_summary_is_caught() {
+        let corruptions: [fn(&mut Store); 5] = [
+            |store| store.bytes += 1,
+            |store| store.versions += 1,
+            |store| store.tree.add(Bucket::of(&key()), 1),
+            |store| drop(store.differing.insert(key())),
+            |store| drop(store.keys.set(&key(), |_| Some(KeyVersions::new(0, Vec::new())))),
+        ];
+        for (number, corrupt) in corruptions.into_iter().enumerate() {
+            let mut replica = MinimalReplica::default();
+            replica.write(1, Some("v"));
+            assert_eq!(replica.store.check_summaries(), Ok(()));
+            corrupt(&mut replica.store);
+            assert!(replica.store.check_summaries().is_err(), "corruption {number}");
         }
     }
 

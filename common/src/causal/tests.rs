@@ -5,6 +5,7 @@
 
 mod bounds;
 mod clients;
+mod invariants;
 mod links;
 mod order;
 mod requests;
@@ -20,7 +21,7 @@ use crate::cluster::hello::{Hello, PROTOCOL, Purpose};
 use crate::identity::{ClusterId, Incarnation};
 use crate::key::Key;
 use crate::modes::{Mode, Resolver, Rule};
-use crate::observe::{CausalDetail, Event};
+use crate::observe::{CausalDetail, CausalEvent, Event};
 use crate::ops::acks::Acks;
 use crate::ops::failure::Failure;
 use crate::ops::keys::{Conflicts, Delete, Element, Get, Incr, Put, Read, Resolve, Selection};
@@ -221,8 +222,8 @@ impl CausalTestCluster {
 
     /// Removes the messages from one node to another.
     fn take(&mut self, from: u64, to: u64) -> Vec<Message> {
-        let is_it = |(f, t, _): &mut (u64, u64, Message)| (*f, *t) == (from, to);
-        self.pool.extract_if(.., is_it).map(|(_, _, message)| message).collect()
+        let is_match = |(f, t, _): &mut (u64, u64, Message)| (*f, *t) == (from, to);
+        self.pool.extract_if(.., is_match).map(|(_, _, message)| message).collect()
     }
 
     /// Loses the messages from one node to another.
@@ -259,7 +260,8 @@ impl CausalTestCluster {
     fn pass(&mut self, time: Duration) {
         let end = self.now + time;
         loop {
-            let due = self.nodes.iter().filter_map(|(node, it)| Some((it.deadline()?, *node)));
+            let due =
+                self.nodes.iter().filter_map(|(node, causal)| Some((causal.deadline()?, *node)));
             let Some((at, node)) = due.min().filter(|(at, _)| *at <= end) else { break };
             self.now = self.now.max(at);
             self.step(node, Input::Tick);
@@ -275,18 +277,26 @@ impl CausalTestCluster {
         }
     }
 
-    /// Checks that all nodes have seen the same writes, and have the same state.
+    fn assert_invariants(&self) {
+        for (id, node) in &self.nodes {
+            assert_eq!(node.check_invariants(), Ok(()), "node {id}");
+        }
+    }
+
+    /// Checks that all nodes have seen the same writes, and have the same consistent state.
     fn assert_equal(&self) {
-        let states = self.nodes.values().map(|it| (it.clock().to_string(), it.store().hash()));
+        self.assert_invariants();
+        let states =
+            self.nodes.values().map(|node| (node.clock().to_string(), node.store().hash()));
         let states: BTreeSet<_> = states.collect();
         assert_eq!(states.len(), 1, "{states:?}");
     }
 
-    fn count(&self, node: u64, is_it: impl Fn(&CausalEvent) -> bool) -> usize {
-        let is_it = |(at, event): &&(u64, Event)| {
-            *at == node && matches!(event, Event::Causal(event) if is_it(event))
+    fn count(&self, node: u64, is_match: impl Fn(&CausalEvent) -> bool) -> usize {
+        let is_match = |(at, event): &&(u64, Event)| {
+            *at == node && matches!(event, Event::Causal(event) if is_match(event))
         };
-        self.events.iter().filter(is_it).count()
+        self.events.iter().filter(is_match).count()
     }
 }
 

@@ -1,5 +1,5 @@
-//! Additional details for traces: `spec/TraceCausal.tla` compares them with its own state at the
-//! end of each commit.
+//! Reports additional events if the node is traced. `spec/TraceCausal.tla` compares them with the
+//! specification's state at the end of each commit.
 
 use std::collections::BTreeSet;
 
@@ -14,28 +14,29 @@ use crate::key::Key;
 use crate::observe::{Basis, CausalDetail, CausalEvent, KeyDots, Made, Redone};
 use crate::protocol::held_effects::AwaitedSyncGroup;
 
-/// The changes to report at the end of a commit.
+/// The changes that a traced node has not reported yet.
 #[derive(Debug, Default)]
 pub(super) struct TracedChanges {
-    /// Whether there is anything to report.
+    /// Whether the node's state must be reported at the end of this flush.
     is_due: bool,
-    /// Whether the members have changed.
+    /// Whether the members have changed since they were last reported.
     has_members: bool,
     /// The keys that may have changed.
     changed: BTreeSet<Key>,
-    /// Whether any key may have changed.
+    /// Whether all keys must be reported, as after a state transfer.
     is_all_changed: bool,
-    /// The steps of the last record that was found on the disk.
+    /// The steps of the last WAL record that was replayed at the start.
     last: Vec<Redone>,
 }
 
 impl TracedChanges {
-    /// A record was read.
+    /// Forgets the steps of the previous record, because recovery replays the next one.
     pub(super) fn begin_record(&mut self) {
         self.last.clear();
     }
 
-    /// A step of it was repeated; `staged` is the staged state after that.
+    /// Records a step that recovery has replayed. `staged` holds the keys of the state transfer in
+    /// progress after that step, if any.
     pub(super) fn note_redone(&mut self, step: &Step, staged: Option<&Store>) {
         self.last.push(redone(step, staged));
     }
@@ -54,7 +55,7 @@ impl TracedChanges {
 }
 
 impl Causal {
-    /// Records an event if the node is traced.
+    /// Reports the event that `detail` builds, if the node is traced.
     pub(super) fn trace(
         &mut self,
         effects: &mut Effects,
@@ -62,18 +63,18 @@ impl Causal {
     ) {
         if self.traced.is_some() {
             effects.observe(detail(self));
-            self.note_traced();
+            self.request_state_trace();
         }
     }
 
-    /// Makes sure that the end of this commit is reported.
-    pub(super) fn note_traced(&mut self) {
+    /// Makes a traced node report its state at the end of this flush.
+    pub(super) fn request_state_trace(&mut self) {
         if let Some(traced) = &mut self.traced {
             traced.is_due = true;
         }
     }
 
-    /// A write of this node is about to be applied.
+    /// Reports that this node has created `write`, with additional details if the node is traced.
     pub(super) fn observe_write(
         &mut self,
         write: &Write,
@@ -97,7 +98,7 @@ impl Causal {
         effects.observe(CausalEvent::Originate { dot, key, replaces, made });
     }
 
-    /// Reports what was found on the disk.
+    /// Reports the state that was recovered from the disk, if the node is traced.
     pub(super) fn trace_start(&mut self, effects: &mut Effects) {
         let Some(traced) = &mut self.traced else { return };
         let last = std::mem::take(&mut traced.last);
@@ -121,7 +122,8 @@ impl Causal {
         }
     }
 
-    /// Reports what was dropped from the log since `before`.
+    /// Reports if writes were dropped from the log since [`Self::log_bases_if_traced`] returned
+    /// `before`.
     pub(super) fn trace_log(
         &mut self,
         before: Option<Vec<Dot>>,
@@ -135,7 +137,8 @@ impl Causal {
         }
     }
 
-    /// Reports the durable clock, with which an answer leaves at once.
+    /// Reports the synced vector clock on which a reply is based that does not wait for the next
+    /// sync.
     pub(super) fn trace_durable(
         &mut self,
         detail: fn(VectorClock) -> CausalDetail,
@@ -144,12 +147,14 @@ impl Causal {
         self.trace(effects, |causal| detail(causal.durable.clock.clone()));
     }
 
-    /// The end of the dropped part of the log, for a later comparison.
-    pub(super) fn traced_bases(&self) -> Option<Vec<Dot>> {
+    /// Returns each writer's last write that was dropped from the log, for a later
+    /// [`Self::trace_log`]. `None` unless the node is traced.
+    pub(super) fn log_bases_if_traced(&self) -> Option<Vec<Dot>> {
         self.traced.as_ref().map(|_| self.log.bases())
     }
 
-    /// Reports the state at the end of a commit.
+    /// Reports the node's state at the end of a flush, if the node is traced and something
+    /// happened.
     pub(super) fn trace_state(&mut self, effects: &mut Effects) {
         let Some(traced) = self.traced.as_deref_mut().filter(|traced| traced.is_due) else {
             return;
@@ -170,7 +175,7 @@ impl Causal {
             lamport: self.lamport,
             ready: self.ready,
             behind: self.log.bases(),
-            waiting: self.incoming.dots().collect(),
+            waiting: self.delivery_buffer.dots().collect(),
             keys: self.store.keys(),
             held,
         });
@@ -181,7 +186,7 @@ fn held(store: &Store) -> KeyDots {
     store.iter().map(|(key, versions)| (key.clone(), dots(versions))).collect()
 }
 
-/// The dots of changed keys.
+/// Lists each key in `changed` with the dots of its versions in `store`.
 pub(super) fn held_of(store: &Store, changed: &[Key]) -> KeyDots {
     changed.iter().map(|key| (key.clone(), dots(store.get(key)))).collect()
 }
@@ -217,7 +222,8 @@ fn redone_write(write: &Write) -> Redone {
     }
 }
 
-/// The tag as a text: not all JSON readers support numbers of 128 bits.
+/// Formats the id of the write's request as text, because not all JSON readers support numbers of
+/// 128 bits.
 fn tag_of(write: &Write) -> Option<String> {
     let tag = write.request.as_ref().map(|request| request.tag);
     tag.map(|tag| format!("{:032x}:{}", tag.client, tag.seq))

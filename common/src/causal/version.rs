@@ -14,23 +14,25 @@ use crate::kv::bytes_shared;
 use crate::sizes::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::value::Value;
 
-/// The longest version with its key, in bytes.
+/// The most bytes that a version takes together with its key.
 pub const VERSION_BYTES_MAX: usize = size_of::<Version>() + KEY_BYTES_MAX + VALUE_BYTES_MAX;
 
-/// A value of a key that no write has replaced.
+/// One current value of a key, which no write has replaced. Concurrent writes leave a key with
+/// several versions.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
-    /// The write that made it.
+    /// The id of the write that created this version.
     pub dot: Dot,
-    /// The Lamport clock of that write.
+    /// The Lamport clock of the write that created this version.
     pub lamport: u64,
-    /// The time of that write.
+    /// The hybrid-clock timestamp of the write that created this version.
     pub time: Timestamp,
     /// The Lamport clock of the write that created the key.
     pub created: u64,
-    /// The number of writes since then.
+    /// The number of writes to the key since its creation, as far as the writer knew.
     pub writes: u64,
-    /// In as little memory as possible: there may be millions.
+    /// The value's bytes. They take less memory than a [`Value`], which matters for millions of
+    /// keys.
     #[serde(with = "bytes_shared")]
     pub value: Arc<[u8]>,
 }
@@ -49,12 +51,13 @@ impl Version {
         })
     }
 
-    /// The most bytes that it takes in a message or a record, with its key.
+    /// The most bytes that the version and its key take in a message or a WAL record.
     pub fn weight(&self, key: &Key) -> usize {
         key.as_str().len() + self.value.len() + size_of::<Self>()
     }
 
-    /// Whether its values are within bounds, as they are from every correct node.
+    /// Whether the version's numbers and size are within their limits. Only a faulty node sends a
+    /// version that is not.
     pub fn is_plausible(&self) -> bool {
         let numbers = [self.lamport, self.created, self.writes];
         (1..COUNTER_MAX).contains(&self.dot.counter)
@@ -63,13 +66,14 @@ impl Version {
             && self.value.len() <= VALUE_BYTES_MAX
     }
 
-    /// The value, which shares the bytes.
+    /// Returns the version's value, without copying its bytes.
     pub fn value(&self) -> Value {
         let bytes = Bytes::from_owner(Arc::clone(&self.value));
         Value::try_from(bytes).expect("what is stored was a value")
     }
 
-    /// Orders versions, with the same result on all nodes: by hybrid clock, then by dot.
+    /// Returns the sort key by which all nodes order concurrent versions alike: the timestamp, then
+    /// the dot.
     pub fn rank(&self) -> (Timestamp, Dot) {
         (self.time, self.dot)
     }

@@ -11,18 +11,18 @@ use crate::kv::outcome::Outcome;
 use crate::sizes::{DOT_BYTES, FRAME_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::value::Value;
 
-/// The largest Lamport clock that is accepted from a peer. The range above it allows more writes
-/// than a node will ever make.
+/// The highest value to which a peer can raise this node's Lamport clock. The range above it is
+/// left for local writes, and allows more than a node will ever make.
 pub const LAMPORT_PEER_MAX: u64 = 1 << 52;
 
-/// The largest valid Lamport clock: JSON readers know it exactly.
+/// The largest valid Lamport clock: the largest integer that all JSON readers represent exactly.
 pub const LAMPORT_MAX: u64 = (1 << 53) - 1;
 
-/// The most versions that a write replaces. A client can add at most a thousand to a key, but many
-/// nodes may do so at the same time.
+/// The most versions that one write replaces. Clients can add about a thousand versions to a key on
+/// one node, but many nodes may accept that many concurrently.
 pub const REPLACES_MAX: usize = 16_384;
 
-/// The longest write, in bytes.
+/// The most bytes that a write takes in a message or a WAL record.
 pub const WRITE_BYTES_MAX: usize = size_of::<Write>()
     + Actor::BYTES_MAX
     + KEY_BYTES_MAX
@@ -35,41 +35,45 @@ const _: () = assert!(WRITE_BYTES_MAX + DOT_BYTES < FRAME_BYTES_MAX);
 /// causality.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Write {
-    /// Names the write: its writer, and its number.
+    /// The write's id: its writer, and the writer's counter.
     pub dot: Dot,
-    /// Writes of other nodes that the writer has seen since its previous write.
+    /// The write's dependencies: the last write of each other node that the writer has applied
+    /// since its own previous write.
     pub past: Vec<Dot>,
-    /// Above that of every write that the writer had seen (Lamport 1978).
+    /// The write's Lamport clock, which is above that of every write that the writer had seen
+    /// (Lamport 1978).
     pub lamport: u64,
-    /// By the writer's hybrid clock.
+    /// The timestamp from the writer's hybrid clock.
     pub time: Timestamp,
     pub key: Key,
-    /// The versions of the key that it replaces.
+    /// The dots of the key's versions that this write removes.
     pub replaces: Vec<Dot>,
-    /// The version that it adds; `None` for a deletion.
+    /// The value of the version that this write adds; `None` for a deletion.
     pub value: Option<Value>,
     /// The Lamport clock of the write that created the key.
     pub created: u64,
-    /// The number of writes since then, as far as the writer knew.
+    /// The number of writes to the key since its creation, as far as the writer knew.
     pub writes: u64,
-    /// The client's request, if it has a tag; only on its last write.
+    /// The client's request, if that has an id. A request with several writes is stored only in the
+    /// last.
     pub request: Option<Tagged>,
     pub actor: Option<Actor>,
 }
 
-/// A client's request with a tag, and its outcome. Any node that has the write can answer a retry,
-/// without doing it again.
+/// The id and the outcome of a client's request. They travel with the write, so any node that has
+/// the write can answer a retry without executing it again.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tagged {
-    /// The client's tag.
+    /// The id that the client gave the request.
     pub tag: Tag,
-    /// The hash of the request.
+    /// The hash of the request, to detect that an id is reused for a different request.
     pub hash: u64,
     pub outcome: Outcome,
 }
 
 impl Write {
-    /// Whether its values are within bounds, as they are from every correct node.
+    /// Whether the write's values are within their limits and consistent. Only a faulty node sends
+    /// a write that fails this check.
     pub fn is_plausible(&self) -> bool {
         let dots = self.past.iter().chain(&self.replaces).chain([&self.dot]);
         self.dot.counter > 0
@@ -84,7 +88,7 @@ impl Write {
             && self.request.as_ref().is_none_or(|request| self.is_outcome(&request.outcome))
     }
 
-    /// Whether a request can have this outcome by this write.
+    /// Whether `outcome` names this write's dot and revision.
     fn is_outcome(&self, outcome: &Outcome) -> bool {
         let Outcome::Originated { dot, revision, .. } = outcome else { return false };
         *dot == self.dot && *revision == self.lamport
@@ -98,7 +102,8 @@ impl Write {
         Self::weight_of(&self.key, value + actor, self.past.len() + self.replaces.len())
     }
 
-    /// The size of a write with value and actor of so many bytes, and so many dots.
+    /// Computes [`Self::weight`] for a write of `key` that names `dots` dots, and whose value and
+    /// actor take `value_bytes` together.
     pub(super) fn weight_of(key: &Key, value_bytes: usize, dots: usize) -> usize {
         size_of::<Self>() + key.as_str().len() + value_bytes + dots * DOT_BYTES
     }

@@ -1,5 +1,6 @@
 //! Selects the checkers for a run.
 
+use common::causal::Causal;
 use common::identity::NodeId;
 use common::node::{Node, Record};
 use common::protocol::Outbox;
@@ -73,7 +74,11 @@ impl ModeCheckers {
             Self::Raft(checks) => checks.on_round(node, inputs, records, outbox, state),
             Self::Causal(checks) => {
                 checks.0.on_round(node, inputs, records, outbox, state)?;
-                checks.1.on_round(node, inputs, records, outbox, state)
+                checks.1.on_round(node, inputs, records, outbox, state)?;
+                // The pass over keys and log runs only after a start or a new record.
+                let is_start = matches!(inputs.first(), Some(common::node::Input::Start));
+                let changed = state.causal().filter(|_| is_start || !records.is_empty());
+                changed.map_or(Ok(()), Causal::check_invariants)
             }
         }
     }

@@ -85,7 +85,10 @@ fn an_answer_has_a_bound_whatever_stands_side_by_side() {
         let Some(Ok(Reply::Get(get))) = cluster.reply(id) else { panic!("it is no get") };
         let line = serde_json::to_string(get).expect("it serializes");
         assert!(line.len() < ANSWER_BYTES_MAX, "{} bytes", line.len());
-        let whole = get.siblings.iter().filter(|it| it.value.is_some() || it.value_b64.is_some());
+        let whole = get
+            .siblings
+            .iter()
+            .filter(|sibling| sibling.value.is_some() || sibling.value_b64.is_some());
         (get.siblings.len(), whole.count())
     };
     assert_eq!(reply(&mut cluster), (2, 2));
@@ -140,7 +143,9 @@ proptest! {
                 SizeLimitTestStep::Connect => cluster.connect(1, 2),
                 SizeLimitTestStep::Restart => cluster.restart(node),
             }
+            cluster.assert_invariants();
             cluster.live(1);
+            cluster.assert_invariants();
         }
         cluster.connect(1, 2);
         cluster.live(100);

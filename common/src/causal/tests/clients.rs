@@ -2,7 +2,7 @@
 
 use super::requests::*;
 use super::*;
-use crate::causal::request_checks::AWAITED_MAX;
+use crate::causal::clients::write_checks::AWAITED_MAX;
 use crate::ops::failure::ErrorCode;
 
 /// L8: "put without context creates false siblings": 1,000 puts in a row through random nodes, by a
@@ -153,7 +153,9 @@ fn a_write_that_needs_no_other_node_is_served_however_many_wait() {
     cluster.isolate(2);
     let [.., last] =
         [(); AWAITED_MAX + 1].map(|()| cluster.request(1, put("k", "v", Acks::All, None)));
-    assert!(matches!(cluster.reply(last), Some(Err(it)) if it.code == ErrorCode::Overloaded));
+    assert!(
+        matches!(cluster.reply(last), Some(Err(failure)) if failure.code == ErrorCode::Overloaded)
+    );
     let served = cluster.put(1, "k", "v");
     assert!(matches!(cluster.reply(served), Some(Ok(_))));
 }

@@ -77,7 +77,7 @@ fn a_write_that_is_under_way_is_neither_sent_again_nor_relayed() {
         cluster.pass(HEARTBEAT);
     }
     assert_eq!((cluster.values(2, "k"), cluster.values(3, "k")), (vec![value], vec![]));
-    let writes = under_way.iter().filter(|it| matches!(it, Message::Writes { .. }));
+    let writes = under_way.iter().filter(|message| matches!(message, Message::Writes { .. }));
     assert_eq!(writes.count(), 1);
 }
 
@@ -198,8 +198,8 @@ fn an_acknowledgement_at_the_deadline_is_in_time() {
     cluster.now = cluster.now + Duration::from_millis(10);
     let node = cluster.nodes.get_mut(&1).expect("it is there");
     let mut effects = Effects::default();
-    let is_it = |(from, _, _): &mut (u64, u64, Message)| *from == 2;
-    for (_, _, message) in cluster.pool.extract_if(.., is_it) {
+    let is_match = |(from, _, _): &mut (u64, u64, Message)| *from == 2;
+    for (_, _, message) in cluster.pool.extract_if(.., is_match) {
         node.step(cluster.now, Input::Message { from: NodeId(2), message }, &mut effects);
     }
     node.step(cluster.now, Input::Tick, &mut effects);

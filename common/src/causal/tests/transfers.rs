@@ -289,7 +289,7 @@ fn no_late_question_pins_another_state_for_a_transfer_that_is_under_way() {
     for message in next {
         cluster.receive(2, 1, message);
     }
-    while let Some(position) = cluster.pool.iter().position(|(_, _, it)| is_of_transfer(it)) {
+    while let Some(position) = cluster.pool.iter().position(|(_, _, sent)| is_of_transfer(sent)) {
         let (from, to, message) = cluster.pool.remove(position);
         cluster.receive(from, to, message);
     }

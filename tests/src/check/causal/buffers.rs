@@ -5,7 +5,7 @@
 
 use common::causal::Causal;
 
-/// See `causal/delivery.rs`.
+/// See `causal/replication/delivery.rs`.
 const WAITING_MAX: u64 = 8_192;
 
 pub(super) fn judge(state: &Causal, log_bytes_max: u64) -> Result<(), String> {

@@ -14,64 +14,65 @@ use crate::ops::watching::EventKind;
 use crate::protocol::Change;
 use crate::time::Time;
 
-/// The most writes that wait for others. Dropped ones are sent again, because they were not
-/// acknowledged.
+/// The most writes that are buffered until their dependencies arrive. A write that is dropped from
+/// the buffer was not acknowledged, so its sender resends it.
 const WAITING_MAX: usize = 8_192;
 
-/// The most bytes of writes that wait for their dependencies.
+/// The limit for the total size of the buffered writes that wait for their dependencies.
 const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Writes that have arrived before those they depend on.
+/// Received writes that can't be applied yet: they lack a dependency, or space in the WAL record.
 #[derive(Debug, Default)]
-pub(super) struct DeliveryBuffer {
+pub(in crate::causal) struct DeliveryBuffer {
     waiting: BTreeMap<Dot, Arc<Write>>,
-    /// In the order of arrival. Some may no longer be waiting.
-    order: VecDeque<Dot>,
+    /// The dots in the order of arrival, to drop the oldest write first. Some may have left
+    /// `waiting` already.
+    arrival_order: VecDeque<Dot>,
     bytes: usize,
 }
 
 impl DeliveryBuffer {
-    /// The waiting writes, in order.
-    pub(super) fn dots(&self) -> impl Iterator<Item = Dot> + '_ {
+    /// The dots of the buffered writes, in ascending order.
+    pub(in crate::causal) fn dots(&self) -> impl Iterator<Item = Dot> + '_ {
         self.waiting.keys().copied()
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::causal) fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Keeps a write until it can be applied. If the buffer is full, the oldest one is dropped: it
-    /// may depend on a write that no node has any more.
+    /// Buffers a write, and returns `false` if it was buffered already. A full buffer drops its
+    /// oldest write, which may depend on a write that no node has any more.
     fn hold(&mut self, write: Arc<Write>) -> bool {
         if self.waiting.contains_key(&write.dot) {
             return false;
         }
-        let is_full = |incoming: &Self| {
-            incoming.waiting.len() >= WAITING_MAX
-                || incoming.bytes + write.weight() > WAITING_BYTES_MAX
+        let is_full = |buffer: &Self| {
+            buffer.waiting.len() >= WAITING_MAX || buffer.bytes + write.weight() > WAITING_BYTES_MAX
         };
         while is_full(self)
-            && let Some(oldest) = self.order.pop_front()
+            && let Some(oldest) = self.arrival_order.pop_front()
         {
             self.remove(oldest);
         }
-        if self.order.len() > 2 * WAITING_MAX {
-            self.order.retain(|dot| self.waiting.contains_key(dot));
+        if self.arrival_order.len() > 2 * WAITING_MAX {
+            self.arrival_order.retain(|dot| self.waiting.contains_key(dot));
         }
         self.bytes += write.weight();
-        self.order.push_back(write.dot);
+        self.arrival_order.push_back(write.dot);
         self.waiting.insert(write.dot, write);
         true
     }
 
-    /// Returns a waiting write that can be applied after `clock`.
+    /// Removes and returns a buffered write that a node with `clock` can apply next, if there is
+    /// one.
     fn take_ready(&mut self, clock: &VectorClock) -> Option<Arc<Write>> {
         // Of each writer, only the next write can be applied.
         let mut from = Dot { node: NodeId(0), counter: 0 };
         loop {
             let node = self.waiting.range(from..).next()?.0.node;
             let next = Dot { node, counter: clock.get(node) + 1 };
-            if self.waiting.get(&next).is_some_and(|write| is_due(clock, write)) {
+            if self.waiting.get(&next).is_some_and(|write| is_deliverable(clock, write)) {
                 return self.remove(next);
             }
             from = Dot { node: NodeId(node.0.checked_add(1)?), counter: 0 };
@@ -84,8 +85,8 @@ impl DeliveryBuffer {
         Some(write)
     }
 
-    /// Drops the writes that were already applied in another way.
-    pub(super) fn forget(&mut self, clock: &VectorClock) {
+    /// Drops the buffered writes that `clock` covers, as after a state transfer.
+    pub(in crate::causal) fn remove_applied(&mut self, clock: &VectorClock) {
         let known: Vec<Dot> = self.dots().filter(|dot| clock.contains(*dot)).collect();
         for dot in known {
             self.remove(dot);
@@ -93,15 +94,16 @@ impl DeliveryBuffer {
     }
 }
 
-/// Whether it is the next write of its writer, and all writes it depends on were applied.
-fn is_due(clock: &VectorClock, write: &Write) -> bool {
+/// Whether a node with `clock` can apply `write`: it is the next write of its writer, and all its
+/// dependencies are applied.
+fn is_deliverable(clock: &VectorClock, write: &Write) -> bool {
     clock.get(write.dot.node) + 1 == write.dot.counter
         && write.past.iter().all(|dot| clock.contains(*dot))
 }
 
 impl Causal {
-    /// Writes have arrived: applies those that can be, and keeps the others.
-    pub(super) fn on_writes(
+    /// Handles writes from a peer: applies those that can be applied now, and buffers the others.
+    pub(in crate::causal) fn on_writes(
         &mut self,
         now: Time,
         from: NodeId,
@@ -114,75 +116,79 @@ impl Causal {
         peer.unacknowledged_bytes += writes.iter().map(|write| write.weight() as u64).sum::<u64>();
         peer.is_ack_urgent |= is_urgent;
         if self.free_space.is_full() {
-            return; // Unacknowledged, they will be sent again.
+            return; // The writes stay unacknowledged, so the peer sends them again.
         }
         for write in writes {
-            let is_stranger = self.clock.get(write.dot.node) == 0;
-            if is_stranger && self.clock.len() >= NODES_MAX {
+            let is_new_writer = self.clock.get(write.dot.node) == 0;
+            if is_new_writer && self.clock.len() >= NODES_MAX {
                 continue; // No correct cluster has so many writers.
             }
             if self.clock.contains(write.dot) {
-                // The last acknowledgement may have been lost: send it again (L2).
+                // A duplicate suggests that this node's acknowledgement was lost, so send it again
+                // (L2 in `spec/PROPERTIES.md`).
                 self.peers.get_mut(&from).expect("looked up").is_ack_urgent = true;
-            } else if is_due(&self.clock, &write) && self.steps.have_space() {
+            } else if is_deliverable(&self.clock, &write) && self.steps.has_space() {
                 self.deliver(now, from, write, effects);
             } else {
                 let dot = write.dot;
-                if self.incoming.hold(write) {
+                if self.delivery_buffer.hold(write) {
                     effects.observe(CausalEvent::Hold { dot, from });
-                    self.note_traced();
+                    self.request_state_trace();
                 }
             }
         }
     }
 
     fn deliver(&mut self, now: Time, from: NodeId, write: Arc<Write>, effects: &mut Effects) {
-        if self.is_puller_full(false) {
+        if !self.transfers.admits_peer_writes() {
             return;
         }
-        // An earlier copy may still wait, if it could not be stored when it became due.
-        self.incoming.remove(write.dot);
+        // An earlier copy of this write may still be buffered, if there was no space to store it
+        // when its dependencies arrived.
+        self.delivery_buffer.remove(write.dot);
         self.apply(now, write, Arrival::From(from), effects);
         self.deliver_waiting(now, effects);
     }
 
-    /// Applies waiting writes that have become due, as far as they fit in the commit.
-    pub(super) fn deliver_waiting(&mut self, now: Time, effects: &mut Effects) {
-        while self.steps.have_space()
+    /// Applies the buffered writes whose dependencies have arrived, as many as fit in the WAL
+    /// record.
+    pub(in crate::causal) fn deliver_waiting(&mut self, now: Time, effects: &mut Effects) {
+        while self.steps.has_space()
             && !self.free_space.is_full()
-            && let Some(write) = self.incoming.take_ready(&self.clock)
+            && let Some(write) = self.delivery_buffer.take_ready(&self.clock)
         {
             if !effects.may_add(write.weight()) {
-                self.incoming.hold(write);
-                self.is_rest_due = true;
+                self.delivery_buffer.hold(write);
+                self.has_deferred_work = true;
                 break;
             }
             self.apply(now, write, Arrival::Waited, effects);
         }
     }
 
-    /// Raises the clock to that of another node (Lamport's rule), but not so far that it could run
-    /// out.
-    pub(super) fn see_lamport(&mut self, lamport: u64) {
+    /// Raises this node's Lamport clock to `lamport` (Lamport's rule), but at most to
+    /// [`LAMPORT_PEER_MAX`], so that a faulty peer can't exhaust the clock.
+    pub(in crate::causal) fn see_lamport(&mut self, lamport: u64) {
         self.lamport = self.lamport.max(lamport.min(LAMPORT_PEER_MAX));
     }
 
-    /// Applies a write that is due. Spec: Apply.
-    pub(super) fn apply(
+    /// Applies a write to the clocks and the store, and adds it to the log and the next WAL record.
+    /// It must be its writer's next write, and its dependencies must be applied. Spec: Apply.
+    pub(in crate::causal) fn apply(
         &mut self,
         now: Time,
         write: Arc<Write>,
-        way: Arrival,
+        arrival: Arrival,
         effects: &mut Effects,
     ) {
-        assert!(is_due(&self.clock, &write), "a write is applied once, behind its past");
+        assert!(is_deliverable(&self.clock, &write), "a write is applied once, behind its past");
         self.clock.advance(write.dot);
         self.see_lamport(write.lamport);
         self.hybrid.see(now, write.time);
         let changed = self.store.apply(&write);
         if self.is_watched {
             let resolver = self.resolver_of(&write.key);
-            // A put counts as a change even if the value is the same.
+            // A put that readers can see is reported to watches even if the value stays the same.
             let is_shown =
                 changed.after.as_ref().is_some_and(|after| resolver.shows(after, write.dot));
             let value = |versions: Option<_>| self.value_of(resolver, versions);
@@ -207,15 +213,20 @@ impl Causal {
         if let Some(traced) = &mut self.traced {
             traced.mark_changed(&key);
         }
-        effects.observe(CausalEvent::ApplyWrite { dot, key, deleted: write.value.is_none(), way });
-        self.note_traced();
-        self.note_meanwhile(&write);
-        let before = self.traced_bases();
+        effects.observe(CausalEvent::ApplyWrite {
+            dot,
+            key,
+            deleted: write.value.is_none(),
+            way: arrival,
+        });
+        self.request_state_trace();
+        self.transfers.keep_interim_write(&write);
+        let before = self.log_bases_if_traced();
         self.log.push(Arc::clone(&write));
         self.trace_log(before, |behind| CausalDetail::Trim { behind }, effects);
         self.steps.push(Step::Apply(write));
-        self.is_pump_due = true;
-        self.parked.see(dot);
+        self.is_send_due = true;
+        self.parked.note_applied(dot);
     }
 }
 
@@ -232,9 +243,9 @@ mod tests {
             write
         };
         let clock: VectorClock = [dot(1, 1), dot(2, 3)].into_iter().collect();
-        assert!(is_due(&clock, &write(dot(1, 2), vec![dot(2, 3)])));
-        assert!(!is_due(&clock, &write(dot(1, 1), vec![])), "a duplicate");
-        assert!(!is_due(&clock, &write(dot(1, 3), vec![])), "the one before is missing");
-        assert!(!is_due(&clock, &write(dot(1, 2), vec![dot(2, 4)])), "its past is missing");
+        assert!(is_deliverable(&clock, &write(dot(1, 2), vec![dot(2, 3)])));
+        assert!(!is_deliverable(&clock, &write(dot(1, 1), vec![])), "a duplicate");
+        assert!(!is_deliverable(&clock, &write(dot(1, 3), vec![])), "the one before is missing");
+        assert!(!is_deliverable(&clock, &write(dot(1, 2), vec![dot(2, 4)])), "its past is missing");
     }
 }

@@ -1,11 +1,11 @@
-//! Acknowledged writes that only one member has: they are lost if that member never returns.
+//! Counts the acknowledged writes that only one member has, and that are lost if it never returns.
 //!
-//! A write is *unsent* while no member but its holder is known to have it. A writer that is a member
-//! has its own writes. An unsent write is *overdue* after [`OVERDUE_AFTER`], and at once if it was
-//! made without a connection, because it may then be of any age.
+//! A write is *unsent* while no member but its holder is known to have it. A writer that is still a
+//! member is assumed to have its own writes. An unsent write is *overdue* after [`OVERDUE_AFTER`].
+//! A write that was made without a connection is overdue at once, because it may be of any age.
 //!
-//! What others have is known only in memory. After a restart, and until a peer has reported, the
-//! counts are upper bounds.
+//! What other members have is kept only in memory. So after a restart, the counts are upper bounds
+//! until the peers have reported their clocks.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,27 +15,28 @@ use crate::clock::{Dot, VectorClock};
 use crate::identity::{NodeId, NodeName};
 use crate::time::Time;
 
-/// A sound link delivers a write in much less time.
+/// A write that no other member has after this long is overdue. A healthy link is much faster.
 const OVERDUE_AFTER: Duration = Duration::from_secs(5);
 
-/// The least time between two samples of a clock, which limits their number to about twenty.
+/// The least time between two samples of a vector clock, so that about twenty are kept at most.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A member's clock as it was [`OVERDUE_AFTER`] ago.
+/// Remembers a member's vector clock as it was [`OVERDUE_AFTER`] ago.
 #[derive(Debug, Default)]
-pub(super) struct DelayedClock {
+pub(in crate::causal) struct DelayedClock {
+    /// The newest sample that was at least [`OVERDUE_AFTER`] old at the last call of `sample`.
     overdue: VectorClock,
-    /// Later samples, the oldest first.
+    /// The samples that are newer than `overdue`, each with its time, the oldest first.
     samples: VecDeque<(Time, VectorClock)>,
 }
 
 impl DelayedClock {
-    /// All writes of this clock are overdue.
+    /// Starts with all writes of `clock` counted as older than [`OVERDUE_AFTER`].
     pub(super) fn overdue(clock: &VectorClock) -> Self {
         Self { overdue: clock.clone(), samples: VecDeque::new() }
     }
 
-    pub(super) fn sample(&mut self, now: Time, clock: &VectorClock) {
+    pub(in crate::causal) fn sample(&mut self, now: Time, clock: &VectorClock) {
         let aged = self.samples.partition_point(|(at, _)| *at + OVERDUE_AFTER <= now);
         if let Some((_, old)) = self.samples.drain(..aged).next_back() {
             self.overdue = old;
@@ -56,38 +57,44 @@ impl DelayedClock {
 }
 
 impl Causal {
-    /// The number of unsent writes of this node, overdue or not.
+    /// Counts the writes that this node has and no other member is known to have, whatever their
+    /// age.
     pub(crate) fn unsent_writes(&self) -> u64 {
         self.count_unsent(self.config.node, &self.clock, |_| true)
     }
 
-    /// A connected member has reported that this node was removed.
+    /// Records that `member` has reported this node's removal from the cluster.
     pub(crate) fn on_removed_by(&mut self, member: NodeId) {
         self.removed_by = Some(member);
     }
 
-    /// The most writes that are lost if this node was removed, of those by the writers that
-    /// `counts`. The member that has reported the removal is still in the cluster, or will count
-    /// them itself. Any other may be gone as well, such as all members of a site.
+    /// An upper bound for the writes that are lost because this node was removed. Only writers for
+    /// which `counts` is true are considered.
+    ///
+    /// If a member has reported the removal, only the writes that it lacks count: it is still in
+    /// the cluster, or will report its own losses. Other members may have been removed too, such as
+    /// all of one site, so their copies are not relied on.
     pub(crate) fn writes_lost_by_removal(&self, counts: impl Fn(NodeId) -> bool) -> u64 {
-        let lacked_by = |member| {
+        let missing_at = |member| {
             let dots = self.clock.iter().filter(|dot| counts(dot.node));
             dots.map(|dot| dot.counter.saturating_sub(self.held_by(member, dot))).sum()
         };
         match self.removed_by {
-            Some(member) => lacked_by(member),
-            None => self.members_but(self.config.node).map(lacked_by).max().unwrap_or(0),
+            Some(member) => missing_at(member),
+            None => self.members_but(self.config.node).map(missing_at).max().unwrap_or(0),
         }
     }
 
-    /// The number of overdue writes of this node, or of a connected member.
+    /// Counts the writes that only `member` has, and that should have been replicated by now.
+    /// Returns 0 unless `member` is this node or is connected.
     pub(crate) fn overdue_writes(&self, now: Time, member: NodeId) -> u64 {
         let clock = self.overdue_clock(now, member);
         clock.map_or(0, |clock| self.count_unsent(member, clock, |_| true))
     }
 
-    /// Like [`Self::overdue_writes`], but the copy of a member that is down does not count: it may
-    /// be the next to go, and its removal is not refused.
+    /// Counts the writes that speak against removing `member`. Unlike [`Self::overdue_writes`],
+    /// this ignores copies on disconnected members: such a member may be removed next, and its
+    /// removal is never refused.
     pub(crate) fn writes_against_removal(&self, now: Time, member: NodeId) -> u64 {
         let is_up = |other| other == self.config.node || self.peers.contains_key(&other);
         self.overdue_clock(now, member).map_or(0, |clock| self.count_unsent(member, clock, is_up))
@@ -103,14 +110,15 @@ impl Causal {
         }
     }
 
-    /// The members with overdue writes, each with their number.
+    /// The members that are the only holders of writes that should have been replicated by now,
+    /// each with the number of those writes.
     pub(crate) fn overdue_members(&self, now: Time) -> impl Iterator<Item = (&NodeName, u64)> {
         let all = self.members.iter().map(move |(id, name)| (name, self.overdue_writes(now, *id)));
         all.filter(|(_, writes)| *writes > 0)
     }
 
-    /// The writes of `clock` that no member but `holder` is known to have, of those that `counts`.
-    /// Without such members, as in a cluster of one, there are none.
+    /// Counts the writes in `clock` that no member but `holder` is known to have. Only members for
+    /// which `counts` is true are considered; if there are none, as in a cluster of one, returns 0.
     fn count_unsent(
         &self,
         holder: NodeId,
@@ -128,14 +136,15 @@ impl Causal {
         clock.iter().map(unsent).sum()
     }
 
-    /// The last write of the writer of `dot` that a member is known to have.
+    /// The counter up to which `member` is known to have the writes of `dot`'s writer. The writer
+    /// itself is assumed to have them up to `dot`.
     fn held_by(&self, member: NodeId, dot: Dot) -> u64 {
         if member == self.config.node {
             self.clock.get(dot.node)
         } else if member == dot.node {
             dot.counter
         } else {
-            self.known.get(&member).map_or(0, |known| known.get(dot.node))
+            self.member_clocks.get(&member).map_or(0, |known| known.get(dot.node))
         }
     }
 
@@ -148,7 +157,7 @@ impl Causal {
 mod tests {
     use super::*;
 
-    /// A steady backlog stays overdue: progress does not start its time again.
+    /// A steady backlog stays overdue: new writes do not reset the age of older ones.
     #[test]
     fn a_write_is_overdue_five_seconds_after_it_was_seen() {
         let node = NodeId(1);

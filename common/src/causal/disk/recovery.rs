@@ -1,19 +1,25 @@
 //! Recovers the state of causal mode from disk at a restart.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::causal::Causal;
+use crate::causal::clients::acks::AckWaiters;
+use crate::causal::clients::parked_requests::ParkedRequests;
+use crate::causal::clients::prefix_deletion::CausalPrefixDeletions;
+use crate::causal::disk::persistence::{SnapshotSchedule, UnsavedWalSteps};
+use crate::causal::heartbeats::state::Heartbeats;
 use crate::causal::hybrid::HybridClock;
 use crate::causal::log::Log;
-use crate::causal::persistence::{SnapshotSchedule, UnsavedWalSteps};
 use crate::causal::record::{Record, Step};
+use crate::causal::replication::delivery::DeliveryBuffer;
+use crate::causal::replication::unsent::DelayedClock;
 use crate::causal::snapshot::Snapshot;
 use crate::causal::store::Store;
-use crate::causal::unsent::DelayedClock;
+use crate::causal::transfer::state::Transfers;
 use crate::causal::write::Write;
 use crate::clock::VectorClock;
 use crate::config::Config;
@@ -22,37 +28,38 @@ use crate::modes::ModeTable;
 use crate::storage::FreeSpace;
 use crate::time::{Time, Timers};
 
-/// Why a node can't restart from its disk.
+/// The reason why the state of causal mode can't be recovered from the disk.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RecoverError {
-    /// Records between the snapshot and the log are missing.
+    /// WAL records are missing, after the snapshot or between two records.
     #[error(
         "the causal log has a gap: it resumes after record {found}, but the last record read \
          is {expected}"
     )]
     Gap {
-        /// The position before the record.
+        /// The position after which the next record begins.
         found: u64,
-        /// The position that was reached.
+        /// The position that the snapshot and the earlier records reach.
         expected: u64,
     },
-    /// The records contradict each other.
+    /// A step is impossible after the steps before it, such as a write out of order.
     #[error("record {position} of the causal log is inconsistent with the records before it")]
     Contradiction {
-        /// The last step that was read.
+        /// The position of the last step that could be replayed.
         position: u64,
     },
 }
 
-/// A state transfer that may have been interrupted by a crash.
+/// A state transfer that is being replayed from the WAL. If a crash interrupted the transfer, its
+/// last step is missing, and the staged keys are discarded.
 struct ReplayedTransfer {
     theirs: VectorClock,
     lamport: u64,
     staged: Store,
-    meanwhile: Vec<Arc<Write>>,
+    interim_writes: Vec<Arc<Write>>,
 }
 
-/// A node that gets the records of its log one at a time. See [`Causal::recover`].
+/// Rebuilds a node's causal state from its WAL, one record at a time. See [`Causal::recover`].
 pub(crate) struct CausalLogReplay {
     causal: Causal,
     transfer: Option<ReplayedTransfer>,
@@ -63,11 +70,11 @@ impl CausalLogReplay {
         Self { causal: Causal::blank(config, snapshot), transfer: None }
     }
 
-    /// Repeats the next record.
+    /// Replays the next record, unless the snapshot covers it.
     pub(crate) fn add(&mut self, record: Record) -> Result<(), RecoverError> {
         let Self { causal, transfer } = self;
         if record.position <= causal.position {
-            return Ok(()); // The snapshot covers it.
+            return Ok(()); // The snapshot covers this record.
         }
         if let Some(traced) = &mut causal.traced {
             traced.begin_record();
@@ -90,7 +97,8 @@ impl CausalLogReplay {
         Ok(())
     }
 
-    /// The node, after the last record.
+    /// Returns the recovered state. A node that has stored nothing is ready at once if it `founds`
+    /// (bootstraps) the cluster.
     pub(crate) fn finish(mut self, founds: bool) -> Causal {
         self.causal.ready |= founds && self.causal.position == 0;
         self.causal
@@ -98,12 +106,12 @@ impl CausalLogReplay {
 }
 
 impl Causal {
-    /// Restores the node from `snapshot` and `records`. If there are none, the node has seen
-    /// nothing, and is ready at once if it `founds` the cluster.
+    /// Restores a node's causal state from its `snapshot` and WAL `records`. A node that has stored
+    /// nothing starts empty, and is ready at once if it `founds` (bootstraps) the cluster.
     ///
     /// # Errors
     ///
-    /// The files do not belong together.
+    /// Records are missing, or contradict each other.
     pub fn recover(
         config: Config,
         founds: bool,
@@ -118,24 +126,24 @@ impl Causal {
     }
 
     fn blank(config: Config, snapshot: Option<Snapshot>) -> Self {
-        let mut dice = ChaCha8Rng::seed_from_u64(config.seed);
-        let sessions_begun = dice.next_u64();
+        let mut rng = ChaCha8Rng::seed_from_u64(config.seed);
+        let transfers = Transfers::new(rng.next_u64());
         let mut causal = Self {
             members: BTreeMap::from([(config.node, config.name.clone())]),
             is_member: false,
             modes: ModeTable::new(config.mode),
-            modes_at: 0,
+            modes_revision: 0,
             log: Log::new(config.causal_log_bytes),
             traced: config.is_traced.then(Box::default),
             config,
             clock: VectorClock::default(),
             lamport: 0,
             hybrid: HybridClock::default(),
-            dice,
+            rng,
             last_write_clock: VectorClock::default(),
             store: Store::default(),
             sessions: Sessions::default(),
-            log_begun: Default::default(),
+            log_clock_at_start: Default::default(),
             position: 0,
             ready: false,
             steps: UnsavedWalSteps::default(),
@@ -143,32 +151,24 @@ impl Causal {
             durable: Default::default(),
             removed_by: None,
             delayed_clock: DelayedClock::default(),
-            incoming: super::delivery::DeliveryBuffer::default(),
+            delivery_buffer: DeliveryBuffer::default(),
             peers: BTreeMap::new(),
-            known: BTreeMap::new(),
-            detectors: BTreeMap::new(),
-            deaf: BTreeSet::new(),
-            acks: super::acks::AckWaiters::default(),
-            parked: super::waiting_requests::ParkedRequests::default(),
-            deletions: super::prefix_deletion::CausalPrefixDeletions::default(),
-            pull: None,
-            pinned_states: BTreeMap::new(),
-            pinned: BTreeMap::new(),
-            sessions_begun,
-            owed: 0,
+            member_clocks: BTreeMap::new(),
+            heartbeats: Heartbeats::default(),
+            transfers,
+            ack_waiters: AckWaiters::default(),
+            parked: ParkedRequests::default(),
+            deletions: CausalPrefixDeletions::default(),
+            own_counter_at_peers: 0,
             snapshots: SnapshotSchedule::default(),
             timers: Timers::default(),
             free_space: FreeSpace::Free,
-            had_space: Time::default(),
-            refusals: Default::default(),
-            beats: 0,
-            beats_sent: 0,
-            probed: None,
-            pumped: Time::default(),
-            is_pump_due: false,
+            last_free_space_at: Time::default(),
+            disk_full_period: Default::default(),
+            writes_sent_at: Time::default(),
+            is_send_due: false,
             are_acks_due: false,
-            is_rest_due: false,
-            taken_over: Vec::new(),
+            has_deferred_work: false,
             is_watched: false,
         };
         if let Some(snapshot) = snapshot {
@@ -186,7 +186,7 @@ impl Causal {
         causal
     }
 
-    /// Repeats a step. `None` if that is not possible.
+    /// Replays one step. Returns `None` if the step contradicts the steps before it.
     fn replay(
         &mut self,
         log_ms: u64,
@@ -202,7 +202,7 @@ impl Causal {
                 if let Some(transfer) = transfer.as_mut()
                     && !transfer.theirs.contains(write.dot)
                 {
-                    transfer.meanwhile.push(Arc::clone(write));
+                    transfer.interim_writes.push(Arc::clone(write));
                 }
                 self.replay_write(log_ms, Arc::clone(write));
             }
@@ -211,13 +211,14 @@ impl Causal {
                 let lamport = *lamport;
                 let staged = self.store.clone();
                 *transfer =
-                    Some(ReplayedTransfer { theirs, lamport, staged, meanwhile: Vec::new() });
+                    Some(ReplayedTransfer { theirs, lamport, staged, interim_writes: Vec::new() });
             }
             Step::Stage(patch) => transfer.as_mut()?.staged.change(patch),
             Step::EndSync => {
-                let ReplayedTransfer { theirs, lamport, staged, meanwhile } = transfer.take()?;
+                let ReplayedTransfer { theirs, lamport, staged, interim_writes } =
+                    transfer.take()?;
                 self.see_lamport(lamport);
-                self.adopt(staged, &theirs, &meanwhile);
+                self.adopt_merged_state(staged, &theirs, &interim_writes);
             }
             Step::Ready => self.ready = true,
         }

@@ -1,22 +1,26 @@
-//! What a write has done. Its reply is built only when the acknowledgements are known, too.
+//! The result of a write request. It becomes a reply only when the acknowledgements are known.
 
+use crate::clock::Dot;
 use crate::identity::NodeName;
 use crate::ops::reply::{Count, Delete, Reply, Written};
+
+/// The receipt of a write request, and the dot of its last write; `None` if it wrote nothing.
+pub(super) type WriteOutcome = (WriteReceipt, Option<Dot>);
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WriteReceipt {
     pub(super) action: WriteEffect,
     pub(super) revision: u64,
-    /// Whether an earlier request with the same id has done it.
+    /// Whether the request is a retry, which was answered from the stored outcome of its first run.
     pub(super) duplicate: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum WriteEffect {
     Put,
-    /// So many keys or elements.
+    /// This many keys or set elements were deleted.
     Deleted(u64),
-    /// Up or down to this value.
+    /// A counter was changed, and has this value now.
     Counted(i64),
 }
 
@@ -25,7 +29,8 @@ impl WriteReceipt {
         Self { action, revision, duplicate: false }
     }
 
-    /// The reply to a client with this `context`, whose write the members of `acks` have.
+    /// Builds the reply. `acks` names the members that have the write, and `context` is the
+    /// client's new context.
     pub(super) fn into_reply(self, acks: Vec<NodeName>, context: String) -> Reply {
         let Self { action, revision, duplicate } = self;
         let acks = Some(acks);

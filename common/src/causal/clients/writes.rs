@@ -1,14 +1,14 @@
-//! Writes of this node's clients.
+//! Turns the write requests of this node's clients into writes that can be replicated.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::access::Actor;
-use crate::causal::prefix_deletion::DELETIONS_MAX;
-use crate::causal::read::SIBLINGS_BYTES_MAX;
+use crate::causal::clients::prefix_deletion::DELETIONS_MAX;
+use crate::causal::clients::reads::SIBLINGS_BYTES_MAX;
+use crate::causal::clients::write_receipt::{WriteEffect, WriteOutcome, WriteReceipt};
+use crate::causal::clients::write_request::{WriteOrigin, WriteRequest};
 use crate::causal::version::Version;
 use crate::causal::write::{LAMPORT_MAX, REPLACES_MAX, Tagged, Write};
-use crate::causal::write_receipt::{WriteEffect, WriteReceipt};
 use crate::causal::{Causal, Effects, hybrid, resolver};
 use crate::clock::Dot;
 use crate::clock::context::Context;
@@ -17,7 +17,6 @@ use crate::kv::command::Tag;
 use crate::kv::outcome::Outcome;
 use crate::modes::Resolver;
 use crate::observe::{Arrival, Basis};
-use crate::ops::acks::Acks;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::ops::keys::{self, Selection};
 use crate::ops::request::{Call, Request, unknown};
@@ -27,27 +26,30 @@ use crate::sizes::VALUE_BYTES_MAX;
 use crate::time::Time;
 use crate::value::Value;
 
-/// The timeout of a request that has none.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The most versions that a client may add to a key (L8): a page of them is one line.
+/// The most concurrent versions that clients may create for one key (L8 in `spec/PROPERTIES.md`). A
+/// reply lists all of them in one line.
 const VERSIONS_MAX: usize = 1_024;
 
-/// The most bytes for all elements of a set, which is read as one value.
+/// The limit for the total size of a set's elements, because a read returns them as one value.
 const SET_BYTES_MAX: usize = VALUE_BYTES_MAX / 2;
 
-/// The effect of a write on its key.
+/// The change that a request makes to one key, before it gets a dot and timestamps.
 struct KeyChange {
     key: Key,
     replaces: Vec<Dot>,
     value: Option<Value>,
+    /// How `replaces` was chosen, for the trace.
     basis: Basis,
-    /// From the replaced versions: when the key was created, and the number of writes since.
+    /// The key's creation revision and its number of writes, both taken from the replaced versions.
+    /// The revision is `None` if nothing is replaced.
     history: (Option<u64>, u64),
 }
 
 impl KeyChange {
-    /// A change that replaces the versions for which `is_replaced` is true.
+    /// Builds a change that replaces those of the key's versions, `held`, for which `is_replaced`
+    /// is true.
     fn of(
         key: Key,
         value: Option<Value>,
@@ -58,47 +60,22 @@ impl KeyChange {
         let replaced = held.iter().filter(|version| is_replaced(version));
         let created = replaced.clone().map(|version| version.created).min();
         let writes = replaced.clone().map(|version| version.writes).max().unwrap_or(0);
-        // There are more only if many nodes were separated; the next writes replace the rest.
+        // A key exceeds this limit only if many nodes wrote it while partitioned. Later writes then
+        // replace the remaining versions.
         let replaces = replaced.map(|version| version.dot).take(REPLACES_MAX).collect();
         Self { key, replaces, value, basis, history: (created, writes) }
     }
 }
 
-/// What a request has done, and its last write, if it made any.
-pub(super) type WriteOutcome = (WriteReceipt, Option<Dot>);
-
-/// A request to write.
-pub(super) struct WriteRequest {
-    pub(super) id: RequestId,
-    pub(super) actor: Option<Actor>,
-    pub(super) acks: Acks,
-    pub(super) deadline: Time,
-    /// The client's tag, with the hash of the request.
-    pub(super) tag: Option<(Tag, u64)>,
-    /// What the client has seen.
-    seen: Option<Context>,
-}
-
-/// The request for which a write is made.
-pub(super) struct WriteRequestContext<'a> {
-    /// The tag of the request; only on its last write.
-    pub(super) tag: Option<(Tag, u64)>,
-    /// The number of keys that the request has deleted, this one included.
-    pub(super) deleted: u64,
-    /// What the client had seen.
-    pub(super) seen: Option<&'a Context>,
-    pub(super) actor: Option<&'a Actor>,
-}
-
 impl Causal {
-    pub(super) fn on_request(
+    pub(in crate::causal) fn on_request(
         &mut self,
         now: Time,
         id: RequestId,
         call: Call,
         effects: &mut Effects,
     ) {
-        let deadline = now + call.timeout.unwrap_or(TIMEOUT);
+        let deadline = now + call.timeout.unwrap_or(DEFAULT_TIMEOUT);
         if let Err(failure) = self.check_ready() {
             self.fail(id, failure, effects);
         } else {
@@ -106,7 +83,7 @@ impl Causal {
         }
     }
 
-    /// Carries out a request. The node has seen everything that the client has.
+    /// Executes a read or a write. This node must already have every write in the client's context.
     pub(super) fn carry_out(
         &mut self,
         now: Time,
@@ -125,19 +102,20 @@ impl Causal {
         let acks = call.request.acks();
         let seen = call.request.context().cloned();
         let finds_nothing = self.finds_nothing(&call.request);
-        let job = WriteRequest { id, actor: call.actor(), acks, deadline, tag, seen };
-        let outcome = self.check_write(now, &job, &call.request).and_then(|known| {
+        let write_request = WriteRequest { id, actor: call.actor(), acks, deadline, tag, seen };
+        let outcome = self.check_write(now, &write_request, &call.request).and_then(|known| {
             let name = call.request.name();
             let write = CausalWrite::of(call.request).ok_or_else(|| unknown(name))?;
             match known {
                 Some(outcome) => Ok(Some(self.repeat_outcome(outcome, &write))),
-                None => self.write_as_requested(now, &job, write, effects),
+                None => self.write_as_requested(now, &write_request, write, effects),
             }
         });
         match outcome {
             Ok(Some(done)) => {
-                // If there was nothing to do, the client has still read this node's state.
-                let seen = job.seen.filter(|_| !finds_nothing);
+                // A removal that finds nothing is in effect a read, so its reply carries this
+                // node's whole clock as the context.
+                let seen = write_request.seen.filter(|_| !finds_nothing);
                 self.answer_when_acknowledged(id, (acks, deadline), done, seen, effects);
             }
             Ok(None) => {}
@@ -145,22 +123,27 @@ impl Causal {
         }
     }
 
-    /// Returns the receipt and the write; `None` if the reply comes later.
+    /// Executes a write request. Returns `None` for the deletion of a prefix, which runs in later
+    /// flushes and answers the client itself.
     fn write_as_requested(
         &mut self,
         now: Time,
-        job: &WriteRequest,
+        write_request: &WriteRequest,
         write: CausalWrite,
         effects: &mut Effects,
     ) -> Result<Option<WriteOutcome>, Failure> {
         let change = match write {
             CausalWrite::Put(put) => self.put(put.key, put.value, put.context.as_ref())?,
-            CausalWrite::Resolve(it) => self.put(it.key, it.value, it.context.as_ref())?,
-            CausalWrite::Incr(it) => return self.incr(now, job, it.key, it.delta, effects),
-            CausalWrite::Add(it) => self.add(it.key, it.value)?,
-            CausalWrite::Remove(it) => {
-                let change = self.remove(it.key, &it.value, it.context.as_ref())?;
-                return Ok(Some(self.delete_one(now, job, change, effects)));
+            CausalWrite::Resolve(resolve) => {
+                self.put(resolve.key, resolve.value, resolve.context.as_ref())?
+            }
+            CausalWrite::Incr(incr) => {
+                return self.incr(now, write_request, incr.key, incr.delta, effects);
+            }
+            CausalWrite::Add(add) => self.add(add.key, add.value)?,
+            CausalWrite::Remove(remove) => {
+                let change = self.remove(remove.key, &remove.value, remove.context.as_ref())?;
+                return Ok(Some(self.delete_one(now, write_request, change, effects)));
             }
             CausalWrite::Delete(keys::Delete {
                 selection: Selection::Key(key), context, ..
@@ -169,7 +152,7 @@ impl Causal {
                 let basis = basis_of(context.as_ref());
                 let change =
                     KeyChange::of(key.clone(), None, held, basis, is_seen(context.as_ref()));
-                return Ok(Some(self.delete_one(now, job, change, effects)));
+                return Ok(Some(self.delete_one(now, write_request, change, effects)));
             }
             CausalWrite::Delete(keys::Delete {
                 selection: Selection::Prefix(prefix),
@@ -180,16 +163,16 @@ impl Causal {
                     let message = "too many deletions are in progress on this node";
                     return Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100));
                 }
-                self.begin_deletion(job, prefix, context);
+                self.begin_deletion(write_request, prefix, context);
                 return Ok(None);
             }
         };
-        let (dot, revision) = self.write(now, change, &job.cause(0), effects);
+        let (dot, revision) = self.write(now, change, &write_request.origin(0), effects);
         Ok(Some((WriteReceipt::new(WriteEffect::Put, revision), Some(dot))))
     }
 
-    /// A put replaces the versions that its client has seen; without a context, all that this node
-    /// has (L8).
+    /// Builds the change for a put, which replaces the versions that its client has seen. Without a
+    /// context, it replaces all versions on this node (L8 in `spec/PROPERTIES.md`).
     fn put(&self, key: Key, value: Value, context: Option<&Context>) -> Result<KeyChange, Failure> {
         let resolver = self.resolver_of(&key);
         resolver.check_put(value.as_bytes()).map_err(Failure::bad_request)?;
@@ -200,12 +183,14 @@ impl Causal {
         Ok(change)
     }
 
-    /// An added element replaces equal ones. To remove an element, a client must have seen it.
+    /// Builds the change that adds an element to a set. The new version replaces those with the
+    /// same value, and survives a removal by a client that has not seen it.
     fn add(&self, key: Key, value: Value) -> Result<KeyChange, Failure> {
         self.check_resolver(&key, Resolver::Set, "add")?;
         let held = self.store.get(&key);
-        let is_it = |version: &Version| *version.value == *value.as_bytes();
-        let change = KeyChange::of(key.clone(), Some(value.clone()), held, Basis::Some, is_it);
+        let is_replaced = |version: &Version| *version.value == *value.as_bytes();
+        let change =
+            KeyChange::of(key.clone(), Some(value.clone()), held, Basis::Some, is_replaced);
         check_space(held, &change)?;
         let bytes: usize = held.iter().map(|version| version.value.len() + 1).sum();
         if change.replaces.is_empty() && bytes + value.as_bytes().len() > SET_BYTES_MAX {
@@ -225,16 +210,18 @@ impl Causal {
     ) -> Result<KeyChange, Failure> {
         self.check_resolver(&key, Resolver::Set, "remove")?;
         let is_seen = is_seen(context);
-        let is_it = |version: &Version| *version.value == *value.as_bytes() && is_seen(version);
-        Ok(KeyChange::of(key.clone(), None, self.store.get(&key), Basis::Some, is_it))
+        let is_replaced =
+            |version: &Version| *version.value == *value.as_bytes() && is_seen(version);
+        Ok(KeyChange::of(key.clone(), None, self.store.get(&key), Basis::Some, is_replaced))
     }
 
-    /// Each node has its own share of a counter, which no other node writes. So nothing is counted
-    /// twice, and concurrent increments add up (a PN-counter: Shapiro et al. 2011, §3.1.3).
+    /// Adds `delta` to this node's share of a counter, a version that no other node increments. So
+    /// nothing is counted twice, and concurrent increments add up (a PN-counter: Shapiro et al.
+    /// 2011, §3.1.3).
     fn incr(
         &mut self,
         now: Time,
-        job: &WriteRequest,
+        write_request: &WriteRequest,
         key: Key,
         delta: i64,
         effects: &mut Effects,
@@ -245,64 +232,67 @@ impl Causal {
         let own = held.iter().filter(|version| is_own(version));
         let mut share = own.filter_map(|version| resolver::integer(&version.value));
         let share = share.try_fold(delta, i64::checked_add);
-        let total = self.count_of(&key).checked_add(delta);
+        let total = self.counter_value(&key).checked_add(delta);
         let share = share.filter(|_| total.is_some()).ok_or_else(|| {
             Failure::bad_request(format!("{key} would overflow a 64-bit integer"))
         })?;
         let value = Value::try_from(share.to_string().into_bytes()).expect("a short text");
         let change = KeyChange::of(key.clone(), Some(value), held, Basis::Share, is_own);
-        let (dot, revision) = self.write(now, change, &job.cause(0), effects);
-        let value = self.count_of(&key);
+        let (dot, revision) = self.write(now, change, &write_request.origin(0), effects);
+        let value = self.counter_value(&key);
         Ok(Some((WriteReceipt::new(WriteEffect::Counted(value), revision), Some(dot))))
     }
 
-    /// Whether the versions to remove do not exist, seen by the client or not.
+    /// Whether `request` deletes a key, or removes a set element, that does not exist on this node.
+    /// The client's context is not considered.
     #[expect(clippy::wildcard_enum_match_arm, reason = "nothing else removes one thing")]
     fn finds_nothing(&self, request: &Request) -> bool {
         let (key, element) = match request {
-            Request::Remove(it) => (&it.key, Some(&it.value)),
+            Request::Remove(remove) => (&remove.key, Some(&remove.value)),
             Request::Delete(keys::Delete { selection: Selection::Key(key), .. }) => (key, None),
             _ => return false,
         };
-        let is_it = |held: &Version| element.is_none_or(|it| *held.value == *it.as_bytes());
-        !self.store.get(key).iter().any(is_it)
+        let is_target =
+            |held: &Version| element.is_none_or(|element| *held.value == *element.as_bytes());
+        !self.store.get(key).iter().any(is_target)
     }
 
-    /// Removes versions, if there are any.
+    /// Writes a change that only removes versions. If it would remove none, nothing is written.
     fn delete_one(
         &mut self,
         now: Time,
-        job: &WriteRequest,
+        write_request: &WriteRequest,
         change: KeyChange,
         effects: &mut Effects,
     ) -> WriteOutcome {
         if change.replaces.is_empty() {
             return (WriteReceipt::new(WriteEffect::Deleted(0), self.lamport), None);
         }
-        let (dot, revision) = self.write(now, change, &job.cause(1), effects);
+        let (dot, revision) = self.write(now, change, &write_request.origin(1), effects);
         (WriteReceipt::new(WriteEffect::Deleted(1), revision), Some(dot))
     }
 
-    /// Deletes the versions of a key with these dots.
+    /// Deletes the versions of `key` that have these dots. Returns the write's dot and revision.
     pub(super) fn delete_versions(
         &mut self,
         now: Time,
         (key, dots): (Key, &[Dot]),
-        cause: &WriteRequestContext,
+        origin: &WriteOrigin,
         effects: &mut Effects,
     ) -> (Dot, u64) {
         let held = self.store.get(&key);
-        let is_it = |version: &Version| dots.contains(&version.dot);
-        let change = KeyChange::of(key.clone(), None, held, Basis::Some, is_it);
-        self.write(now, change, cause, effects)
+        let is_replaced = |version: &Version| dots.contains(&version.dot);
+        let change = KeyChange::of(key.clone(), None, held, Basis::Some, is_replaced);
+        self.write(now, change, origin, effects)
     }
 
-    /// Makes a write of this node, and applies it; it is then sent to all members. Spec: Write.
+    /// Creates this node's next write and applies it; a flush then sends it to the members. Returns
+    /// the write's dot and revision. Spec: Write.
     fn write(
         &mut self,
         now: Time,
         change: KeyChange,
-        cause: &WriteRequestContext,
+        origin: &WriteOrigin,
         effects: &mut Effects,
     ) -> (Dot, u64) {
         let KeyChange { key, replaces, value, basis, history: (created, writes) } = change;
@@ -325,8 +315,8 @@ impl Causal {
         let held = self.store.get(&key).iter().map(|version| version.time).max();
         let time = self.hybrid.tick(now, limit, held.unwrap_or_default());
         let dot = Dot { node: own, counter };
-        let outcome = Outcome::Originated { dot, revision: lamport, deleted: cause.deleted };
-        let request = cause.tag.map(|(tag, hash)| Tagged { tag, hash, outcome });
+        let outcome = Outcome::Originated { dot, revision: lamport, deleted: origin.deleted };
+        let request = origin.tag.map(|(tag, hash)| Tagged { tag, hash, outcome });
         let write = Write {
             dot,
             past,
@@ -338,9 +328,9 @@ impl Causal {
             created,
             writes,
             request,
-            actor: cause.actor.cloned(),
+            actor: origin.actor.cloned(),
         };
-        self.observe_write(&write, basis, cause.seen, effects);
+        self.observe_write(&write, basis, origin.seen, effects);
         self.apply(now, Arc::new(write), Arrival::Own, effects);
         (dot, lamport)
     }
@@ -358,28 +348,18 @@ impl Causal {
     }
 }
 
-impl WriteRequest {
-    fn cause(&self, deleted: u64) -> WriteRequestContext<'_> {
-        WriteRequestContext {
-            tag: self.tag,
-            deleted,
-            seen: self.seen.as_ref(),
-            actor: self.actor.as_ref(),
-        }
-    }
-}
-
-/// The versions that a write replaces: all on this node, or those that the client has seen.
+/// Says for the trace whether a write replaces the versions in the client's context, or all.
 fn basis_of(context: Option<&Context>) -> Basis {
     if context.is_some() { Basis::Context } else { Basis::All }
 }
 
-/// Whether a client has seen a version. Without a context, it counts as having seen all.
+/// Returns a test for whether a client has seen a version. A client that sent no context counts as
+/// having seen all versions.
 fn is_seen(context: Option<&Context>) -> impl Fn(&Version) -> bool + '_ {
     move |version| context.is_none_or(|context| context.contains(version.dot))
 }
 
-/// Checks the limits for the number and size of a key's versions.
+/// Fails if the versions that `change` leaves in place are too many or too large to add another.
 fn check_space(held: &[Version], change: &KeyChange) -> Result<(), Failure> {
     let others = held.iter().filter(|version| !change.replaces.contains(&version.dot));
     let bytes: usize = others.clone().map(|version| version.value.len()).sum();

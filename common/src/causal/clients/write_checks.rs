@@ -1,9 +1,10 @@
-//! Checks whether a request can be carried out, and whether it already was.
+//! Checks whether a write request may be executed, and whether it is a retry of one that already
+//! was.
 
 use crate::causal::Causal;
-use crate::causal::client_writes::{WriteOutcome, WriteRequest};
+use crate::causal::clients::write_receipt::{WriteEffect, WriteOutcome, WriteReceipt};
+use crate::causal::clients::write_request::WriteRequest;
 use crate::causal::resolver;
-use crate::causal::write_receipt::{WriteEffect, WriteReceipt};
 use crate::key::Key;
 use crate::kv::outcome::Outcome;
 use crate::kv::session::{Known, forgotten, too_many_clients};
@@ -14,11 +15,13 @@ use crate::ops::served::CausalWrite;
 use crate::storage::{FreeSpace, MAINTENANCE_BYTES};
 use crate::time::Time;
 
-/// The most requests that wait for acknowledgements.
-pub(super) const AWAITED_MAX: usize = 20_000;
+/// The most write requests that may wait for acknowledgements. Further ones that need another
+/// node's acknowledgement are refused.
+pub(in crate::causal) const AWAITED_MAX: usize = 20_000;
 
 impl Causal {
-    /// Checks the mode again: it may have changed while the request waited, or be changing now.
+    /// Fails if the request's key has left causal mode while the request was parked, or if the
+    /// key's mode is being changed.
     fn check_mode(&self, request: &Request) -> Result<(), Failure> {
         let Some(key) = request.key() else { return Ok(()) };
         if self.is_causal(key) {
@@ -28,52 +31,55 @@ impl Causal {
         Err(Failure::new(ErrorCode::ModeMismatch, message))
     }
 
-    /// Returns the outcome if the request was already carried out. If not, checks that this node
-    /// may write.
+    /// Returns the stored outcome if the request is a retry of an executed one. Otherwise returns
+    /// `None` if this node can execute the request now, and fails if it can't.
     pub(super) fn check_write(
         &mut self,
         now: Time,
-        job: &WriteRequest,
+        write_request: &WriteRequest,
         request: &Request,
     ) -> Result<Option<Outcome>, Failure> {
-        let awaits_others = self.needed(job.acks) > 1 && self.acks.len() >= AWAITED_MAX;
+        let has_too_many_waiters =
+            self.acks_needed(write_request.acks) > 1 && self.ack_waiters.len() >= AWAITED_MAX;
         let too_many = || {
             let message = "too many requests are waiting for acknowledgements on this node";
             Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100)
         };
-        if let Some(outcome) = self.recall(job)? {
+        if let Some(outcome) = self.stored_outcome(write_request)? {
             let failure = Failure { applied: Some(Applied::Yes), ..too_many() };
-            return if awaits_others { Err(failure) } else { Ok(Some(outcome)) };
+            return if has_too_many_waiters { Err(failure) } else { Ok(Some(outcome)) };
         }
         self.check_mode(request)?;
-        self.check_acks(job.acks)?;
-        if self.clock.get(self.config.node) < self.owed {
+        self.check_acks(write_request.acks)?;
+        if self.clock.get(self.config.node) < self.own_counter_at_peers {
             let message = "this node's disk has lost some of its own writes; it must recover them \
                            from its peers first";
             return Err(Failure::new(ErrorCode::NotReady, message).retry_after_ms(100));
         }
-        let taken = self.steps.bytes() + self.log_bytes(request);
-        let is_taken = !request.stores() && self.free_space.takes(taken as u64 + MAINTENANCE_BYTES);
-        if self.free_space != FreeSpace::Free && !is_taken {
+        let needed_bytes = self.steps.bytes() + self.log_bytes(request);
+        let fits_reserve =
+            !request.stores() && self.free_space.takes(needed_bytes as u64 + MAINTENANCE_BYTES);
+        if self.free_space != FreeSpace::Free && !fits_reserve {
             let message = format!("the disk of {} is full", self.config.name);
-            // Deletions of other nodes may wait behind puts that don't fit.
+            // The hint says "on this node" because deletions made elsewhere may be stuck behind
+            // puts that don't fit on this disk.
             let hint = "delete keys on this node or free disk space; writes resume automatically";
-            let lacking = now.since(self.had_space).max(self.refusals.add(now));
+            let lacking = now.since(self.last_free_space_at).max(self.disk_full_period.add(now));
             return Err(disk_full(message, lacking).with_hint(hint));
         }
-        self.refusals = DiskFullPeriod::default();
-        if self.is_puller_full(true) {
+        self.disk_full_period = DiskFullPeriod::default();
+        if !self.transfers.admits_client_writes() {
             let message =
                 "this node is syncing from a peer and can't buffer more writes until that is done";
             return Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100));
         }
-        if awaits_others { Err(too_many()) } else { Ok(None) }
+        if has_too_many_waiters { Err(too_many()) } else { Ok(None) }
     }
 
-    /// The outcome stored for the tag of a request. It can always be returned, even if writes are
-    /// not possible now.
-    fn recall(&self, job: &WriteRequest) -> Result<Option<Outcome>, Failure> {
-        let Some((tag, hash)) = job.tag else { return Ok(None) };
+    /// Looks up the outcome that is stored for the request's id; `None` if the id is new or absent.
+    /// The lookup writes nothing, so it works even while the node refuses writes.
+    fn stored_outcome(&self, write_request: &WriteRequest) -> Result<Option<Outcome>, Failure> {
+        let Some((tag, hash)) = write_request.tag else { return Ok(None) };
         if self.deletions.has_tag(tag) {
             let message = "the deletion with this `request` is still in progress";
             return Err(Failure::new(ErrorCode::Overloaded, message).retry_after_ms(100));
@@ -89,21 +95,21 @@ impl Causal {
         }
     }
 
-    /// The answer to a request that was already carried out. For a counter it has the current
-    /// value, not the old one.
+    /// Builds the receipt for a retry of an executed request. For `incr`, the receipt has the
+    /// counter's current value, not the value of the original reply.
     pub(super) fn repeat_outcome(&self, outcome: Outcome, write: &CausalWrite) -> WriteOutcome {
         let Outcome::Originated { dot, revision, deleted } = outcome else {
             unreachable!("what is remembered is of this mode")
         };
         let action = match write {
-            CausalWrite::Incr(it) => WriteEffect::Counted(self.count_of(&it.key)),
+            CausalWrite::Incr(incr) => WriteEffect::Counted(self.counter_value(&incr.key)),
             CausalWrite::Delete(_) | CausalWrite::Remove(_) => WriteEffect::Deleted(deleted),
             CausalWrite::Put(_) | CausalWrite::Add(_) | CausalWrite::Resolve(_) => WriteEffect::Put,
         };
         (WriteReceipt { action, revision, duplicate: true }, Some(dot))
     }
 
-    pub(super) fn count_of(&self, key: &Key) -> i64 {
+    pub(super) fn counter_value(&self, key: &Key) -> i64 {
         let value = self.value_of(Resolver::Counter, Some(self.store.get(key)));
         value.and_then(|value| resolver::integer(value.as_bytes())).unwrap_or(0)
     }

@@ -1,9 +1,9 @@
-//! Clients that wait until enough members have acknowledged their writes.
+//! Delays the reply to a write until the requested number of members have acknowledged the write.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use crate::causal::write_receipt::WriteReceipt;
+use crate::causal::clients::write_receipt::WriteReceipt;
 use crate::causal::{Causal, CausalTimer, Effects};
 use crate::clock::context::Context;
 use crate::clock::{Dot, VectorClock};
@@ -17,41 +17,43 @@ use crate::protocol::waiting_requests::WaitingRequests;
 use crate::protocol::{Answer, RequestId};
 use crate::time::Time;
 
-/// The usual length of a dot in a context.
+/// The usual length of one dot in the text of a context, to size that text's buffer.
 const DOT_TEXT_BYTES: usize = 28;
 
-/// The waiting clients. They cost nothing until members report on the writes.
+/// The write requests that wait for acknowledgements. They are examined only when members report
+/// progress, when the members change, or at a deadline.
 ///
-/// Invariant: `by_write` has the entries of `all`.
+/// Invariant: `by_write` and `all` hold the same requests.
 #[derive(Debug, Default)]
-pub(super) struct AckWaiters {
+pub(in crate::causal) struct AckWaiters {
     all: WaitingRequests<AckWaiter>,
-    /// Grouped by the required `Acks`, then in the order of writes: the first in a group are done
-    /// first.
+    /// The requests, grouped by their required `Acks` and their writer. Each group is in the order
+    /// of its writes, which is also the order in which its requests complete.
     by_write: BTreeSet<(Acks, Dot, RequestId)>,
 }
 
-/// A waiting client.
+/// A write request that waits for acknowledgements.
 #[derive(Debug)]
 struct AckWaiter {
     acks: Acks,
-    /// The awaited write: of this node, or of another that has handled the same request.
+    /// The write that must be acknowledged. It is another node's if the request is a retry of one
+    /// that the other node has executed.
     dot: Dot,
     answer: ReplyAwaitingAcks,
 }
 
-/// The answer to a client once enough members have its write.
+/// What is needed to build the reply to a write, once enough members have the write.
 #[derive(Debug)]
 struct ReplyAwaitingAcks {
     receipt: WriteReceipt,
-    /// What the client has seen then. `None` means all that this node has, for a client that sent
-    /// no context.
+    /// The client's context, including this write. If `None`, the reply carries this node's whole
+    /// vector clock as the context.
     seen: Option<Context>,
 }
 
 impl AckWaiters {
     /// Whether a client waits for a write of `writer` after `counter`.
-    pub(super) fn has_behind(&self, writer: NodeId, counter: u64) -> bool {
+    pub(in crate::causal) fn awaits_write_after(&self, writer: NodeId, counter: u64) -> bool {
         self.groups().any(|(acks, node)| {
             let first = (acks, Dot { node, counter: counter + 1 }, RequestId::FIRST);
             let next = self.by_write.range(first..).next();
@@ -59,7 +61,7 @@ impl AckWaiters {
         })
     }
 
-    /// The different `Acks` that clients wait for, with the writers.
+    /// The distinct pairs of required `Acks` and writer among the waiting requests.
     fn groups(&self) -> impl Iterator<Item = (Acks, NodeId)> + '_ {
         let group = |(acks, dot, _): &(Acks, Dot, RequestId)| (*acks, dot.node);
         std::iter::successors(self.by_write.first().map(group), move |(acks, node)| {
@@ -68,35 +70,34 @@ impl AckWaiters {
         })
     }
 
-    /// The number of waiting clients.
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::causal) fn len(&self) -> usize {
         self.all.len()
     }
 
-    fn add(&mut self, request: RequestId, deadline: Time, wait: AckWaiter) {
+    fn add(&mut self, request: RequestId, deadline: Time, waiter: AckWaiter) {
         self.forget(request);
-        self.by_write.insert((wait.acks, wait.dot, request));
-        self.all.add(request, wait, Some(deadline));
+        self.by_write.insert((waiter.acks, waiter.dot, request));
+        self.all.add(request, waiter, Some(deadline));
     }
 
     fn take(&mut self, request: RequestId) -> Option<AckWaiter> {
-        let wait = self.all.take(request)?;
-        self.by_write.remove(&(wait.acks, wait.dot, request));
-        Some(wait)
+        let waiter = self.all.take(request)?;
+        self.by_write.remove(&(waiter.acks, waiter.dot, request));
+        Some(waiter)
     }
 
-    pub(super) fn forget(&mut self, request: RequestId) {
+    pub(in crate::causal) fn forget(&mut self, request: RequestId) {
         self.take(request);
     }
 
-    pub(super) fn deadline(&self) -> Option<Time> {
+    pub(in crate::causal) fn deadline(&self) -> Option<Time> {
         self.all.deadline()
     }
 }
 
 impl Causal {
-    /// Answers a request once enough members have its last write. If it made no write, answers at
-    /// once.
+    /// Answers a write request once enough members have its last write, `dot`. If the request wrote
+    /// nothing, answers at once.
     pub(super) fn answer_when_acknowledged(
         &mut self,
         request: RequestId,
@@ -109,21 +110,23 @@ impl Causal {
             if let Some(dot) = dot {
                 seen.add(dot);
             }
-            // The reply depends on this node's state, and no new write has that state as its past.
+            // Without a new write, the reply only reports this node's state. So the client's later
+            // requests must wait for that state, whichever node serves them.
             if dot.is_none() || receipt.duplicate {
                 seen.wait_for(&self.clock);
             }
         }
         let answer = ReplyAwaitingAcks { receipt, seen };
-        let Some(dot) = dot.filter(|dot| self.holders(*dot).count() < self.needed(acks)) else {
-            self.answer_awaited(request, (dot, acks), answer, effects);
+        let Some(dot) = dot.filter(|dot| self.holders(*dot).count() < self.acks_needed(acks))
+        else {
+            self.send_write_reply(request, (dot, acks), answer, effects);
             return;
         };
-        self.acks.add(request, deadline, AckWaiter { acks, dot, answer });
+        self.ack_waiters.add(request, deadline, AckWaiter { acks, dot, answer });
         self.timers.set_by(CausalTimer::Deadline, deadline);
     }
 
-    /// Refuses more `acks` than there are members.
+    /// Fails if `acks` requires more acknowledgements than the cluster has members.
     pub(super) fn check_acks(&self, acks: Acks) -> Result<(), Failure> {
         let members = self.members.len();
         match acks {
@@ -134,7 +137,7 @@ impl Causal {
         }
     }
 
-    pub(super) fn needed(&self, acks: Acks) -> usize {
+    pub(super) fn acks_needed(&self, acks: Acks) -> usize {
         match acks {
             Acks::Nodes(n) => n as usize,
             Acks::Majority => self.members.len() / 2 + 1,
@@ -142,25 +145,26 @@ impl Causal {
         }
     }
 
-    /// The members that have a write. Nodes that are not members do not count (L16).
+    /// The members that are known to have the write `dot`. Nodes that are not members do not count
+    /// (L16 in `spec/PROPERTIES.md`).
     fn holders(&self, dot: Dot) -> impl Iterator<Item = (&NodeId, &NodeName)> + '_ {
         let has = move |id: &NodeId| {
             if *id == self.config.node {
                 self.clock.contains(dot)
             } else {
-                self.known.get(id).is_some_and(|known| known.contains(dot))
+                self.member_clocks.get(id).is_some_and(|known| known.contains(dot))
             }
         };
         self.members.iter().filter(move |(id, _)| has(id))
     }
 
-    /// The last write of a node that this many members have.
-    fn last_of(&self, writer: NodeId, members: usize) -> Dot {
+    /// The last write of `writer` that at least `members` members are known to have.
+    fn last_replicated_write(&self, writer: NodeId, members: usize) -> Dot {
         let counter = |id: &NodeId| {
             if *id == self.config.node {
                 self.clock.get(writer)
             } else {
-                self.known.get(id).map_or(0, |known| known.get(writer))
+                self.member_clocks.get(id).map_or(0, |known| known.get(writer))
             }
         };
         let mut counters: Vec<u64> = self.members.keys().map(counter).collect();
@@ -169,7 +173,7 @@ impl Causal {
         Dot { node: writer, counter: counters.get(position).copied().unwrap_or(0) }
     }
 
-    fn names(&self, dot: Dot) -> Vec<NodeName> {
+    fn holder_names(&self, dot: Dot) -> Vec<NodeName> {
         let mut names: Vec<_> = self.holders(dot).map(|(_, name)| name.clone()).collect();
         names.sort_unstable();
         names
@@ -177,21 +181,23 @@ impl Causal {
 
     /// Answers the clients whose writes are now on enough members. Called when members report more
     /// writes, or the members change.
-    pub(super) fn answer_acknowledged(&mut self, effects: &mut Effects) {
+    pub(in crate::causal) fn answer_acknowledged(&mut self, effects: &mut Effects) {
         let last = RequestId { connection: u64::MAX, sequence: u64::MAX };
-        let groups: Vec<(Acks, NodeId)> = self.acks.groups().collect();
+        let groups: Vec<(Acks, NodeId)> = self.ack_waiters.groups().collect();
         for (acks, node) in groups {
             let first = (acks, Dot { node, counter: 0 }, RequestId::FIRST);
-            let all = first..=(acks, self.last_of(node, self.needed(acks)), last);
-            let done: Vec<_> = self.acks.by_write.range(all).map(|(.., id)| *id).collect();
+            let all =
+                first..=(acks, self.last_replicated_write(node, self.acks_needed(acks)), last);
+            let done: Vec<_> = self.ack_waiters.by_write.range(all).map(|(.., id)| *id).collect();
             for request in done {
-                let AckWaiter { dot, answer, .. } = self.acks.take(request).expect("it is in both");
-                self.answer_awaited(request, (Some(dot), acks), answer, effects);
+                let AckWaiter { dot, answer, .. } =
+                    self.ack_waiters.take(request).expect("it is in both");
+                self.send_write_reply(request, (Some(dot), acks), answer, effects);
             }
         }
     }
 
-    fn answer_awaited(
+    fn send_write_reply(
         &mut self,
         request: RequestId,
         (dot, acks): (Option<Dot>, Acks),
@@ -199,14 +205,15 @@ impl Causal {
         effects: &mut Effects,
     ) {
         if let Some(dot) = dot {
-            let needed = self.needed(acks);
+            let needed = self.acks_needed(acks);
             self.trace(effects, |causal| {
                 let holders = causal.holders(dot).map(|(id, _)| *id).collect();
                 CausalDetail::Answer { dot, needed, holders }
             });
         }
-        let names = dot.map_or_else(Vec::new, |dot| self.names(dot));
-        // Later writes may be waiting for the disk; this answer need not.
+        let names = dot.map_or_else(Vec::new, |dot| self.holder_names(dot));
+        // If everything that the reply reports is already synced, the reply need not wait for the
+        // sync of later writes.
         let clock = &self.durable.clock;
         let lamport = self.durable.lamport;
         let is_durable = dot.is_some_and(|dot| clock.contains(dot))
@@ -219,40 +226,40 @@ impl Causal {
         }
         self.trace_durable(|clock| CausalDetail::AnswerDurable { clock }, effects);
         let header = Header { revision: Some(lamport), ..self.header(None) };
-        effects.needing(DurabilityRequirement::Nothing, |it| {
-            it.answer(request, Answer::Reply(header, Ok(reply)));
+        effects.needing(DurabilityRequirement::Nothing, |effects| {
+            effects.answer(request, Answer::Reply(header, Ok(reply)));
         });
     }
 
-    /// Tells clients at their deadline how many members have their write. It is still being sent to
-    /// the others.
-    pub(super) fn end_late_acks(&mut self, now: Time, effects: &mut Effects) {
-        while let Some(request) = self.acks.all.next_late(now) {
-            let wait = self.acks.take(request).expect("it is in both");
-            let names = self.names(wait.dot);
+    /// Fails the requests whose deadline has passed, and reports which members have their write.
+    /// The write is not undone, and is still sent to the other members.
+    pub(super) fn expire_ack_waiters(&mut self, now: Time, effects: &mut Effects) {
+        while let Some(request) = self.ack_waiters.all.next_late(now) {
+            let waiter = self.ack_waiters.take(request).expect("it is in both");
+            let names = self.holder_names(waiter.dot);
             let message = format!(
                 "{} of {} members have acknowledged; the write is durable on this node and is \
                  still being replicated",
                 names.len(),
-                self.needed(wait.acks).max(1)
+                self.acks_needed(waiter.acks).max(1)
             );
             let failure = Failure {
                 applied: Some(Applied::Yes),
                 acks: Some(names),
-                context: Some(context_of(wait.answer.seen, &self.clock)),
+                context: Some(context_of(waiter.answer.seen, &self.clock)),
                 ..Failure::new(ErrorCode::Timeout, message)
             };
             self.fail(request, failure, effects);
         }
     }
 
-    /// Answers all waiting clients when the node stops.
-    pub(super) fn end_all_acks(&mut self, effects: &mut Effects) {
-        for (request, wait) in std::mem::take(&mut self.acks).all.take_all() {
+    /// Fails all requests that wait for acknowledgements, because the node stops.
+    pub(in crate::causal) fn end_all_acks(&mut self, effects: &mut Effects) {
+        for (request, waiter) in std::mem::take(&mut self.ack_waiters).all.take_all() {
             let failure = Failure {
                 applied: Some(Applied::Yes),
-                acks: Some(self.names(wait.dot)),
-                context: Some(context_of(wait.answer.seen, &self.clock)),
+                acks: Some(self.holder_names(waiter.dot)),
+                context: Some(context_of(waiter.answer.seen, &self.clock)),
                 ..Failure::new(
                     ErrorCode::ShuttingDown,
                     "the node is shutting down; the write is durable on this node and will still \
@@ -264,7 +271,8 @@ impl Causal {
     }
 }
 
-/// What the client has seen after its write: all of `clock`, unless it keeps a context of its own.
+/// Formats the context for the reply to a write: the client's own context `seen`, or else all of
+/// `clock`.
 fn context_of(seen: Option<Context>, clock: &VectorClock) -> String {
     let mut text = String::with_capacity(clock.len() * DOT_TEXT_BYTES);
     let written = match seen {

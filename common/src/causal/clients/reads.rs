@@ -1,4 +1,4 @@
-//! Reads from the local replica.
+//! Serves reads from this node's replica.
 
 use std::ops::Bound;
 
@@ -26,31 +26,31 @@ use crate::sizes::{ANSWER_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX, VALUE_JSON_
 use crate::time::Time;
 use crate::value::Value;
 
-/// The most keys on a page of conflicts.
+/// The most keys in one reply to a `conflicts` request.
 const CONFLICTS_MAX: usize = 1_000;
 
-/// The most conflicts that a status counts, so that other work is not delayed.
-const COUNTED_MAX: usize = 10_000;
+/// `status` stops counting conflicts at this number, so that other work is not delayed.
+const COUNTED_CONFLICTS_MAX: usize = 10_000;
 
-/// The most bytes for the siblings of a key. A client can't add more.
+/// If the concurrent versions (siblings) of a key exceed this size, clients can't add another.
 pub(super) const SIBLINGS_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 
-/// The bytes that an answer takes beyond its siblings: the value, and the context.
-const SHOWN_LINE_BYTES: usize = VALUE_JSON_BYTES_MAX + 2 * NODES_MAX * CLOCK_TEXT_BYTES;
+/// The most bytes that the reply to a `get` needs for the value and the context, without siblings.
+const REPLY_BASE_BYTES: usize = VALUE_JSON_BYTES_MAX + 2 * NODES_MAX * CLOCK_TEXT_BYTES;
 
-/// The bytes for one node in a context: `NODE:COUNTER,`.
+/// The most bytes that one node's entry takes in the text of a context: `NODE:COUNTER,`.
 const CLOCK_TEXT_BYTES: usize = 34;
 
-/// The bytes that a sibling takes in a line beyond its value.
+/// The bytes that a reply reserves for each sibling, in addition to the sibling's value.
 const SIBLING_LINE_BYTES: usize = 128;
 
 const _: () = assert!(
-    SHOWN_LINE_BYTES + 2 * (VALUE_JSON_BYTES_MAX + SIBLING_LINE_BYTES) + 4 * KEY_BYTES_MAX
+    REPLY_BASE_BYTES + 2 * (VALUE_JSON_BYTES_MAX + SIBLING_LINE_BYTES) + 4 * KEY_BYTES_MAX
         < ANSWER_BYTES_MAX
 );
 
 impl Causal {
-    pub(super) fn read(
+    pub(in crate::causal) fn read(
         &mut self,
         now: Time,
         id: RequestId,
@@ -98,7 +98,8 @@ impl Causal {
         effects.answer(id, Answer::Reply(self.header(Some(served)), Ok(reply)));
     }
 
-    /// Answers at once, with the durable state's revision and context.
+    /// Answers a `get` without waiting for the next sync, with the revision and the context of the
+    /// state that is already synced.
     fn answer_from_disk(&self, id: RequestId, served: Served, get: Get, effects: &mut Effects) {
         let header = Header { revision: Some(self.durable.lamport), ..self.header(Some(served)) };
         let get = Get { context: Some(self.durable.clock.to_string()), ..get };
@@ -130,14 +131,14 @@ impl Causal {
         List { context, ..self.list_where(range, |_| true) }
     }
 
-    /// The page of `range` with the keys for which `counts` is true.
+    /// Lists one page of `range`, with only the keys for which `counts` is true.
     pub fn list_where(&self, range: &Range, counts: impl Fn(&Key) -> bool) -> List {
         let keys = self.store.from(&range.prefix, range.start.as_deref());
         let keys = keys.filter(|(key, _)| counts(key));
         page(range, keys.map(|(key, versions)| row(key, &self.resolver_of(key).view(versions))))
     }
 
-    /// A page of conflicts.
+    /// Lists one page of the keys that have siblings for a client to resolve.
     fn conflicts(&self, query: &keys::Conflicts) -> Conflicts {
         let prefix = query.prefix.as_str();
         let start = query.start.as_deref();
@@ -155,8 +156,9 @@ impl Causal {
         Conflicts { items, more: next.is_some(), next, context: Some(self.context()) }
     }
 
-    /// The keys from `start` on with siblings that a client has to resolve. Counters never have
-    /// conflicts, and there may be many, so whole prefixes with other resolvers are skipped.
+    /// The keys from `start` on that have siblings for a client to resolve. Prefixes with another
+    /// resolver are skipped as a whole: they may hold many counters, whose versions differ but
+    /// never conflict.
     fn conflicting<'a>(&'a self, start: &str) -> impl Iterator<Item = &'a Key> + use<'a> {
         let mut from = Bound::Included(start.to_owned());
         std::iter::from_fn(move || {
@@ -171,58 +173,57 @@ impl Causal {
         })
     }
 
-    /// The number of keys with siblings that a client has to resolve.
-    pub(super) fn count_conflicts(&self) -> u64 {
-        self.conflicting("").take(COUNTED_MAX).count() as u64
+    /// Counts the keys that have siblings for a client to resolve, up to a limit.
+    pub(in crate::causal) fn count_conflicts(&self) -> u64 {
+        self.conflicting("").take(COUNTED_CONFLICTS_MAX).count() as u64
     }
 
-    /// The value that readers see.
-    pub(super) fn value_of(
+    /// The value that `resolver` shows to readers for a key's versions; `None` if there are none.
+    pub(in crate::causal) fn value_of(
         &self,
         resolver: Resolver,
         versions: Option<impl AsRef<[Version]>>,
     ) -> Option<Value> {
         let versions = versions?;
         let versions = versions.as_ref();
-        (!versions.is_empty()).then(|| shown(&resolver.view(versions)))
+        (!versions.is_empty()).then(|| visible_value(&resolver.view(versions)))
     }
 
-    /// The resolver of a key.
-    pub(super) fn resolver_of(&self, key: &Key) -> Resolver {
+    pub(in crate::causal) fn resolver_of(&self, key: &Key) -> Resolver {
         self.modes.resolver_of(key.as_str()).unwrap_or_default()
     }
 
-    /// Sets the mode table, as of a revision of raft mode.
+    /// Sets the mode table, which raft mode holds at `revision`.
     pub fn set_modes(&mut self, modes: &ModeTable, revision: u64) {
         if self.modes.digest() != modes.digest() {
             self.modes = modes.clone();
-            self.modes_at = revision;
+            self.modes_revision = revision;
         }
     }
 
-    /// Whether a key is in causal mode. Writes that arrived before the mode was known may have
-    /// other keys.
+    /// Whether the mode table puts `key` in causal mode. The store may hold other keys too, from
+    /// writes that arrived before their mode was known.
     pub(super) fn is_causal(&self, key: &Key) -> bool {
         self.modes.mode_of(key.as_str()) == Mode::Causal
     }
 
-    /// What this node has seen, as a context for clients.
-    pub(super) fn context(&self) -> String {
+    /// Formats this node's vector clock as the context that replies give to clients.
+    pub(in crate::causal) fn context(&self) -> String {
         self.clock.to_string()
     }
 
-    pub(super) fn fail(&self, id: RequestId, failure: Failure, effects: &mut Effects) {
+    pub(in crate::causal) fn fail(&self, id: RequestId, failure: Failure, effects: &mut Effects) {
         effects.answer(id, Answer::Reply(self.header(None), Err(failure)));
     }
 
-    /// The header of an answer about keys in this mode.
+    /// Builds the header for a reply about keys in causal mode.
     pub fn header(&self, served: Option<Served>) -> Header {
         Header {
             node: self.config.name.clone(),
             mode: Some(Mode::Causal),
             term: None,
             revision: Some(self.lamport),
-            modes_revision: Some(self.modes_at).filter(|revision| *revision > 0),
+            modes_revision: Some(self.modes_revision).filter(|revision| *revision > 0),
             served,
         }
     }
@@ -232,7 +233,7 @@ impl Causal {
         !self.store.get(key).is_empty()
     }
 
-    /// The keys with this prefix on this node, from `start` on.
+    /// Iterates over this node's keys with `prefix`, from `start` on.
     pub fn keys<'a>(&'a self, prefix: &'a str, start: &str) -> impl Iterator<Item = &'a Key> {
         self.store.from(prefix, Some(start)).map(|(key, _)| key)
     }
@@ -244,7 +245,7 @@ impl Holder for Causal {
     fn held(&self, key: &Key) -> (Option<Value>, u64) {
         let versions = Some(self.store.get(key)).filter(|versions| !versions.is_empty());
         let view = versions.map(|versions| self.resolver_of(key).view(versions));
-        (view.as_ref().map(shown), view.map_or(self.lamport, |view| view.modified))
+        (view.as_ref().map(visible_value), view.map_or(self.lamport, |view| view.modified))
     }
 
     fn behind<'a>(
@@ -260,7 +261,7 @@ impl Holder for Causal {
 fn row<'a>(key: &'a Key, view: &View<'_>) -> Row<'a> {
     Row {
         key,
-        value: shown(view),
+        value: visible_value(view),
         create_revision: view.created,
         mod_revision: view.modified,
         version: view.writes,
@@ -268,11 +269,11 @@ fn row<'a>(key: &'a Key, view: &View<'_>) -> Row<'a> {
     }
 }
 
-/// The value of a key. Concurrent additions can make a set larger than a value may be; then only
-/// the elements that fit are returned.
-fn shown(view: &View<'_>) -> Value {
+/// Converts a key's resolved view into the value for a reply. Concurrent additions can make a set
+/// exceed the size limit of a value; then only the elements that fit are returned.
+fn visible_value(view: &View<'_>) -> Value {
     let whole = Value::try_from(view.value.clone()).ok();
-    whole.filter(|it| it.as_bytes().len() <= VALUE_BYTES_MAX).unwrap_or_else(|| {
+    whole.filter(|value| value.as_bytes().len() <= VALUE_BYTES_MAX).unwrap_or_else(|| {
         let mut bytes = 0;
         let fits = |element: &&&[u8]| {
             bytes += element.len() + 1;
@@ -283,8 +284,8 @@ fn shown(view: &View<'_>) -> Value {
     })
 }
 
-/// The siblings of a key, the winner first. For a set, its elements, without duplicates, in the
-/// order of their bytes.
+/// Lists a key's concurrent versions for a reply, the winner first. For a set, lists its distinct
+/// elements in the order of their bytes.
 fn siblings(resolver: Resolver, versions: &[Version]) -> Vec<Sibling> {
     let mut sorted: Vec<&Version> = versions.iter().collect();
     if resolver == Resolver::Set {
@@ -294,9 +295,9 @@ fn siblings(resolver: Resolver, versions: &[Version]) -> Vec<Sibling> {
     } else {
         sorted.sort_by_key(|version| std::cmp::Reverse(version.rank()));
     }
-    // An answer is one line. Siblings that do not fit, which only concurrent writes can cause, are
-    // named without their values.
-    let mut bytes_left = ANSWER_BYTES_MAX - SHOWN_LINE_BYTES - 4 * KEY_BYTES_MAX;
+    // A reply is one line of limited length. Siblings that do not fit, which only concurrent writes
+    // can cause, are listed without their values.
+    let mut bytes_left = ANSWER_BYTES_MAX - REPLY_BASE_BYTES - 4 * KEY_BYTES_MAX;
     sorted.truncate(bytes_left / SIBLING_LINE_BYTES);
     bytes_left -= sorted.len() * SIBLING_LINE_BYTES;
     let shown = sorted.into_iter().map(|version| {

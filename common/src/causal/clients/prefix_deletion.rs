@@ -1,12 +1,13 @@
-//! Deletion of all keys with a prefix, in several steps, so that a million keys don't block others.
+//! Deletes all keys with a prefix in batches, so that deleting a million keys does not block other
+//! requests.
 
 use std::collections::VecDeque;
 
 use crate::access::Actor;
-use crate::causal::client_writes::{WriteRequest, WriteRequestContext};
+use crate::causal::clients::write_receipt::{WriteEffect, WriteReceipt};
+use crate::causal::clients::write_request::{WriteOrigin, WriteRequest};
 use crate::causal::store::Store;
 use crate::causal::write::Write;
-use crate::causal::write_receipt::{WriteEffect, WriteReceipt};
 use crate::causal::{Causal, Effects};
 use crate::clock::Dot;
 use crate::clock::context::Context;
@@ -18,15 +19,15 @@ use crate::protocol::RequestId;
 use crate::storage::MAINTENANCE_BYTES;
 use crate::time::Time;
 
-/// The most keys that are deleted in one commit.
+/// The most keys that a prefix deletion handles in one flush.
 const KEYS_MAX: usize = 2_000;
 
-/// The most deletions under way. Each keeps an old state in memory.
+/// The most prefix deletions in progress. Each keeps a snapshot of the store in memory.
 pub(super) const DELETIONS_MAX: usize = 64;
 
-/// The deletions that are under way; they are done one after another.
+/// The prefix deletions in progress. They are executed one after another, the oldest first.
 #[derive(Debug, Default)]
-pub(super) struct CausalPrefixDeletions {
+pub(in crate::causal) struct CausalPrefixDeletions {
     all: VecDeque<CausalPrefixDeletion>,
 }
 
@@ -35,30 +36,32 @@ struct CausalPrefixDeletion {
     request: RequestId,
     actor: Option<Actor>,
     prefix: String,
+    /// The acknowledgements that the client requires, and the request's deadline.
     acks: (Acks, Time),
     tag: Option<(Tag, u64)>,
-    /// The keys at the time of the request: later writes stay.
+    /// A snapshot of the store from when the request began. Versions written later are not deleted.
     store: Store,
-    /// What the client has seen: other versions stay.
+    /// The client's context, if it sent one. Versions that the client has not seen are not deleted.
     context: Option<Context>,
-    /// The last key that was handled.
-    behind: Option<Key>,
+    /// The key after which the next batch begins; `None` before the first batch.
+    last_key: Option<Key>,
     deleted: u64,
-    /// The last write made for it, and that write's revision.
-    last: Option<(Dot, u64)>,
+    /// The dot and the revision of the deletion's latest write.
+    last_write: Option<(Dot, u64)>,
 }
 
 impl CausalPrefixDeletions {
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::causal) fn len(&self) -> usize {
         self.all.len()
     }
 
-    /// Whether a deletion of this connection is under way: its later writes must wait.
-    pub(super) fn has(&self, connection: u64) -> bool {
+    /// Whether `connection` has a prefix deletion in progress, for which its later writes must
+    /// wait.
+    pub(super) fn has_connection(&self, connection: u64) -> bool {
         self.all.iter().any(|deletion| deletion.request.connection == connection)
     }
 
-    /// Whether a deletion with this tag is under way.
+    /// Whether a prefix deletion with this request id is in progress.
     pub(super) fn has_tag(&self, tag: Tag) -> bool {
         self.all.iter().any(|deletion| deletion.tag.is_some_and(|(other, _)| other == tag))
     }
@@ -67,36 +70,38 @@ impl CausalPrefixDeletions {
 impl Causal {
     pub(super) fn begin_deletion(
         &mut self,
-        job: &WriteRequest,
+        write_request: &WriteRequest,
         prefix: String,
         context: Option<Context>,
     ) {
         let store = self.store.clone();
         let all = &mut self.deletions.all;
         all.push_back(CausalPrefixDeletion {
-            request: job.id,
-            actor: job.actor.clone(),
+            request: write_request.id,
+            actor: write_request.actor.clone(),
             prefix,
-            acks: (job.acks, job.deadline),
-            tag: job.tag,
+            acks: (write_request.acks, write_request.deadline),
+            tag: write_request.tag,
             store,
             context,
-            behind: None,
+            last_key: None,
             deleted: 0,
-            last: None,
+            last_write: None,
         });
     }
 
-    /// Answers all requests when the node stops. Some of their keys may be deleted.
-    pub(super) fn end_all_deletions(&mut self, effects: &mut Effects) {
+    /// Fails all prefix deletions because the node stops. Some of their keys may already be
+    /// deleted.
+    pub(in crate::causal) fn end_all_deletions(&mut self, effects: &mut Effects) {
         for deletion in std::mem::take(&mut self.deletions.all) {
             let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
             self.end_deletion(&deletion, failure, effects);
         }
     }
 
-    /// Ends deletions at their deadline if they cannot continue for lack of space.
-    pub(super) fn end_late_deletions(&mut self, now: Time, effects: &mut Effects) {
+    /// Fails the prefix deletions whose deadline has passed. Called only while deletions can't make
+    /// progress for lack of space.
+    pub(in crate::causal) fn expire_deletions(&mut self, now: Time, effects: &mut Effects) {
         let all = std::mem::take(&mut self.deletions.all).into_iter();
         let (late, all): (VecDeque<_>, _) = all.partition(|deletion| deletion.acks.1 <= now);
         self.deletions.all = all;
@@ -118,13 +123,18 @@ impl Causal {
         self.fail(deletion.request, failure, effects);
     }
 
-    /// Deletes the next keys for the oldest request: as many as fit in the commit and, on a full
-    /// disk, in its reserve. Returns whether any fit.
-    pub(super) fn go_on_deleting(&mut self, now: Time, effects: &mut Effects) -> bool {
+    /// Deletes the next batch of the oldest prefix deletion: as many keys as fit in the WAL record
+    /// and, on a full disk, in the disk's reserve. Returns `false` if no deletion is in progress,
+    /// or if the reserve has no space for the first key.
+    pub(in crate::causal) fn continue_deletion(
+        &mut self,
+        now: Time,
+        effects: &mut Effects,
+    ) -> bool {
         let Some(mut deletion) = self.deletions.all.pop_front() else { return false };
         let keys = deletion.next_keys(self);
-        // One extra key shows whether these are the last ones: the last write carries the request's
-        // outcome.
+        // `next_keys` returns one key more than a batch, which shows whether this batch is the
+        // last. The request's outcome must be stored with its last write.
         let mut is_done = keys.len() <= KEYS_MAX;
         let last = keys.iter().rposition(|(_, dots)| !dots.is_empty());
         let actor = deletion.actor.as_ref().map_or(0, Actor::bytes);
@@ -136,36 +146,40 @@ impl Causal {
                 self.deletions.all.push_front(deletion);
                 return false;
             }
-            if position > 0 && !self.steps.have_space() || !has_reserve || !effects.may_add(bytes) {
+            if position > 0 && !self.steps.has_space() || !has_reserve || !effects.may_add(bytes) {
                 is_done = false;
                 break;
             }
-            deletion.behind = Some(key.clone());
+            deletion.last_key = Some(key.clone());
             if !dots.is_empty() {
                 deletion.deleted += 1;
                 let tag = deletion.tag.filter(|_| is_done && Some(position) == last);
                 let deleted = deletion.deleted;
                 let seen = deletion.context.as_ref();
-                let cause =
-                    WriteRequestContext { tag, deleted, seen, actor: deletion.actor.as_ref() };
-                deletion.last = Some(self.delete_versions(now, (key, &dots), &cause, effects));
+                let origin = WriteOrigin { tag, deleted, seen, actor: deletion.actor.as_ref() };
+                deletion.last_write =
+                    Some(self.delete_versions(now, (key, &dots), &origin, effects));
             }
         }
         if is_done {
-            let CausalPrefixDeletion { request, prefix, acks, deleted, context, last, .. } =
-                deletion;
-            // If there was nothing to delete, the client has still read this node's state.
-            let is_left = last.is_some() || self.keys(&prefix, "").next().is_some();
+            let CausalPrefixDeletion {
+                request, prefix, acks, deleted, context, last_write, ..
+            } = deletion;
+            // If no key has the prefix, the request was in effect a read, so its reply carries this
+            // node's whole clock as the context.
+            let is_left = last_write.is_some() || self.keys(&prefix, "").next().is_some();
             let mut context = context.filter(|_| is_left);
-            // Writes that came after its last one may have replaced the versions of later keys.
+            // A key may have been skipped because a later write had replaced its versions. The
+            // client must wait for such writes, or another node could still show it those versions.
             if let Some(context) = &mut context {
                 context.wait_for(&self.clock);
             }
-            // Others may have written the key since then.
-            let revision = last.map_or(self.lamport, |(_, revision)| revision);
+            // Report the revision of the deletion's last write: other writes may have raised the
+            // Lamport clock since.
+            let revision = last_write.map_or(self.lamport, |(_, revision)| revision);
             let done = (
                 WriteReceipt::new(WriteEffect::Deleted(deleted), revision),
-                last.map(|(dot, _)| dot),
+                last_write.map(|(dot, _)| dot),
             );
             self.answer_when_acknowledged(request, acks, done, context, effects);
             self.parked.wake(request.connection);
@@ -177,15 +191,15 @@ impl Causal {
 }
 
 impl CausalPrefixDeletion {
-    /// The next keys and one more, each with the versions to delete.
+    /// The next `KEYS_MAX + 1` keys at most, each with the dots of its versions to delete.
     fn next_keys(&self, causal: &Causal) -> Vec<(Key, Vec<Dot>)> {
-        let keys = self.store.range(&self.prefix, self.behind.as_ref());
+        let keys = self.store.range(&self.prefix, self.last_key.as_ref());
         let of_mode = keys.filter(|(key, _)| causal.is_causal(key)).take(KEYS_MAX + 1);
         let context = self.context.as_ref();
         let is_seen = |dot: &Dot| context.is_none_or(|context| context.contains(*dot));
         let left = of_mode.map(|(key, versions)| {
             let held = causal.store.get(key);
-            let is_here = |dot: &Dot| held.binary_search_by_key(dot, |it| it.dot).is_ok();
+            let is_here = |dot: &Dot| held.binary_search_by_key(dot, |version| version.dot).is_ok();
             let dots = versions.iter().map(|version| version.dot);
             (key.clone(), dots.filter(is_seen).filter(is_here).collect())
         });

@@ -1,4 +1,5 @@
-//! Requests that wait until this node has seen everything that their client has seen.
+//! Parks client requests that can't be executed yet, usually because this node lacks a write that
+//! the client has seen.
 
 use std::collections::BTreeSet;
 
@@ -16,18 +17,19 @@ use crate::protocol::RequestId;
 use crate::protocol::waiting_requests::WaitingRequests;
 use crate::time::Time;
 
-/// The most waiting requests. Further ones are refused.
+/// The most requests that may be parked. Further ones are refused as overload.
 const PARKED_MAX: usize = 10_000;
 
-/// The waiting requests. They cost nothing until they can continue.
+/// The requests that wait for a missing write, for an earlier write of their connection, or for
+/// space in a WAL record. A request is examined again only when it may be able to run.
 ///
-/// Invariants: `by_write` has each request that lacks a write, by the first such write; `due` has
-/// only those that may be able to continue.
+/// Invariants: `by_write` has each request that waits for a missing write, under that write's dot;
+/// `runnable` has only requests that may be able to run.
 #[derive(Debug, Default)]
-pub(super) struct ParkedRequests {
+pub(in crate::causal) struct ParkedRequests {
     all: WaitingRequests<ParkedRequest>,
     by_write: BTreeSet<(Dot, RequestId)>,
-    due: BTreeSet<RequestId>,
+    runnable: BTreeSet<RequestId>,
 }
 
 #[derive(Debug)]
@@ -35,77 +37,78 @@ struct ParkedRequest {
     call: Call,
     deadline: Time,
     /// A write that the client has seen and this node has not.
-    lacks: Option<Dot>,
+    missing_write: Option<Dot>,
 }
 
 impl ParkedRequests {
-    /// Lets a request wait for a write. `None` means that it waits for earlier requests of its
-    /// connection.
-    fn add(&mut self, request: RequestId, wait: ParkedRequest) {
-        self.by_write.extend(wait.lacks.map(|dot| (dot, request)));
-        let deadline = wait.deadline;
-        self.all.add(request, wait, Some(deadline));
+    /// Parks a request. If it has no `missing_write`, it waits for earlier writes of its
+    /// connection, or for space in a WAL record.
+    fn add(&mut self, request: RequestId, parked: ParkedRequest) {
+        self.by_write.extend(parked.missing_write.map(|dot| (dot, request)));
+        let deadline = parked.deadline;
+        self.all.add(request, parked, Some(deadline));
     }
 
     fn take(&mut self, request: RequestId) -> Option<ParkedRequest> {
         let waiting = self.all.take(request)?;
-        waiting.lacks.map(|dot| self.by_write.remove(&(dot, request)));
-        self.due.remove(&request);
+        waiting.missing_write.map(|dot| self.by_write.remove(&(dot, request)));
+        self.runnable.remove(&request);
         if waiting.call.request.is_write() {
             self.wake(request.connection);
         }
         Some(waiting)
     }
 
-    /// An earlier request of the connection was answered: its next ones may continue.
+    /// Marks the first parked write of `connection` as runnable, because the write before it has
+    /// ended. A request that still lacks a write of another node stays parked.
     pub(super) fn wake(&mut self, connection: u64) {
         let mut all = self.all.of(connection);
         let next = all.find(|(_, waiting)| waiting.call.request.is_write());
-        let next = next.filter(|(_, waiting)| waiting.lacks.is_none()).map(|(id, _)| *id);
+        let next = next.filter(|(_, waiting)| waiting.missing_write.is_none()).map(|(id, _)| *id);
         drop(all);
-        self.due.extend(next);
+        self.runnable.extend(next);
     }
 
-    /// All writes of a node up to this one were applied.
-    pub(super) fn see(&mut self, dot: Dot) {
+    /// Marks the requests as runnable that waited for `dot` or for an earlier write of its writer.
+    pub(in crate::causal) fn note_applied(&mut self, dot: Dot) {
         let first = Dot { counter: 0, ..dot };
         let last = RequestId { connection: u64::MAX, sequence: u64::MAX };
         let all = (first, RequestId::FIRST)..=(dot, last);
         while let Some((_, request)) = self.by_write.range(all.clone()).next().copied() {
             self.wait_for(request, None);
-            self.due.insert(request);
+            self.runnable.insert(request);
         }
     }
 
-    /// The request now waits for a different write.
-    fn wait_for(&mut self, request: RequestId, lacks: Option<Dot>) {
+    /// Changes the write that a parked request waits for; `None` if it lacks no write any more.
+    fn wait_for(&mut self, request: RequestId, missing_write: Option<Dot>) {
         let waiting = self.all.get_mut(request).expect("it waits");
-        let before = std::mem::replace(&mut waiting.lacks, lacks);
+        let before = std::mem::replace(&mut waiting.missing_write, missing_write);
         before.map(|dot| self.by_write.remove(&(dot, request)));
-        self.by_write.extend(lacks.map(|dot| (dot, request)));
+        self.by_write.extend(missing_write.map(|dot| (dot, request)));
     }
 
-    pub(super) fn forget(&mut self, request: RequestId) {
+    pub(in crate::causal) fn forget(&mut self, request: RequestId) {
         self.take(request);
     }
 
-    pub(super) fn deadline(&self) -> Option<Time> {
+    pub(in crate::causal) fn deadline(&self) -> Option<Time> {
         self.all.deadline()
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::causal) fn len(&self) -> usize {
         self.all.len()
     }
 
     /// Whether an earlier write of the same connection is waiting: the writes of a connection take
     /// effect in the order in which they were sent.
-    fn holds_up(&self, request: RequestId) -> bool {
+    fn has_earlier_write(&self, request: RequestId) -> bool {
         self.all.before(request).any(|(_, waiting)| waiting.call.request.is_write())
     }
 }
 
 impl Causal {
-    /// Carries out a request now, or lets it wait.
+    /// Executes a request if it can run now, and otherwise parks or refuses it.
     pub(super) fn carry_out_or_park(
         &mut self,
         now: Time,
@@ -114,15 +117,15 @@ impl Causal {
         deadline: Time,
         effects: &mut Effects,
     ) {
-        let lacks = self.lacks(&call);
-        let is_held_up = lacks.is_some() || self.is_held_up(id, &call);
+        let missing_write = self.first_missing_write(&call);
+        let is_blocked = missing_write.is_some() || self.is_blocked(id, &call);
         let is_session_read = call.request.read() == Some(Read::Seen);
-        if is_session_read && lacks.is_some() && self.is_member && self.members.len() == 1 {
+        if is_session_read && missing_write.is_some() && self.is_member && self.members.len() == 1 {
             let message = "the session has seen writes that the only member lacks: it was \
                            restored from an older copy, or another member was removed too early";
             let failure = Failure::bad_request(message).with_hint("start a new session");
             self.fail(id, failure, effects);
-        } else if !is_held_up && (self.steps.have_space() || !call.request.is_write()) {
+        } else if !is_blocked && (self.steps.has_space() || !call.request.is_write()) {
             self.carry_out(now, id, call, deadline, effects);
         } else if !self.parked.all.admits(id, PARKED_MAX) {
             let failure =
@@ -130,95 +133,100 @@ impl Causal {
             let failure = failure.retry_after_ms(100);
             self.fail(id, failure, effects);
         } else {
-            self.parked.add(id, ParkedRequest { call, deadline, lacks });
-            self.parked.due.extend((!is_held_up).then_some(id));
+            self.parked.add(id, ParkedRequest { call, deadline, missing_write });
+            self.parked.runnable.extend((!is_blocked).then_some(id));
             self.timers.set_by(CausalTimer::Deadline, deadline);
         }
     }
 
-    /// A write that the client has seen and this node has not.
-    fn lacks(&self, call: &Call) -> Option<Dot> {
+    /// Finds a write in the request's context that this node has not applied yet.
+    fn first_missing_write(&self, call: &Call) -> Option<Dot> {
         let mut seen = call.request.context().into_iter().flat_map(Context::iter);
         seen.find(|dot| !self.clock.contains(*dot))
     }
 
-    /// Whether it must wait for earlier requests of its connection.
-    fn is_held_up(&self, id: RequestId, call: &Call) -> bool {
-        call.request.is_write() && (self.parked.holds_up(id) || self.deletions.has(id.connection))
+    /// Whether the request is a write that must wait for an earlier write of its connection.
+    fn is_blocked(&self, id: RequestId, call: &Call) -> bool {
+        call.request.is_write()
+            && (self.parked.has_earlier_write(id) || self.deletions.has_connection(id.connection))
     }
 
-    /// The awaited writes should have arrived by now: asks all members for them (read repair).
-    pub(super) fn want(&mut self, effects: &mut Effects) {
+    /// While requests are parked, asks all peers for the writes that this node lacks, rather than
+    /// waiting for their writers to send them (read repair).
+    pub(in crate::causal) fn request_awaited_writes(&mut self, effects: &mut Effects) {
         if self.parked.len() > 0 {
             let to: Vec<_> = self.peers.keys().copied().collect();
             effects.send_each(&to.into(), Message::Want(self.ack()));
         }
     }
 
-    /// Carries out requests that no longer have to wait: at least one, and as many as the commit
-    /// can hold.
-    pub(super) fn unpark(&mut self, now: Time, effects: &mut Effects) {
-        while let Some(id) = self.parked.due.pop_first() {
+    /// Executes parked requests that no longer have to wait, until the WAL record is full.
+    pub(in crate::causal) fn unpark(&mut self, now: Time, effects: &mut Effects) {
+        while let Some(id) = self.parked.runnable.pop_first() {
             let Some(waiting) = self.parked.all.get(id) else { continue };
-            let lacks = self.lacks(&waiting.call);
-            let is_held_up = lacks.is_some() || self.is_held_up(id, &waiting.call);
+            let missing_write = self.first_missing_write(&waiting.call);
+            let is_blocked = missing_write.is_some() || self.is_blocked(id, &waiting.call);
             let bytes = self.log_bytes(&waiting.call.request);
-            self.parked.wait_for(id, lacks);
-            if is_held_up {
+            self.parked.wait_for(id, missing_write);
+            if is_blocked {
                 continue;
             }
             if !self.free_space.is_full() && !effects.may_add(bytes) {
-                self.parked.due.insert(id);
+                self.parked.runnable.insert(id);
                 break;
             }
             let ParkedRequest { call, deadline, .. } =
                 self.parked.take(id).expect("it was just seen");
             self.carry_out(now, id, call, deadline, effects);
-            if !self.steps.have_space() {
+            if !self.steps.has_space() {
                 break;
             }
         }
     }
 
-    /// The bytes that a request takes in the log now, without work that is done in later steps.
+    /// Estimates the bytes that executing a request adds to the WAL at once. Reads count as 0, and
+    /// so do prefix deletions, which write later.
     pub(super) fn log_bytes(&self, request: &Request) -> usize {
         let Some(key) = request.key().filter(|_| request.is_write()) else { return 0 };
         let value_bytes = request.value().map_or(0, |value| value.as_bytes().len());
         Write::weight_of(key, value_bytes + Actor::BYTES_MAX, self.store.get(key).len())
     }
 
-    /// Ends a waiting request as its deadline would. Returns whether there is one of that name.
+    /// Cancels the parked request with the client-chosen id `name`, by moving its deadline to
+    /// `now`. Returns whether `connection` has such a request.
     pub(crate) fn cancel(&mut self, now: Time, connection: u64, name: &Id) -> bool {
-        let found = self.parked.all.find(connection, |wait| wait.call.id.as_ref() == Some(name));
-        let Some((id, wait)) = found else { return false };
-        wait.deadline = now;
+        let found =
+            self.parked.all.find(connection, |parked| parked.call.id.as_ref() == Some(name));
+        let Some((id, parked)) = found else { return false };
+        parked.deadline = now;
         self.parked.all.postpone(id, now);
         self.timers.set_by(CausalTimer::Deadline, now);
         true
     }
 
-    /// Answers the waiting requests that have reached their deadline.
-    pub(super) fn end_late_parked(&mut self, now: Time, effects: &mut Effects) {
+    /// Fails the parked requests whose deadline has passed.
+    pub(super) fn expire_parked(&mut self, now: Time, effects: &mut Effects) {
         while let Some(id) = self.parked.all.next_late(now) {
             let ParkedRequest { call, .. } = self.parked.take(id).expect("it is in both");
-            let failure = self.behind(call.request.context());
+            let failure = self.timeout_failure(call.request.context());
             self.fail(id, failure, effects);
         }
     }
 
-    /// A request may have reached its deadline.
-    pub(super) fn on_deadline(&mut self, now: Time, effects: &mut Effects) {
-        // Whatever has arrived at the same moment is still in time.
+    /// Fails the requests whose deadline has passed, and sets the timer for the next deadline.
+    pub(in crate::causal) fn on_deadline(&mut self, now: Time, effects: &mut Effects) {
+        // An acknowledgement that arrives together with the deadline is still in time.
         self.answer_acknowledged(effects);
-        self.end_late_acks(now, effects);
-        self.end_late_parked(now, effects);
-        let next = [self.acks.deadline(), self.parked.deadline()].into_iter().flatten().min();
+        self.expire_ack_waiters(now, effects);
+        self.expire_parked(now, effects);
+        let next =
+            [self.ack_waiters.deadline(), self.parked.deadline()].into_iter().flatten().min();
         if let Some(next) = next {
             self.timers.set(CausalTimer::Deadline, next);
         }
     }
 
-    fn behind(&self, context: Option<&Context>) -> Failure {
+    fn timeout_failure(&self, context: Option<&Context>) -> Failure {
         let missing = context.into_iter().flat_map(Context::iter);
         let missing: Vec<_> = missing.filter(|dot| !self.clock.contains(*dot)).collect();
         let is_lost = missing.iter().any(|dot| !self.members.contains_key(&dot.node));
@@ -242,8 +250,8 @@ impl Causal {
         })
     }
 
-    /// Answers all waiting requests when the node stops.
-    pub(super) fn end_all_parked(&mut self, effects: &mut Effects) {
+    /// Fails all parked requests because the node stops.
+    pub(in crate::causal) fn end_all_parked(&mut self, effects: &mut Effects) {
         for (id, _) in std::mem::take(&mut self.parked).all.take_all() {
             let failure = Failure::new(ErrorCode::ShuttingDown, "the node is shutting down");
             self.fail(id, failure, effects);

@@ -1,0 +1,39 @@
+//! The parts of a client's write request that are the same for all operations.
+
+use crate::access::Actor;
+use crate::clock::context::Context;
+use crate::kv::command::Tag;
+use crate::ops::acks::Acks;
+use crate::protocol::RequestId;
+use crate::time::Time;
+
+/// A client's write request, without its operation.
+pub(super) struct WriteRequest {
+    pub(super) id: RequestId,
+    pub(super) actor: Option<Actor>,
+    pub(super) acks: Acks,
+    pub(super) deadline: Time,
+    /// The id that the client gave the request, and the request's hash. They identify a retry.
+    pub(super) tag: Option<(Tag, u64)>,
+    /// The writes that the client has seen, if it sent a context.
+    pub(super) seen: Option<Context>,
+}
+
+/// What a single write records about the request that causes it. Deleting a prefix causes many
+/// writes.
+pub(super) struct WriteOrigin<'a> {
+    /// The id that the client gave the request, and the request's hash; only on its last write.
+    pub(super) tag: Option<(Tag, u64)>,
+    /// The number of keys that the request has deleted, including by this write.
+    pub(super) deleted: u64,
+    /// The writes that the client had seen, if it sent a context.
+    pub(super) seen: Option<&'a Context>,
+    pub(super) actor: Option<&'a Actor>,
+}
+
+impl WriteRequest {
+    /// The origin for this request's only write, which deletes `deleted` keys.
+    pub(super) fn origin(&self, deleted: u64) -> WriteOrigin<'_> {
+        WriteOrigin { tag: self.tag, deleted, seen: self.seen.as_ref(), actor: self.actor.as_ref() }
+    }
+}

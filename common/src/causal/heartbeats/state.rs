@@ -1,0 +1,147 @@
+//! The state of heartbeats and failure detection. It does not know the rest of the node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::cluster::detector::{Detector, Transition};
+use crate::identity::NodeId;
+use crate::time::Time;
+
+/// Numbers this node's heartbeats, and judges the other members by theirs.
+///
+/// Invariant: `last_sent` is at most `last_number`.
+#[derive(Debug, Default)]
+pub(in crate::causal) struct Heartbeats {
+    /// The number of this node's newest heartbeat, which may still wait for the disk.
+    last_number: u64,
+    /// The number of the newest heartbeat that has left this node. A heartbeat acknowledges writes,
+    /// so it leaves only once they are synced.
+    last_sent: u64,
+    /// `None` while heartbeats go to all peers at each interval, rather than only with probes.
+    probing: Option<AnnouncedState>,
+    detectors: BTreeMap<NodeId, Detector>,
+    /// The members that did not hear this node when their connection ended.
+    deaf_members: BTreeSet<NodeId>,
+}
+
+/// The node state that heartbeats announce while they are sent only with probes.
+#[derive(Debug, Default)]
+struct AnnouncedState {
+    /// The node's next WAL position, and whether its disk is full. `None` until the first is noted.
+    state: Option<(u64, bool)>,
+    /// The number of the first heartbeat that announces `state`.
+    since_beat: u64,
+}
+
+impl Heartbeats {
+    /// Allocates the number of a new heartbeat.
+    pub(super) fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    pub(in crate::causal) fn last_number(&self) -> u64 {
+        self.last_number
+    }
+
+    pub(in crate::causal) fn last_sent(&self) -> u64 {
+        self.last_sent
+    }
+
+    /// Records that the heartbeats up to `number` no longer wait for the disk.
+    pub(in crate::causal) fn note_sent_up_to(&mut self, number: u64) {
+        self.last_sent = number;
+    }
+
+    pub(super) fn begin_probing(&mut self) {
+        self.probing = Some(AnnouncedState::default());
+    }
+
+    /// Whether heartbeats are sent only with probes, rather than to all peers at each interval.
+    pub(in crate::causal) fn is_probing(&self) -> bool {
+        self.probing.is_some()
+    }
+
+    /// Records the node state that the next heartbeats announce. Returns whether the state is new,
+    /// which is tracked only while probing.
+    pub(super) fn announce(&mut self, state: (u64, bool)) -> bool {
+        let Some(announced) = &mut self.probing else { return false };
+        if announced.state == Some(state) {
+            return false;
+        }
+        *announced = AnnouncedState { state: Some(state), since_beat: self.last_number + 1 };
+        true
+    }
+
+    /// Whether a peer that has received this node's heartbeat `number` knows the announced state.
+    /// Always `false` unless probing.
+    pub(super) fn is_announced_by(&self, number: u64) -> bool {
+        self.probing.as_ref().is_some_and(|announced| number >= announced.since_beat)
+    }
+
+    /// Starts a failure detector for `member`, unless it has one.
+    pub(super) fn monitor(&mut self, now: Time, member: NodeId, interval: Duration) {
+        self.detectors.entry(member).or_insert_with(|| Detector::new(now, interval));
+    }
+
+    pub(in crate::causal) fn detector(&self, member: NodeId) -> Option<&Detector> {
+        self.detectors.get(&member)
+    }
+
+    /// Records a sign of life from `peer`. Returns whether that ends a suspicion.
+    pub(super) fn hear(&mut self, now: Time, peer: NodeId) -> bool {
+        let Some(detector) = self.detectors.get_mut(&peer) else { return false };
+        // The gaps between probes would distort the detector's estimate of the interval. Only a
+        // suspected peer is probed at each interval.
+        if self.probing.is_some() && !detector.is_suspected() {
+            return false;
+        }
+        detector.hear(now) == Some(Transition::Trust)
+    }
+
+    /// Gives the detector of each trusted peer the silence that the prober has measured, if any.
+    pub(super) fn set_silences(&mut self, now: Time, silence: impl Fn(NodeId) -> Option<Duration>) {
+        for (id, detector) in &mut self.detectors {
+            if let Some(silence) = silence(*id).filter(|_| !detector.is_suspected()) {
+                detector.set_silence(now, silence);
+            }
+        }
+    }
+
+    /// Evaluates all failure detectors. Returns the members that have just become suspected.
+    pub(super) fn detect_failures(&mut self, now: Time) -> Vec<NodeId> {
+        let mut suspects = Vec::new();
+        for (id, detector) in &mut self.detectors {
+            if detector.look(now) == Some(Transition::Suspect) {
+                suspects.push(*id);
+            }
+        }
+        suspects
+    }
+
+    /// The monitored members that are not suspected, connected or not.
+    pub(super) fn trusted_members(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.detectors.iter().filter(|(_, detector)| !detector.is_suspected()).map(|(id, _)| *id)
+    }
+
+    /// Records that `member` did not hear this node when their connection ended.
+    pub(in crate::causal) fn mark_deaf(&mut self, member: NodeId) {
+        self.deaf_members.insert(member);
+    }
+
+    pub(super) fn clear_deaf(&mut self, member: NodeId) {
+        self.deaf_members.remove(&member);
+    }
+
+    /// Whether `member` did not hear this node when their connection ended, and has sent no
+    /// heartbeat since.
+    pub(in crate::causal) fn was_deaf(&self, member: NodeId) -> bool {
+        self.deaf_members.contains(&member)
+    }
+
+    /// Forgets the nodes for which `is_kept` is false.
+    pub(in crate::causal) fn retain(&mut self, is_kept: impl Fn(&NodeId) -> bool) {
+        self.detectors.retain(|id, _| is_kept(id));
+        self.deaf_members.retain(is_kept);
+    }
+}

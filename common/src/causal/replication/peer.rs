@@ -1,0 +1,231 @@
+//! The state of each connection: what the peer has reported, and what this node has sent to it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use rand_chacha::ChaCha8Rng;
+use rand_chacha::rand_core::Rng;
+
+use crate::causal::replication::unsent::DelayedClock;
+use crate::causal::{Causal, Effects};
+use crate::clock::{Dot, VectorClock};
+use crate::identity::NodeId;
+use crate::time::Time;
+
+/// The send window: how many bytes of one writer's writes a peer may have left unacknowledged
+/// before sending pauses. More would fill the connection, and delay other messages.
+pub(super) const FLIGHT_BYTES_MAX: u64 = 1024 * 1024;
+
+/// The longest pause between two resends of lost writes, in heartbeat intervals, before jitter.
+const BACKOFF_MAX: u32 = 64;
+
+/// For at most this many unconfirmed heartbeats, a node remembers which writes it had sent before
+/// each. Older heartbeats have arrived or are lost.
+const UNCONFIRMED_BEATS_MAX: usize = 256;
+
+/// A peer counts as not hearing this node if it still confirms the same heartbeat after this many
+/// more were sent. With the default timeouts, that is noticed before the connection is closed.
+const DEAF_BEATS: u64 = 5;
+
+/// The state of the connection to one member. It starts afresh with each connection.
+#[derive(Debug, Default)]
+pub(in crate::causal) struct CausalPeer {
+    /// Whether the peer has sent a heartbeat, and so reported which writes it has. Until then, no
+    /// writes are sent to the peer.
+    pub(in crate::causal) has_sent_beat: bool,
+    /// The peer's vector clock as of a few seconds ago, to find writes that only the peer has.
+    pub(in crate::causal) delayed_clock: DelayedClock,
+    /// The writes that the peer has buffered but not applied yet. They are not sent again.
+    pub(in crate::causal) beyond: BTreeSet<Dot>,
+    /// For each writer, the counter of the last write sent to the peer. A writer's entry is removed
+    /// when a loss is detected, so that sending resumes after the last acknowledged write.
+    pub(super) sent: BTreeMap<NodeId, u64>,
+    /// The other nodes whose writes this node relays to the peer.
+    pub(super) relays: BTreeSet<NodeId>,
+    /// For each other writer of which the peer lacks writes that this node has: the peer's counter
+    /// for that writer, and for how many heartbeats the counter has not advanced.
+    pub(super) lags: BTreeMap<NodeId, (u64, u32)>,
+    pub(super) retry: ResendBackoff,
+    /// The heartbeats of this node that the peer has not confirmed: each one's number, and a copy
+    /// of `sent` from when it was sent.
+    unconfirmed_beats: VecDeque<(u64, BTreeMap<NodeId, u64>)>,
+    /// The number of the last heartbeat received from the peer.
+    pub(in crate::causal) last_beat: u64,
+    /// The nodes that the peer hears, according to its last heartbeat.
+    pub(in crate::causal) hears: Vec<NodeId>,
+    /// The nodes that the peer hears, each with the number of the last heartbeat it got from them.
+    pub(in crate::causal) beats_heard: Vec<(NodeId, u64)>,
+    /// Two numbers of this node's heartbeats: the last one that the peer has confirmed, and the
+    /// last one that had been sent when that confirmation first arrived.
+    heard: (u64, u64),
+    /// Whether the peer's heartbeats show that it does not hear this node.
+    is_deaf: bool,
+    /// When the peer's last heartbeat arrived, and the wall clock in it, in milliseconds since
+    /// 1970.
+    pub(in crate::causal) wall: Option<(Time, u64)>,
+    /// Whether the peer has a complete state and serves clients.
+    pub(in crate::causal) ready: bool,
+    pub(in crate::causal) disk_full: bool,
+    /// The number of writes received from the peer since this node last sent it an acknowledgement.
+    pub(super) unacknowledged: u64,
+    pub(super) unacknowledged_bytes: u64,
+    /// Whether the next flush must send the peer an acknowledgement.
+    pub(super) is_ack_urgent: bool,
+    /// When the peer was last notified that it needs a state transfer.
+    pub(super) behind_sent_at: Option<Time>,
+    /// In how many consecutive heartbeats the peer has reported this node's vector clock, but a
+    /// different hash of its keys.
+    pub(in crate::causal) differing_beats: u32,
+    /// Whether both nodes are ready and have the same state, and the peer has confirmed a heartbeat
+    /// that says so. Used only with probes, where such a peer needs no further heartbeats.
+    pub(in crate::causal) is_in_sync: bool,
+}
+
+/// Decides when lost writes may be sent again, by exponential back-off with jitter.
+#[derive(Debug, Default)]
+pub(super) struct ResendBackoff {
+    not_before: Option<Time>,
+    attempts: u32,
+}
+
+impl ResendBackoff {
+    /// Returns whether lost writes may be resent now. If so, starts the next, longer pause.
+    pub(super) fn attempt(&mut self, now: Time, heartbeat: Duration, rng: &mut ChaCha8Rng) -> bool {
+        if self.not_before.is_some_and(|at| now < at) {
+            return false;
+        }
+        let pause = heartbeat * (1 << self.attempts.min(16)).min(BACKOFF_MAX);
+        let jitter = pause.mul_f64(f64::from(rng.next_u32()) / f64::from(u32::MAX) / 4.0);
+        self.not_before = Some(now + pause + jitter);
+        self.attempts = self.attempts.saturating_add(1);
+        true
+    }
+
+    /// Ends the back-off, because the peer has acknowledged more writes.
+    pub(super) fn reset(&mut self) {
+        *self = Self::default();
+    }
+}
+
+impl CausalPeer {
+    /// Records that this node sends its heartbeat `number` to the peer, after all writes sent so
+    /// far. `clock` is this node's vector clock, and `acked` is what the peer has acknowledged.
+    pub(in crate::causal) fn note_beat_sent(
+        &mut self,
+        number: u64,
+        clock: &VectorClock,
+        acked: Option<&VectorClock>,
+    ) {
+        // A heartbeat is also an acknowledgement.
+        self.unacknowledged = 0;
+        self.unacknowledged_bytes = 0;
+        self.unconfirmed_beats.push_back((number, self.sent.clone()));
+        // On a slow link, heartbeats queue behind writes and state transfers, so the peer would not
+        // learn that this node has more writes. An acknowledgement also carries the clock, and
+        // overtakes that queue.
+        let is_late = self.unconfirmed_beats.len() as u64 > DEAF_BEATS;
+        self.is_ack_urgent |= is_late && acked.is_some_and(|acked| !acked.covers(clock));
+        if self.unconfirmed_beats.len() > UNCONFIRMED_BEATS_MAX {
+            self.unconfirmed_beats.pop_front();
+        }
+    }
+
+    /// Records a heartbeat in which the member reports `clock`. The writes in the first heartbeat
+    /// of a connection may be of any age, so those that no other member has are overdue at once.
+    pub(in crate::causal) fn note_beat_received(&mut self, clock: &VectorClock) {
+        if !self.has_sent_beat {
+            self.delayed_clock = DelayedClock::overdue(clock);
+        }
+        self.has_sent_beat = true;
+    }
+
+    /// Decides from the peer's heartbeat whether the peer hears this node. `number` is the last
+    /// heartbeat of this node that the peer confirms, or `None` if the peer suspects this node.
+    /// `sent` is the last heartbeat that this node has sent.
+    pub(in crate::causal) fn note_heard(&mut self, number: Option<u64>, sent: u64) {
+        if let Some(number) = number.filter(|number| *number != self.heard.0 || self.heard.1 == 0) {
+            self.heard = (number, sent);
+        }
+        // Count this node's heartbeats, not the peer's: after this node has paused, many of the
+        // peer's arrive at once.
+        self.is_deaf = number.is_none() || sent >= self.heard.1 + DEAF_BEATS;
+    }
+
+    /// Whether the peer hears this node; `None` until the peer has sent a heartbeat.
+    pub(in crate::causal) fn hears_us(&self) -> Option<bool> {
+        self.has_sent_beat.then_some(!self.is_deaf)
+    }
+
+    /// Returns the writers whose writes were lost on the way to the peer. The peer has confirmed
+    /// heartbeat `number`, so any write that was sent earlier and that the peer lacks is lost.
+    pub(super) fn writers_with_losses(&mut self, number: u64, acked: &VectorClock) -> Vec<NodeId> {
+        let mut sent = BTreeMap::new();
+        while self.unconfirmed_beats.front().is_some_and(|(beat, _)| *beat <= number) {
+            sent = self.unconfirmed_beats.pop_front().map(|(_, sent)| sent).unwrap_or_default();
+        }
+        let is_lost = |(node, sent): &(NodeId, u64)| {
+            let mut unacknowledged = acked.get(*node) + 1..=*sent;
+            unacknowledged.any(|counter| !self.beyond.contains(&Dot { node: *node, counter }))
+        };
+        sent.into_iter().filter(is_lost).map(|(node, _)| node).collect()
+    }
+
+    /// The counter of the last write of `node` that was sent to the peer or acknowledged by it.
+    pub(super) fn sent(&self, node: NodeId, acked: &VectorClock) -> u64 {
+        let sent = self.sent.get(&node).copied().unwrap_or(0);
+        sent.max(acked.get(node))
+    }
+}
+
+impl Causal {
+    pub(in crate::causal) fn on_peer_up(&mut self, now: Time, id: NodeId, effects: &mut Effects) {
+        if self.peers.is_empty() {
+            self.delayed_clock = DelayedClock::overdue(&self.clock);
+        }
+        self.peers.insert(id, CausalPeer::default());
+        // Forget what the peer had acknowledged: its disk may have lost writes since. Its first
+        // heartbeat reports what it has now.
+        self.member_clocks.remove(&id);
+        self.send_first_beat(now, id, effects);
+    }
+
+    pub(in crate::causal) fn on_peer_down(&mut self, now: Time, id: NodeId, effects: &mut Effects) {
+        if self.peers.remove(&id).is_some_and(|peer| peer.hears_us() == Some(false)) {
+            self.heartbeats.mark_deaf(id);
+        }
+        self.transfers.forget_receiver(id);
+        self.check_donor(now, effects);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// L14: a peer that does not hear this node either says so, or keeps confirming the same
+    /// heartbeat although later ones were sent.
+    #[test]
+    fn a_member_that_tells_of_no_later_beat_hears_nothing() {
+        let mut peer = CausalPeer { has_sent_beat: true, ..CausalPeer::default() };
+        for sent in 1..20 {
+            peer.note_heard(Some(sent - 1), sent);
+            assert_eq!(peer.hears_us(), Some(true), "a beat is on its way");
+        }
+        for _ in 0..20 {
+            peer.note_heard(Some(19), 19);
+        }
+        assert_eq!(peer.hears_us(), Some(true), "this node stood still");
+        for _ in 0..20 {
+            peer.note_heard(Some(19), 20);
+        }
+        assert_eq!(peer.hears_us(), Some(true), "its next heartbeat has waited for a slow sync");
+        for sent in 20..25 {
+            peer.note_heard(Some(19), sent);
+        }
+        assert_eq!(peer.hears_us(), Some(false));
+        peer.note_heard(Some(24), 25);
+        assert_eq!(peer.hears_us(), Some(true));
+        peer.note_heard(None, 25);
+        assert_eq!(peer.hears_us(), Some(false));
+    }
+}

@@ -1,0 +1,58 @@
+//! A node notices when its own state is corrupted.
+
+use std::sync::Arc;
+
+use super::*;
+use crate::causal::write::tests::write;
+use crate::clock::Dot;
+
+/// A write that no node of these tests has made.
+const UNKNOWN: Dot = Dot { node: NodeId(9), counter: 1 };
+
+/// A node with one write in its store and its log.
+fn node_with_a_write() -> Causal {
+    let mut cluster = CausalTestCluster::of(2);
+    cluster.isolate(2);
+    cluster.put(1, "k", "v");
+    cluster.nodes.remove(&1).expect("a member")
+}
+
+#[test]
+fn a_corrupted_state_is_caught() {
+    assert_caught("but the log ends at", |node| node.clock.advance(UNKNOWN));
+    assert_caught("counts as durable", |node| node.durable.clock.advance(UNKNOWN));
+    assert_caught("counts as durable", |node| node.lamport += 1);
+    assert_caught("counts as sent", |node| node.heartbeats.note_sent_up_to(u64::MAX));
+    assert_caught("not in the clock", |node| node.log.push(Arc::new(write(UNKNOWN))));
+    assert_caught("which the clock lacks", |node| drop(node.store.apply(&write(UNKNOWN))));
+    assert_caught("repeated", |node| {
+        let key = requests::of("k");
+        let version = node.store.get(&key)[0].clone();
+        node.store.load(key, vec![version.clone(), version]);
+    });
+    assert_caught("which its writer had seen", |node| {
+        let mut early = write(Dot { node: NodeId(2), counter: 1 });
+        early.past.push(UNKNOWN);
+        node.clock.advance(early.dot);
+        node.durable.clock.advance(early.dot);
+        node.log.push(Arc::new(early));
+    });
+}
+
+#[test]
+#[cfg(debug_assertions)]
+#[should_panic(expected = "but the log ends at")]
+fn a_flush_of_a_debug_build_checks_the_cheap_invariants() {
+    let mut node = node_with_a_write();
+    node.clock.advance(UNKNOWN);
+    node.flush(Time::default(), &mut Effects::default());
+}
+
+#[track_caller]
+fn assert_caught(expected: &str, corrupt: impl FnOnce(&mut Causal)) {
+    let mut node = node_with_a_write();
+    assert_eq!(node.check_invariants(), Ok(()));
+    corrupt(&mut node);
+    let violation = node.check_invariants().expect_err("the state is corrupted");
+    assert!(violation.what.contains(expected), "{violation}");
+}

@@ -1,0 +1,94 @@
+//! The donor's side of a state transfer: answers the requests of a peer that fetches this node's
+//! keys.
+
+use crate::causal::message::Message;
+use crate::causal::patch::Cursor;
+use crate::causal::transfer::pinned::PinnedSnapshot;
+use crate::causal::tree::BucketSet;
+use crate::causal::{Causal, Effects};
+use crate::identity::NodeId;
+use crate::observe::CausalEvent;
+use crate::time::Time;
+
+/// A donor drops a pinned snapshot after this many election timeouts without a request for it.
+const IDLE_TIMEOUTS_MAX: u32 = 60;
+
+impl Causal {
+    /// Handles the first request of a transfer: pins a snapshot for the peer, and describes it.
+    pub(in crate::causal) fn on_sync_ask(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        session: u64,
+        effects: &mut Effects,
+    ) {
+        let last_beat = self.heartbeats.last_number();
+        // A repeated request must be answered from the same snapshot, or refused: the receiver must
+        // not mix parts of different snapshots.
+        if let Some(pinned) = self.transfers.pinned_for(from, session) {
+            pinned.note_request(now, last_beat);
+            effects.send(from, pinned.tree_message());
+            return;
+        }
+        let is_new_session = self.transfers.begin_outgoing(from, session);
+        if !is_new_session || !self.ready || !self.transfers.can_pin() {
+            effects.send(from, Message::SyncRefused { session });
+            return;
+        }
+        let clocks = (self.clock.clone(), self.lamport);
+        let pinned = PinnedSnapshot::new(now, session, last_beat, clocks, self.store.clone());
+        effects.observe(CausalEvent::GiveState { to: from, session });
+        self.request_state_trace();
+        effects.send(from, pinned.tree_message());
+        self.transfers.pin(from, pinned);
+    }
+
+    pub(in crate::causal) fn on_sync_branches(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        session: u64,
+        branches: Vec<u8>,
+        effects: &mut Effects,
+    ) {
+        let Some(pinned) = self.pinned_or_refuse(now, from, session, effects) else { return };
+        effects.send(from, pinned.leaves_message(branches));
+    }
+
+    pub(in crate::causal) fn on_sync_fetch(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        session: u64,
+        (buckets, after): (Option<BucketSet>, Option<Cursor>),
+        effects: &mut Effects,
+    ) {
+        let Some(pinned) = self.pinned_or_refuse(now, from, session, effects) else { return };
+        if let Some(buckets) = buckets {
+            pinned.select_buckets(buckets);
+        }
+        effects.send(from, Message::SyncChunk(pinned.chunk(after)));
+    }
+
+    /// Returns the snapshot that is pinned for a session, and marks it as used. If there is none,
+    /// sends a refusal to the peer.
+    fn pinned_or_refuse(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        session: u64,
+        effects: &mut Effects,
+    ) -> Option<&mut PinnedSnapshot> {
+        let Some(pinned) = self.transfers.pinned_for(from, session) else {
+            effects.send(from, Message::SyncRefused { session });
+            return None;
+        };
+        pinned.note_request(now, self.heartbeats.last_number());
+        Some(pinned)
+    }
+
+    /// Drops the pinned snapshots whose receivers have stopped sending requests.
+    pub(in crate::causal) fn expire_pinned_snapshots(&mut self, now: Time) {
+        self.transfers.drop_idle_snapshots(now, self.config.election_timeout * IDLE_TIMEOUTS_MAX);
+    }
+}

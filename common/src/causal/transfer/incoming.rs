@@ -1,0 +1,180 @@
+//! The progress of a state transfer to this node, and the timing of its requests to the donor.
+
+use std::time::Duration;
+
+use crate::causal::message::Message;
+use crate::causal::transfer::staged_state::StagedTransferState;
+use crate::config::Config;
+use crate::identity::{NodeId, NodeName};
+use crate::key::Key;
+use crate::ops::reply::Synced;
+use crate::protocol::RequestId;
+use crate::time::Time;
+
+/// An unanswered request to the donor is repeated after this many heartbeat intervals, or later if
+/// the donor's answers take longer.
+const RETRY_HEARTBEATS: u32 = 5;
+
+/// A transfer is abandoned after this many election timeouts without progress.
+const STALL_TIMEOUTS_MAX: u32 = 60;
+
+/// The most differing keys that the dry run of a repair lists; further ones are only counted.
+const DIFFERING_MAX: usize = 1_000;
+
+/// A state transfer from a peer, the donor, to this node. One request is outstanding at a time.
+#[derive(Debug)]
+pub(super) struct IncomingTransfer {
+    donor: NodeId,
+    session: u64,
+    last_progress_at: Time,
+    /// The outstanding request to the donor, kept to be repeated.
+    request: Message,
+    /// When `request` was first sent.
+    requested_at: Time,
+    is_repeated: bool,
+    retry_at: Time,
+    /// How long to wait for an answer before a request is repeated.
+    retry_timeout: Duration,
+    /// The merge of both nodes' keys so far; `None` until the donor has answered.
+    staged: Option<Box<StagedTransferState>>,
+    /// `None` if the node began the transfer by itself.
+    manual: Option<ManualRepair>,
+}
+
+/// A client's `sync` request, which is answered when its state transfer ends.
+#[derive(Debug)]
+pub(super) struct ManualRepair {
+    request: RequestId,
+    /// The reply reports only keys with this prefix. The transfer itself covers all keys.
+    prefix: String,
+    dry_run: bool,
+    changed_count: u64,
+    /// The first [`DIFFERING_MAX`] keys that the transfer changes.
+    differing: Vec<Key>,
+}
+
+impl IncomingTransfer {
+    /// Begins a transfer. The caller sends its first [`Self::request`].
+    pub(super) fn new(
+        now: Time,
+        donor: NodeId,
+        session: u64,
+        manual: Option<ManualRepair>,
+        config: &Config,
+    ) -> Self {
+        let retry_timeout = config.heartbeat_interval * RETRY_HEARTBEATS;
+        Self {
+            donor,
+            session,
+            last_progress_at: now,
+            request: Message::SyncAsk { session },
+            requested_at: now,
+            is_repeated: false,
+            retry_at: now + retry_timeout,
+            retry_timeout,
+            staged: None,
+            manual,
+        }
+    }
+
+    pub(super) fn donor(&self) -> NodeId {
+        self.donor
+    }
+
+    pub(super) fn is_of(&self, donor: NodeId, session: u64) -> bool {
+        self.donor == donor && self.session == session
+    }
+
+    /// Whether a client only wants to know the differences, so that the result is discarded.
+    pub(super) fn is_dry_run(&self) -> bool {
+        self.manual.as_ref().is_some_and(|manual| manual.dry_run)
+    }
+
+    /// The request that the donor has to answer next.
+    pub(super) fn request(&self) -> Message {
+        self.request.clone()
+    }
+
+    /// Replaces the answered request by the next one, and adapts the retry timeout to the round
+    /// trip. The round trip of a repeated request is ambiguous, so the increased timeout then stays
+    /// (Karn, Partridge 1987).
+    pub(super) fn advance(&mut self, now: Time, request: Message, config: &Config) {
+        if !self.is_repeated {
+            let timeout_min = config.heartbeat_interval * RETRY_HEARTBEATS;
+            self.retry_timeout = timeout_min.max(now.since(self.requested_at) * 2);
+        }
+        self.last_progress_at = now;
+        self.requested_at = now;
+        self.retry_at = now + self.retry_timeout;
+        self.is_repeated = false;
+        self.request = request;
+    }
+
+    /// Postpones both the retry and the stall timeout, because a long message from the donor is
+    /// arriving: the answer may be that message, or be queued behind it.
+    pub(super) fn note_receiving(&mut self, now: Time, config: &Config) {
+        self.last_progress_at = now;
+        self.retry_at = self.retry_at.max(now + config.election_timeout / 2);
+    }
+
+    pub(super) fn is_stalled(&self, now: Time, config: &Config) -> bool {
+        now.since(self.last_progress_at) > config.election_timeout * STALL_TIMEOUTS_MAX
+    }
+
+    /// Returns the outstanding request if it is time to repeat it. Each repetition doubles the
+    /// timeout, because the donor may only be slow.
+    pub(super) fn retry(&mut self, now: Time) -> Option<Message> {
+        if now < self.retry_at {
+            return None;
+        }
+        self.retry_timeout *= 2;
+        self.is_repeated = true;
+        self.retry_at = now + self.retry_timeout;
+        Some(self.request())
+    }
+
+    pub(super) fn begin_staging(&mut self, staged: StagedTransferState) {
+        self.staged = Some(Box::new(staged));
+    }
+
+    pub(super) fn staged(&self) -> Option<&StagedTransferState> {
+        self.staged.as_deref()
+    }
+
+    pub(super) fn staged_mut(&mut self) -> Option<&mut StagedTransferState> {
+        self.staged.as_deref_mut()
+    }
+
+    /// Counts changed keys for the reply to the client, if a client has requested the transfer.
+    pub(super) fn count_changes(&mut self, changed: &[Key]) {
+        let Some(manual) = &mut self.manual else { return };
+        for key in changed.iter().filter(|key| key.as_str().starts_with(&manual.prefix)) {
+            manual.changed_count += 1;
+            if manual.differing.len() < DIFFERING_MAX {
+                manual.differing.push(key.clone());
+            }
+        }
+    }
+
+    /// Ends the transfer, and returns what it has merged and the client's request, if any.
+    pub(super) fn into_parts(self) -> (Option<Box<StagedTransferState>>, Option<ManualRepair>) {
+        (self.staged, self.manual)
+    }
+}
+
+impl ManualRepair {
+    pub(super) fn new(request: RequestId, prefix: String, dry_run: bool) -> Self {
+        Self { request, prefix, dry_run, changed_count: 0, differing: Vec::new() }
+    }
+
+    pub(super) fn request_id(&self) -> RequestId {
+        self.request
+    }
+
+    /// Builds the reply to the client. `donor` is `None` if the donor is not a member.
+    pub(super) fn into_reply(self, donor: Option<NodeName>) -> Synced {
+        let from = donor.into_iter().collect();
+        let differing = self.dry_run.then_some(self.differing);
+        Synced { from, changed: self.changed_count, differing }
+    }
+}

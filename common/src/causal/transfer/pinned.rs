@@ -1,0 +1,124 @@
+//! The snapshot from which a donor serves one state transfer.
+
+use std::time::Duration;
+
+use crate::causal::message::{Message, SyncChunk};
+use crate::causal::patch::Cursor;
+use crate::causal::store::Store;
+use crate::causal::tree::{Bucket, BucketSet};
+use crate::causal::version::VERSION_BYTES_MAX;
+use crate::clock::VectorClock;
+use crate::sizes::FRAME_BYTES_MAX;
+use crate::time::Time;
+
+/// The target size of a chunk, in bytes. A chunk ends with the version that reaches this size.
+const CHUNK_BYTES: usize = 384 * 1024;
+
+const _: () = assert!(CHUNK_BYTES + 2 * VERSION_BYTES_MAX < FRAME_BYTES_MAX);
+
+/// The most versions that are scanned for one chunk, so that other work is not delayed.
+const CHUNK_VERSIONS: usize = 10_000;
+
+/// A donor's keys and clocks as of the beginning of a transfer. All requests of the transfer are
+/// answered from this snapshot.
+#[derive(Debug)]
+pub(super) struct PinnedSnapshot {
+    session: u64,
+    clock: VectorClock,
+    lamport: u64,
+    store: Store,
+    /// The buckets of the hash tree whose keys the receiver has requested.
+    buckets: BucketSet,
+    last_used_at: Time,
+    /// The number of the donor's last heartbeat before its last answer to the receiver.
+    beat_before_answer: u64,
+}
+
+impl PinnedSnapshot {
+    /// Pins `store` with its vector clock and Lamport clock. `last_beat` is the number of the
+    /// donor's newest heartbeat.
+    pub(super) fn new(
+        now: Time,
+        session: u64,
+        last_beat: u64,
+        (clock, lamport): (VectorClock, u64),
+        store: Store,
+    ) -> Self {
+        let buckets = BucketSet::default();
+        Self {
+            session,
+            clock,
+            lamport,
+            store,
+            buckets,
+            last_used_at: now,
+            beat_before_answer: last_beat,
+        }
+    }
+
+    pub(super) fn session(&self) -> u64 {
+        self.session
+    }
+
+    /// Records a request of the receiver, which is answered after the heartbeat `last_beat`.
+    pub(super) fn note_request(&mut self, now: Time, last_beat: u64) {
+        self.last_used_at = now;
+        self.beat_before_answer = last_beat;
+    }
+
+    /// Records that the receiver has got the donor's heartbeats up to `beat`. If none of them was
+    /// sent after the last answer, that answer may still be in transit, so the receiver does not
+    /// count as idle.
+    pub(super) fn note_beat_confirmed(&mut self, now: Time, beat: u64) {
+        if beat <= self.beat_before_answer {
+            self.last_used_at = now;
+        }
+    }
+
+    pub(super) fn idle_time(&self, now: Time) -> Duration {
+        now.since(self.last_used_at)
+    }
+
+    /// Builds the first answer of a transfer: the clocks, and the hashes of the tree's branches.
+    pub(super) fn tree_message(&self) -> Message {
+        let session = self.session;
+        let clock = self.clock.clone();
+        let lamport = self.lamport;
+        Message::SyncTree { session, clock, lamport, tops: self.store.tree().tops() }
+    }
+
+    /// Builds the answer with the hashes of all leaves of `branches`.
+    pub(super) fn leaves_message(&self, branches: Vec<u8>) -> Message {
+        let leaves = |branch| {
+            let leaves = self.store.tree().leaves(branch);
+            (branch, leaves.map_or(Vec::new(), |leaves| leaves.to_vec()))
+        };
+        let leaves = branches.into_iter().map(leaves).collect();
+        Message::SyncLeaves { session: self.session, leaves }
+    }
+
+    pub(super) fn select_buckets(&mut self, buckets: BucketSet) {
+        self.buckets = buckets;
+    }
+
+    /// Builds the next chunk: the versions in the selected buckets that follow the cursor `after`.
+    pub(super) fn chunk(&self, after: Option<Cursor>) -> SyncChunk {
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let mut last = None;
+        let mut left = self.store.behind(after.as_ref());
+        for (key, version) in left.by_ref().take(CHUNK_VERSIONS) {
+            last = Some((key, version));
+            if self.buckets.contains(Bucket::of(key)) {
+                bytes += version.weight(key);
+                entries.push((key.clone(), version.clone()));
+            }
+            if bytes >= CHUNK_BYTES {
+                break;
+            }
+        }
+        let last = left.next().and(last).map(|(key, version)| Cursor::of(key, version));
+        drop(left);
+        SyncChunk { session: self.session, after, entries, last }
+    }
+}

@@ -1,0 +1,185 @@
+//! Merges a donor's keys into a copy of this node's keys, which later replaces the live state.
+
+use std::sync::Arc;
+
+use crate::causal::message::SyncChunk;
+use crate::causal::patch::{Cursor, Patch};
+use crate::causal::store::Store;
+use crate::causal::tree::{Bucket, BucketSet};
+use crate::causal::version::Version;
+use crate::causal::write::Write;
+use crate::clock::VectorClock;
+use crate::key::Key;
+use crate::sizes::DOT_BYTES;
+
+/// The most versions of this node that are merged for one chunk, so that other work is not delayed.
+const JOIN_VERSIONS: usize = 10_000;
+
+/// The limit for the bytes that the versions removed by one chunk take in a WAL record.
+pub(in crate::causal) const JOIN_BYTES: usize = 1024 * 1024;
+
+/// A copy of this node's keys, into which the donor's versions are merged chunk by chunk.
+#[derive(Debug)]
+pub(super) struct StagedTransferState {
+    /// This node's vector clock when staging began.
+    ours: VectorClock,
+    /// The vector clock of the donor's snapshot.
+    theirs: VectorClock,
+    /// The Lamport clock of the donor's snapshot.
+    lamport: u64,
+    /// The buckets of the hash tree in which the two nodes differ; empty until they are known.
+    buckets: BucketSet,
+    store: Store,
+    /// The position up to which all versions are merged; `None` before the first chunk.
+    cursor: Option<Cursor>,
+    /// The writes that this node has applied since staging began, and the donor has not seen.
+    interim_writes: Vec<Arc<Write>>,
+    interim_bytes: usize,
+    /// The keys that the merge has changed, in order.
+    changed: Vec<Key>,
+}
+
+/// The result of a complete transfer, which replaces the node's live state.
+pub(super) struct MergedState {
+    pub(super) store: Store,
+    pub(super) donor_clock: VectorClock,
+    pub(super) donor_lamport: u64,
+    /// The writes that the node has applied during the transfer, and that `store` still lacks.
+    pub(super) interim_writes: Vec<Arc<Write>>,
+    /// The keys that the merge has changed, in order.
+    pub(super) changed: Vec<Key>,
+}
+
+/// The result of merging a chunk.
+pub(super) struct MergedTransferChunk {
+    pub(super) patch: Patch,
+    /// The keys that this chunk has changed, except one that the previous chunk changed already.
+    pub(super) changed: Vec<Key>,
+    /// Whether the merge is complete.
+    pub(super) done: bool,
+}
+
+impl StagedTransferState {
+    /// Begins a merge from this node's vector clock and store, and the donor's vector clock and
+    /// Lamport clock.
+    pub(super) fn begin(
+        (ours, store): (VectorClock, Store),
+        (theirs, lamport): (VectorClock, u64),
+    ) -> Self {
+        Self {
+            ours,
+            theirs,
+            lamport,
+            buckets: BucketSet::default(),
+            store,
+            cursor: None,
+            interim_writes: Vec::new(),
+            interim_bytes: 0,
+            changed: Vec::new(),
+        }
+    }
+
+    pub(super) fn store(&self) -> &Store {
+        &self.store
+    }
+
+    pub(super) fn cursor(&self) -> Option<&Cursor> {
+        self.cursor.as_ref()
+    }
+
+    pub(super) fn interim_bytes(&self) -> usize {
+        self.interim_bytes
+    }
+
+    /// Keeps a write that was applied to the live state, unless the donor's snapshot includes it.
+    pub(super) fn keep_interim_write(&mut self, write: &Arc<Write>) {
+        if !self.theirs.contains(write.dot) {
+            self.interim_bytes += write.weight();
+            self.interim_writes.push(Arc::clone(write));
+        }
+    }
+
+    /// Selects and returns the buckets whose hashes differ from the donor's `leaves`. `None` if
+    /// buckets were selected before, which means that the message is a duplicate.
+    pub(super) fn select_differing_buckets(
+        &mut self,
+        leaves: &[(u8, Vec<u64>)],
+    ) -> Option<BucketSet> {
+        if !self.buckets.is_empty() {
+            return None;
+        }
+        for (branch, hashes) in leaves {
+            for bucket in self.store.tree().differing_leaves(*branch, hashes) {
+                self.buckets.insert(bucket);
+            }
+        }
+        Some(self.buckets.clone())
+    }
+
+    pub(super) fn finish(self) -> MergedState {
+        let Self { store, theirs, lamport, interim_writes, changed, .. } = self;
+        MergedState { store, donor_clock: theirs, donor_lamport: lamport, interim_writes, changed }
+    }
+
+    /// Merges the chunk that follows the cursor, and advances the cursor. Returns `None` for an
+    /// invalid chunk: one that makes no progress, or has versions outside its range.
+    pub(super) fn merge_chunk(&mut self, chunk: SyncChunk) -> Option<MergedTransferChunk> {
+        let SyncChunk { mut entries, mut last, .. } = chunk;
+        let has_moved = last.is_none() || last > self.cursor;
+        let is_after = |cursor: &Option<Cursor>, key: &Key, version: &Version| {
+            cursor.as_ref().is_none_or(|cursor| !cursor.reaches(key, version))
+        };
+        let is_in_range = |(key, version): &(Key, Version)| {
+            let is_within = last.as_ref().is_none_or(|last| last.reaches(key, version));
+            is_within && is_after(&self.cursor, key, version)
+        };
+        if !has_moved || !entries.iter().all(is_in_range) {
+            return None;
+        }
+        if let Some(limit) = self.step_limit(last.as_ref()) {
+            // This node has too many versions in the chunk's range. Merge only up to `limit`, and
+            // request the rest again.
+            entries.retain(|(key, version)| limit.reaches(key, version));
+            last = Some(limit);
+        }
+        let patch = self.join(entries, last.as_ref());
+        self.store.change(&patch);
+        let mut changed = patch.keys();
+        changed.retain(|key| self.changed.last() != Some(key));
+        self.changed.extend_from_slice(&changed);
+        let done = last.is_none();
+        self.cursor = last;
+        Some(MergedTransferChunk { patch, changed, done })
+    }
+
+    /// This node's versions after the cursor and up to `last`, or to the end if `last` is `None`.
+    fn unmerged(&self, last: Option<&Cursor>) -> impl Iterator<Item = (&Key, &Version)> {
+        let held = self.store.behind(self.cursor.as_ref());
+        held.take_while(move |(key, version)| last.is_none_or(|last| last.reaches(key, version)))
+    }
+
+    /// The position at which to stop merging if this node has too many versions up to `last`;
+    /// `None` if they can all be merged at once.
+    fn step_limit(&self, last: Option<&Cursor>) -> Option<Cursor> {
+        let mut bytes = 0;
+        let is_enough = |(count, (key, _)): &(usize, (&Key, &Version))| {
+            bytes += key.as_str().len() + 2 * DOT_BYTES;
+            count + 1 >= JOIN_VERSIONS || bytes >= JOIN_BYTES
+        };
+        let found = self.unmerged(last).enumerate().find(is_enough);
+        found.map(|(_, (key, version))| Cursor::of(key, version))
+    }
+
+    /// Computes the patch that merges the donor's `entries` with this node's versions up to `last`,
+    /// in the buckets that differ.
+    fn join(&self, entries: Vec<(Key, Version)>, last: Option<&Cursor>) -> Patch {
+        // If both nodes have the same clock, a version that only one has was lost by the other, not
+        // replaced. Joining with empty clocks keeps the versions of both.
+        let nothing = VectorClock::default();
+        let is_same = self.ours == self.theirs;
+        let (ours, theirs) =
+            if is_same { (&nothing, &nothing) } else { (&self.ours, &self.theirs) };
+        let held = self.unmerged(last).filter(|(key, _)| self.buckets.contains(Bucket::of(key)));
+        Patch::join((held, ours), (entries, theirs))
+    }
+}

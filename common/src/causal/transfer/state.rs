@@ -1,0 +1,183 @@
+//! The state transfers in which a node takes part, as the receiver or as a donor.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::causal::store::Store;
+use crate::causal::transfer::incoming::IncomingTransfer;
+use crate::causal::transfer::pinned::PinnedSnapshot;
+use crate::causal::transfer::staged_state::StagedTransferState;
+use crate::causal::write::Write;
+use crate::identity::NodeId;
+use crate::key::Key;
+use crate::time::Time;
+
+/// The limit for the writes that a node applies while it receives a transfer, in bytes. They stay
+/// in memory until they are added to the transferred state.
+const INTERIM_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The most snapshots that a donor keeps for receivers. Each keeps in memory the versions that have
+/// been replaced since it was taken.
+const PINNED_SNAPSHOTS_MAX: usize = 8;
+
+/// A node's state transfers: at most one incoming, and at most one to each peer.
+///
+/// Invariant: a peer's pinned snapshot belongs to the last session that the peer has requested.
+#[derive(Debug)]
+pub(in crate::causal) struct Transfers {
+    incoming: Option<IncomingTransfer>,
+    /// The session number of the last transfer that this node has requested.
+    last_session: u64,
+    /// The keys that finished transfers have changed, and that watches were not yet notified of.
+    changed_keys: Vec<Key>,
+    /// For each peer that fetches this node's state, the snapshot that the peer is served from.
+    pinned: BTreeMap<NodeId, PinnedSnapshot>,
+    /// For each peer, the last session that the peer has requested on its current connection.
+    peer_sessions: BTreeMap<NodeId, u64>,
+}
+
+impl Transfers {
+    /// Starts without transfers. This node's sessions are numbered on from `last_session`.
+    pub(in crate::causal) fn new(last_session: u64) -> Self {
+        Self {
+            incoming: None,
+            last_session,
+            changed_keys: Vec::new(),
+            pinned: BTreeMap::new(),
+            peer_sessions: BTreeMap::new(),
+        }
+    }
+
+    /// Allocates the session number for a new transfer to this node.
+    pub(super) fn next_session(&mut self) -> u64 {
+        self.last_session = self.last_session.wrapping_add(1);
+        self.last_session
+    }
+
+    pub(super) fn begin_incoming(&mut self, transfer: IncomingTransfer) {
+        self.incoming = Some(transfer);
+    }
+
+    pub(super) fn take_incoming(&mut self) -> Option<IncomingTransfer> {
+        self.incoming.take()
+    }
+
+    pub(super) fn incoming_mut(&mut self) -> Option<&mut IncomingTransfer> {
+        self.incoming.as_mut()
+    }
+
+    /// The incoming transfer, if it has this donor and session.
+    pub(super) fn incoming_of(
+        &mut self,
+        donor: NodeId,
+        session: u64,
+    ) -> Option<&mut IncomingTransfer> {
+        self.incoming.as_mut().filter(|transfer| transfer.is_of(donor, session))
+    }
+
+    pub(in crate::causal) fn is_receiving(&self) -> bool {
+        self.incoming.is_some()
+    }
+
+    /// The peer whose state this node is fetching, if any.
+    pub(in crate::causal) fn donor(&self) -> Option<NodeId> {
+        self.incoming.as_ref().map(IncomingTransfer::donor)
+    }
+
+    /// The keys that the incoming transfer has merged so far; `None` until a donor has answered.
+    pub(in crate::causal) fn staged_store(&self) -> Option<&Store> {
+        self.staged().map(StagedTransferState::store)
+    }
+
+    fn staged(&self) -> Option<&StagedTransferState> {
+        self.incoming.as_ref()?.staged()
+    }
+
+    /// Keeps a write that was applied to the live state, so that the result of the incoming
+    /// transfer includes the write.
+    pub(in crate::causal) fn keep_interim_write(&mut self, write: &Arc<Write>) {
+        if let Some(staged) = self.incoming.as_mut().and_then(IncomingTransfer::staged_mut) {
+            staged.keep_interim_write(write);
+        }
+    }
+
+    /// Whether the incoming transfer can keep more writes of other nodes. If not, such writes are
+    /// dropped, and their senders resend them later.
+    pub(in crate::causal) fn admits_peer_writes(&self) -> bool {
+        self.staged().is_none_or(|staged| staged.interim_bytes() < INTERIM_BYTES_MAX)
+    }
+
+    /// Whether the incoming transfer can keep more writes of this node's clients, which may use
+    /// twice the memory that the writes of other nodes may.
+    pub(in crate::causal) fn admits_client_writes(&self) -> bool {
+        self.staged().is_none_or(|staged| staged.interim_bytes() < 2 * INTERIM_BYTES_MAX)
+    }
+
+    pub(super) fn add_changed_keys(&mut self, keys: Vec<Key>) {
+        self.changed_keys.extend(keys);
+    }
+
+    pub(in crate::causal) fn take_changed_keys(&mut self) -> Vec<Key> {
+        std::mem::take(&mut self.changed_keys)
+    }
+
+    /// Begins a new session of `receiver`, and drops the snapshot of its previous one. Returns
+    /// `false`, and changes nothing, if the receiver has already requested this or a later session.
+    pub(super) fn begin_outgoing(&mut self, receiver: NodeId, session: u64) -> bool {
+        let last = self.peer_sessions.get(&receiver);
+        if last.is_some_and(|last| !is_later(session, *last)) {
+            return false;
+        }
+        self.peer_sessions.insert(receiver, session);
+        self.pinned.remove(&receiver);
+        true
+    }
+
+    pub(super) fn can_pin(&self) -> bool {
+        self.pinned.len() < PINNED_SNAPSHOTS_MAX
+    }
+
+    pub(super) fn pin(&mut self, receiver: NodeId, snapshot: PinnedSnapshot) {
+        self.pinned.insert(receiver, snapshot);
+    }
+
+    /// The snapshot that is pinned for this session of `receiver`, if any.
+    pub(super) fn pinned_for(
+        &mut self,
+        receiver: NodeId,
+        session: u64,
+    ) -> Option<&mut PinnedSnapshot> {
+        self.pinned.get_mut(&receiver).filter(|pinned| pinned.session() == session)
+    }
+
+    /// Keeps the snapshot for `receiver` from expiring while this node's last answer may still be
+    /// in transit. `beat` is the last heartbeat of this node that the receiver has got.
+    pub(in crate::causal) fn keep_pinned_while_in_transit(
+        &mut self,
+        now: Time,
+        receiver: NodeId,
+        beat: u64,
+    ) {
+        if let Some(pinned) = self.pinned.get_mut(&receiver) {
+            pinned.note_beat_confirmed(now, beat);
+        }
+    }
+
+    /// Drops the pinned snapshots that have not been used for longer than `idle_max`.
+    pub(super) fn drop_idle_snapshots(&mut self, now: Time, idle_max: Duration) {
+        self.pinned.retain(|_, pinned| pinned.idle_time(now) <= idle_max);
+    }
+
+    /// Drops the snapshot and the session number of a peer that has disconnected.
+    pub(in crate::causal) fn forget_receiver(&mut self, peer: NodeId) {
+        self.pinned.remove(&peer);
+        self.peer_sessions.remove(&peer);
+    }
+}
+
+/// Whether `session` began after `other`. Both must be of one process, whose session numbers start
+/// at a random value and wrap around.
+fn is_later(session: u64, other: u64) -> bool {
+    (1..=u64::MAX / 2).contains(&session.wrapping_sub(other))
+}
