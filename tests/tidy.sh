@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks what no compiler does: the lengths of files and functions, leftover markers, missing
-# comments, tests that sleep, retired names, and unexpected top-level entries. It prints each
-# offence, and exits with 1 if there is any.
+# comments, tests that sleep, retired and empty names, and unexpected top-level entries. It prints
+# each offence, and exits with 1 if there is any.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -134,6 +134,14 @@ retired_names() {
         report "$advice"
 }
 
+# A reader would have to work out the type of such a parameter.
+unnamed_closure_parameters() {
+    local parameters='\|([][[:alnum:]_&(), ]*[^[:alnum:]_|])?it([]:,)][^|]*)?\|'
+    find common distdbd distdbctl -name '*.rs' -not -path '*/target/*' | sort |
+        xargs grep -nE "$parameters" | cut -d: -f 1,2 |
+        report ': name the parameter of this closure for its value, not "it"'
+}
+
 strangers_at_the_top() {
     find . -mindepth 1 -maxdepth 1 -not -name '.*' -printf '%f\n' |
         { grep -vxE "$TOP|$TOP_IGNORED" || true; } | report ': not one of the entries at the top'
@@ -141,7 +149,7 @@ strangers_at_the_top() {
 
 for check in long_files long_functions leftovers undocumented trailing_space sleeping_tests \
     tests_that_never_run printing_past_output effects_in_closures retired_names \
-    strangers_at_the_top; do
+    unnamed_closure_parameters strangers_at_the_top; do
     # A grep that finds nothing is what is hoped for.
     "$check" || true
 done
