@@ -38,7 +38,8 @@
 //! 9. **Failure detector** (`heartbeats`, [`crate::cluster::detector`]). Suspicion decides whose
 //!    writes are relayed. It never changes data.
 //! 10. **Unsent writes** (`replication::unsent`), which only one member has, are counted. While
-//!     they are overdue, `health` fails and that member's removal is refused.
+//!     some are overdue (several seconds old, or made without a connection), `health` fails. That
+//!     member's removal is then refused, unless it is disconnected or the removal is forced.
 //!
 //! ```text
 //!  client      writer                      member
@@ -307,7 +308,6 @@ impl Protocol for Causal {
 impl Causal {
     fn on_start(&mut self, now: Time, effects: &mut Effects) {
         self.trace_start(effects);
-        self.durable = self.current_clocks();
         self.log_clock_at_start = (now, self.sessions.log_ms());
         self.timers.set(CausalTimer::Beat, now.next_beat(self.config.heartbeat_interval));
         if self.ready && self.position == 0 {

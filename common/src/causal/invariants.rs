@@ -8,8 +8,7 @@ use crate::protocol::held_effects::AwaitedSyncGroup;
 
 impl Causal {
     /// Checks all invariants that this node can check by itself, in a pass over its keys and its
-    /// log. For simulators and tests. Call it after a flush: a recovered state counts as durable
-    /// only once the node has handled its start.
+    /// log. For simulators and tests.
     ///
     /// # Errors
     ///

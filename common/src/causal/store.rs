@@ -199,8 +199,9 @@ impl Store {
         self.tree.root()
     }
 
-    /// Checks that no key is without versions, and that the sizes, the hash tree and the set of
-    /// keys with differing values match the keys.
+    /// Checks that no key is without versions, and that the sizes and the set of keys with
+    /// differing values match the keys. The tree's root is checked against the keys' cached
+    /// hashes, which are not recomputed.
     pub(super) fn check_summaries(&self) -> Result<(), String> {
         let mut expected = Self::default();
         for (key, entry) in self.keys.range("", None) {

@@ -100,7 +100,7 @@ impl Causal {
     }
 
     /// Fails the prefix deletions whose deadline has passed. Called only while deletions can't make
-    /// progress for lack of space.
+    /// progress: the disk is full, or an incoming state transfer can buffer no more writes.
     pub(in crate::causal) fn expire_deletions(&mut self, now: Time, effects: &mut Effects) {
         let all = std::mem::take(&mut self.deletions.all).into_iter();
         let (late, all): (VecDeque<_>, _) = all.partition(|deletion| deletion.acks.1 <= now);
@@ -165,8 +165,8 @@ impl Causal {
             let CausalPrefixDeletion {
                 request, prefix, acks, deleted, context, last_write, ..
             } = deletion;
-            // If no key has the prefix, the request was in effect a read, so its reply carries this
-            // node's whole clock as the context.
+            // If nothing was deleted and no key has the prefix, the request was in effect a read.
+            // Its reply then carries this node's whole clock as the context.
             let is_left = last_write.is_some() || self.keys(&prefix, "").next().is_some();
             let mut context = context.filter(|_| is_left);
             // A key may have been skipped because a later write had replaced its versions. The

@@ -101,6 +101,8 @@ impl CausalLogReplay {
     /// (bootstraps) the cluster.
     pub(crate) fn finish(mut self, founds: bool) -> Causal {
         self.causal.ready |= founds && self.causal.position == 0;
+        // Everything so far was read from the disk.
+        self.causal.durable = self.causal.current_clocks();
         self.causal
     }
 }

@@ -50,8 +50,9 @@ const LOST_WRITES_MAX: u64 = 1 << 40;
 /// relays those writes, even though the peer hears their writer.
 const RELAY_BEATS: u32 = 3;
 
-/// If a peer lacks at most this many bytes of a writer's writes, they are relayed even though they
-/// may still be in transit. That costs little, and the writer's link may be dead.
+/// If a peer lacks at most this many bytes of a writer's writes, they are relayed after
+/// [`RELAY_BEATS`] even if they may still be in transit. That costs little, and the writer's link
+/// may be dead.
 const EAGER_RELAY_BYTES_MAX: u64 = 8 * 1024;
 
 /// The least time between two notifications that a peer needs a state transfer.

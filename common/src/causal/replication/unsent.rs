@@ -92,9 +92,9 @@ impl Causal {
         clock.map_or(0, |clock| self.count_unsent(member, clock, |_| true))
     }
 
-    /// Counts the writes that speak against removing `member`. Unlike [`Self::overdue_writes`],
+    /// Counts the writes that removing `member` would put at risk. Unlike [`Self::overdue_writes`],
     /// this ignores copies on disconnected members: such a member may be removed next, and its
-    /// removal is never refused.
+    /// unsent writes would not prevent that.
     pub(crate) fn writes_against_removal(&self, now: Time, member: NodeId) -> u64 {
         let is_up = |other| other == self.config.node || self.peers.contains_key(&other);
         self.overdue_clock(now, member).map_or(0, |clock| self.count_unsent(member, clock, is_up))

@@ -1,4 +1,4 @@
-//! A node notices when its own state is corrupted.
+//! A node notices when its own state is corrupted, and raises no false alarm.
 
 use std::sync::Arc;
 
@@ -46,6 +46,38 @@ fn a_flush_of_a_debug_build_checks_the_cheap_invariants() {
     let mut node = node_with_a_write();
     node.clock.advance(UNKNOWN);
     node.flush(Time::default(), &mut Effects::default());
+}
+
+/// A node that was recovered from a disk with one write, and has not handled `Input::Start`.
+fn recovered_node() -> Causal {
+    let mut cluster = CausalTestCluster::of(1);
+    cluster.put(1, "k", "v");
+    let config = cluster.node(1).config.clone();
+    let records = cluster.disks[&1].0.clone();
+    Causal::recover(config, true, None, records).expect("records of one node")
+}
+
+#[test]
+fn a_recovered_node_may_be_flushed_before_its_start() {
+    let mut node = recovered_node();
+    node.flush(Time::default(), &mut Effects::default());
+    assert_eq!(node.check_invariants(), Ok(()));
+    assert_eq!(node.durable.clock.get(NodeId(1)), 1);
+}
+
+#[test]
+fn the_start_does_not_make_an_unsynced_write_durable() {
+    let mut node = recovered_node();
+    let now = Time::default();
+    let mut effects = Effects::default();
+    let id = RequestId { connection: 1, sequence: 1 };
+    let call = Call::new(requests::put("k", "w", Acks::default(), None));
+    node.step(now, Input::Request { id, call }, &mut effects);
+    node.step(now, Input::Start, &mut effects);
+    assert_eq!(node.clock.get(NodeId(1)), 2);
+    assert_eq!(node.durable.clock.get(NodeId(1)), 1);
+    node.flush(now, &mut effects);
+    assert_eq!(node.durable.clock.get(NodeId(1)), 2);
 }
 
 #[track_caller]

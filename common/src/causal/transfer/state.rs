@@ -102,8 +102,8 @@ impl Transfers {
         }
     }
 
-    /// Whether the incoming transfer can keep more writes of other nodes. If not, such writes are
-    /// dropped, and their senders resend them later.
+    /// Whether the incoming transfer can keep more writes of other nodes. If not, a write that
+    /// arrives ready to be applied is dropped, and its sender resends it later.
     pub(in crate::causal) fn admits_peer_writes(&self) -> bool {
         self.staged().is_none_or(|staged| staged.interim_bytes() < INTERIM_BYTES_MAX)
     }
