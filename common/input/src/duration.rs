@@ -92,8 +92,8 @@ fn terms(text: &str) -> Option<Vec<DurationPart<'_>>> {
         let (number, after) = rest.split_at(rest.find(char::is_alphabetic)?);
         let (unit, after) =
             after.split_at(after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len()));
-        // Allow blanks in a number only between groups of thousands, so that `1 30m` is not read as
-        // 130 minutes.
+        // Allow spaces within a duration's number only as thousands separators, as in `1 000ms`.
+        // Otherwise `1 30m` would be read as 130 minutes.
         let groups: Vec<_> = number.split_whitespace().collect();
         let number = groups.concat();
         if !is_number(&number) || groups.iter().skip(1).any(|group| group.len() != 3) {
@@ -109,8 +109,9 @@ fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.')
 }
 
-/// Returns the unit that a capital `M` stands for, or `None` if that is ambiguous. It means months
-/// unless other units are in capitals, too. Beside `H` or `S`, as in `1H30M`, it means minutes.
+/// Decides whether a capital `M` in a duration means months or minutes. If all other units are in
+/// lower case, it means months. Next to a capital `H` or `S`, as in `1H30M`, it means minutes.
+/// Returns `None` in any other case, which is ambiguous.
 fn capital_m(terms: &[DurationPart<'_>]) -> Option<&'static str> {
     let mut others = terms.iter().map(|term| term.unit).filter(|unit| *unit != "M");
     if !others.clone().any(|unit| unit.contains(char::is_uppercase)) {

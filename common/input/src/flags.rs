@@ -11,11 +11,12 @@ use clap::{Arg, ArgMatches, Command, Parser};
 use crate::duration;
 use crate::variables::Variables;
 
-/// Parses the command line of a server that connects to a node's socket. A missing flag is read
-/// from its environment variable.
+/// Parses the command line `words` of a server that connects to a node's socket. A missing flag is
+/// read from its environment variable.
 ///
-/// Returns the arguments, the warnings about them, and the variables that were used. `finish`
-/// adjusts the arguments that depend on how the values were given.
+/// Returns the parsed arguments, warnings about their values, and the environment variables that
+/// were used. The callback `finish` can adjust the parsed arguments, for example according to
+/// whether a value came from a flag or from a variable.
 #[doc(hidden)]
 pub fn read<A: Parser>(
     words: &[OsString],
@@ -42,16 +43,16 @@ pub fn read<A: Parser>(
     (args, found, variables)
 }
 
-/// Whether `--node` is on the command line and `--socket` is not. The node then takes precedence
-/// over a socket from the environment.
+/// Returns whether the user typed `--node` but not `--socket`. In that case, the typed node name
+/// overrides a socket path from an environment variable.
 #[doc(hidden)]
 pub fn is_socket_overridden(matches: &ArgMatches) -> bool {
     let is_typed = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
     is_typed("node") && !is_typed("socket")
 }
 
-/// Makes the enumerated values of a command's flags case-insensitive, also in its subcommands.
-/// Subcommands whose flags clap defers must already be built.
+/// Makes the enumerated values of a command's flags case-insensitive, also in its subcommands. If a
+/// subcommand adds its flags lazily (clap's `Command::defer`), build that subcommand first.
 pub fn ignoring_case(command: Command) -> Command {
     let relax = |arg: Arg| {
         let takes_values = arg.get_action().takes_values();
@@ -60,8 +61,9 @@ pub fn ignoring_case(command: Command) -> Command {
     command.mut_args(relax).mut_subcommands(ignoring_case)
 }
 
-/// Collects the warnings about the values that `command` has parsed, each prefixed with its flag or
-/// variable. `more` returns further warnings about a value, which only the program can know.
+/// Returns warnings about command-line values that are valid but may be mistakes, such as `5M`
+/// (months) for five minutes. Each warning names its flag or environment variable. The callback
+/// `more` adds the program's own warnings about a value.
 pub fn doubts(
     command: &Command,
     matches: &ArgMatches,
@@ -91,7 +93,8 @@ pub fn doubts(
     if let Some((name, inner)) = matches.subcommand()
         && let Some(subcommand) = command.find_subcommand(name)
     {
-        // Drop duplicates: a global flag appears in the matches of every subcommand level.
+        // Add the subcommand's warnings. Drop the duplicates, which arise because clap reports a
+        // global flag for both the command and its subcommand.
         let mut inner = doubts(subcommand, inner, variables, more);
         inner.retain(|warning| !found.contains(warning));
         found.append(&mut inner);

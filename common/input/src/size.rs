@@ -52,7 +52,7 @@ fn unit_bytes(unit: &str) -> Option<u128> {
 fn multiply(number: &str, unit: u128) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits = format!("{whole}{fraction}");
-    // Refuse a fraction of plain bytes: in some locales, 1.024 means one thousand and twenty-four.
+    // Refuse a decimal point in a size that is given in bytes: in some locales, `1.024` means 1024.
     let fits = fraction.len() <= if unit == 1 { 0 } else { FRACTION_DIGITS_MAX };
     if !fits || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;

@@ -141,8 +141,9 @@ impl Clock {
         let today = zone.to_datetime(self.now).date();
         let date = match (fields.year, fields.month.zip(fields.day)) {
             (Some(year), Some((month, day))) => Date::new(year, month, day).ok(),
-            // Without a year, as journalctl prints dates, take the latest matching date up to
-            // tomorrow. The last 29 February may be eight years back.
+            // The date has no year, as in journalctl's output. Choose the latest year that puts the
+            // date no later than tomorrow. Search eight years back, because leap days can be that
+            // far apart.
             (None, Some((month, day))) => (0..=8)
                 .filter_map(|back| Date::new(today.year() - back, month, day).ok())
                 .find(|date| *date <= today.saturating_add(1.day())),
@@ -221,8 +222,8 @@ fn age(text: &str) -> Option<String> {
         Some(("a" | "an" | "A" | "An", unit)) => format!("1 {unit}"),
         Some(_) | None => age,
     };
-    // Require a unit, since nobody means seconds by `5 ago`. Exclude zone names that end in "ago",
-    // such as America/Chicago.
+    // Refuse `5 ago`, which has no unit and is unlikely to mean seconds. Also refuse text with a
+    // slash: it is a time zone that happens to end in "ago", such as America/Chicago.
     let has_unit = age == "0" || age.contains(char::is_alphabetic);
     (has_unit && !age.contains('/')).then_some(age)
 }

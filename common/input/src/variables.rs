@@ -30,17 +30,18 @@ struct UsedEnvVariable {
 enum EnvVariableKind {
     /// A file path. Any bytes are valid in a path, so quotes and comments are never stripped.
     Path,
-    /// A name or an address, whose value is likely to appear in error messages.
+    /// The variable holds a name or an address. Error messages are likely to quote such a value.
     Name,
-    /// A boolean flag, or a setting that has a default.
+    /// The variable stands for a boolean flag, or for a flag that has a default value.
     Setting,
 }
 
 impl Variables {
-    /// Finds the environment variables that apply to the command line `words`.
+    /// Finds the environment variables that supply values for flags missing from the command line
+    /// `words`.
     ///
-    /// `others` lists the program's variables that clap does not read, each with the long flag that
-    /// overrides it. Their values must be paths.
+    /// `others` lists further variables, which the program reads without clap, as pairs of variable
+    /// name and overriding long flag. These variables must hold paths.
     pub fn read(command: &Command, words: &[OsString], others: &[(&str, &str)]) -> Self {
         Self::among(std::env::vars_os(), command, words, others)
     }
@@ -89,9 +90,11 @@ impl Variables {
         }
     }
 
-    /// Configures `command` to read only the variables that are in use, because clap may refuse an
-    /// invalid variable even if its flag overrides it. Quotes, comments and white space from a
-    /// settings file are stripped from all values except paths.
+    /// Makes clap ignore each environment variable that is empty or overridden by a flag. Otherwise
+    /// clap might refuse an invalid value that would never be used.
+    ///
+    /// Also strips the quotes, comments and white space that a settings file can leave on a
+    /// variable's value, unless the value is a path.
     pub fn apply(&self, command: Command) -> Command {
         command.mut_args(|arg| match self.of(&arg) {
             None => arg.env(None),
@@ -101,20 +104,23 @@ impl Variables {
                 arg
             }
             Some(used) => {
-                // clap can't be given another environment, so pass the cleaned value as the
-                // default. It is leaked because clap keeps only static strings.
+                // clap would read the raw value from the environment, so give it the cleaned value
+                // as the flag's default instead. Leak the string, because clap needs a `'static`
+                // one.
                 let value: &'static str = cleaned(&used.value).to_owned().leak();
                 arg.env(None).required(false).default_value(value)
             }
         })
     }
 
-    /// Returns the name of the variable that supplies the value of the flag `arg`, if one does.
+    /// If the flag `arg` takes its value from an environment variable, returns that variable's
+    /// name.
     pub fn name_of(&self, arg: &Arg) -> Option<&str> {
         self.of(arg).map(|used| used.name.as_str())
     }
 
-    /// Whether the variable `name` is in use: it is set, and its flag is not given.
+    /// Returns whether the environment variable `name` takes effect: it is set, and no flag on the
+    /// command line overrides it.
     pub fn has(&self, name: &str) -> bool {
         self.used.iter().any(|used| used.name == name)
     }
@@ -160,8 +166,8 @@ impl Variables {
             let value = cleaned(&used.value);
             let is_distinctive =
                 used.kind != EnvVariableKind::Setting && value.len() >= VALUE_BYTES_MIN;
-            // A node's name also counts as mentioned if it is a directory in a path, as in the path
-            // of the node's socket.
+            // The error message may contain a node's name as a directory in a path, such as the
+            // path of the node's socket. Count that as a mention of the variable's value.
             let is_in_path =
                 used.kind == EnvVariableKind::Name && line.contains(&format!("/{value}/"));
             mentions(line, &used.flag) || (is_distinctive && mentions(line, value)) || is_in_path
@@ -177,7 +183,8 @@ impl Variables {
     }
 }
 
-/// The shortest value that is searched for in a message. A shorter one would match by chance.
+/// An error message that quotes an environment variable's value gets a note that names the
+/// variable. Values shorter than this are not searched for, because they would match by chance.
 const VALUE_BYTES_MIN: usize = 3;
 
 impl EnvVariableKind {

@@ -4,8 +4,8 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::{env, fs};
 
-/// The largest huge page size that is still useful: the size on x86-64, and on arm64 with 4 KiB
-/// pages. With 64 KiB pages, a huge page has 512 MiB.
+/// Transparent huge pages larger than this waste too much memory. They have this size (2 MiB) on
+/// x86-64, and on arm64 with 4 KiB base pages. With 64 KiB base pages, they have 512 MiB.
 const USEFUL_BYTES_MAX: u64 = 2 << 20;
 
 /// Whether this kernel's huge pages are so large that a single one would far exceed the memory of

@@ -24,7 +24,8 @@ pub const OK: &str = "ok\n";
 /// The most bytes that are read of one HTTP request, including its headers.
 const REQUEST_BYTES_MAX: u64 = 16 * 1024;
 
-/// How long one connection may last. This is Prometheus' default scrape timeout.
+/// How long an HTTP connection for metrics or health checks may last. This is Prometheus' default
+/// scrape timeout.
 const SCRAPE_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The pause after accepting a connection, so that a flood of connections takes little of the

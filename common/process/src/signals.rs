@@ -8,7 +8,8 @@ use nix::sys::signal::{SigSet, Signal};
 /// The signals with which users and service managers terminate a program.
 pub const ENDING: &[Signal] = &[Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT];
 
-/// For each signal in `ENDING`, whether process 1 exits when that signal arrives.
+/// One flag for each terminating signal, used if the program runs as PID 1 of a container. While a
+/// flag is set, the handler of its signal exits the process.
 static EXITS: LazyLock<Vec<(Signal, Arc<AtomicBool>)>> = LazyLock::new(|| {
     ENDING.iter().map(|signal| (*signal, Arc::new(AtomicBool::new(true)))).collect()
 });

@@ -13,8 +13,8 @@ use crate::stderr::queue::StderrLogQueue;
 /// The callback that reports dropped lines. [`never_block`] sets it, which turns on queueing.
 static REPORT: OnceLock<fn(u64)> = OnceLock::new();
 
-/// The queue and its writer thread, which the first line starts; `None` if the thread could not be
-/// started.
+/// The queue of log lines for standard error. It is created, with its writer thread, when the first
+/// line is queued. Holds `None` if that thread could not be started.
 static QUEUE: OnceLock<Option<Arc<StderrLogQueue>>> = OnceLock::new();
 
 /// Makes later calls of [`write()`] queue their lines while standard error is blocked, and drop

@@ -57,7 +57,7 @@ impl fmt::Display for Right {
 pub struct Actor(SmolStr);
 
 impl Actor {
-    /// The maximum size of an actor, in bytes.
+    /// The maximum size in bytes of the text `UID USER@NODE`, which records who made a change.
     pub const BYTES_MAX: usize = 12 + WHO_BYTES_MAX + NAME_BYTES_MAX;
 
     /// Creates the actor for a local user of `node`.
@@ -76,7 +76,8 @@ impl Actor {
         Some(Self(format!("{uid} {name}@{node}").into()))
     }
 
-    /// Splits the actor into uid, user name and node name. Returns `None` if it is malformed.
+    /// Splits the text `UID USER@NODE` into uid, user name and node name. Returns `None` if the
+    /// text is malformed.
     pub fn parts(&self) -> Option<(u32, &str, &str)> {
         let (uid, rest) = self.0.split_once(' ').filter(|_| self.bytes() <= Self::BYTES_MAX)?;
         let (user, node) = rest.rsplit_once('@')?;
@@ -140,8 +141,8 @@ impl Rules {
     /// Returns whether any rule names a local user or group, rather than a role.
     #[doc(hidden)]
     pub fn has_local(&self) -> bool {
-        // Roles share a prefix and so sort next to each other. If the first and the last subject
-        // are roles, all subjects are.
+        // The map is sorted, and all role names begin with `role:`, so they are adjacent. Hence if
+        // the first and the last entry are roles, all entries are.
         let ends = [self.0.first_key_value(), self.0.last_key_value()];
         ends.into_iter().flatten().any(|(who, _)| !who.starts_with(ROLE))
     }
@@ -205,8 +206,7 @@ impl Rules {
         })
     }
 
-    /// Returns whether the rules restrict `user`, that is, whether there is anything that the user
-    /// may not do.
+    /// Returns whether the access rules forbid `user` anything.
     pub fn limit(&self, user: &User) -> bool {
         !user.is_privileged
             && (self.has_local() || user.is_role())
@@ -218,8 +218,8 @@ impl Rules {
         self.giving(user, right).any(|(_, prefix)| keys.starts_with(prefix))
     }
 
-    /// Returns which of the keys with `prefix` a restricted user may read, or `None` if the rules
-    /// allow none of them.
+    /// Returns which keys with `prefix` the access rules let `user` read, or `None` if they allow
+    /// none. Use it only for a user whom the rules restrict.
     pub fn visible(&self, user: &User, prefix: &str) -> Option<Visible> {
         if self.give(user, Right::Read, prefix) {
             return Some(Visible::default());
@@ -236,17 +236,18 @@ impl Rules {
 pub struct Visible(Option<Arc<Vec<String>>>);
 
 impl Visible {
-    /// Returns a lower bound of the visible keys, or `None` if all keys are visible.
+    /// Returns the smallest key prefix that the user may read, or `None` if the user may read all
+    /// keys.
     pub fn first(&self) -> Option<&String> {
         self.0.as_ref()?.iter().min()
     }
 
-    /// Returns whether `key`, or any key that sorts after it, is visible.
+    /// Returns whether the user may read `key`, or any key that sorts after `key`.
     pub fn reaches(&self, key: &str) -> bool {
         self.shows(key) || self.0.iter().any(|all| all.iter().any(|prefix| key < prefix.as_str()))
     }
 
-    /// Returns whether `key` is visible.
+    /// Returns whether the user may read `key`.
     pub fn shows(&self, key: &str) -> bool {
         self.0.as_ref().is_none_or(|all| all.iter().any(|prefix| key.starts_with(prefix)))
     }

@@ -46,12 +46,12 @@ pub struct VectorClock {
 }
 
 impl VectorClock {
-    /// How many writes of `node` were seen.
+    /// Returns how many of the writes made by `node` this vector clock includes.
     pub fn get(&self, node: NodeId) -> u64 {
         self.entries.get(&node).copied().unwrap_or(0)
     }
 
-    /// Whether `dot` was seen.
+    /// Returns whether this vector clock includes the write that `dot` identifies.
     pub fn contains(&self, dot: Dot) -> bool {
         dot.counter <= self.get(dot.node)
     }
@@ -61,7 +61,8 @@ impl VectorClock {
         other.iter().all(|dot| self.contains(dot))
     }
 
-    /// Marks all writes of `dot.node` up to and including `dot` as seen.
+    /// Raises this vector clock's entry for `dot.node` to `dot.counter`, unless it is already
+    /// higher.
     pub fn advance(&mut self, dot: Dot) {
         if dot.counter > 0 {
             let entry = self.entries.entry(dot.node).or_default();
@@ -91,7 +92,8 @@ impl VectorClock {
         self.entries.is_empty()
     }
 
-    /// Returns whether the clock respects [`NODES_MAX`] and [`COUNTER_MAX`].
+    /// Returns whether this vector clock is within the limits for input from a peer or a client: at
+    /// most [`NODES_MAX`] entries, each below [`COUNTER_MAX`].
     pub fn is_plausible(&self) -> bool {
         self.len() <= NODES_MAX && self.entries.values().all(|counter| *counter < COUNTER_MAX)
     }

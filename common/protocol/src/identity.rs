@@ -170,14 +170,15 @@ impl Keys {
         Self { current, next: None }
     }
 
-    /// Returns whether `key` is the current or the next key.
+    /// Returns whether `key` is the member's current public key, or the one that it is rotating to.
     pub fn contains(&self, key: PublicKey) -> bool {
         self.current == key || self.next == Some(key)
     }
 }
 
 impl LeaseId {
-    /// `None` for 0, which means "no lease", as in etcd.
+    /// Returns `None` for the lease id 0, which means "no lease" as in etcd, and `Some(self)`
+    /// otherwise.
     pub fn or_none(self) -> Option<Self> {
         Some(self).filter(|lease| lease.0 > 0)
     }
@@ -191,8 +192,8 @@ impl FromStr for LeaseId {
     }
 }
 
-/// The number of times that a node has started with its data directory. It distinguishes a
-/// restarted node's writes from its earlier writes, whose counter was lost in the restart.
+/// How many times a node has started with its data directory. A node loses its write counter in a
+/// restart, so this number is needed to tell writes before and after the restart apart.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

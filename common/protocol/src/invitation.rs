@@ -29,28 +29,29 @@ pub const INVITATION_BYTES_MAX: usize = 32 + NAME_BYTES_MAX + 5 + 5 * 10;
 pub struct Verifier(pub [u8; 32]);
 
 impl Verifier {
-    /// Returns the id of the invitation, which is the first eight bytes of the verifier.
+    /// Returns the invitation's id: the first eight bytes of this hash of the invitation's secret.
     pub fn id(&self) -> InvitationId {
         InvitationId(u64::from_be_bytes(*self.0.first_chunk().expect("it has more")))
     }
 }
 
-/// Prints only the invitation id. The full verifier must stay out of logs, because members use it
-/// to prove to a joining node that they are the cluster.
+/// Prints only the invitation's id. The full hash of the invitation's secret must stay out of logs:
+/// members use it to authenticate themselves to a joining node.
 impl fmt::Debug for Verifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.id().fmt(f)
     }
 }
 
-/// The invitation that a joining node has presented, as checked by the daemon.
+/// The result of the daemon's cryptographic check of the invitation that a joining node presents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
     pub invitation: InvitationId,
     /// The index of the log entry that created the invitation; 0 in a cluster without a Raft log.
     pub index: u64,
-    /// Whether the joining node has proven that it knows the secret. The proof can't be checked by
-    /// a member that does not know the invitation yet.
+    /// Whether the joining node has proven that it knows the invitation's secret. This is false if
+    /// the member that it contacted has not received the invitation yet, and so can't check the
+    /// proof.
     pub is_proven: bool,
 }
 
@@ -58,18 +59,19 @@ pub struct Ticket {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Invitation {
     pub verifier: Verifier,
-    /// Later invitations have higher numbers.
+    /// The invitation's position in the order of creation. When the cluster has too many
+    /// invitations, it uses this number to drop the oldest.
     pub number: u64,
     /// If set, only a node with this name may use the invitation, and that node may replace an
     /// existing member with the same name.
     pub name: Option<NodeName>,
-    /// The invitation expires when either the log's clock or the wall clock reaches this time. Both
-    /// are needed: the log's clock stops while the cluster is down, and the wall clock may be set
-    /// back.
+    /// When the invitation expires, on two clocks: the wall clock, and the time that the Raft log
+    /// records. It expires as soon as either clock reaches its value. Both are needed, because the
+    /// log's time stops while the cluster is down, and the wall clock may be set back.
     pub expires: Stamp,
     pub uses: u32,
-    /// The nodes that have used the invitation. Always empty in a cluster without a Raft log, which
-    /// can't count uses.
+    /// The nodes that have joined with this invitation. Always empty in a cluster without a Raft
+    /// log (broadcast mode), because such a cluster can't count the uses of an invitation.
     pub used_by: Vec<(NodeId, PublicKey)>,
     pub is_withdrawn: bool,
     /// Whether nodes that join with this invitation are observers, which never become voters.
@@ -100,8 +102,9 @@ pub enum Denial {
 }
 
 impl Invitation {
-    /// Returns why the invitation can no longer be used, or `None` if it is still open. An earlier
-    /// use by the node `again` is not counted, so that this node can repeat its join.
+    /// Returns why the invitation can no longer be used (it is withdrawn, used up or expired), or
+    /// `None` if it is still valid. Pass the joining node as `again`: its own earlier use then
+    /// doesn't count, so that it can retry its join.
     pub fn closed(&self, now: Stamp, again: Option<(NodeId, PublicKey)>) -> Option<Denial> {
         let others = self.used_by.iter().filter(|user| Some(**user) != again).count();
         if self.is_withdrawn {
@@ -152,13 +155,14 @@ impl Invitations {
         self.0.values()
     }
 
-    /// Returns the invitation that [`Self::merge`] would drop to store a new one, or `None` if the
-    /// table is not full.
+    /// Returns the oldest invitation if the table of invitations is full, and `None` otherwise.
+    /// [`Self::merge`] drops that invitation to make room for a newer one.
     pub fn next_dropped(&self) -> Option<&Invitation> {
         self.iter().min_by_key(|entry| entry.number).filter(|_| self.0.len() >= INVITATIONS_MAX)
     }
 
-    /// Drops the oldest closed invitation if the table is full. Returns whether a slot is free.
+    /// Makes room for a new invitation: if the table is full, drops the oldest invitation that is
+    /// used up, expired or withdrawn. Returns whether there is room.
     pub fn free_slot(&mut self, now: Stamp) -> bool {
         if self.0.len() < INVITATIONS_MAX {
             return true;
@@ -168,14 +172,16 @@ impl Invitations {
         oldest.and_then(|id| Arc::make_mut(&mut self.0).remove(&id)).is_some()
     }
 
-    /// The released name of [`Self::free_slot`].
+    /// Makes room for a new invitation. This alias of [`Self::free_slot`] is kept for programs
+    /// written against an earlier release.
     #[doc(hidden)]
     pub fn make_room(&mut self, now: Stamp) -> bool {
         self.free_slot(now)
     }
 
-    /// Adds an invitation, or records its withdrawal. A full table keeps the newest invitations,
-    /// regardless of the order in which they arrive. Returns whether the table changed.
+    /// Adds `invitation` to the table, or, if it is already known, copies whether it was withdrawn.
+    /// A full table keeps the newest invitations, in whatever order they arrive. Returns whether
+    /// the table changed.
     pub fn merge(&mut self, invitation: Invitation) -> bool {
         let id = invitation.verifier.id();
         if let Some(known) = self.get(id) {

@@ -44,7 +44,8 @@ const _: () = assert!(size_of::<Key>() == size_of::<SmolStr>());
 #[derive(PartialEq, Eq)]
 struct BinaryKey {
     text: Box<str>,
-    /// The key's bytes; `None` if the key is valid UTF-8, in which case `text` holds all of it.
+    /// The bytes of a key that is not valid UTF-8. `None` for a valid UTF-8 key, which the field
+    /// `text` holds completely.
     bytes: Option<Box<[u8]>>,
 }
 
@@ -60,7 +61,8 @@ pub enum KeyError {
     /// output of `list`.
     #[error("key contains the control character {0:?}")]
     Control(char),
-    /// Longer than [`BINARY_KEY_BYTES_MAX`].
+    /// The key has this many bytes, which exceeds the limit for binary keys,
+    /// [`BINARY_KEY_BYTES_MAX`].
     #[error("key is {0} bytes long; the limit is 16,384")]
     BinaryTooLong(usize),
 }
@@ -98,9 +100,9 @@ impl Key {
 
     /// Returns the key as text. To compare or sort keys, use [`Self::as_bytes`] instead.
     ///
-    /// A binary key that is not UTF-8 is truncated, and a control character is appended. The result
-    /// never equals a text key, but has the same valid prefixes as the key, and these decide its
-    /// mode and its permissions.
+    /// For a key that is not UTF-8, the text is lossy: it is the start of the key plus a control
+    /// character, so it never equals a text key. It still matches the same text prefixes as the
+    /// key, so it can be used to look up the key's replication mode and access rules.
     #[inline]
     pub fn as_str(&self) -> &str {
         match &self.0 {
@@ -195,7 +197,8 @@ impl Hash for Key {
     }
 }
 
-/// Allows lookups by `&str`. They are correct only in collections where all keys are UTF-8.
+/// Allows looking up a `Key` in a map or set by `&str`. This is correct only if all keys in the
+/// collection are UTF-8, because the text form of any other key is lossy.
 impl Borrow<str> for Key {
     fn borrow(&self) -> &str {
         self.as_str()

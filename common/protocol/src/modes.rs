@@ -16,11 +16,14 @@ use crate::sizes::{CONTENTS_BYTES_MAX, KEY_BYTES_MAX};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
-    /// Lab 1: stored on this node, and sent to every connected peer.
+    /// A write is stored on the node that receives it, and sent to every connected peer (Lab 1 in
+    /// `spec/`).
     Broadcast,
-    /// Lab 3: durable on a majority, then applied.
+    /// A write is applied once Raft has made it durable on a majority of the voters (Lab 3 in
+    /// `spec/`).
     Raft,
-    /// Lab 2: durable on this node, and resent until every member has the write.
+    /// A write is made durable on the node that receives it, and resent until every member has it
+    /// (Lab 2 in `spec/`).
     Causal,
 }
 
@@ -40,26 +43,26 @@ impl Mode {
     }
 }
 
-/// Decides what readers see when a key in causal mode has concurrent writes. All of the writes stay
-/// stored.
+/// Decides which value readers see when a key in causal mode has concurrent writes. It affects only
+/// reads: all of the concurrent writes stay stored.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Resolver {
-    /// The latest write wins, and the other values are shown beside it until a client resolves
-    /// them.
+    /// Readers see the latest of the concurrent writes as the key's value. They also get the other
+    /// values (the siblings), until a client resolves the conflict.
     #[default]
     Siblings,
-    /// The latest write wins.
+    /// Last writer wins: readers see only the latest of the concurrent writes.
     Lww,
-    /// The largest number wins.
+    /// Readers see the largest number among the concurrent writes.
     Max,
-    /// The smallest number wins.
+    /// Readers see the smallest number among the concurrent writes.
     Min,
-    /// The value is the sum of all writes.
+    /// The key is a counter: readers see the sum of all writes to it.
     Counter,
-    /// The value is a set with the elements of all writes.
+    /// The key is a set: readers see the elements of all writes to it.
     Set,
 }
 
@@ -76,8 +79,8 @@ impl Resolver {
         }
     }
 
-    /// Returns whether each stored write is a complete value, rather than a part of a counter or
-    /// set.
+    /// Returns whether, with this conflict resolver, each stored write holds a complete value. For
+    /// counters and sets, a write holds only a part of the value.
     pub fn shows_values(self) -> bool {
         match self {
             Self::Siblings | Self::Lww | Self::Max | Self::Min => true,
@@ -107,7 +110,7 @@ impl Rule {
         }
     }
 
-    /// The mode without its resolver.
+    /// Returns the replication mode that this rule selects.
     pub fn mode(self) -> Mode {
         match self {
             Self::Broadcast => Mode::Broadcast,
@@ -116,7 +119,8 @@ impl Rule {
         }
     }
 
-    /// Returns the resolver, or `None` if the mode is not causal.
+    /// Returns how this rule resolves concurrent writes, or `None` if its replication mode is not
+    /// causal.
     pub fn resolver(self) -> Option<Resolver> {
         match self {
             Self::Broadcast | Self::Raft => None,
@@ -124,8 +128,9 @@ impl Rule {
         }
     }
 
-    /// Returns whether existing keys under this rule may switch to the rule `other`. Only the
-    /// resolver may change, and only between resolvers that store complete values.
+    /// Returns whether a prefix can switch from this replication rule to `other` while it has keys.
+    /// The mode must stay the same. In causal mode, the conflict resolver may change, but not from
+    /// or to a counter or a set, whose writes are stored differently.
     pub fn may_become(self, other: Self) -> bool {
         match (self, other) {
             (Self::Causal(one), Self::Causal(other)) => {
@@ -146,10 +151,11 @@ impl From<Mode> for Rule {
     }
 }
 
-/// The maximum number of rows in the mode table, which is searched for every request.
+/// The maximum number of key prefixes that can be assigned a replication mode. The number is
+/// limited because every request searches the table of these prefixes.
 pub const MODES_MAX: usize = 1_024;
 
-// The whole mode table must fit into one answer.
+// Check that the largest table of key prefixes and their replication modes fits into one reply.
 const _: () = assert!(MODES_MAX * (2 * KEY_BYTES_MAX + 128) < CONTENTS_BYTES_MAX);
 
 /// The mode table, which assigns a mode to each key. The row with the longest matching prefix
@@ -161,7 +167,8 @@ pub struct ModeTable {
     rows: BTreeMap<String, Rule>,
     change: Option<ModeChange>,
     digest: u64,
-    /// The rows in the form that answers use, cached so that all answers share one copy.
+    /// A copy of `rows` in the format of replies to clients. It is cached, so that all replies
+    /// share one allocation.
     reply_rows: Arc<[ModeRow]>,
 }
 
@@ -171,7 +178,8 @@ impl ModeTable {
         Self::with_digest(BTreeMap::from([(String::new(), mode.into())]), None)
     }
 
-    /// The table with these rows; `None` if the empty prefix has no row.
+    /// Creates a mode table from a map of key prefixes to replication rules. Returns `None` if the
+    /// map lacks the empty prefix, which sets the default for all keys.
     pub fn from_rows(rows: BTreeMap<String, Rule>) -> Option<Self> {
         rows.contains_key("").then(|| Self::with_digest(rows, None))
     }
@@ -188,40 +196,44 @@ impl ModeTable {
         self.digest
     }
 
-    /// Returns the rule of each prefix.
+    /// Returns the table's rows: each key prefix, with its replication mode and conflict resolver.
     pub fn rows(&self) -> &BTreeMap<String, Rule> {
         &self.rows
     }
 
-    /// Returns all rows in the form that answers use.
+    /// Returns the table's key prefixes and their replication modes, in the format of replies to
+    /// clients.
     pub fn to_rows(&self) -> Arc<[ModeRow]> {
         Arc::clone(&self.reply_rows)
     }
 
-    /// Whether any row has this mode.
+    /// Returns whether any key prefix is configured with the replication mode `mode`.
     pub fn has(&self, mode: Mode) -> bool {
         self.rows.values().any(|rule| rule.mode() == mode)
     }
 
-    /// The resolver of a key; `None` if its mode is not causal.
+    /// Returns how concurrent writes to `key` are resolved, or `None` if `key` is not in causal
+    /// mode.
     pub fn resolver_of(&self, key: &str) -> Option<Resolver> {
         self.rule_of(key).resolver()
     }
 
-    /// How many rows there are.
+    /// Returns the number of key prefixes in the mode table, including the empty prefix.
     #[expect(clippy::len_without_is_empty, reason = "it is never empty")]
     pub fn len(&self) -> usize {
         self.rows.len()
     }
 
-    /// Returns the mode of `key`. Given a prefix with no longer row below it, returns the mode of
-    /// all keys with that prefix.
+    /// Returns the replication mode of `key`, which the longest matching prefix in the table
+    /// decides. `key` may itself be a prefix. The result then holds for all keys under it, unless
+    /// the table has a longer prefix for some of them.
     pub fn mode_of(&self, key: &str) -> Mode {
         self.rule_of(key).mode()
     }
 
-    /// Returns the rule of `key`. Given a prefix with no longer row below it, returns the rule of
-    /// all keys with that prefix.
+    /// Returns the replication mode and conflict resolver of `key`, which the longest matching
+    /// prefix in the table decides. `key` may itself be a prefix. The result then holds for all
+    /// keys under it, unless the table has a longer prefix for some of them.
     pub fn rule_of(&self, key: &str) -> Rule {
         if self.rows.len() == 1 {
             return self.rows[""];
@@ -230,15 +242,18 @@ impl ModeTable {
     }
 
     fn row_of(&self, key: &str) -> (&String, &Rule) {
-        // Search backwards: among the prefixes of `key`, the longest one sorts last.
+        // Find the longest prefix of `key` in the table. Search backwards from `key`, because a
+        // longer prefix of `key` sorts after a shorter one.
         let mut rows = self.rows.range::<str, _>((Bound::Unbounded, Bound::Included(key))).rev();
         let row = rows.find(|(prefix, _)| key.starts_with(prefix.as_str()));
         row.expect("the empty prefix begins every key")
     }
 
-    /// Returns whether a stored key starts with `prefix` and falls under the same row as `prefix`.
-    /// `next` must return the first stored key with `prefix` at or after the given text. The keys
-    /// under a longer row are skipped in one step.
+    /// Returns whether changing the replication mode of `prefix` would affect any stored key. Keys
+    /// that match a longer prefix in the table are not affected, and are skipped.
+    ///
+    /// The callback `next` must return the first stored key that starts with `prefix` and is not
+    /// less than its argument.
     pub fn has_key_in_row<'a>(&self, prefix: &str, next: impl Fn(&str) -> Option<&'a Key>) -> bool {
         let mut from = Some(prefix.to_owned());
         while let Some(key) = from.and_then(|from| next(&from)) {
@@ -250,38 +265,40 @@ impl ModeTable {
         false
     }
 
-    /// Returns the exclusive end of the contiguous key range, starting at `key`, that falls under
-    /// the same row as `key`. Returns `None` if that range is unbounded.
+    /// Returns the first position after `key`, in key order, at which a different prefix of the
+    /// table decides the replication mode. Returns `None` if there is no such position.
     pub fn end_of_row(&self, key: &str) -> Option<String> {
         let next = self.rows.range::<str, _>((Bound::Excluded(key), Bound::Unbounded)).next();
         let end = end_of(self.row_of(key).0);
         next.map(|(prefix, _)| prefix.clone()).into_iter().chain(end).min()
     }
 
-    /// Sets the rule of a prefix.
+    /// Sets the replication mode and conflict resolver for the keys with `prefix`.
     pub fn set(&mut self, prefix: String, rule: Rule) {
         self.rows.insert(prefix, rule);
         *self = Self::with_digest(std::mem::take(&mut self.rows), self.change.take());
     }
 
-    /// Stores the state of the latest mode change that needs the consent of all members.
+    /// Stores `change` as the latest attempt to switch a prefix's replication mode with the consent
+    /// of all members. It replaces the previously stored attempt.
     #[doc(hidden)]
     pub fn put(&mut self, change: ModeChange) {
         *self = Self::with_digest(std::mem::take(&mut self.rows), Some(change));
     }
 
-    /// Returns whether all keys that begin with `prefix` have the same mode.
+    /// Returns whether all keys that begin with `prefix` have the same replication mode.
     pub fn is_uniform(&self, prefix: &str) -> bool {
         let mode = self.mode_of(prefix);
         self.rules_below(prefix).all(|rule| rule.mode() == mode)
     }
 
-    /// Returns whether any key that begins with `prefix` could have `mode`.
+    /// Returns whether some key that begins with `prefix`, stored or not, may have the replication
+    /// mode `mode`.
     pub fn may_have(&self, prefix: &str, mode: Mode) -> bool {
         self.mode_of(prefix) == mode || self.rules_below(prefix).any(|rule| rule.mode() == mode)
     }
 
-    /// The rules of the rows that begin with `prefix`.
+    /// Iterates over the replication rules of all prefixes in the table that begin with `prefix`.
     fn rules_below(&self, prefix: &str) -> impl Iterator<Item = Rule> {
         let rows = self.rows.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
         rows.take_while(move |(row, _)| row.starts_with(prefix)).map(|(_, rule)| *rule)
@@ -301,8 +318,8 @@ pub fn end_of(prefix: &str) -> Option<String> {
     None
 }
 
-/// A row of the mode table. It applies to all keys with this prefix that have no longer prefix in
-/// the table.
+/// A row of the mode table, which assigns a replication mode to the keys with a prefix. If several
+/// rows match a key, the row with the longest prefix applies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModeRow {
     /// The empty prefix matches every key.
@@ -314,12 +331,14 @@ pub struct ModeRow {
 }
 
 impl ModeRow {
-    /// Creates the row that applies `rule` to `prefix`.
+    /// Creates a row of the mode table that gives the keys with `prefix` the replication mode and
+    /// conflict resolver of `rule`.
     pub fn new(prefix: String, rule: Rule) -> Self {
         Self { prefix, mode: rule.mode(), resolver: rule.resolver() }
     }
 
-    /// Returns the row's rule, or `None` if the row has a resolver but is not in causal mode.
+    /// Combines the row's replication mode and conflict resolver into a [`Rule`]. Returns `None` if
+    /// the row is invalid, because it has a resolver outside causal mode.
     pub fn rule(&self) -> Option<Rule> {
         Rule::new(self.mode, self.resolver)
     }

@@ -184,8 +184,8 @@ impl<'a> TimestampScanner<'a> {
 
     fn on_time(&mut self, hour: &str, mark: char) -> Option<()> {
         let minute = self.after(mark).filter(|digits| digits.len() == 2)?;
-        // The seconds are optional only with colons. With dashes, a time without seconds could not
-        // be distinguished from an hour with an offset.
+        // Accept `12:30` without seconds, but not `12-30`, which could also be an hour followed by
+        // a UTC offset.
         if mark == ':' && !self.rest.starts_with(mark) {
             return self.set_time([hour, minute, "0"], "");
         }
@@ -219,9 +219,11 @@ impl<'a> TimestampScanner<'a> {
         let hours = hours.parse::<i32>().ok().filter(|hours| *hours < 24)?;
         let seconds = hours * 3_600 + part(minutes)? * 60 + part(seconds)?;
         let offset = Offset::from_seconds(sign * seconds).ok()?;
-        // Refuse an offset after a zone name other than UTC: in the syntax of `TZ`, CET-1 is ahead
-        // of UTC, so the sign is ambiguous. Accept a repeated offset if both agree, because Go
-        // prints `+0300 +03` for a zone without an abbreviation.
+        // Refuse an offset after a zone name other than UTC, such as `CET-1`. Its sign is
+        // ambiguous, because the `TZ` variable uses `-1` for a zone that is ahead of UTC.
+        //
+        // Accept a second offset if it equals the first, because Go prints `+0300 +03` for a zone
+        // without an abbreviation.
         let is_clear =
             self.name.is_none_or(zone::is_utc) && *self.offset.get_or_insert(offset) == offset;
         is_clear.then_some(())

@@ -4,8 +4,8 @@ use jiff::civil::DateTime;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use jiff::{Timestamp, ToSpan};
 
-/// The zone abbreviations of the time zone database, each with its offsets from UTC in minutes. An
-/// abbreviation with several offsets is accepted only if it names the local zone.
+/// The time zone abbreviations, each with its possible offsets from UTC in minutes. An ambiguous
+/// abbreviation, such as `IST`, is accepted only if this machine's own time zone uses it.
 #[rustfmt::skip]
 const ABBREVIATIONS: &[(&str, &[i32])] = &[
     ("UTC", &[0]), ("UT", &[0]), ("UCT", &[0]), ("GMT", &[0]), ("WET", &[0]), ("WEST", &[60]),
@@ -63,8 +63,8 @@ pub(super) fn named(
             [at] => return Ok(TimeZone::fixed(local.to_offset(*at))),
             [..] => return Ok(local.clone()),
         }
-        // Refuse the local zone's abbreviation for another season. `CET` in July could mean the
-        // region's current time, or its winter offset.
+        // Refuse an abbreviation that the local time zone uses only in another season. For example,
+        // `CET` with a date in July could mean Central European summer time or winter time.
         let seasons =
             [-6, -3, 3, 6].map(|count| local.to_timestamp(typed.saturating_add(count.months())));
         if seasons.into_iter().flatten().any(is_named) {

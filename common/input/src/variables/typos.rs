@@ -2,10 +2,10 @@
 
 const PREFIX: &str = "DISTDB_";
 
-/// Variables, without the prefix, that are never reported as typos even if this program does not
-/// read them. The environment is shared with distdb's other programs, the commands that `distdbctl`
-/// runs, and the project's scripts. Only names that resemble a variable of another program need to
-/// be listed.
+/// The environment variables, without their `DISTDB_` prefix, that are never reported as typos.
+/// This program may not read them, but distdb's other programs, the commands that `distdbctl` runs,
+/// or the project's scripts do. A name needs to be listed only if it could be mistaken for a typo
+/// of another variable.
 const SHARED_VARIABLES: [&str; 20] = [
     "BIN",
     "COUNT",
@@ -45,14 +45,16 @@ pub(super) fn is_for_distdb(name: &str) -> bool {
     begin.is_some_and(|begin| begin.eq_ignore_ascii_case("DISTDB"))
 }
 
-/// Returns a warning if the variable `name` is unknown, but resembles one of the program's `own`
-/// variables. `set` lists the distdb variables that are set.
+/// Returns a "did you mean" warning if the environment variable `name` is unknown, but resembles a
+/// known one. `own` lists the variables that this program reads, and `set` lists the distdb
+/// variables in the environment.
 pub(super) fn warning(name: &str, own: &[&str], set: &[&str]) -> Option<String> {
     let is_shared = name.strip_prefix(PREFIX).is_some_and(|rest| SHARED_VARIABLES.contains(&rest));
     if is_shared || own.contains(&name) {
         return None;
     }
-    // Ignore the prefix up to the first underscore, because users guess DISTDBD_ and DISTDBCTL_.
+    // Compare variable names without their prefix, because users may write `DISTDBD_` or
+    // `DISTDBCTL_` instead of `DISTDB_`.
     let upper = name.to_ascii_uppercase().replace(['-', '.'], "_");
     let (_, typed) = upper.split_once('_')?;
     let known = own.iter().filter_map(|whole| Some((*whole, whole.strip_prefix(PREFIX)?)));
@@ -62,16 +64,17 @@ pub(super) fn warning(name: &str, own: &[&str], set: &[&str]) -> Option<String> 
     Some(format!("unknown variable {} is ignored; did you mean {meant}?", name.escape_debug()))
 }
 
-/// Returns the edit distance from `typed` to the `known` name if `typed` is probably meant as that
-/// name, and `None` otherwise.
+/// If the unknown variable name `typed` is probably a mistake for the name `known`, returns their
+/// edit distance. `is_known_set` says whether the variable `known` is also in the environment.
 fn distance(typed: &str, known: &str, is_known_set: bool) -> Option<usize> {
     if ETCD_NAMES.contains(&(typed, known)) {
         return Some(0);
     }
     let edits = strsim::osa_distance(&typed.replace('_', ""), &known.replace('_', ""));
     let is_typo = edits <= if known.len() <= 5 { 1 } else { 2 };
-    // A name with the same first word is probably a wrong guess. But if the known variable is set
-    // too, the name more likely belongs to a script.
+    // If both variable names begin with the same word, the user has probably guessed the name
+    // wrongly. The exception is when the correct variable is set too: then the unknown one more
+    // likely belongs to a script.
     let is_variant = !is_known_set && typed.split('_').next() == known.split('_').next();
     (is_typo || is_variant).then_some(edits)
 }

@@ -10,15 +10,16 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// How long a caller waits for its line to be written. This is longer than a busy machine delays a
-/// thread, and much shorter than an election timeout.
+/// How long a thread that logs a line waits for the line to be written. The limit exceeds the
+/// scheduling delays of a busy machine, but is much shorter than Raft's election timeout.
 const WAIT_MAX: Duration = Duration::from_millis(200);
 
 /// How long the process waits for the remaining lines before it exits. This time counts towards the
 /// 5 s within which a daemon must stop.
 const FINISH_WAIT_MAX: Duration = Duration::from_millis(400);
 
-/// New lines are dropped while this many bytes are queued, which is thousands of typical lines.
+/// The capacity of the log queue, enough for thousands of typical lines. While the queue is full,
+/// new lines are dropped.
 const BYTES_MAX: usize = 1024 * 1024;
 
 /// The queue of log lines that the writer thread has not written yet.
@@ -33,11 +34,11 @@ pub(super) struct StderrLogQueue {
 struct StderrLogQueueState {
     lines: VecDeque<String>,
     bytes: usize,
-    /// The total number of lines that were ever queued. `written` counts those of them that are
-    /// done.
+    /// The number of log lines that were ever queued, including those that are already written.
     queued: u64,
     written: u64,
-    /// The number of lines that were dropped since the last report.
+    /// The number of log lines that were dropped because the queue was full, and whose loss has not
+    /// been reported yet.
     dropped: u64,
     is_behind: bool,
 }
@@ -83,8 +84,8 @@ impl StderrLogQueue {
         loop {
             let (line, dropped) = self.take();
             if dropped > 0 {
-                // `report` may log. That can't deadlock: `is_behind` is set, so this thread does
-                // not wait for its own line.
+                // `report` may itself log a line. That can't deadlock this writer thread: dropping
+                // lines has set `is_behind`, which makes `push` return without waiting.
                 report(dropped);
             }
             write(&line);
@@ -96,8 +97,9 @@ impl StderrLogQueue {
         }
     }
 
-    /// Waits for the next line. Also returns the number of dropped lines to report, which is 0
-    /// until the queue is less than half full, so that the report itself fits.
+    /// Waits for the next log line, and returns it with the number of dropped lines to report. That
+    /// number stays 0 until the queue is less than half full, so that the report is not dropped
+    /// too.
     fn take(&self) -> (String, u64) {
         let waited = self.pushed.wait_while(self.lock(), |state| state.lines.is_empty());
         let mut state = waited.unwrap_or_else(PoisonError::into_inner);

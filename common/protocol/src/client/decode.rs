@@ -52,23 +52,24 @@ pub fn unreadable(error: &serde_json::Error) -> Error {
         .with_hint("check that the client and distdbd are the same version")
 }
 
-/// Returns the Raft revision that a reply reflects, or 0 if it has none. `of_write` is the revision
-/// in the result of a write.
+/// Returns the revision of the Raft state on which a reply is based, or 0 if there is none. For a
+/// write, pass the revision from its result as `of_write`.
 ///
-/// A header without a term comes from another mode, where each node counts its own revisions. In
-/// that case, this returns the Raft revision at which the node looked up the key's mode.
+/// A reply in causal or broadcast mode has no Raft term, and its revision is only a local counter.
+/// For such a reply, this returns the Raft revision at which the node looked up the key's mode.
 pub(super) fn revision(header: &Header, of_write: Option<u64>) -> u64 {
     if header.term.is_none() {
         return header.modes_revision.unwrap_or(0);
     }
-    // A follower may answer a write before it has applied the write itself, so the revision of the
-    // write can be newer than the header's.
+    // Take the newer of the two revisions. The header has the answering node's revision, but a
+    // follower may answer a write before it has applied that write.
     header.revision.max(of_write).unwrap_or(0)
 }
 
-/// Returns the Raft revision that a failure reflects. A session needs it: a client that was told
-/// that a key exists must find the key afterwards. The revision of a corrupt node is ignored,
-/// because other nodes may never reach it.
+/// Returns the revision of the Raft state on which an error reply is based. The client's session
+/// must remember it: after the error "key exists", for example, a read must find the key.
+///
+/// Returns 0 for a corrupt node, because the other nodes may never reach its revision.
 pub(super) fn revision_refused(header: &Header, failure: &Failure) -> u64 {
     if failure.code == ErrorCode::Corrupt { 0 } else { revision(header, None) }
 }

@@ -54,7 +54,8 @@ impl Error {
         self.kind
     }
 
-    /// Returns the protocol's error code, or `None` if the kind is not [`ErrorKind::Node`].
+    /// Returns the protocol's error code. Returns `None` for an error that has no such code, such
+    /// as a lost connection; only [`ErrorKind::Node`] has one.
     pub fn code(&self) -> Option<ErrorCode> {
         if let ErrorKind::Node(code) = self.kind { Some(code) } else { None }
     }

@@ -28,7 +28,8 @@ pub struct KeepAlive {
     lease: LeaseId,
     ttl: Duration,
     policy: Policy,
-    /// The send time of the latest keep-alive that a node has confirmed.
+    /// When the client sent the latest keep-alive that a node has confirmed. The lease's TTL counts
+    /// from this time.
     confirmed: Time,
     /// The request id and send time of the keep-alive that is still unanswered.
     pending: Option<(u64, Time)>,
@@ -45,8 +46,8 @@ pub struct KeepAlive {
 pub struct Renewed;
 
 impl KeepAlive {
-    /// Starts renewing the lease `granted`. `sent` is when the first attempt of the request that
-    /// granted the lease was sent.
+    /// Starts renewing the lease `granted`. The first TTL counts from `sent`, which must be the
+    /// time when the client first sent the request for the lease, before any retries.
     pub fn new(sent: Time, granted: &Lease, policy: Policy) -> Self {
         let lease = granted.lease;
         let ttl = Duration::from_millis(granted.ttl_ms);
@@ -76,23 +77,27 @@ impl KeepAlive {
         self.ttl
     }
 
-    /// Returns the time until which the lease is certain to be valid.
+    /// Returns the time until which the lease is certain to be valid. That is 90% of the TTL after
+    /// the last confirmed keep-alive was sent; the rest is a margin for clock drift and for
+    /// stopping the holder's work.
     pub fn deadline(&self) -> Time {
         self.confirmed + self.ttl.mul_f64(0.9)
     }
 
-    /// Returns when to ask the work that depends on the lease to stop, so that it has stopped by
-    /// [`Self::deadline`].
+    /// Returns when to tell the lease's holder to stop its work, because the lease has not been
+    /// renewed. This leaves the holder time to stop before [`Self::deadline`].
     pub fn warn_at(&self) -> Time {
         self.confirmed + self.ttl.mul_f64(0.75)
     }
 
-    /// Returns whether more than half of the TTL is left, which is enough to start new work.
+    /// Returns whether more than half of the lease's TTL is left, so that its holder may start new
+    /// work.
     pub fn is_fresh(&self, now: Time) -> bool {
         now.since(self.confirmed) < self.ttl / 2
     }
 
-    /// Returns how often the connection was closed because its node seemed to have failed.
+    /// Returns how many times the client has closed its connection because a keep-alive failed or
+    /// timed out.
     pub fn reconnects(&self) -> u64 {
         self.reconnects
     }
@@ -104,9 +109,11 @@ impl KeepAlive {
         self.denial.as_ref()
     }
 
-    /// Returns the timeout for a keep-alive sent at `sent`. It is normally a third of the TTL. Once
-    /// a whole TTL has passed without a confirmation, failing over quickly no longer helps and the
-    /// cluster may just be slow, so the timeout is a whole TTL.
+    /// Returns the timeout for a keep-alive sent at `sent`. It is normally a third of the TTL, so
+    /// that the client can try another node before the lease expires.
+    ///
+    /// After a whole TTL without a renewal, a quick failover no longer helps. The timeout then
+    /// grows to a whole TTL, in case the cluster is just slow.
     fn timeout_of(&self, sent: Time) -> Duration {
         if sent >= self.confirmed + self.ttl { self.ttl } else { self.ttl / 3 }
     }
@@ -155,7 +162,8 @@ impl Machine for KeepAlive {
 
     fn on_idle(&mut self, now: Time) -> Result<(), Error> {
         if self.pending.is_some_and(|(_, sent)| now.since(sent) >= self.timeout_of(sent)) {
-            // The connection may be broken while the lease is still intact, so reconnect.
+            // The keep-alive has timed out. The lease may still be valid and only the connection
+            // broken, so reconnect.
             self.reconnect_at(now);
         }
         if self.pending.is_none() && now >= self.next_at {
@@ -164,8 +172,8 @@ impl Machine for KeepAlive {
             let id = Some(Id::Unsigned(self.last_request_id));
             let timeout = Some(self.timeout_of(now));
             let call = Call::new(Request::LeaseKeepAlive(NamedLease::new(self.lease)));
-            // Allow no time for connecting: the driver does nothing else meanwhile, and a live node
-            // accepts a connection at once.
+            // Don't wait for a connection (`Duration::ZERO`): a live node accepts one at once, and
+            // waiting would block the client's event loop.
             let call = Box::new(Call { id, timeout, ..call });
             self.outputs.push_back(Output::Send(call, Duration::ZERO));
         }
@@ -188,7 +196,8 @@ impl Machine for KeepAlive {
 pub struct Validity(Result<Time, Error>);
 
 impl Validity {
-    /// Creates a validity that lasts until the current deadline of `keep_alive`.
+    /// Starts tracking the lease that `keep_alive` renews. The lease counts as valid until the
+    /// current deadline of `keep_alive`.
     pub fn of(keep_alive: &KeepAlive) -> Self {
         Self(Ok(keep_alive.deadline()))
     }

@@ -13,7 +13,8 @@ use crate::ops::reply::Claimed;
 use crate::ops::request::{Call, Request};
 use crate::time::Time;
 
-/// How long to wait past the deadline for the node's refusal of a `no_wait` request.
+/// The extra time, beyond its deadline, for which a client waits for the answer to a `no_wait` lock
+/// request. The node enforces that deadline itself, and its refusal needs time to arrive.
 const REFUSAL_GRACE: Duration = Duration::from_secs(1);
 
 /// A [`Machine`] that waits for a lock. Its only event is the grant of the lock.
@@ -21,7 +22,7 @@ const REFUSAL_GRACE: Duration = Duration::from_secs(1);
 pub struct Claim {
     request: Request,
     policy: Policy,
-    /// When to send the request; `None` while a node is processing it.
+    /// When to send or resend the lock request; `None` while the client is waiting for the answer.
     send_at: Option<Time>,
     give_up_at: Option<Time>,
     outputs: VecDeque<Output<Claimed>>,
@@ -34,13 +35,14 @@ impl Claim {
         Self { request, policy, send_at: Some(now), give_up_at, outputs: VecDeque::new() }
     }
 
-    /// Schedules the request again after the driver has followed the lease to another node. A node
-    /// that stopped answering keep-alives would not report the grant either.
+    /// Schedules the lock request to be sent again. Call this when the lease's keep-alives have
+    /// failed over to another node: the previous node has stopped answering, so it would not report
+    /// the grant of the lock either.
     pub fn on_moved(&mut self, now: Time) {
         self.send_at.get_or_insert(now);
     }
 
-    /// Returns whether the request must fail at once if the lock is taken.
+    /// Returns whether the request must fail, instead of waiting, if somebody else holds the lock.
     fn is_no_wait(&self) -> bool {
         use Request::{Elect, Lock as Locking};
         matches!(
@@ -49,8 +51,9 @@ impl Claim {
         )
     }
 
-    /// Returns when the client stops waiting. The node itself enforces the timeout of a `no_wait`
-    /// request, so the client waits a little longer for the node's answer.
+    /// Returns when the client gives up waiting for the lock. For a `no_wait` request, this
+    /// includes some extra time: the node enforces the timeout itself, and its refusal must be able
+    /// to arrive.
     fn deadline(&self) -> Option<Time> {
         self.give_up_at
             .map(|at| at + if self.is_no_wait() { REFUSAL_GRACE } else { Duration::ZERO })
@@ -91,9 +94,9 @@ impl Machine for Claim {
 
     fn on_idle(&mut self, now: Time) -> Result<(), Error> {
         if self.send_at.take_if(|at| now >= *at).is_some() {
-            // Only a `no_wait` request carries a timeout. A node withdraws a claim when its timeout
-            // expires, even if that node was suspended and the client has meanwhile got the lock
-            // through another node.
+            // Send a timeout only with a `no_wait` request. When a timeout expires, the node
+            // withdraws the request for the lock. A node that was suspended would do so even after
+            // the client has got the lock through another node.
             let timeout = self.give_up_at.filter(|_| self.is_no_wait());
             let timeout = timeout.map(|at| at.since(now).max(Duration::from_millis(1)));
             let call = Call { timeout, ..Call::new(self.request.clone()) };

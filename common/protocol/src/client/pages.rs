@@ -13,10 +13,11 @@ use crate::ops::request::Request;
 #[derive(Deserialize)]
 struct PageCursor {
     next: Option<NextPageKey>,
-    /// The number of items on the current page.
+    /// The number of items in this reply, which is subtracted from the request's `limit` for the
+    /// next page.
     count: Option<u64>,
-    /// The newer of the two revisions that a `diff` compares. Later pages request it explicitly, so
-    /// that "latest" means the same revision on all pages.
+    /// The newer of the two revisions that a `diff` compares. The client repeats it when it
+    /// requests later pages, so that all pages compare the same revisions.
     to: Option<u64>,
 }
 
@@ -56,7 +57,8 @@ pub fn go_on(request: &mut Request, line: &[u8]) -> Result<bool, Error> {
             if reply.header.mode == Some(Mode::Raft) {
                 range.at = range.at.or(reply.header.revision.map(Moment::Revision));
             }
-            // Stop when the limit is used up: in a request, a limit of 0 means no limit.
+            // Stop paging once the requested number of items has arrived. Another request would
+            // have the limit 0, which the node reads as "no limit".
             return Ok(range.limit != Some(0));
         }
         Request::Conflicts(conflicts) => conflicts.start = start,

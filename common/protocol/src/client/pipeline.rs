@@ -72,7 +72,7 @@ pub fn refusal_in(line: &[u8]) -> Option<Failure> {
     })
 }
 
-/// A request in a pipeline.
+/// A request that a client pipelines, that is, sends without waiting for earlier answers.
 #[derive(Debug)]
 pub enum Asked {
     /// A request that the client has built or parsed.
@@ -98,7 +98,8 @@ impl Asked {
         }
     }
 
-    /// Returns whether the request adds to the current value instead of replacing it.
+    /// Returns whether the request is an `incr` or an `add`, which add to a key's value instead of
+    /// replacing it.
     fn adds(&self) -> bool {
         let Self::Command(call) = self else { return false };
         matches!(call.request, Request::Incr(_) | Request::Add(_))
@@ -115,13 +116,15 @@ impl Asked {
 #[derive(Debug)]
 pub struct Order {
     has_session: bool,
-    /// Whether the requests in flight may change something.
+    /// Whether the unanswered requests are writes (`true`) or reads (`false`). The two kinds are
+    /// never in flight together.
     may_change: bool,
     written: UnansweredWriteKeys,
 }
 
 impl Order {
-    /// Creates the state for a connection that has no requests in flight.
+    /// Starts tracking a connection that has no requests in flight. `has_session` says whether the
+    /// client uses a session, in which case two writes to one key must not overtake each other.
     pub fn new(has_session: bool) -> Self {
         Self { has_session, may_change: false, written: UnansweredWriteKeys::default() }
     }
@@ -151,7 +154,8 @@ struct UnansweredWriteKeys {
 }
 
 impl UnansweredWriteKeys {
-    /// Returns whether `request` may overwrite one of the unanswered writes.
+    /// Returns whether `request` may replace the value of a key that an unanswered write also
+    /// changes.
     fn overlaps(&self, request: &Asked) -> bool {
         if !request.may_change() || request.adds() {
             return false;

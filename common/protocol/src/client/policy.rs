@@ -8,7 +8,8 @@ use crate::client::error::{Error, ErrorKind};
 use crate::ops::failure::ErrorCode;
 use crate::time::Time;
 
-/// The back-off for watches, leases and locks. It is a fraction of the time that an election takes.
+/// The pause before a watch, a lease keep-alive or a lock request is retried. It is a fraction of
+/// the time that a Raft election takes.
 const PAUSE_LASTING: Duration = Duration::from_millis(100);
 
 /// The settings that decide how long a client waits and which errors it retries.
@@ -19,10 +20,12 @@ pub struct Policy {
     pub timeout: Duration,
     /// Whether the client has other nodes to fail over to.
     pub has_others: bool,
-    /// Whether all of the client's requests can be repeated without harm. Such a client retries all
-    /// transient errors, and the errors that it returns describe only the last attempt.
+    /// Set this for a client whose requests can all be repeated without harm, such as those for a
+    /// lock. The client then retries every transient error. An error that it returns describes only
+    /// the last attempt, even if an earlier attempt may have been applied.
     pub is_lasting: bool,
-    /// Whether the connection to the node crosses a network, and so can break while the node runs.
+    /// Whether the client reaches the node over a network. Such a connection can break even though
+    /// the node is still running.
     pub is_relayed: bool,
     seed: u64,
 }
@@ -30,14 +33,18 @@ pub struct Policy {
 /// Selects which errors are retried. An `overloaded` error is retried at every level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Patience {
-    /// Doesn't wait for the node to recover, because the request is about its current state.
+    /// Doesn't retry while the node is not ready or has no leader. This suits requests such as
+    /// `status`, which ask about the node's current condition.
     Little,
-    /// Waits for a new leader, an earlier membership change, or a learner to catch up. The leader's
-    /// other refusals are final.
+    /// For requests that the Raft leader must handle, such as membership changes. Retries while
+    /// there is no leader, an earlier membership change is in progress, or a learner is catching
+    /// up. The leader's other refusals are final.
     Leader,
-    /// Retries all errors caused by a failover or a restart.
+    /// Retries the errors that a change of the Raft leader or a node's restart causes. This is the
+    /// default for reads and writes.
     Failover,
-    /// Retries all transient errors, on any node.
+    /// Retries every transient error, including timeouts and a missing daemon. Watches and locks
+    /// use this level.
     Lasting,
 }
 
@@ -47,7 +54,8 @@ impl Policy {
         Self { timeout, has_others: false, is_lasting: false, is_relayed: false, seed }
     }
 
-    /// Returns whether `error` is worth a retry, later or at another node, at this `patience`.
+    /// Returns whether to retry a request that failed with `error`, later or at another node.
+    /// `patience` selects which kinds of errors are retried.
     pub fn may_pass(&self, error: &Error, patience: Patience) -> bool {
         use ErrorCode::{Behind, Busy, LeaderLost, NoLeader, NoQuorum, NotReady, Overloaded};
         use ErrorCode::{Removed, ShuttingDown, SlowConsumer, Timeout};
@@ -55,8 +63,8 @@ impl Policy {
         let fails_over = lasts || patience == Patience::Failover;
         match error.kind() {
             ErrorKind::Node(Overloaded) => true,
-            // Retry if the node suggests a delay. A node that suggests none has already waited to
-            // catch up.
+            // The node lags behind what the client has seen. If the node suggests no retry delay,
+            // it has already waited in vain to catch up, so retry only with `Patience::Lasting`.
             ErrorKind::Node(Behind) => lasts || error.retry_after().is_some(),
             ErrorKind::Node(NoLeader | NotReady) => patience != Patience::Little,
             ErrorKind::Node(Busy) => patience == Patience::Leader,

@@ -24,15 +24,16 @@ use crate::ops::status::Status;
 use crate::ops::{Id, REMEMBERED};
 use crate::time::Time;
 
-/// The back-off after the first attempt, unless the node suggests a delay. The back-off doubles
-/// after each attempt.
+/// The pause before a request's first retry, unless the node suggests a delay. The pause doubles
+/// with each further retry.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// The longest back-off, about the length of an election. A longer one would only extend the
-/// outage.
+/// The longest pause between retries, about the length of a Raft election. With a longer pause, a
+/// client would keep waiting after the cluster has recovered.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// The minimum timeout of the first attempt, when the client has other nodes to fail over to.
+/// A client that can fail over to other nodes shortens the timeout of a request's first attempt,
+/// but not below this value.
 const FIRST_ATTEMPT_MIN: Duration = Duration::from_secs(1);
 
 /// Generates the request ids by which nodes recognize a client's repeated writes.
@@ -59,17 +60,20 @@ impl RequestIds {
 /// nothing has been sent yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Awaits {
-    /// Don't wait: the caller wants to know that the daemon is missing.
+    /// Don't wait for a daemon to start listening: report at once that it is missing.
     Nobody,
-    /// Wait for a node that is restarting, or for the first node on this machine. If other nodes
-    /// exist but the named one does not, its name is probably mistyped, so don't wait.
+    /// Wait for a daemon that is restarting, or that is the first to start on this machine. Don't
+    /// wait if the machine has other nodes but none with the requested name, which is probably
+    /// mistyped.
     Known,
-    /// Always wait.
+    /// Wait for the daemon to start listening, even if this machine has no node with the requested
+    /// name yet.
     Anyone,
 }
 
 impl Awaits {
-    /// Returns whether the client should wait for the daemon after `error`.
+    /// Returns whether the client should wait for the daemon to start, after connecting has failed
+    /// with `error`.
     pub fn is_worth_it(self, error: &Error) -> bool {
         match self {
             Self::Nobody => false,
@@ -79,14 +83,16 @@ impl Awaits {
     }
 }
 
-/// What the driver of [`Attempts`] must do after an answer or an error.
+/// What the caller of [`Attempts`] must do next, after an attempt of a request was answered or has
+/// failed.
 #[derive(Debug, PartialEq)]
 pub enum Step<R> {
     /// The request has succeeded.
     Done(ReplyLine<R>),
-    /// Send the next call to the same node.
+    /// The request is not finished. Send the message from [`Attempts::next_call`] to the same node,
+    /// without a pause.
     Continue,
-    /// Pause, and send the next call to the next node.
+    /// Wait this long, and then retry the request, at the next node if the client has several.
     Retry(Duration),
     /// The request has failed.
     Failed(Error),
@@ -101,12 +107,16 @@ pub struct Attempts {
     deadline: Time,
     pause: Duration,
     is_first_attempt: bool,
-    /// The error of the latest attempt that may have been applied, if there was such an attempt.
+    /// The error of the latest attempt whose outcome is unknown, such as a write that timed out.
+    /// `None` if there was no such attempt.
     unconfirmed_error: Option<Error>,
-    /// Whether nodes execute the call only once, however often they receive it. `None` if that
-    /// depends on the modes of its keys, which a `status` request has yet to report.
+    /// Whether nodes deduplicate this request, so that a retry can't apply it twice. `None` if that
+    /// depends on the replication modes of its keys, and the client has not fetched those modes
+    /// yet.
     is_deduplicated: Option<bool>,
-    /// The `status` request that is in flight to find out whether the call is deduplicated.
+    /// The `status` request in flight, if any. Before the client retries a write of unknown
+    /// outcome, it uses `status` to learn whether the replication modes of the write's keys
+    /// deduplicate retries.
     status_call: Option<Box<Call>>,
 }
 
@@ -126,8 +136,9 @@ impl Attempts {
         let may_be_causal =
             is_for_all_modes || !request.takes_consensus() && request.key().is_some();
         let depends_on_mode = if policy.is_lasting { is_for_all_modes } else { may_be_causal };
-        // Nodes remember a request id only for `REMEMBERED`, so retries must end by then. Requests
-        // for a lock or its lease are exempt, because repeating them does no harm.
+        // Nodes deduplicate a write by its request id, but remember the id only for `REMEMBERED`.
+        // So retries must end within that time. Requests for a lock or its lease are exempt,
+        // because executing them twice does no harm.
         let is_remembered = tag.is_some() && !request.is_long() && !policy.is_lasting;
         Self {
             policy,
@@ -142,7 +153,7 @@ impl Attempts {
         }
     }
 
-    /// Sets which errors are retried, replacing the default for this kind of request.
+    /// Sets which errors are retried. Without this call, that depends on the kind of the request.
     #[must_use]
     pub fn with_patience(self, patience: Patience) -> Self {
         Self { patience, ..self }
@@ -153,13 +164,13 @@ impl Attempts {
         self.deadline
     }
 
-    /// The request, with the id of its current attempt.
+    /// Returns the request that is being retried, with the id that its current attempt uses.
     pub fn call(&self) -> &Call {
         &self.call
     }
 
-    /// Returns whether to wait if no daemon is listening. Status requests don't wait, because their
-    /// caller wants to know that the daemon is missing.
+    /// Returns whether this request should wait for a daemon that is not listening yet. Status
+    /// requests don't wait, because their caller wants to know that the daemon is missing.
     pub fn awaits(&self) -> Awaits {
         match self.patience {
             _ if matches!(self.call.request, Request::Wait(_)) => Awaits::Anyone,
@@ -172,8 +183,9 @@ impl Attempts {
     /// answer.
     pub fn next_call(&mut self, now: Time, id: Option<Id>) -> (&Call, Time) {
         let remaining = self.deadline.since(now);
-        // Shorten the first attempt, so that a hung node leaves time to try another. Later attempts
-        // get all the remaining time, because every node may be slow.
+        // If there are other nodes, give the first attempt a short timeout, so that time remains to
+        // try another node if this one hangs. Later attempts get all the remaining time, in case
+        // all nodes are slow.
         let is_short = std::mem::take(&mut self.is_first_attempt) && self.policy.has_others;
         let share = FIRST_ATTEMPT_MIN.max(remaining / 3).min(remaining);
         let timeout = if is_short { share } else { remaining };
@@ -207,10 +219,13 @@ impl Attempts {
         }
     }
 
-    /// Decides from the node's `status` whether the modes of all keys of the write deduplicate it.
-    /// If they don't, returns the error of the unconfirmed attempt, which ends the retries.
+    /// Decides whether a write of unknown outcome can be retried safely. That is the case if the
+    /// replication modes of all its keys, as listed in `status`, deduplicate retries. Otherwise
+    /// returns the write's earlier error, which ends the retries.
     fn on_status(&mut self, status: &Status) -> Result<(), Error> {
-        // Whether a write that must be executed only once may be retried at another node.
+        // Whether a retry could reach a different node, which matters because causal mode
+        // deduplicates a write only on the node that received it. An agent may have switched to
+        // another member. A client with `is_lasting` is exempt, because its duplicates do no harm.
         let may_change_node =
             (self.policy.has_others || status.role == AGENT) && !self.policy.is_lasting;
         if !may_change_node && !is_for_all_modes(&self.call.request) {
@@ -218,7 +233,8 @@ impl Attempts {
             return Ok(());
         }
         if !status.ready {
-            // A node that is not ready may not know the current mode table.
+            // A node that is not ready may have outdated replication modes, so it can't tell
+            // whether a retry of the write would be deduplicated.
             return Err(Failure::new(ErrorCode::NotReady, status.reason.clone()).into());
         }
         let modes_without_dedup = [Mode::Broadcast, Mode::Causal];
@@ -238,16 +254,16 @@ impl Attempts {
 
     /// Handles a call that has failed or could not be sent, and decides whether to retry.
     pub fn on_error<R>(&mut self, now: Time, error: Error, ids: &mut RequestIds) -> Step<R> {
-        // For an `is_lasting` client, the error of an unanswered request does not say that the
-        // request may have been applied, so check the kind of the error.
+        // Find out whether the request may have been applied without an answer. With the policy
+        // `is_lasting`, `may_be_applied` does not report that case, so check the error's kind too.
         let is_unanswered =
             matches!(error.kind(), ErrorKind::Disconnected | ErrorKind::Node(ErrorCode::Timeout));
         let is_tagged = self.call.tag.is_some();
         if error.may_be_applied() || is_unanswered && self.policy.is_lasting && is_tagged {
             self.unconfirmed_error = Some(error.clone());
         } else if self.unconfirmed_error.is_none() && is_tagged {
-            // Nodes also remember refusals by request id. Take a new id, so that the next attempt
-            // is evaluated again.
+            // No attempt of this write has been applied. Retry it under a new request id, because a
+            // node would answer the old id with the refusal that it has remembered.
             self.call.tag = Some(ids.next());
         }
         let pause = self.policy.jitter(now, self.pause);
@@ -262,17 +278,20 @@ impl Attempts {
 
     fn should_retry(&self, error: &Error) -> bool {
         let is_unknown = self.unconfirmed_error.is_some() && self.is_deduplicated == Some(false);
-        // The driver has already waited for a missing daemon, so a retry would not help.
+        // Don't retry if no daemon is listening: the code that connects has already waited for the
+        // daemon to start.
         let is_absent = Awaits::Anyone.is_worth_it(error);
-        // A network connection to another machine may break and then recover.
+        // Retry a `wait` request whose network connection broke, because the remote node may still
+        // be running and the network may recover.
         let is_cut_off = matches!(self.call.request, Request::Wait(_))
             && error.kind() == ErrorKind::Disconnected
             && self.policy.is_relayed;
         is_cut_off || !is_unknown && !is_absent && self.policy.may_pass(error, self.patience)
     }
 
-    /// Returns the error to report when retries end. That is `last`, marked as of unknown outcome
-    /// if an earlier attempt may have been applied.
+    /// Returns the error to report when the client gives up on a request. `last` is the error of
+    /// the final attempt. If an earlier attempt may have been applied, the returned error says that
+    /// the outcome is unknown.
     pub fn conclusion(&self, last: Error) -> Error {
         if self.unconfirmed_error.is_none() || last.may_be_applied() || self.policy.is_lasting {
             return last;

@@ -22,11 +22,12 @@ use crate::ops::status::Hello;
 pub struct Seen {
     /// The cluster that the session belongs to; `None` if the session has seen nothing yet.
     pub cluster: Option<ClusterId>,
-    /// The writes that the session has seen in causal mode.
+    /// The writes to keys in causal mode that the client has read or made in this session.
     pub context: Context,
-    /// The newest revision that the session has seen in raft mode.
+    /// The newest Raft revision that the client has seen in this session.
     pub revision: u64,
-    /// Whether the session's node is too old to support the read level `seen`.
+    /// Whether the connected node is too old to accept `Read::Seen`, so that the session's reads
+    /// must use `Read::Session` instead.
     pub is_for_old_node: bool,
 }
 
@@ -36,12 +37,14 @@ impl Seen {
         Self { cluster, context, revision, is_for_old_node: false }
     }
 
-    /// Adapts the session's reads to the node that has sent `hello`.
+    /// Adapts the session to a node's version, which `hello` reports. For a node that is too old
+    /// for `Read::Seen`, the session's reads use `Read::Session`.
     pub fn for_node(self, hello: &Hello) -> Self {
         Self { is_for_old_node: lacks_seen(hello), ..self }
     }
 
-    /// Extracts the state that a node has shown to the client in the answer `line`.
+    /// Extracts the Raft revision and the causal context from the answer `line`, for merging into
+    /// the client's session.
     pub fn of(line: &[u8]) -> Result<Self, Error> {
         let reply: ReplyLine<SessionReplyFields> =
             serde_json::from_slice(line).map_err(|error| decode::unreadable(&error))?;
@@ -56,15 +59,16 @@ impl Seen {
         Ok(Self { context, revision, ..Self::default() })
     }
 
-    /// Extracts the state that a failed request has shown to the client: a write that took effect
-    /// despite the error, or the state that made the node refuse.
+    /// Extracts the Raft revision and the causal context from `error`, for merging into the
+    /// client's session. Even a failed request reveals data: its write may have taken effect, or
+    /// the node may have refused it because of a key's value.
     pub fn by(error: &Error) -> Result<Self, Error> {
         let revision = error.revision();
         let context = context(error.context())?;
         Ok(Self { context, revision, ..Self::default() })
     }
 
-    /// Takes the cluster id from `other`.
+    /// Returns this session with its cluster id replaced by the cluster id of `other`.
     pub fn with_cluster_of(self, other: &Self) -> Self {
         Self { cluster: other.cluster, ..self }
     }
@@ -74,7 +78,8 @@ impl Seen {
         self.context.is_empty() && self.revision == 0
     }
 
-    /// Adds what `other` has seen. Returns whether anything changed.
+    /// Merges the revision and the causal context of the session `other` into this session. Returns
+    /// whether this session changed.
     pub fn merge(&mut self, other: &Self) -> bool {
         let before = self.clone();
         self.cluster = self.cluster.or(other.cluster);
@@ -83,18 +88,21 @@ impl Seen {
         *self != before
     }
 
-    /// Adds the session's revision and context to `request`, unless the request sets its own.
+    /// Adds the session's Raft revision and causal context to `request`, so that the node won't
+    /// answer with older data than the client has already seen. Values that the request already has
+    /// are kept.
     pub fn tell(&self, request: &mut Request) {
-        // Requests that exist only in raft mode are linearizable by default, and keep that default.
-        // Their answers are still merged into the session.
+        // Don't weaken a request that exists only in raft mode to session consistency: it stays
+        // linearizable by default. Its answer is still merged into the session.
         let is_fresh = request.takes_consensus();
         let options = request.options_mut();
         if let Some(read) = options.read {
             if !read.map_or(!is_fresh, |read| read == Read::Session) {
                 return; // The request's read level overrides the session.
             }
-            // Default to a linearizable read: if the request can't carry a minimum revision, only
-            // that level is sure to be as new as the session.
+            // If the request has a `min_revision` field, ask for data at least as new as the
+            // session's revision. Otherwise read linearizably (`None`), the only other way to be
+            // sure of such data.
             *read = None;
             if let Some(min_revision) = options.min_revision {
                 *read = Some(if self.is_for_old_node { Read::Session } else { Read::Seen });
@@ -108,13 +116,15 @@ impl Seen {
     }
 }
 
-/// Returns whether a node refuses the read level `seen`, as version 0.1 does. The fallback
-/// `session` is just as fresh, but waits instead of failing if the cluster never had the revision.
+/// Returns whether the node that sent `hello` is too old (version 0.1) to accept `Read::Seen`.
+/// Clients then use `Read::Session`, which returns equally recent data. The difference is that
+/// `Read::Session` waits, instead of failing, if the cluster never had the requested revision.
 pub fn lacks_seen(hello: &Hello) -> bool {
     hello.version.starts_with("0.1.")
 }
 
-/// Returns whether a session applies to `request`.
+/// Returns whether `request` takes part in the client's session, which keeps nodes from showing the
+/// client older data than it has already seen.
 pub fn concerns(request: &mut Request) -> bool {
     let is_wait = matches!(request, Request::Wait(_));
     let is_requested = request.read() == Some(Read::Session);

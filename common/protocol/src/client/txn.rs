@@ -14,13 +14,16 @@ use crate::ops::span::Span;
 use crate::ops::transaction::{Assign, Comparison, Step, StepDone, Transacted, Transaction};
 use crate::ops::txn::Txn;
 
-/// Builds the request for `transaction`, using the oldest operation that can express it.
-/// `has_bounds` means that the user gave a range by its start and end. The limits of `txn` don't
-/// apply to such a range, even if it equals a prefix.
+/// Builds the request for `transaction`. It uses the older operation `txn`, which all daemons
+/// support, if that can express the transaction. Otherwise it uses `transact`, or `transact_fenced`
+/// if there is a `fence`.
+///
+/// Set `has_bounds` if the user gave a key range by its start and end. This rules out `txn`, so
+/// that its limits don't apply even if the range equals a prefix.
 ///
 /// # Errors
 ///
-/// If the transaction is invalid, or exceeds the limits of that operation.
+/// If the transaction is invalid, or exceeds the limits of the chosen operation.
 pub fn request(
     transaction: &Transaction,
     has_bounds: bool,
@@ -42,8 +45,8 @@ pub fn request(
     })
 }
 
-/// Converts a request to the general form of a transaction. Returns `None` if it is not a valid
-/// transaction.
+/// Extracts the [`Transaction`] from a `txn` or `transact` request. Returns `None` if `request` is
+/// not a valid transaction.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are no transactions")]
 pub fn general(request: &Request) -> Option<Transaction> {
     match request {
@@ -54,11 +57,12 @@ pub fn general(request: &Request) -> Option<Transaction> {
     }
 }
 
-/// Parses `line`, the answer to the transaction `request`, into the general form of a result.
+/// Parses `line`, the answer to the transaction `request`. An answer to the older operation `txn`
+/// is converted to the result type of `transact`.
 ///
 /// # Errors
 ///
-/// If the line is a failure, or unreadable.
+/// If the line reports a failure, or can't be parsed.
 pub fn result(request: &Request, line: &[u8]) -> Result<Transacted, Error> {
     let Request::Txn(txn) = request else { return decode::result(line) };
     let TxnDone { succeeded, results, revision, duplicate } = decode::result(line)?;
@@ -67,7 +71,8 @@ pub fn result(request: &Request, line: &[u8]) -> Result<Transacted, Error> {
     Ok(Transacted { succeeded, results, revision, duplicate })
 }
 
-/// Converts a general transaction to a `txn`. Returns `None` if a `txn` can't express it.
+/// Converts a transaction to the older, more limited operation `txn`, which all daemons support.
+/// Returns `None` if `txn` can't express the transaction.
 fn to_txn(Transaction { compares, then, otherwise }: &Transaction) -> Option<Txn> {
     let compare = |Comparison { span, relation, target }: &Comparison| {
         Some(Compare { key: span.key()?.clone(), relation: *relation, target: target.clone() })
@@ -97,12 +102,14 @@ fn op_of(step: &Step) -> Option<Request> {
         Step::Incr(incr) => Request::Incr(incr),
         Step::Transact(_) => return None,
     };
-    // Converting back shows whether anything was lost.
+    // Use the converted operation only if converting it back gives the original step. Otherwise the
+    // step has an option that the older `txn` format can't express.
     (Step::try_from(op.clone()).as_ref() == Ok(step)).then_some(op)
 }
 
-/// Converts the result of one operation of a `txn` to the general form. A `txn` reports less: a
-/// previous value has no revisions, and a truncated list has no `revision` to continue at.
+/// Converts the result of one operation in the older `txn` format to the format of `transact`. Two
+/// things stay unset, because `txn` doesn't report them: the revisions of a key's previous value,
+/// and the `revision` at which to continue a truncated list.
 fn to_step_done(op: &Request, done: OpDone) -> StepDone {
     let page = |item: Option<Item>| Page { items: item.into_iter().collect(), ..Page::default() };
     let previous = |Written { previous: value, previous_b64: value_b64, .. }| {

@@ -30,10 +30,11 @@ use crate::ops::request::{Call, Request};
 use crate::ops::watching::{WatchBegun, WatchLine};
 use crate::time::Time;
 
-/// The interval at which a node should be asked to report its revision while no changes occur.
+/// How often a client should ask a node to send progress notifications on an idle watch.
 pub const PROGRESS: Duration = Duration::from_secs(1);
 
-/// How long a node may send nothing before it counts as hung or, in raft mode, as leaderless.
+/// If a watch receives nothing for this long, the client assumes that its node hangs or, in raft
+/// mode, has no leader.
 pub const SILENCE_MAX: Duration = PROGRESS.saturating_mul(3);
 
 /// The timeout for connecting to a node. It is short because a live node accepts a connection at
@@ -43,15 +44,17 @@ pub const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// An event that [`Watches`] reports. A watch is identified by its index in the list of requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A node has accepted the watch, for the first time or after a reconnection.
+    /// A node has accepted the watch with this index, for the first time or after a reconnection.
     Begun(usize, WatchBegun),
     Changes(usize, Changes),
-    /// All changes up to this revision were delivered.
+    /// The watch with this index has delivered all changes up to this revision.
     Progress(usize, u64),
-    /// The node has not reached this revision, which the watch has seen on another node. The node
-    /// may be lagging, or the cluster may have been restored from an older backup, so that its new
-    /// revisions don't continue those already delivered. The read that [`has_reached`] builds tells
-    /// the two cases apart.
+    /// The watch with this index has already seen this revision, but its current node has not
+    /// reached it.
+    ///
+    /// The node may just be lagging. Or the cluster was restored from an older backup, in which
+    /// case the watch can't continue. To find out which, send the request that [`has_reached`]
+    /// builds.
     Behind(usize, u64),
     /// The connection is lost for a transient reason; the watches will resume.
     Interrupted(Error),
@@ -67,9 +70,11 @@ pub enum Event {
 pub struct Watches {
     all: Vec<(Request, WatchPosition)>,
     policy: Policy,
-    /// Whether the watches read past history and skip compacted changes; see [`Self::replay`].
+    /// Whether the watches are a replay: they read a node's stored history, and skip compacted
+    /// revisions instead of failing. See [`Self::replay`].
     is_replay: bool,
-    /// The highest compaction revision that a watch of a replay had to skip to.
+    /// When the watches replay history, they skip revisions that the node has compacted. This is
+    /// the highest revision to which any of them has skipped.
     skipped_to: u64,
     phase: WatchPhase,
     last_heard_at: Time,
@@ -79,18 +84,20 @@ pub struct Watches {
 
 #[derive(Debug, Clone, Copy)]
 enum WatchPhase {
-    /// There is no connection; reconnect at the given time.
+    /// The client is not connected to a node. It reconnects and requests its watches at the given
+    /// time.
     Disconnected(Time),
-    /// The node has confirmed the given number of watches. The client has been waiting for the next
-    /// confirmation since the given time.
+    /// The watches are starting. Holds the number of watches that the node has confirmed so far,
+    /// and the time since which the client has been waiting for the next confirmation.
     Requested(usize, Time),
     Running,
-    /// A replay is waiting for the given number of replies, and has received nothing since the
-    /// given time.
+    /// The watches are replaying history, and some requests to start or cancel them are unanswered.
+    /// Holds the number of those requests, and the time from which their timeout counts.
     AwaitingReplies(usize, Time),
 }
 
-/// The fields that say which watch a line belongs to, and whether the line is a reply (`ok`).
+/// The fields that classify a line on a watch connection. `id` identifies the watch. `ok` is
+/// present only in a reply to a request, not in a watch's notifications.
 #[derive(Deserialize)]
 struct WatchLineEnvelope {
     id: Option<Id>,
@@ -115,7 +122,8 @@ impl Watches {
         }
     }
 
-    /// Takes over one watch that has just begun on the driver's connection.
+    /// Creates the state machine for a single watch that the caller has already started. `request`
+    /// is the watch request, and `begun` is the node's confirmation.
     pub fn begun(now: Time, request: Request, begun: &WatchBegun, policy: Policy) -> Self {
         let mut watches =
             Self { phase: WatchPhase::Running, ..Self::new(now, vec![request], policy) };
@@ -125,28 +133,31 @@ impl Watches {
         watches
     }
 
-    /// Starts a replay: watches that read all the history that one node still keeps, and skip
-    /// compacted changes instead of failing.
+    /// Starts watches that replay the history that one node still keeps. They skip compacted
+    /// revisions instead of failing.
     ///
-    /// The watches race against compaction, so they all start at once. A watch that is compacted,
-    /// too slow or cancelled resumes on its own, on the same connection.
+    /// All watches start at once, to read as much as possible before the node compacts more. If the
+    /// node ends one because of compaction, slow reading or a cancellation, only that watch
+    /// restarts, on the same connection.
     pub fn replay(now: Time, requests: Vec<Request>, mut policy: Policy) -> Self {
         policy.has_others = false;
         Self { is_replay: true, ..Self::new(now, requests, policy) }
     }
 
-    /// Returns the revision from which `watch` would resume, or `None` if it has not begun.
+    /// Returns the revision from which the watch with index `watch` would resume after a
+    /// reconnection, or `None` if no node has accepted that watch yet.
     pub fn resume(&self, watch: usize) -> Option<u64> {
         self.all[watch].1.resume()
     }
 
-    /// Skips the changes in the first revision of `watch` up to and including the key `last`,
-    /// because the caller has already handled them.
+    /// Makes the watch with index `watch` start in the middle of its first revision. It omits that
+    /// revision's changes up to and including the change to the key `last`, which the caller has
+    /// already handled.
     pub fn pass_over(&mut self, watch: usize, last: Key) {
         self.all[watch].1.pass_over(last);
     }
 
-    /// Whether all watches have begun on the current connection.
+    /// Returns whether the node has confirmed all watches on the current connection.
     pub fn is_running(&self) -> bool {
         matches!(self.phase, WatchPhase::Running)
     }
@@ -164,8 +175,8 @@ impl Watches {
         self.is_silent = false;
     }
 
-    /// Returns whether the driver has taken all raft-mode changes up to `revision` from the
-    /// outputs.
+    /// Returns whether the caller has received all raft-mode changes up to `revision`: every watch
+    /// is past that revision, and no changes are waiting in the output queue.
     pub fn has_delivered(&self, revision: u64) -> bool {
         self.all.iter().all(|(_, position)| position.resume() > Some(revision))
             && !self
@@ -174,14 +185,17 @@ impl Watches {
                 .any(|output| matches!(output, Output::Event(Event::Changes(..))))
     }
 
-    /// Returns the revision from which a replay is complete: no change from there on was skipped.
+    /// For watches that replay history: returns the highest revision to which a watch had to skip
+    /// because of compaction, or 0. No change from that revision on was skipped.
     pub fn skipped_to(&self) -> u64 {
         self.skipped_to
     }
 
-    /// Updates [`Self::resume`] for a replay at a node that reports no progress, such as a node
-    /// without a leader. It cancels and resumes the running watches, because the last line of a
-    /// cancelled watch reports the position that the watch has reached.
+    /// Finds out how far the watches of a history replay have got, which updates [`Self::resume`].
+    /// Use it if the node sends no progress notifications, for example because it has no leader.
+    ///
+    /// It cancels each watch, because the node's final message for a watch contains the revision
+    /// reached. The watch then restarts from that revision.
     pub fn ask_for_positions(&mut self, now: Time) {
         if !self.is_replay || !self.is_running() {
             return;
@@ -199,7 +213,7 @@ impl Watches {
         }
     }
 
-    /// Requests all watches but the first.
+    /// Sends the requests for all watches except the first, which the caller has already sent.
     fn request_others(&mut self, now: Time) {
         for watch in 1..self.all.len() {
             self.request_watch(now, watch);
@@ -224,7 +238,8 @@ impl Watches {
             self.outputs.push_back(Output::Send(Box::new(call), self.policy.timeout));
             self.await_replies(now, self.awaited_replies() + 1);
         } else {
-            // Only the first request has to connect. The others may have to wait for space in the
+            // The first watch request opens the connection, so it gets the short connect timeout.
+            // Later requests get the full timeout, because they may have to wait for space in the
             // socket's buffer.
             let within = if id == 0 { CONNECT_MAX } else { self.policy.timeout };
             self.outputs.push_back(Output::Send(Box::new(call), within));
@@ -232,8 +247,8 @@ impl Watches {
         }
     }
 
-    /// Handles the node's confirmation of a watch. `earlier` counts the watches confirmed before
-    /// it.
+    /// Handles the node's reply that a watch has started. `earlier` is the number of watches that
+    /// the node has already confirmed on this connection.
     fn on_confirmed(
         &mut self,
         now: Time,
@@ -272,7 +287,8 @@ impl Watches {
             let refusal = decode::result::<WatchBegun>(line).err();
             return self.on_error(now, refusal.unwrap_or_else(decode::contradictory));
         };
-        // Ignore the reply to a cancellation: the last line of the cancelled watch says the same.
+        // An id beyond the watches' indexes belongs to a `cancel` request. Ignore that reply,
+        // because the cancelled watch reports its end in a message of its own.
         let Some(watch) = usize::try_from(*id).ok().filter(|index| *index < self.all.len()) else {
             return Ok(());
         };
@@ -282,8 +298,9 @@ impl Watches {
         }
     }
 
-    /// Requests a watch of a replay again after the node has refused or ended it, skipping any
-    /// compacted changes. An error other than compaction or a slow consumer goes to `on_error`.
+    /// Restarts a watch that replays history, after the node has refused or ended it. If `why` is a
+    /// compaction error, the watch skips to the oldest revision that the node still has. Any error
+    /// other than compaction or `slow_consumer` is passed to `on_error` instead.
     fn on_replay_end(&mut self, now: Time, watch: usize, why: Option<Error>) -> Result<(), Error> {
         if let Some(error) = why.filter(|error| error.code() != Some(ErrorCode::SlowConsumer)) {
             let Some(floor) = error.compact_revision() else { return self.on_error(now, error) };
@@ -295,7 +312,8 @@ impl Watches {
     }
 
     fn reconnect_at(&mut self, until: Time) {
-        // Drop the queued calls, because sending one would open a new connection.
+        // Before disconnecting, drop the requests that are not sent yet. Sending one would open a
+        // new connection before the time `until`.
         self.outputs.retain(|output| !matches!(output, Output::Send(..)));
         self.outputs.push_back(Output::Disconnect);
         self.phase = WatchPhase::Disconnected(until);
@@ -365,9 +383,9 @@ impl Watches {
         Ok(())
     }
 
-    /// Returns when the node will count as silent, which is the only sign that it is partitioned.
-    /// Returns `None` if there are no watches, or if silence was reported and there is no other
-    /// node.
+    /// Returns the time at which the client suspects a network partition, unless the node sends
+    /// something first. Returns `None` if there are no watches, or if the silence was already
+    /// reported and there is no other node to switch to.
     fn silent_at(&self) -> Option<Time> {
         let matters = !self.all.is_empty() && (!self.is_silent || self.policy.has_others);
         matters.then(|| self.last_heard_at + SILENCE_MAX)
@@ -383,7 +401,9 @@ impl Machine for Watches {
             || serde_json::from_slice::<WatchLineEnvelope>(line).map_err(unreadable);
         if self.is_replay {
             let WatchLineEnvelope { id, ok } = parse_envelope()?;
-            // Each line restarts the timeout: a reply may be queued behind megabytes of history.
+            // Restart the timeout for outstanding replies whenever any line arrives, because a
+            // reply may be queued behind megabytes of watch events. A line with `ok` is one of
+            // those replies.
             self.await_replies(
                 now,
                 self.awaited_replies().saturating_sub(usize::from(ok.is_some())),
@@ -475,8 +495,10 @@ fn start_revision_mut(request: &mut Request) -> Option<&mut Option<u64>> {
     }
 }
 
-/// Builds a read that fails with `bad_request` if the cluster never had `revision`. Any other
-/// failure means that the node is lagging or partitioned, and the watch should keep waiting.
+/// Builds a read that checks whether a watch can continue at a node that has not reached
+/// `revision`. The read fails with `bad_request` if the cluster never had that revision, as after a
+/// restore from an older backup. Any other failure means that the node is lagging or partitioned,
+/// and the watch should keep waiting.
 pub fn has_reached(selection: &Selection, revision: u64) -> Request {
     let prefix = match selection {
         Selection::Key(key) => text_prefix(key.as_bytes()).to_owned(),

@@ -11,39 +11,46 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::clock::{COUNTER_MAX, Dot, VectorClock};
 use crate::identity::NodeId;
 
-/// The maximum number of individual writes (dots) that a context lists in addition to its clock.
-/// Excess dots move to `awaited`: nodes still wait for those writes, but a later put or delete does
-/// not replace them. That is safer than replacing a value that the client never saw.
+/// The maximum number of individual writes (dots) that a client's causal context lists besides its
+/// vector clock.
+///
+/// Excess writes no longer count as seen, so the client's next put or delete does not replace their
+/// values. Nodes still wait for those writes before they serve the client. The alternative, raising
+/// the vector clock, could replace a value that the client never saw.
 const DOTS_MAX: usize = 64;
 
-/// The writes that a client has read or made, as a vector clock plus individual dots (a dotted
-/// version vector: Preguiça et al. 2012). The dots are needed because a client has seen its own
-/// write, but not what other clients wrote just before it at the same node.
+/// A causal context: the writes that a client has read or made in causal mode.
 ///
-/// Invariants: `clock` covers none of `dots`, and there are at most `DOTS_MAX`; `awaited` has no
-/// node that `clock` or `dots` already cover as far.
+/// It is a dotted version vector (Preguiça et al. 2012): a vector clock plus individual writes,
+/// called dots. A vector clock alone can't express that a client has seen its own write, but not
+/// the earlier writes of other clients at the same node.
+///
+/// Invariants:
+/// - `dots` has at most `DOTS_MAX` writes, and `clock` includes none of them.
+/// - Each entry of `awaited` is higher than all counters for its node in `clock` and `dots`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Context {
     clock: VectorClock,
     dots: BTreeSet<Dot>,
-    /// Writes that a node must have before it serves this client. The client may not have seen
-    /// them.
+    /// Further writes that a node must have received before it serves this client. They don't count
+    /// as seen by the client, so the client's own writes don't replace them.
     awaited: VectorClock,
 }
 
 impl Context {
-    /// Creates a context that has seen exactly the writes in `clock`.
+    /// Creates the causal context of a client that has seen exactly the writes in `clock`.
     pub fn of(clock: VectorClock) -> Self {
         Self { clock, ..Self::default() }
     }
 
-    /// Returns whether the client has seen the write `dot`.
+    /// Returns whether the client with this causal context has seen the write that `dot`
+    /// identifies.
     pub fn contains(&self, dot: Dot) -> bool {
         self.clock.contains(dot) || self.dots.contains(&dot)
     }
 
-    /// Iterates over the writes that a node must have before it serves this client. Each dot
-    /// implies the earlier writes of its node.
+    /// Iterates over the writes that a node must have received before it serves the client with
+    /// this causal context. Each item also stands for all earlier writes from the same node.
     pub fn iter(&self) -> impl Iterator<Item = Dot> + '_ {
         self.clock.iter().chain(self.dots.iter().copied()).chain(self.awaited.iter())
     }
@@ -53,12 +60,12 @@ impl Context {
         self.iter().all(|dot| clock.contains(dot))
     }
 
-    /// Returns whether the context refers to no writes.
+    /// Returns whether this causal context is empty, so that any node can serve its client at once.
     pub fn is_empty(&self) -> bool {
         self.clock.is_empty() && self.dots.is_empty() && self.awaited.is_empty()
     }
 
-    /// Marks the write `dot` as seen.
+    /// Records in this causal context that the client has seen the write `dot`.
     pub fn add(&mut self, dot: Dot) {
         if !self.clock.contains(dot) {
             self.dots.insert(dot);
@@ -66,14 +73,16 @@ impl Context {
         self.normalize();
     }
 
-    /// Makes nodes wait for the writes in `clock`, without marking those writes as seen.
+    /// Requires a node to have received the writes in `clock` before it serves the client with this
+    /// causal context. The writes don't count as seen, so the client's own writes don't replace
+    /// them.
     #[doc(hidden)]
     pub fn wait_for(&mut self, clock: &VectorClock) {
         self.awaited.merge(clock);
         self.normalize();
     }
 
-    /// Adds all that `other` has seen.
+    /// Adds all writes of the causal context `other` to this context.
     pub fn merge(&mut self, other: &Self) {
         self.clock.merge(&other.clock);
         self.dots.extend(&other.dots);
@@ -81,9 +90,12 @@ impl Context {
         self.normalize();
     }
 
-    /// Chooses the dot to drop when there are too many: the oldest dot of the node with the most
-    /// dots. Dots of different nodes can't be ordered in time, and a node's only dot may be the
-    /// client's latest write.
+    /// Chooses which individual write (dot) to evict from a causal context that lists too many: the
+    /// oldest write of the node with the most entries.
+    ///
+    /// The oldest write overall can't be determined, because the counters of different nodes are
+    /// not comparable. And a node's only entry should stay, because it may be the client's latest
+    /// write.
     fn first_of_busiest_node(&self) -> Option<Dot> {
         let dots: Vec<Dot> = self.dots.iter().copied().collect();
         let of_nodes = dots.chunk_by(|dot, next| dot.node == next.node);
@@ -92,7 +104,8 @@ impl Context {
 
     fn normalize(&mut self) {
         self.dots.retain(|dot| !self.clock.contains(*dot));
-        // Move each dot that directly follows its node's clock entry into the clock.
+        // Compact the context: if an individual write is the next one after its node's entry in the
+        // vector clock, advance that entry instead of listing the write.
         while let Some(next) =
             self.dots.iter().find(|dot| self.clock.get(dot.node) + 1 == dot.counter).copied()
         {

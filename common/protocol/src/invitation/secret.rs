@@ -73,8 +73,11 @@ impl FromStr for ClusterSecret {
 }
 
 impl Invitation {
-    /// Creates the invitation that represents a cluster secret. It gets the highest `number`, so a
-    /// full table drops it last, and its withdrawal is remembered however many tokens follow.
+    /// Creates the invitation that represents a cluster secret, with which any number of nodes can
+    /// join.
+    ///
+    /// It gets the highest `number`, so that a full table of invitations drops it last. The cluster
+    /// thus remembers a withdrawn secret, however many invitations are created later.
     #[doc(hidden)]
     pub fn of_secret(verifier: Verifier) -> Self {
         Self {
@@ -89,7 +92,8 @@ impl Invitation {
         }
     }
 
-    /// Returns whether this invitation represents a cluster secret rather than a token.
+    /// Returns whether this invitation is a cluster secret, with which any number of nodes can
+    /// join, rather than a token with a limited number of uses.
     #[doc(hidden)]
     pub fn is_secret(&self) -> bool {
         self.uses == UNLIMITED_USES
@@ -104,15 +108,16 @@ impl Invitations {
         accepted.map(|entry| entry.verifier.id()).collect()
     }
 
-    /// Returns whether the cluster should adopt `secret` from a member's configuration. It does so
-    /// if it accepts no secret at present, and has never removed this one.
+    /// Returns whether the cluster should start to accept `secret`, a cluster secret found in a
+    /// member's configuration. It should if it currently accepts no secret, and `secret` was never
+    /// withdrawn.
     #[doc(hidden)]
     pub fn would_adopt(&self, secret: InvitationId) -> bool {
         self.get(secret).is_none() && self.secrets().is_empty()
     }
 
-    /// Makes each secret forget the node that has last used it. Call this when the membership
-    /// changes. A secret has unlimited uses, so unlike a token it can't remember all its users.
+    /// Clears each cluster secret's record of the node that last joined with it. Call this when the
+    /// membership changes. A secret records only its latest user, because its uses are unlimited.
     #[doc(hidden)]
     pub fn forget_users_of_secrets(&mut self) {
         let is_used = |entry: &Invitation| entry.is_secret() && !entry.used_by.is_empty();
@@ -124,7 +129,8 @@ impl Invitations {
         }
     }
 
-    /// Drops all invitations except withdrawn secrets, which must not be adopted again.
+    /// Drops all invitations except withdrawn cluster secrets. Those are remembered so that the
+    /// cluster doesn't accept them again when it finds them in a member's configuration.
     #[doc(hidden)]
     pub fn keep_only_removed_secrets(&mut self) {
         Arc::make_mut(&mut self.0).retain(|_, entry| entry.is_secret() && entry.is_withdrawn);

@@ -21,7 +21,8 @@ pub struct Token {
     pub secret: [u8; 32],
     pub cluster: ClusterId,
     pub invitation: InvitationId,
-    /// The index of the log entry that created the invitation; see [`super::Ticket::index`].
+    /// The index of the Raft log entry that created the invitation; 0 in a cluster without a Raft
+    /// log.
     pub index: u64,
     /// The addresses of members at the time when the token was created.
     pub addresses: Vec<String>,

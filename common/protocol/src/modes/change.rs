@@ -17,56 +17,65 @@ use serde::{Deserialize, Serialize};
 use crate::identity::NodeId;
 use crate::modes::{Mode, ModeTable, Rule};
 
-/// How long the members have to answer a mode change, in ticks of the leader's clock. A tick occurs
-/// each quarter of a second or each heartbeat. Writes to the affected keys are refused meanwhile.
+/// How long the members have to consent to a change of a prefix's replication mode. Meanwhile,
+/// writes to the affected keys are refused. The unit is ticks of the Raft leader's clock, which
+/// occur each quarter of a second or each heartbeat.
 const CONSENT_TICKS: u8 = 8;
 
 /// A change of the mode table that needs the consent of all members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModeChange {
-    /// The index of the log entry that requested the change.
+    /// The index of the Raft log entry that requested this change of a prefix's replication mode.
     pub index: u64,
     pub prefix: String,
     pub rule: Rule,
-    /// The ticks until the change times out.
+    /// How many more ticks of the leader's clock the members have to consent to the mode change,
+    /// before it is abandoned.
     ticks_left: u8,
-    /// The members that have reported that they hold no affected keys.
+    /// The members that have consented to the mode change, by reporting that they store none of the
+    /// keys whose mode would change.
     pub agreed: BTreeSet<NodeId>,
     pub stage: Stage,
 }
 
-/// The state of a [`ModeChange`].
+/// How far a change of a prefix's replication mode has got in collecting the consent of all
+/// members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
-    /// Some members have not agreed yet.
+    /// The mode change is still waiting for the consent of all members.
     Open,
-    /// No member holds any affected keys, so the new row was added to the table.
+    /// The mode change has taken effect, after all members reported that they store none of the
+    /// affected keys.
     Done,
-    /// This member holds affected keys, so the table was not changed.
+    /// The mode change was refused, because this member stores keys whose mode would change.
     HasKeys(NodeId),
-    /// Not all members agreed in time, so the table was not changed.
+    /// The mode change was abandoned, because not all members consented in time.
     Late,
 }
 
 impl ModeTable {
-    /// Returns the latest change that needed the members' consent, whether open, done or failed.
+    /// Returns the latest change of a prefix's replication mode that needed the consent of all
+    /// members. It may be pending, completed or failed.
     pub fn change(&self) -> Option<&ModeChange> {
         self.change.as_ref()
     }
 
-    /// The change that is not decided yet.
+    /// Returns the change of a prefix's replication mode that is still waiting for the members'
+    /// consent, if there is one.
     pub fn open_change(&self) -> Option<&ModeChange> {
         self.change().filter(|change| change.stage == Stage::Open)
     }
 
-    /// Returns whether switching `prefix` to `rule` needs the consent of all members.
+    /// Returns whether switching `prefix` to `rule` requires every member to confirm that it stores
+    /// none of the affected keys. That is the case if the keys are not in raft mode, and existing
+    /// values could not be kept under `rule`.
     pub fn needs_consent(&self, prefix: &str, rule: Rule) -> bool {
         let before = self.rule_of(prefix);
         before.mode() != Mode::Raft && !before.may_become(rule)
     }
 
-    /// Opens a change of `prefix` to `rule`, requested by the log entry at `index`. The change then
-    /// waits for the members' consent.
+    /// Starts switching the replication mode of `prefix` to `rule`, as requested by the Raft log
+    /// entry at `index`. The switch takes effect only after all members have consented.
     pub fn begin(&mut self, index: u64, prefix: String, rule: Rule) {
         self.put(ModeChange {
             index,
@@ -78,7 +87,8 @@ impl ModeTable {
         });
     }
 
-    /// Records a member's report on whether it holds keys affected by the change at `index`.
+    /// Records the vote of `node` on the mode change that the Raft log entry at `index` requested.
+    /// If the node stores keys whose mode would change (`has_keys`), the change fails.
     pub fn hear(&mut self, index: u64, node: NodeId, has_keys: bool) {
         self.update_open_change(index, |change| {
             if has_keys {
@@ -89,8 +99,9 @@ impl ModeTable {
         });
     }
 
-    /// Applies the change at `index`, after the leader has seen that all members agree. Returns
-    /// `false`, and does nothing, if that change is not open.
+    /// Applies the mode change that the Raft log entry at `index` requested. Call it once the
+    /// leader has seen that all members consent. Returns `false`, and does nothing, if that change
+    /// is not pending.
     pub fn finish(&mut self, index: u64) -> bool {
         let open = self.open_change().filter(|change| change.index == index);
         let Some(change) = open.cloned() else { return false };
@@ -99,11 +110,13 @@ impl ModeTable {
         true
     }
 
-    /// Counts one tick against the open change, and abandons the change when its time is up.
+    /// Counts down the timeout of the pending mode change by one tick of the leader's clock. At
+    /// zero, the change is abandoned, because not all members have consented in time.
     pub fn tick(&mut self) {
         let Some(index) = self.open_change().map(|change| change.index) else { return };
         self.update_open_change(index, |change| {
-            // Saturate, because a snapshot from a peer may hold any value, even 0.
+            // Saturate, because `ticks_left` may come from a peer's snapshot, and so could already
+            // be 0.
             change.ticks_left = change.ticks_left.saturating_sub(1);
             if change.ticks_left == 0 {
                 change.stage = Stage::Late;

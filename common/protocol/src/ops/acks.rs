@@ -9,7 +9,7 @@ use std::str::FromStr;
 pub enum Acks {
     /// This many members, including the one that receives the write. Never 0.
     Nodes(u32),
-    /// More than half of the members.
+    /// The write must be on the disks of more than half of the members.
     Majority,
     All,
 }

@@ -62,7 +62,8 @@ request_struct! {
 }
 
 request_struct! {
-    /// Merges the state of every connected peer again.
+    /// The `sync` request, which makes this node merge the keys of every connected peer into its
+    /// own again.
     #[derive(Default)]
     Sync() {
         /// Merges only the keys with this prefix.
@@ -92,7 +93,7 @@ request_struct! {
 }
 
 request_struct! {
-    /// Sets how many members vote.
+    /// Sets how many of the cluster's members are Raft voters.
     #[derive(Default)]
     Seats() {
         /// The number of voters; omit it to only read the settings.

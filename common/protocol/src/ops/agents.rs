@@ -28,7 +28,8 @@ request_struct! {
 }
 
 impl AgentInvite {
-    /// Returns the same request as a member invitation, which has all fields except the role.
+    /// Converts this request to invite agents into a request to invite members, which has the same
+    /// fields except for the role.
     #[doc(hidden)]
     pub fn terms(&self) -> Invite {
         let Self { role: _, name, uses, ttl_ms, verifier } = self.clone();

@@ -24,14 +24,15 @@ request_struct! {
 }
 
 impl Backup {
-    /// Returns whether the backup must include every write that was committed before the request.
+    /// Returns whether the requested backup must be linearizable, that is, include every write that
+    /// was committed before the request.
     pub fn is_linearizable(&self) -> bool {
         matches!(self.read, None | Some(Read::Linearizable))
     }
 }
 
 request_struct! {
-    /// Continues the backup of this connection.
+    /// Fetches the next chunk of the backup that was begun on this connection.
     #[derive(Default)]
     BackupMore() {
         /// After the last chunk of an incremental backup: begins a full backup of the same moment.

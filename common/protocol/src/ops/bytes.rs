@@ -25,7 +25,7 @@ static BASE64: LazyLock<engine::Simd> =
 static BASE64: LazyLock<engine::GeneralPurpose> =
     LazyLock::new(|| engine::general_purpose::STANDARD);
 
-/// Bytes that are UTF-8, as a JSON string.
+/// A value whose bytes are valid UTF-8. It is serialized as a JSON string.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TextBytes(Bytes);
 
@@ -43,8 +43,9 @@ impl TextBytes {
         &self.0
     }
 
-    /// Attaches the value to the frame that is being written, and returns its attachment number.
-    /// Returns `None` if the value is short, or no frame is being written.
+    /// Sends the value as a raw attachment after the message's JSON, and returns the attachment's
+    /// number. Returns `None` if the value must go into the JSON instead: it is short, or the
+    /// message is a plain JSON line rather than a binary frame.
     pub(super) fn attach(&self) -> Option<usize> {
         frame::attach(&self.0)
     }
@@ -68,8 +69,9 @@ impl From<Vec<u8>> for Base64Bytes {
 }
 
 impl Base64Bytes {
-    /// Attaches the value to the frame that is being written, and returns its attachment number.
-    /// Returns `None` if the value is short, or no frame is being written.
+    /// Sends the value as a raw attachment after the message's JSON, and returns the attachment's
+    /// number. Returns `None` if the value must go into the JSON instead: it is short, or the
+    /// message is a plain JSON line rather than a binary frame.
     pub(super) fn attach(&self) -> Option<usize> {
         frame::attach(&self.0)
     }
@@ -104,9 +106,9 @@ pub fn split(value: Value) -> (Option<TextBytes>, Option<Base64Bytes>) {
     }
 }
 
-/// Like [`split`], but keeps a request with many values small: a longer text that JSON escapes
-/// would more than double is sent as base64. A value that becomes a frame attachment is not
-/// inspected.
+/// Converts `value` to either text or base64, like [`split`], but keeps requests with many values
+/// small. Text of more than 128 bytes becomes base64 if JSON escaping would more than double its
+/// length. A value that will be sent as a raw attachment is not scanned, and counts as base64.
 pub(super) fn split_shortest(value: Value) -> (Option<TextBytes>, Option<Base64Bytes>) {
     const SHORT_BYTES_MAX: usize = 128;
     let bytes = value.as_bytes();
@@ -117,11 +119,12 @@ pub(super) fn split_shortest(value: Value) -> (Option<TextBytes>, Option<Base64B
     split(value)
 }
 
-/// Returns whether a value is sent as a JSON string rather than as base64. UTF-8 text is sent as a
-/// string, unless its escaped form is longer than both its base64 and the base64 of one mebibyte.
+/// Returns whether a value is sent as a JSON string rather than as base64. It must be UTF-8. Also,
+/// its escaped length must not exceed the base64 length of the value or of one mebibyte, whichever
+/// is greater.
 ///
-/// This rule must never change, because the resulting length decides whether a transaction is
-/// refused.
+/// This rule must never change, because the encoded length decides whether a transaction is refused
+/// as too large.
 fn is_sent_as_text(bytes: &[u8]) -> bool {
     let is_short = bytes.len() * ESCAPE_BYTES <= VALUE_JSON_BYTES_MAX;
     let longest = VALUE_JSON_BYTES_MAX.max(sizes::base64(bytes.len()));
@@ -176,8 +179,8 @@ pub const ESCAPE_BYTES: usize = 6;
 /// Returns the length of `text` after JSON escaping. This runs for every value that is read, so it
 /// must be fast.
 pub(super) fn escaped_bytes(text: &[u8]) -> usize {
-    // Avoiding branches, and keeping each block's sum within a byte, lets the compiler vectorize
-    // this.
+    // Computes how many bytes JSON escaping adds for one byte. The closure has no branches, and its
+    // sum over a 32-byte block fits in a `u8`, so the compiler can vectorize the loop.
     let added = |&byte: &u8| {
         let has_letter = (byte.wrapping_sub(0x08) < 6) & (byte != 0x0b); // \b \t \n \f \r
         let is_quoted = (byte == b'"') | (byte == b'\\');

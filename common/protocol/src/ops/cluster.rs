@@ -53,7 +53,7 @@ pub struct Transferred {
     pub leader: NodeName,
 }
 
-/// The mode table.
+/// The answer that lists the mode table: the key prefixes, each with its replication mode.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Modes {
     /// The rows, sorted by prefix. The longest prefix that matches a key decides its mode.

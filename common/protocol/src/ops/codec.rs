@@ -26,7 +26,8 @@ pub(crate) trait JsonField: Sized {
     /// Writes the value to the object as the field `name`.
     fn put(&self, name: &str, to: &mut JsonObjectWriter);
 
-    /// Returns `None` if this value means "not set" in an optional field, as lease id 0 does.
+    /// Returns `None` if this value means "not set" in an optional JSON field. For example, the
+    /// lease id 0 means "no lease".
     fn or_none(self) -> Option<Self> {
         Some(self)
     }
@@ -127,7 +128,8 @@ pub(crate) struct JsonFieldReader<'a> {
     unread: Vec<(Cow<'a, str>, JsonValue<'a>)>,
     /// The path of a nested object, such as `then[0].`, for error messages. Empty at the top level.
     path: String,
-    /// Whether the line has too many JSON values, so that the parser skipped some of them.
+    /// Whether the request exceeded the limit on the number of JSON values, so that the parser
+    /// skipped the excess values.
     pub(super) is_truncated: bool,
 }
 
@@ -165,8 +167,9 @@ impl<'a> JsonFieldReader<'a> {
         T::deserialize(json).map(Some).map_err(|error| self.invalid(name, &error.to_string()))
     }
 
-    /// Like [`Self::read`], but without a length limit. To keep error messages short, `T` must
-    /// either accept every text, or refuse it without quoting it.
+    /// Removes the field named `name` plus `suffix`, and parses it with serde, without a limit on
+    /// its length. `T` must not quote a text that it refuses, or the error message could become
+    /// very long.
     pub(crate) fn read_long<T: Deserialize<'a>>(
         &mut self,
         name: &str,
@@ -177,7 +180,8 @@ impl<'a> JsonFieldReader<'a> {
         read.map(Some).map_err(|error| self.invalid(&format!("{name}{suffix}"), &error.to_string()))
     }
 
-    /// Removes the field `name` and parses it as an enum whose variants have fields.
+    /// Removes the field `name` from the JSON object, and parses it as an enum whose variants carry
+    /// data.
     pub(crate) fn read_variant<T: Deserialize<'a>>(
         &mut self,
         name: &str,
@@ -186,8 +190,8 @@ impl<'a> JsonFieldReader<'a> {
         json.map(T::deserialize).transpose().map_err(|error| self.invalid(name, &error.to_string()))
     }
 
-    /// Removes and returns a string field of any length. This avoids the copy that deserializing a
-    /// `Cow` with serde would make.
+    /// Removes the string field `name` from the JSON object and returns it, without a limit on its
+    /// length. Unlike serde's `Cow` deserializer, this does not copy the string.
     pub(crate) fn read_text(&mut self, name: &str) -> Result<Option<Cow<'a, str>>, Failure> {
         match self.json(name, "")? {
             None => Ok(None),
@@ -340,7 +344,8 @@ impl JsonObjectWriter {
         }
     }
 
-    /// Writes a value in base64, in the field `name` with the suffix `_b64`.
+    /// Writes `value` as base64 to the field `{name}_b64`. If the value is sent as a raw attachment
+    /// after the JSON, the field holds the attachment's number instead.
     pub(crate) fn base64_value(&mut self, name: &str, value: &Base64Bytes) {
         if let Some(number) = value.attach() {
             return self.json(name, "_b64", &number);

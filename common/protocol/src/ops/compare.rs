@@ -93,7 +93,7 @@ pub enum Target {
 }
 
 impl Conditions {
-    /// Whether there are no conditions.
+    /// Returns whether no condition is set, so that the write is unconditional.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

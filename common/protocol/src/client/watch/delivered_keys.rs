@@ -12,23 +12,29 @@ use crate::ops::watching::{EventKind, WatchEvent};
 
 #[derive(Debug, Default)]
 pub(super) struct WatchDeliveredKeys {
-    /// The hash of the last delivered value of each key.
+    /// For each key, a hash of the value that the watch delivered last. It shows whether the key
+    /// has changed when the node sends all keys again after a reconnection.
     keys: BTreeMap<Key, u64>,
-    /// The modes for which the node has not finished sending the current keys.
+    /// When a watch starts or resumes, the node first sends all current keys of the modes that keep
+    /// no history. These are the modes whose keys have not all arrived yet.
     awaited: Vec<Mode>,
-    /// The keys received since the watch resumed.
+    /// The keys that the node has sent since the watch resumed. A previously delivered key that is
+    /// still missing after the node has sent all current keys must have been deleted.
     received: BTreeSet<Key>,
 }
 
 impl WatchDeliveredKeys {
-    /// Starts or resumes the watch. The node first sends all current keys of the `awaited` modes.
+    /// Prepares for a watch to start or resume. `awaited` lists the replication modes that keep no
+    /// history, for which the node begins by sending all current keys.
     pub(super) fn begin(&mut self, awaited: Vec<Mode>) {
         self.awaited = awaited;
         self.received = BTreeSet::new();
     }
 
-    /// Removes the events that only repeat an already delivered value. Once all current keys have
-    /// arrived, adds a deletion for each delivered key that was not among them.
+    /// Reduces the full list of keys, which a node sends when a watch resumes in a mode without
+    /// history, to the actual changes. It removes the events whose value the watch has already
+    /// delivered. At the end of the list, it adds a delete event for each previously delivered key
+    /// that is missing.
     pub(super) fn keep_new_events(
         &mut self,
         events: &mut Vec<WatchEvent>,

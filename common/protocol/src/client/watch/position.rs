@@ -16,38 +16,44 @@ const BUFFERED_BYTES_MAX: usize = 64 * 1024 * 1024;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Changes {
-    /// All changes of one revision, or a part of a very large one.
+    /// The changes. In raft mode, these are all changes of one revision, unless the revision is so
+    /// large that it is delivered in parts.
     pub events: Vec<WatchEvent>,
-    /// Every change of raft mode up to this revision has been delivered.
+    /// The watch has delivered all changes to raft-mode keys up to this revision.
     pub revision: u64,
-    /// The mode of the changed keys; `None` for raft mode.
+    /// The replication mode of the changed keys if it is causal or broadcast; `None` for raft mode.
     pub mode: Option<Mode>,
     /// The size in bytes of the protocol lines that carried these changes.
     pub bytes: usize,
 }
 
-/// How far one watch has got.
+/// The progress of one watch, which decides where the watch resumes after a reconnection.
 ///
-/// Invariant: every change before the revision `resume` has been delivered, and no later revision
-/// has.
+/// Invariant: all changes before the revision `resume` have been delivered, and no change after
+/// that revision has.
 #[derive(Debug, Default)]
 pub(super) struct WatchPosition {
-    /// `None` until the watch has begun for the first time.
+    /// The revision from which the watch resumes after a reconnection; `None` until a node has
+    /// first accepted the watch.
     resume: Option<u64>,
     partial: PartlyReceivedRevision,
     delivered: WatchDeliveredKeys,
-    /// A revision that the caller has already handled in part, and the last key that it handled.
+    /// Set if the watch starts in the middle of a revision. Holds that revision, and the last key
+    /// in it that the application has already handled. The changes up to that key are not
+    /// delivered.
     handled_up_to: Option<(u64, Key)>,
-    /// The mode that numbers the watch's revisions; `None` for raft mode. A watch can't resume from
-    /// the revision numbers of another mode.
+    /// Set if the watch's revision numbers come from causal or broadcast mode; `None` if they are
+    /// Raft revisions. A watch can resume only from a Raft revision.
     counting_mode: Option<Mode>,
     cluster: Option<ClusterId>,
-    /// The highest raft-mode revision that any node has reported to this watch.
+    /// The highest Raft revision that any node has reported to this watch. It is used to detect a
+    /// node that is behind.
     seen: u64,
 }
 
 impl WatchPosition {
-    /// The first revision that was not completely delivered.
+    /// Returns the revision from which the watch resumes after a reconnection: the first one that
+    /// it has not completely delivered.
     pub(super) fn resume(&self) -> Option<u64> {
         self.resume
     }
@@ -72,8 +78,8 @@ impl WatchPosition {
         Ok(())
     }
 
-    /// Records that the current node is at `revision`. If the watch has already seen a later
-    /// revision, returns that revision.
+    /// Records that the watch's node has reached the Raft revision `revision`. If the node is
+    /// behind what the watch has already seen, returns the highest revision seen.
     pub(super) fn on_node_revision(&mut self, revision: u64) -> Option<u64> {
         if self.counting_mode.is_some() {
             return None;
@@ -82,7 +88,8 @@ impl WatchPosition {
         Some(self.seen).filter(|seen| *seen > revision)
     }
 
-    /// Handles a line of changes from a mode without history, and returns the changes to deliver.
+    /// Handles a batch of watch events in causal or broadcast mode, which keep no history. Returns
+    /// the changes to deliver, without those that the node only repeats after a reconnection.
     pub(super) fn on_unordered(
         &mut self,
         mut events: Vec<WatchEvent>,
@@ -93,8 +100,9 @@ impl WatchPosition {
         Changes { events, revision: self.delivered_revision(), mode: Some(mode), bytes }
     }
 
-    /// Handles a line of raft-mode changes. Returns the changes to deliver, or `None` while they
-    /// are buffered until the rest of their revision arrives.
+    /// Handles a batch of watch events in raft mode. A revision may span several batches, which are
+    /// buffered. Returns the changes to deliver, or `None` while the rest of the revision is
+    /// awaited.
     pub(super) fn on_ordered(
         &mut self,
         events: &[WatchEvent],
@@ -116,22 +124,23 @@ impl WatchPosition {
         Some(Changes { events, revision: self.delivered_revision(), mode: None, bytes })
     }
 
-    /// Records that the node has sent all changes before the revision `resume`.
+    /// Records that the watch has received all changes before the Raft revision `resume`, so that
+    /// it resumes from there after a reconnection.
     pub(super) fn advance(&mut self, resume: u64) {
         if self.counting_mode.is_none() {
             self.resume = self.resume.max(Some(resume));
         }
     }
 
-    /// Skips all changes before the compaction revision `floor`, and discards any partly received
-    /// revision.
+    /// Moves the watch forward to `floor`, the oldest revision that the node has kept after a
+    /// compaction. Discards the buffered part of an incomplete revision.
     pub(super) fn skip_to(&mut self, floor: u64) {
         self.partial = PartlyReceivedRevision::default();
         self.advance(floor);
     }
 
-    /// Handles the end of the watch on the node. Returns `true` if it ended because its keys have
-    /// moved to raft mode, where the watch continues.
+    /// Handles the node's message that it has ended the watch. Returns `true` if the reason is that
+    /// the watched keys have switched to raft mode. The caller must then restart the watch.
     pub(super) fn on_end(&mut self, resume: u64, why: Option<&Failure>) -> bool {
         self.advance(resume);
         let is_moved = why.is_some_and(|why| why.code == ErrorCode::ModeMismatch);
@@ -147,22 +156,25 @@ impl WatchPosition {
     }
 }
 
-/// The buffer for a revision whose changes span several lines.
+/// Collects the watch events of a revision that arrives in several protocol lines, so that they can
+/// be delivered together.
 #[derive(Debug, Default)]
 struct PartlyReceivedRevision {
-    /// The changes that are not delivered yet. `bytes` is the size of the lines that carried them.
+    /// The buffered watch events, which the application has not received yet. The field `bytes` is
+    /// the size of the protocol lines that carried them.
     events: Vec<WatchEvent>,
     bytes: usize,
-    /// How many changes of this revision were already delivered.
+    /// How many changes of the incomplete revision the application has already received. A revision
+    /// that overflows the buffer is delivered in parts.
     delivered: usize,
-    /// How many delivered changes the node has yet to send again after a reconnection. A watch
-    /// always resumes at the start of a revision.
+    /// How many incoming changes to drop as duplicates. After a reconnection, the node resends the
+    /// incomplete revision from its start, including the changes that were already delivered.
     repeats_to_skip: usize,
 }
 
 impl PartlyReceivedRevision {
-    /// Buffers the changes of a line. Returns the buffered changes for delivery once the revision
-    /// is complete or the buffer is full.
+    /// Buffers a batch of watch events. `more` says that further batches of the same revision
+    /// follow. Returns all buffered events once the revision is complete or the buffer is full.
     fn take(&mut self, events: &[WatchEvent], bytes: usize, more: bool) -> Option<Vec<WatchEvent>> {
         let known = self.repeats_to_skip.min(events.len());
         self.repeats_to_skip -= known;
@@ -175,7 +187,8 @@ impl PartlyReceivedRevision {
         Some(std::mem::take(&mut self.events))
     }
 
-    /// Resets the buffer after a reconnection, when the node sends the whole revision again.
+    /// Empties the buffer after a reconnection. The node will resend the incomplete revision from
+    /// its start, so the changes that were already delivered must be skipped.
     fn begin_again(&mut self) {
         *self =
             Self { delivered: self.delivered, repeats_to_skip: self.delivered, ..Self::default() };

@@ -28,8 +28,8 @@ field_via_serde! {
     NodeName, ClusterId, InvitationId, Right, Vec<Right>
 }
 
-/// Implements [`JsonField`] for types that the node adds to a request after parsing it. They never
-/// appear in JSON, and their struct fields are `#[doc(hidden)]`.
+/// Implements [`JsonField`] as a no-op, for request fields that the node fills in itself after
+/// parsing. Such fields never appear in JSON, and are `#[doc(hidden)]`.
 macro_rules! added_by_the_node {
     ($($type:ty),*) => {$(
         impl JsonField for $type {
@@ -172,7 +172,7 @@ impl JsonField for LeaseId {
         to.json(name, "", &self.to_string());
     }
 
-    /// 0 means no lease, as in etcd.
+    /// Returns `None` for the lease id 0, which means "no lease" as in etcd.
     fn or_none(self) -> Option<Self> {
         Self::or_none(self)
     }

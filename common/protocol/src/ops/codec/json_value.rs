@@ -142,7 +142,8 @@ impl<'de> Visitor<'de> for BoundedJsonSeed<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<JsonValue<'de>, A::Error> {
         #[derive(Deserialize)]
         struct JsonFieldName<'a>(#[serde(borrow)] Cow<'a, str>);
-        // Preallocate only for the outermost object, because there may be very many nested ones.
+        // Preallocate only for the outermost JSON object, which is the first value counted. A
+        // request may contain very many nested objects.
         let mut unread = Vec::with_capacity(if self.0.get() == VALUES_MAX - 1 { 8 } else { 0 });
         while let Some(JsonFieldName(name)) = map.next_key()? {
             match map.next_value_seed(self)? {
