@@ -236,18 +236,18 @@ impl Rules {
 pub struct Visible(Option<Arc<Vec<String>>>);
 
 impl Visible {
-    /// Returns the smallest key prefix that the user may read, or `None` if the user may read all
-    /// keys.
+    /// Returns the smallest key prefix that the answer may show to the user, or `None` if the
+    /// answer is not restricted.
     pub fn first(&self) -> Option<&String> {
         self.0.as_ref()?.iter().min()
     }
 
-    /// Returns whether the user may read `key`, or any key that sorts after `key`.
+    /// Returns whether the answer may show the user `key`, or any key that sorts after `key`.
     pub fn reaches(&self, key: &str) -> bool {
         self.shows(key) || self.0.iter().any(|all| all.iter().any(|prefix| key < prefix.as_str()))
     }
 
-    /// Returns whether the user may read `key`.
+    /// Returns whether the answer may show `key` to the user.
     pub fn shows(&self, key: &str) -> bool {
         self.0.as_ref().is_none_or(|all| all.iter().any(|prefix| key.starts_with(prefix)))
     }

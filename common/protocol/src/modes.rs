@@ -16,14 +16,14 @@ use crate::sizes::{CONTENTS_BYTES_MAX, KEY_BYTES_MAX};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
-    /// A write is stored on the node that receives it, and sent to every connected peer (Lab 1 in
-    /// `spec/`).
+    /// Broadcast mode: a write is stored on the node that receives it, and sent to every connected
+    /// peer (Lab 1 in `spec/`).
     Broadcast,
-    /// A write is applied once Raft has made it durable on a majority of the voters (Lab 3 in
+    /// Raft mode: a write is applied once it is durable on a majority of the voters (Lab 3 in
     /// `spec/`).
     Raft,
-    /// A write is made durable on the node that receives it, and resent until every member has it
-    /// (Lab 2 in `spec/`).
+    /// Causal mode: a write is made durable on the node that receives it, and resent until every
+    /// member has it (Lab 2 in `spec/`).
     Causal,
 }
 

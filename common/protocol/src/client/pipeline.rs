@@ -124,7 +124,8 @@ pub struct Order {
 
 impl Order {
     /// Starts tracking a connection that has no requests in flight. `has_session` says whether the
-    /// client uses a session, in which case two writes to one key must not overtake each other.
+    /// client uses a session. If it does, a write that replaces a key's value must wait for the
+    /// answers to earlier writes to that key.
     pub fn new(has_session: bool) -> Self {
         Self { has_session, may_change: false, written: UnansweredWriteKeys::default() }
     }

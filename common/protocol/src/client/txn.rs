@@ -45,8 +45,8 @@ pub fn request(
     })
 }
 
-/// Extracts the [`Transaction`] from a `txn` or `transact` request. Returns `None` if `request` is
-/// not a valid transaction.
+/// Extracts the [`Transaction`] from a `txn`, `transact` or `transact_fenced` request. Returns
+/// `None` if `request` is not a valid transaction.
 #[expect(clippy::wildcard_enum_match_arm, reason = "the others are no transactions")]
 pub fn general(request: &Request) -> Option<Transaction> {
     match request {

@@ -57,7 +57,7 @@ request_struct! {
 request_struct! {
     /// Asks whether a user or a group has a permission on this node.
     Inquiry(who: String, right: Right) {
-        /// A key or a prefix; empty for all keys.
+        /// The key or key prefix for which to check the permission; empty for all keys.
         key: String = String::new(),
         #[serde(skip)]
         #[doc(hidden)]

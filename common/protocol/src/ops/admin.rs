@@ -29,7 +29,7 @@ request_struct! {
     Watch(selection: Selection) {
         /// The first revision to report; default: the next change.
         from: Option<u64> = None,
-        /// Adds the previous value to events.
+        /// Includes the key's previous value in each watch event.
         previous: bool = false,
         /// The interval of progress notifications on an idle watch.
         progress as "progress_ms": Option<Duration> = None,
@@ -66,7 +66,7 @@ request_struct! {
     /// own again.
     #[derive(Default)]
     Sync() {
-        /// Merges only the keys with this prefix.
+        /// Synchronizes only the keys with this prefix.
         prefix: Option<String> = None,
         /// Only reports what would change.
         dry_run: bool = false,
@@ -77,7 +77,7 @@ request_struct! {
     /// Reads the node's recent events.
     #[derive(Default)]
     Recent() {
-        /// How far back in time to go; default: all events.
+        /// How far back from now to return events; default: all events.
         last as "last_ms": Option<Duration> = None,
         /// The maximum number of events; the newest are returned.
         limit: Option<usize> = None,
@@ -105,9 +105,9 @@ request_struct! {
     /// Returns a node's diagnostics.
     #[derive(Default)]
     Inspect() {
-        /// The member's name; default: this node.
+        /// The name of the member whose diagnostics to return; default: this node.
         member: Option<String> = None,
-        /// Includes keys and prefixes.
+        /// Includes the names of keys and prefixes in the diagnostics.
         keys: bool = false,
         /// Returns the data for `distdbctl top` instead, with prefixes and the values of locks.
         activity: bool = false,
@@ -135,7 +135,7 @@ request_struct! {
     /// Explains why reads or writes work or fail.
     #[derive(Default)]
     Explain() {
-        /// The key whose mode is checked; default: the cluster's mode.
+        /// The key whose replication mode is checked; default: the cluster's mode.
         key: Option<Key> = None,
         /// Whether to explain reads or writes; default: both.
         purpose as "for": Option<Purpose> = None,

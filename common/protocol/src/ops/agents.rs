@@ -48,7 +48,7 @@ request_struct! {
     #[derive(Default)]
     #[non_exhaustive]
     AgentList() {
-        /// The first name of the page.
+        /// The name of the agent at which the page starts.
         start: Option<NodeName> = None,
     }
 }
@@ -91,7 +91,7 @@ pub struct ListedInvitation {
 pub struct AgentPage {
     /// The agents, sorted by name.
     pub agents: Vec<ListedAgent>,
-    /// The `start` of the next page, if there is one.
+    /// The agent name to pass as `start` to get the next page, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<NodeName>,
 }

@@ -11,7 +11,7 @@ request_struct! {
     /// Begins a backup.
     #[derive(Default)]
     Backup() {
-        /// The consistency for keys in raft mode.
+        /// The read consistency with which keys in raft mode are backed up.
         read: Option<Read> = None,
         /// Omits the history of keys from the backup.
         no_history: bool = false,
@@ -46,7 +46,7 @@ pub struct BackupPiece {
     /// The next bytes of the file. Empty if nothing has changed since this connection's last
     /// backup.
     pub data_b64: Base64Bytes,
-    /// Whether `backup_more` has another chunk.
+    /// Whether the backup has another chunk, which `backup_more` fetches.
     pub more: bool,
     /// The revision of the backup.
     pub revision: u64,

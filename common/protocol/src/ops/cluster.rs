@@ -12,7 +12,7 @@ use crate::modes::ModeRow;
 pub struct MemberChanged {
     /// The member that is removed or promoted.
     pub member: NodeName,
-    /// Always false in a dry run.
+    /// Whether the membership was changed. Always false in a dry run.
     pub changed: bool,
     pub voters_before: usize,
     pub voters_after: usize,
@@ -35,7 +35,7 @@ pub struct Settings {
     pub voters: usize,
     /// The cluster version.
     pub version: u32,
-    /// Whether the request has changed anything.
+    /// Whether the request has changed the cluster's settings.
     pub changed: bool,
 }
 
@@ -69,7 +69,7 @@ pub struct Explain {
     pub ok: bool,
     /// A human-readable summary of the result.
     pub verdict: String,
-    /// The reasons, in the order in which to check them.
+    /// The findings behind the verdict, in the order in which to check them.
     pub facts: Vec<Fact>,
     /// What to do next; `None` if nothing is needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -81,8 +81,8 @@ pub struct Explain {
 pub struct Fact {
     /// What the fact is about, such as `leader`, `quorum`, `peer node2` or `disk`.
     pub what: String,
-    /// The subject's state, in words.
+    /// The state of the component that `what` names, in words.
     pub is: String,
-    /// Whether the subject is healthy.
+    /// Whether the component that `what` names is healthy.
     pub ok: bool,
 }

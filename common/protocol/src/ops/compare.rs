@@ -17,11 +17,13 @@ request_struct! {
     Conditions() {
         if_absent: bool = false,
         if_exists: bool = false,
-        /// The revision of the key's last write; 0 if it must not exist.
+        /// Writes only if the key was last written at this revision; 0 means that the key must not
+        /// exist.
         if_revision: Option<u64> = None,
-        /// The key's current value.
+        /// Writes only if the key currently has this value.
         if_value: Option<Value> = None,
-        /// A fencing token: the write fails if the lock has had a later holder.
+        /// A fencing token, from acquiring a lock. The write fails if the lock has had a later
+        /// holder.
         fence: Option<u64> = None,
     }
 }
