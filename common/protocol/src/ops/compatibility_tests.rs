@@ -28,13 +28,15 @@ const RECORDINGS: &[&str] = &[
     include_str!("../../tests/golden/answers-fenced.ndjson"),
 ];
 
-/// A new field without a default fails here: it makes the answer unreadable or, in a flattened
-/// struct, makes the other fields vanish.
+/// Checks that the current types can read the answers recorded from released daemons. The test
+/// fails if an answer type gains a field without a default: the old answers become unreadable or,
+/// in a flattened struct, lose their other fields.
 #[test]
 fn recorded_answers_are_read_without_loss() {
     for (request, answer) in recorded() {
         let mut read = read(&request, &answer);
-        // Version 0.1 reports a change's author only as `uid`, which is not enough for a `By`.
+        // In `history` answers, version 0.1 names a change's author only by `uid`. The current
+        // author type `By` needs more, so parsing drops the `uid`. Copy it back before comparing.
         let versions = read.pointer_mut("/result/versions").and_then(Value::as_array_mut);
         for (at, version) in versions.into_iter().flatten().enumerate() {
             version["uid"] = answer["result"]["versions"][at]["uid"].clone();
@@ -65,8 +67,8 @@ fn recorded_requests_are_accepted() {
 fn each_operation_has_a_recorded_result() {
     let results = recorded().filter(|(_, answer)| answer["ok"] == true);
     let mut seen: BTreeSet<_> = results.map(|(request, _)| request["op"].to_string()).collect();
-    // `member_promote` succeeds only while a learner catches up. Its result type is that of
-    // `member_remove`.
+    // Exempt `member_promote`, which is hard to record: it succeeds only while a learner catches
+    // up. Its result type is covered anyway, because `member_remove` has the same one.
     seen.insert(r#""member_promote""#.to_owned());
     let missing: Vec<_> =
         OPERATION_NAMES.iter().filter(|op| !seen.contains(&format!("{op:?}"))).collect();
@@ -100,7 +102,7 @@ fn recorded() -> impl Iterator<Item = (Value, Value)> {
     })
 }
 
-/// The answer after a round trip through today's types.
+/// Parses a recorded `answer` with the current types, and serializes it to JSON again.
 fn read(request: &Value, answer: &Value) -> Value {
     if answer.get("ok").is_none() {
         return through::<WatchLine>(answer);
@@ -121,7 +123,8 @@ fn through<T: Serialize + DeserializeOwned>(json: &Value) -> Value {
     serde_json::to_value(read.unwrap_or_else(|error| panic!("{error}: {json}"))).unwrap()
 }
 
-/// Whether `whole` has every field of `part`, at any depth.
+/// Returns whether the JSON value `whole` has every field of `part` with the same value, at any
+/// depth.
 fn contains(whole: &Value, part: &Value) -> bool {
     match (whole, part) {
         (Value::Object(_), Value::Object(part)) => {
@@ -135,7 +138,7 @@ fn contains(whole: &Value, part: &Value) -> bool {
     }
 }
 
-/// Gives each object a field that no version knows.
+/// Adds the unknown field `later` to every object in `json`, to imitate a future daemon's answer.
 fn add_fields(json: &mut Value) {
     for item in json.as_array_mut().into_iter().flatten() {
         add_fields(item);
@@ -148,7 +151,8 @@ fn add_fields(json: &mut Value) {
     }
 }
 
-/// Removes the unknown field again from results that are plain JSON, and so have kept it.
+/// Removes the field `later` that `add_fields` inserted. Typed results drop that field when they
+/// are parsed, but results that are held as plain JSON keep it.
 fn remove_fields(json: &mut Value) {
     for item in json.as_array_mut().into_iter().flatten() {
         remove_fields(item);

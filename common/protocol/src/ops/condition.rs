@@ -12,14 +12,14 @@ pub enum Condition {
     Leader,
     /// `members=N`: at least N members are up and ready, this node included.
     Members(usize),
-    /// `synced`: this node is ready.
+    /// `synced`: this node has recovered and caught up, so it is ready to serve requests.
     Synced,
     /// `revision>=N`: this node has applied revision N.
     Revision(u64),
     /// `key KEY`: the key exists.
     Key(Key),
-    /// `stopping`: the daemon was asked to stop. It keeps serving until this client disconnects,
-    /// but only for a short time.
+    /// `stopping`: the daemon was asked to stop. The daemon then keeps serving for a short time, or
+    /// until the waiting client disconnects.
     Stopping,
 }
 

@@ -8,7 +8,7 @@ use crate::key::Key;
 use crate::ops::bytes::{self, Base64Bytes, TextBytes};
 use crate::value::Value;
 
-/// One of the values of a key in causal mode.
+/// One of the concurrent values that a key can have in causal mode.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sibling {
     /// The value, if it is UTF-8.
@@ -17,11 +17,11 @@ pub struct Sibling {
     /// The value, if it is not UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_b64: Option<Base64Bytes>,
-    /// The node that accepted the write.
+    /// The node that accepted the write of this value from a client.
     pub node: NodeId,
-    /// The write's sequence number on that node.
+    /// The sequence number of this value's write, among the writes that `node` has accepted.
     pub counter: u64,
-    /// The time of the write, in Unix milliseconds, by that node's hybrid clock.
+    /// When this value was written, in Unix milliseconds, by the hybrid logical clock of `node`.
     pub time_ms: u64,
 }
 
@@ -32,31 +32,31 @@ impl Sibling {
         Self { value, value_b64, node: dot.node, counter: dot.counter, time_ms }
     }
 
-    /// Returns the id of the write that created this sibling.
+    /// Returns the id of the write that stored this value: its node and sequence number.
     pub fn dot(&self) -> Dot {
         Dot { node: self.node, counter: self.counter }
     }
 }
 
-/// A page of keys with siblings that a client has to resolve.
+/// The result of `conflicts`: a page of the keys whose concurrent values a client has to resolve.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conflicts {
-    /// The conflicting keys, in byte order.
+    /// The keys that have concurrent values, in byte order.
     pub items: Vec<ConflictingKey>,
     /// Whether there may be more after this page.
     pub more: bool,
-    /// The `start` of the next page.
+    /// The key to send as `start` to get the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Key>,
-    /// The writes that the node has seen.
+    /// The causal context, which identifies the writes that the answering node has seen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
 }
 
-/// A key with siblings.
+/// A key in causal mode that has concurrent values (siblings).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConflictingKey {
     pub key: Key,
-    /// The number of siblings; `get` shows them.
+    /// The number of the key's concurrent values; `get` shows them.
     pub siblings: u64,
 }

@@ -24,17 +24,18 @@ pub const FEATURE: &str = "etcd_auth";
 /// The name of the role that allows everything, and of the user who must have that role.
 pub const ROOT: &str = "root";
 
-/// The etcd user as whom a gateway has authenticated its client. The default is the anonymous user.
+/// The etcd user that the etcd gateway has authenticated for a client. The default is the anonymous
+/// user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EtcdUser {
     pub name: SmolStr,
-    /// If the client sent a token: identifies the password with which the token was obtained. The
-    /// token stops working when that password changes.
+    /// Identifies the password with which the client obtained its login token, so that the token
+    /// stops working when the password changes. `None` if the client sent no token.
     pub credential: Option<u64>,
 }
 
 impl EtcdUser {
-    /// Stands for a client whose token is invalid or has expired.
+    /// The placeholder user for an etcd client whose login token is invalid or has expired.
     pub const INVALID: Self = Self { name: SmolStr::new_inline(""), credential: Some(0) };
 }
 
@@ -54,7 +55,7 @@ impl JsonField for EtcdUser {
 }
 
 request_struct! {
-    /// Reads the users and roles.
+    /// The `etcd_auth` request, which reads etcd's users and roles, or checks a login.
     AuthQuery(ask: AuthQuestion) {
         /// How fresh the answer must be; default: `linearizable`.
         read: Option<Read> = None,
@@ -65,7 +66,7 @@ request_struct! {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum AuthQuestion {
-    /// Only checks that the request names a user.
+    /// Only checks that the etcd client is authenticated; reads no users or roles.
     Identity,
     /// Asks whether authentication is enabled. Only a user with the role `root` may ask.
     Status,
@@ -79,12 +80,13 @@ pub enum AuthQuestion {
         user: String,
         hash: String,
     },
-    /// Asks which user this token belongs to.
+    /// Asks which etcd user this login token belongs to.
     Token(String),
 }
 
-/// - `ask` (string or object): Required. `identity`, `status`, `users` or `roles`; an object with a
-///   name as `user`, `role` or `salt`; with a `token`; or with a `login` of `user` and `hash`.
+/// - `ask` (string or object): Required. What to read: `identity`, `status`, `users` or `roles`. Or
+///   an object with one field: `user` or `role` (a name), `salt` (a user's name), `token` (a login
+///   token), or `login` (an object with `user` and the password's `hash`).
 impl JsonField for AuthQuestion {
     fn take(from: &mut JsonFieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         from.read_variant("ask")
@@ -99,9 +101,9 @@ impl JsonField for AuthQuestion {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthFacts {
     pub enabled: bool,
-    /// Counts the changes of users and roles.
+    /// A counter that increases with each change to etcd's users and roles.
     pub auth_revision: u64,
-    /// The names of the requested users or roles.
+    /// The names of all users, of all roles, or of one user's roles, depending on the query.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -109,19 +111,20 @@ pub struct AuthFacts {
     /// The start of the user's bcrypt hash (version, cost and salt), if the user has a password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub salt: Option<String>,
-    /// The token and its user, after a login or for a valid token.
+    /// For a `login` query, or a `token` query with a valid token: the token and its user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<EtcdLogin>,
 }
 
-/// A valid token.
+/// A valid login token of an etcd client, with the user that it belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EtcdLogin {
     pub token: String,
-    /// The value to send as `etcd_user` in requests for this client.
+    /// The user's name. The gateway sends it as `etcd_user` in its requests for this client.
     pub user: String,
-    /// The value to send as `etcd_credential` in requests for this client.
+    /// Identifies the user's password. The gateway sends it as `etcd_credential` in its requests
+    /// for this client.
     pub credential: u64,
-    /// The time since the login.
+    /// The time since the login that issued the token, in milliseconds.
     pub age_ms: u64,
 }

@@ -11,14 +11,14 @@ use crate::ops::open_enum::KnownOrUnknown;
 use crate::sizes::MESSAGE_BYTES_MAX;
 use crate::time::Time;
 
-/// A disk that has been full for less than this may be full only because a snapshot is being
-/// written.
+/// How long a full disk counts as a temporary condition. Writing a snapshot can fill the disk
+/// briefly.
 #[doc(hidden)]
 pub const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
 
 /// Returns the failure for a write that found the disk full. `lacking` is how long the disk has
-/// been full: the code is `overloaded` if that is less than [`SNAPSHOT_TIME`], and `quota`
-/// otherwise.
+/// been full. Below [`SNAPSHOT_TIME`], the shortage may be temporary, so the code is `overloaded`.
+/// After that, the code is `quota`.
 #[doc(hidden)]
 pub fn disk_full(message: String, lacking: Duration) -> Failure {
     if lacking < SNAPSHOT_TIME {
@@ -29,16 +29,18 @@ pub fn disk_full(message: String, lacking: Duration) -> Failure {
         .retry_after_ms(1_000)
 }
 
-/// Tracks how long writes have been refused for a full disk: the times of the first and the latest
-/// refusal since a write was last accepted. The disk's own state does not show this, because
-/// between two attempts at a long write, the disk counts as writable if shorter writes fit.
+/// Tracks how long writes have been refused because the disk is full. It holds the times of the
+/// first and the latest refusal since a write was last accepted.
+///
+/// The disk's status can't provide this duration: a disk that keeps refusing a large write still
+/// counts as writable if smaller writes fit.
 #[derive(Debug, Default)]
 #[doc(hidden)]
 pub struct DiskFullPeriod(Option<(Time, Time)>);
 
 impl DiskFullPeriod {
-    /// Records a write that found the disk full. Returns how long such writes have been occurring
-    /// without a gap longer than [`SNAPSHOT_TIME`].
+    /// Records that a write was refused because the disk is full. Returns how long the refusals
+    /// have lasted. A gap of more than [`SNAPSHOT_TIME`] between two refusals restarts that period.
     #[doc(hidden)]
     pub fn add(&mut self, now: Time) -> Duration {
         let recent = self.0.filter(|(_, last)| now.since(*last) <= SNAPSHOT_TIME);
@@ -59,7 +61,7 @@ pub enum ErrorCode {
     ConditionFailed,
     /// The resource, such as a lock, is held by another client.
     Busy,
-    /// The key has concurrent values.
+    /// The key has concurrent values in causal mode, which a client has to resolve.
     Conflict,
     /// The lease ended while the request relied on it.
     LeaseLost,
@@ -75,12 +77,13 @@ pub enum ErrorCode {
     NoLeader,
     /// A majority of the voters can't be reached.
     NoQuorum,
-    /// The node has not recovered or synced yet.
+    /// The node can't serve the request yet, for example because it is still recovering or catching
+    /// up.
     NotReady,
-    /// The node is no longer a member, or has left its cluster because it lost files or another
-    /// process uses its identity.
+    /// The node is no longer a member of its cluster. It was removed, or it left because it lost
+    /// files or because another process uses its identity.
     Removed,
-    /// The node has not seen everything that the session has seen.
+    /// The node is behind: for example, it lacks writes that the client has already seen.
     Behind,
     /// The node is about to stop.
     ShuttingDown,
@@ -154,7 +157,7 @@ impl fmt::Display for ErrorCode {
 pub enum Applied {
     /// The request certainly had no effect.
     No,
-    /// The request took effect, but on fewer nodes than requested.
+    /// The write took effect, but fewer nodes acknowledged it than the client asked for.
     Yes,
     /// The request may have taken effect, or may still do so.
     Unknown,
@@ -169,13 +172,14 @@ pub struct Failure {
     /// Whether the write took effect; present for every failed write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied: Option<Applied>,
-    /// For a causal write with too few acknowledgements: the nodes that have stored the write.
+    /// If a write in causal mode got too few acknowledgements: the nodes that have stored it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acks: Option<Vec<NodeName>>,
-    /// For a causal write that took effect despite the error: the client's new context.
+    /// If a write in causal mode took effect despite the error: the `context` for the client's next
+    /// request, which includes this write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
-    /// For `compacted`: the oldest revision that is kept.
+    /// With the error code `compacted`: the oldest revision that the history still has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub floor: Option<NonZeroU64>,
     /// A one-line, human-readable description of the error.

@@ -16,15 +16,15 @@ pub struct Fault {
 /// A kind of fault to inject.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum FaultKind {
-    /// Cuts all links.
+    /// Cuts this node's links to all peers.
     Isolate,
     /// Cuts the links to the named peers.
     Partition,
-    /// Drops each frame with this probability, 0 to 1.
+    /// Drops each message on a peer link with this probability, from 0 to 1.
     Drop(f64),
-    /// Delays each frame.
+    /// Delays each message on a peer link by this duration.
     Delay(Duration),
-    /// Sends each frame twice with this probability, 0 to 1.
+    /// Duplicates each message on a peer link with this probability, from 0 to 1.
     Duplicate(f64),
     /// Adds this delay to each sync of this node's disk. Takes no list of peers.
     Disk(Duration),
@@ -33,22 +33,22 @@ pub enum FaultKind {
     Clock(i64),
     /// Ends all faults, including those of the disk and the clock.
     Heal,
-    /// Limits what this node sends on each connection to this many bytes per second.
+    /// Limits what this node sends on each peer connection to this many bytes per second.
     Rate(u32),
 }
 
-// `Eq` holds despite the `f64` fields: parsing checks each amount against a range, so none is NaN.
+// `Eq` is sound despite the `f64` probabilities: the parser checks their range, so none is NaN.
 impl Eq for FaultKind {}
 
-/// The direction of the affected frames, as seen from this node.
+/// Whether an injected network fault affects the messages that this node receives, sends, or both.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Direction {
     #[default]
     Both,
-    /// Frames from the peer.
+    /// The fault affects the messages that this node receives from the peer.
     In,
-    /// Frames to the peer.
+    /// The fault affects the messages that this node sends to the peer.
     Out,
 }
 
@@ -63,10 +63,12 @@ pub struct Faults {
 pub struct ActiveFault {
     /// `partition`, `drop`, `delay`, `duplicate`, `rate`, `disk` or `clock`.
     pub fault: String,
-    /// The peer's name; `*` for all, and for disk and clock.
+    /// The name of the peer whose link has the fault; `*` for all peers, and for a disk or clock
+    /// fault.
     pub peer: String,
     pub direction: Direction,
-    /// A probability, bytes per second, or milliseconds, which may be negative for a clock; `None`
+    /// The size of the fault: a probability for `drop` and `duplicate`, bytes per second for
+    /// `rate`, and milliseconds for `delay`, `disk` and `clock` (where it may be negative). `None`
     /// for a partition.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub amount: Option<f64>,

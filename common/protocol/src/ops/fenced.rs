@@ -7,13 +7,15 @@ use crate::ops::span::Span;
 use crate::ops::transaction::{STEPS_MAX, Transaction};
 
 request_struct! {
-    /// A transaction with further conditions.
+    /// The `transact_fenced` request: a transaction that can also check a lock's fencing token, and
+    /// the number of keys in ranges.
     #[non_exhaustive]
     FencedTransaction(transaction: Transaction) {
-        /// A fencing token. If its lock has had a later holder, the transaction fails, and runs
-        /// neither branch.
+        /// The fencing token that the client got with a lock. If the lock has had a later holder,
+        /// the transaction fails, and runs neither branch.
         fence: Option<u64> = None,
-        /// Further conditions, which are checked before those in `if`.
+        /// Conditions on the number of keys in a range. They are checked before the conditions in
+        /// `if`.
         counts: Vec<KeyCount> = Vec::new(),
     }
 }
@@ -25,7 +27,8 @@ request_struct! {
 }
 
 impl FencedTransaction {
-    /// Checks the number of counts, and validates the transaction with [`Transaction::check`].
+    /// Checks that `counts` does not have too many conditions, and validates the transaction with
+    /// [`Transaction::check`].
     ///
     /// # Errors
     ///

@@ -28,7 +28,7 @@ pub struct Initialized {
 }
 
 impl Initialized {
-    /// Builds the answer. Only the server needs this.
+    /// Builds the answer to `init`. Clients only parse answers, so only the server needs this.
     #[doc(hidden)]
     pub fn from_fields(cluster: ClusterId, changed: bool) -> Self {
         Self { cluster, changed }
@@ -36,12 +36,12 @@ impl Initialized {
 }
 
 request_struct! {
-    /// Lists, adds or removes cluster secrets.
+    /// Lists, adds or removes the secrets with which nodes join the cluster.
     #[derive(Default)]
     #[non_exhaustive]
     Secrets() {
-        /// Adds the secret that has this SHA-256 hash, in hexadecimal. The first 16 digits are the
-        /// secret's id.
+        /// Adds a secret for joining the cluster, given as its SHA-256 hash in hexadecimal. The
+        /// first 16 digits of the hash become the secret's id.
         add: Option<String> = None,
         /// Removes the secret with this id.
         remove: Option<InvitationId> = None,
@@ -63,8 +63,8 @@ impl Secrets {
         self.add.is_some() || self.remove.is_some()
     }
 
-    /// Parses the hash in `add`. Returns `None` if `add` is missing or is not 64 hexadecimal
-    /// digits.
+    /// Returns the SHA-256 hash of the cluster secret to add. Returns `None` if the field `add` is
+    /// missing or is not 64 hexadecimal digits.
     #[doc(hidden)]
     pub fn added(&self) -> Option<Verifier> {
         let digits = self.add.as_ref()?.chars().map(|digit| u8::try_from(digit.to_digit(16)?).ok());
@@ -73,7 +73,7 @@ impl Secrets {
     }
 }
 
-/// The secrets that a cluster accepts.
+/// The answer to `secrets`: the secrets with which nodes may join the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SecretList {
@@ -84,7 +84,7 @@ pub struct SecretList {
 }
 
 impl SecretList {
-    /// Builds the answer. Only the server needs this.
+    /// Builds the answer to `secrets`. Clients only parse answers, so only the server needs this.
     #[doc(hidden)]
     pub fn from_fields(secrets: Vec<InvitationId>, changed: bool) -> Self {
         Self { secrets, changed }

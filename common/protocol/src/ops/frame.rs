@@ -24,10 +24,12 @@ use std::thread::LocalKey;
 
 use bytes::Bytes;
 
-/// The feature name that a daemon lists in its `hello` answer if it accepts frames.
+/// The feature name that a daemon lists in its `hello` answer if it accepts binary frames, which
+/// carry long values as raw bytes after the JSON.
 pub const FEATURE: &str = "frames";
 
-/// The size of a frame's header: the marker byte and the total length.
+/// The size of a binary frame's header: the byte that marks it as a frame, and the length of the
+/// rest of the frame.
 pub const HEAD_BYTES: usize = 1 + LENGTH_BYTES;
 
 const MARK: u8 = 0xfb;
@@ -37,8 +39,8 @@ const LENGTH_BYTES: usize = 4;
 /// JSON.
 const ATTACHED_BYTES_MIN: usize = 512;
 
-/// The maximum number of attachments in a frame, which is more than the longest answer has. The
-/// number is limited because even an empty attachment takes memory.
+/// The maximum number of attachments (values sent as raw bytes) in a frame. A limit is needed
+/// because even an empty attachment takes memory. The longest possible answer stays below it.
 const ATTACHMENTS_MAX: usize = 16_384;
 
 const _: () = assert!(crate::sizes::ANSWER_BYTES_MAX / ATTACHED_BYTES_MIN < ATTACHMENTS_MAX);
@@ -70,8 +72,8 @@ pub fn length(bytes: &[u8]) -> Option<usize> {
     Some(HEAD_BYTES.saturating_add(u32::from_be_bytes(*length) as usize))
 }
 
-/// Returns the JSON part of a line or frame. For a frame that is too short to hold it, the result
-/// is empty.
+/// Returns the JSON of `message`, which is a plain JSON line or a binary frame. Returns an empty
+/// slice if the frame is truncated before the end of its JSON.
 pub fn json_of(message: &[u8]) -> &[u8] {
     if !is_frame(message) {
         return message;
@@ -79,7 +81,8 @@ pub fn json_of(message: &[u8]) -> &[u8] {
     message.get(HEAD_BYTES..).and_then(|mut rest| take_part(&mut rest).ok()).unwrap_or_default()
 }
 
-/// Calls `parse` with the JSON of a line or frame. Attached values are copied out of the frame.
+/// Calls `parse` with the JSON of `message`, which is a plain JSON line or a binary frame. When the
+/// JSON refers to a value that is attached to the frame, `parse` gets a copy of that value.
 ///
 /// # Errors
 ///
@@ -133,8 +136,8 @@ fn take_part<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], FrameError> {
     rest.split_off(..u32::from_be_bytes(*length) as usize).ok_or(FrameError::Lengths)
 }
 
-/// Builds a frame from the line that `to_line` serializes, moving its long values into attachments.
-/// Both the line and the frame end with a newline.
+/// Builds a binary frame from the JSON line that `to_line` serializes. Long values follow the JSON
+/// as raw bytes instead of being part of it. Both the line and the frame end with a newline.
 pub fn of_line(to_line: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
     let mut attachments = Vec::new();
     let mut bytes = collect(&mut attachments, to_line);
@@ -144,8 +147,8 @@ pub fn of_line(to_line: impl FnOnce() -> Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// Appends the JSON that `write` serializes: as a frame if it has long values, and as plain JSON
-/// otherwise.
+/// Appends to `bytes` the message that `write` serializes. A message with long values becomes a
+/// binary frame, which carries them as raw bytes. Any other message stays plain JSON.
 pub fn append(bytes: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let start = bytes.len();
     let mut attachments = Vec::new();
@@ -171,7 +174,8 @@ fn wrap_in_frame(bytes: &mut Vec<u8>, start: usize, attachments: &[Bytes]) {
     }
 }
 
-/// Runs `write`, and adds the long values that it serializes to `attachments`.
+/// Runs the serializer `write`. Long values are pushed to `attachments` instead of being written
+/// into the JSON, so that a binary frame can carry them as raw bytes.
 pub(super) fn collect<T>(attachments: &mut Vec<Bytes>, write: impl FnOnce() -> T) -> T {
     with_attachments(&WRITING, attachments, write)
 }
@@ -181,17 +185,20 @@ pub(super) fn is_long(bytes: usize) -> bool {
     bytes >= ATTACHED_BYTES_MIN
 }
 
-/// Returns whether a frame is being written, and a value of this length would be attached to it.
+/// Returns whether a value of this length would be sent as raw bytes instead of in the JSON. That
+/// is the case if it is long, and this thread is serializing a binary frame.
 pub(super) fn would_attach(bytes: usize) -> bool {
     is_long(bytes) && WRITING.with_borrow(Option::is_some)
 }
 
-/// Attaches `value` if it is long and a frame is being written. Returns its attachment number.
+/// Attaches a long `value` as raw bytes to the frame that this thread is serializing, and returns
+/// its index among the attachments. Returns `None` if the value is short, or there is no frame.
 pub(super) fn attach(value: &Bytes) -> Option<usize> {
     if is_long(value.len()) { attach_all(std::slice::from_ref(value)) } else { None }
 }
 
-/// Attaches all `values` if a frame is being written. Returns the attachment number of the first.
+/// Attaches all `values` as raw bytes to the frame that this thread is serializing, and returns the
+/// index of the first among the attachments. Returns `None` if there is no frame.
 pub(super) fn attach_all(values: &[Bytes]) -> Option<usize> {
     WRITING.with_borrow_mut(|all| {
         let all = all.as_mut()?;
@@ -200,20 +207,22 @@ pub(super) fn attach_all(values: &[Bytes]) -> Option<usize> {
     })
 }
 
-/// Whether a frame is being read.
+/// Returns whether this thread is parsing a binary frame, whose JSON may refer to attached values.
 pub(super) fn is_open() -> bool {
     READING.with_borrow(Option::is_some)
 }
 
-/// Takes an attachment out of the frame that is being read.
+/// Takes the attached value with the index `number` out of the frame that this thread is parsing.
+/// Returns `None` if there is no such value, or it was already taken.
 pub(super) fn detach(number: u64) -> Option<Bytes> {
     READING.with_borrow_mut(|all| all.as_mut()?.get_mut(usize::try_from(number).ok()?)?.take())
 }
 
 type FrameAttachmentSlot<A> = LocalKey<RefCell<Option<Vec<A>>>>;
 
-/// Moves `list` into the thread-local `slot` while `run` runs. A guard moves it back even after a
-/// panic, so that another client's request never sees these attachments.
+/// Lends a frame's attachments, `list`, to the thread-local `slot` while `run` runs, so that serde
+/// code can reach them. They are moved back even after a panic, so that another client's request
+/// never sees them.
 fn with_attachments<A, T>(
     slot: &'static FrameAttachmentSlot<A>,
     list: &mut Vec<A>,

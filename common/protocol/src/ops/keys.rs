@@ -17,11 +17,13 @@ use crate::value::Value;
 request_struct! {
     /// Stores a value.
     Put(key: Key, value: Value) {
-        /// In causal mode: how many members must have the write before it is acknowledged.
+        /// In causal mode: how many members must have stored the write before the client gets its
+        /// reply.
         #[serde(skip)]
         acks: Acks = Acks::default(),
-        /// In causal mode: the write replaces only the versions in this context. By default, it
-        /// replaces all versions that the node has.
+        /// In causal mode: the `context` of an earlier reply. The write replaces only the values
+        /// that the client had seen by then. By default, it replaces all of the key's values on the
+        /// node.
         #[serde(skip)]
         context: Option<Context> = None,
         conditions: Conditions = Conditions::default(),
@@ -39,13 +41,15 @@ request_struct! {
     Get(key: Key) {
         #[serde(skip)]
         read: Option<Read> = None,
-        /// In causal mode: writes that the node must have seen.
+        /// In causal mode: the `context` of an earlier reply. It identifies the writes that the
+        /// client has seen, which the node must have before it answers.
         #[serde(skip)]
         context: Option<Context> = None,
-        /// In raft mode, for a session: the revision that the node must have reached.
+        /// In raft mode, with the read level `session` or `seen`: the revision that the node must
+        /// have applied before it answers.
         #[serde(skip)]
         min_revision: Option<u64> = None,
-        /// Reads an earlier state.
+        /// Reads the key as it was at an earlier revision or time.
         #[serde(skip)]
         at: Option<Moment> = None,
     }
@@ -56,12 +60,14 @@ request_struct! {
     Delete(selection: Selection) {
         #[serde(skip)]
         acks: Acks = Acks::default(),
-        /// In causal mode: deletes only the versions in this context, as for `put`.
+        /// In causal mode: the `context` of an earlier reply. Only the values that the client had
+        /// seen by then are deleted.
         #[serde(skip)]
         context: Option<Context> = None,
-        /// The conditions of the deletion. With a prefix, only `fence` is allowed.
+        /// The conditions that must hold for the deletion to happen. When deleting a prefix, the
+        /// only allowed condition is a lock's fencing token, `fence`.
         conditions: Conditions = Conditions::default(),
-        /// Returns the previous value; only for one key.
+        /// Returns the deleted value. Not allowed when deleting a prefix.
         previous: bool = false,
     }
 }
@@ -70,7 +76,7 @@ request_struct! {
     /// Reads keys with `prefix` that are at least `start` and below `end`, in byte order.
     #[derive(Default)]
     Range() {
-        /// Empty for all keys.
+        /// Selects the keys with this prefix; if empty, all keys.
         prefix: String = String::new(),
         /// The first key of the range.
         start: Option<String> = None,
@@ -84,13 +90,15 @@ request_struct! {
         count_only: bool = false,
         #[serde(skip)]
         read: Option<Read> = None,
-        /// In causal mode: writes that the node must have seen.
+        /// In causal mode: the `context` of an earlier reply. It identifies the writes that the
+        /// client has seen, which the node must have before it answers.
         #[serde(skip)]
         context: Option<Context> = None,
-        /// In raft mode, for a session: the revision that the node must have reached.
+        /// In raft mode, with the read level `session` or `seen`: the revision that the node must
+        /// have applied before it answers.
         #[serde(skip)]
         min_revision: Option<u64> = None,
-        /// Reads an earlier state.
+        /// Reads the keys as they were at an earlier revision or time.
         #[serde(skip)]
         at: Option<Moment> = None,
         #[serde(skip)]
@@ -106,7 +114,8 @@ request_struct! {
         delta: i64 = 1,
         #[serde(skip)]
         acks: Acks = Acks::default(),
-        /// Writes that the node must have seen.
+        /// In causal mode: the `context` of an earlier reply. It identifies the writes that the
+        /// client has seen, which the node must have before it answers.
         #[serde(skip)]
         context: Option<Context> = None,
     }
@@ -117,23 +126,25 @@ request_struct! {
     Element(key: Key, value: Value) {
         #[serde(skip)]
         acks: Acks = Acks::default(),
-        /// Writes that the node must have seen.
+        /// In causal mode: the `context` of an earlier reply. It identifies the writes that the
+        /// client has seen, which the node must have before it answers.
         #[serde(skip)]
         context: Option<Context> = None,
     }
 }
 
 request_struct! {
-    /// Lists the keys with siblings that a client has to resolve.
+    /// Lists the keys in causal mode whose concurrent values (siblings) a client has to resolve.
     #[derive(Default)]
     Conflicts() {
-        /// Empty for all keys.
+        /// Selects the keys with this prefix; if empty, all keys.
         prefix: String = String::new(),
         /// The first key of the page.
         start: Option<String> = None,
         /// The maximum number of keys; 0 means no limit.
         limit: Option<u64> = None,
-        /// Writes that the node must have seen.
+        /// In causal mode: the `context` of an earlier reply. It identifies the writes that the
+        /// client has seen, which the node must have before it answers.
         #[serde(skip)]
         context: Option<Context> = None,
         #[serde(skip)]
@@ -143,9 +154,10 @@ request_struct! {
 }
 
 request_struct! {
-    /// Replaces siblings with one value.
+    /// Replaces the concurrent values (siblings) of a key in causal mode with one value.
     Resolve(key: Key, value: Value) {
-        /// The siblings that the client has seen, as for `put`.
+        /// The `context` of an earlier reply. Only the concurrent values that the client had seen
+        /// by then are replaced.
         #[serde(skip)]
         context: Option<Context> = None,
     }
@@ -165,7 +177,7 @@ request_struct! {
 request_struct! {
     /// Lists the keys that differ between the revisions `from` and `to`.
     Diff(from: u64) {
-        /// Empty for all keys.
+        /// Selects the keys with this prefix; if empty, all keys.
         prefix: String = String::new(),
         /// The newer revision; default: the latest.
         to: Option<u64> = None,
@@ -180,19 +192,20 @@ request_struct! {
     }
 }
 
-/// How fresh a read must be. The default is linearizable in raft mode. Broadcast mode always reads
-/// locally, and says so in the header.
+/// How fresh a read must be. In raft mode, the default is linearizable. Broadcast mode ignores this
+/// level: it reads the node's own copy, and reports `local` in the reply's header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Read {
     /// The read sees every write that was acknowledged before it began.
     Linearizable,
-    /// The state is at least at `min_revision`; the node waits for it if necessary.
+    /// The read sees at least the revision in the request's `min_revision`. A node that is behind
+    /// waits until it has applied that revision.
     Session,
-    /// The state that this node has at the moment.
+    /// The node answers at once from its own copy, which may be out of date.
     Stale,
-    /// Like `session`, but for a revision that the client has actually seen. If the cluster never
-    /// had that revision, the read fails at once instead of waiting.
+    /// Like `session`, the read waits for the request's `min_revision`, but the client asserts that
+    /// it has seen that revision. If the cluster never had it, the read fails at once.
     Seen,
 }
 
@@ -238,7 +251,7 @@ impl JsonField for Selection {
 /// A point in history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Moment {
-    /// The state after this revision.
+    /// The keys as they were just after this revision was written.
     Revision(u64),
     /// The state at this time, in Unix milliseconds, by the leader's clock.
     UnixMs(u64),

@@ -12,8 +12,8 @@ use crate::ops::transaction::DEPTH_MAX;
 /// The maximum nesting depth of the JSON in a line.
 pub const NESTING_MAX: usize = 16;
 
-// The deepest transaction must fit: each of its levels nests an object and a list, and the
-// innermost steps add one more object.
+// The JSON nesting limit must admit the most deeply nested transaction. Each transaction level
+// takes two JSON levels (an object and a list), and the innermost steps take one more.
 const _: () = assert!(2 * DEPTH_MAX < NESTING_MAX);
 
 /// The error for a line that is not a valid request.
@@ -122,7 +122,8 @@ impl RequestTag {
     }
 }
 
-/// Extracts the request id from a line that has too many values to be parsed completely.
+/// Extracts only the request id from a line that exceeds the limit on the number of JSON values, so
+/// that the error reply can carry the id.
 fn id_of(line: &[u8]) -> Option<Id> {
     #[derive(Deserialize)]
     struct RequestIdEnvelope {

@@ -36,9 +36,9 @@ pub struct LeaseShow {
     pub start: Option<String>,
 }
 
-/// The prefix that marks `LeaseShow::start` as the base64 of arbitrary bytes. No text key begins
-/// with it. A separate field is not possible, because it would break programs that build
-/// [`LeaseShow`] themselves.
+/// The prefix that marks `LeaseShow::start` as a base64-encoded key, which may be binary. No text
+/// key begins with this prefix. A separate field would be simpler, but adding one would break
+/// programs that build [`LeaseShow`] with a struct literal.
 const BYTES_MARK: &str = "\0b64:";
 
 impl LeaseShow {
@@ -47,12 +47,14 @@ impl LeaseShow {
         Self { lease, start: None }
     }
 
-    /// Creates the request for the lease's keys from `start` on, including binary keys.
+    /// Creates a `lease_show` request that lists the lease's keys from `start` on, including those
+    /// that are not text.
     pub fn from_bytes(lease: LeaseId, start: &[u8]) -> Self {
         Self { lease, start: Some(format!("{BYTES_MARK}{}", Base64Key::of(start).b64)) }
     }
 
-    /// Returns the start of the page if it was given in bytes, and `None` otherwise.
+    /// Decodes the first key of the requested page, if it was given as base64. Returns `None` if
+    /// `start` is missing or is plain text.
     #[doc(hidden)]
     pub fn start_bytes(&self) -> Option<Vec<u8>> {
         Base64Key { b64: self.start.as_ref()?.strip_prefix(BYTES_MARK)?.to_owned() }.decode().ok()
@@ -102,7 +104,8 @@ request_struct! {
     Lock(name: Key, lease: LeaseId) {
         /// Whether other clients may hold the lock at the same time.
         sharing: Sharing = Sharing::Exclusive,
-        /// The value that the holder publishes.
+        /// A value that describes the lock's holder, such as its address. Other clients can read it
+        /// with `leader`.
         value: Value = Value::default(),
         /// Fails instead of waiting if the lock is taken.
         no_wait: bool = false,
@@ -110,14 +113,15 @@ request_struct! {
 }
 
 request_struct! {
-    /// Releases a lock, or withdraws the claim to it.
+    /// Releases a lock, or stops waiting for it.
     Unlock(name: Key, by: Claimant) {}
 }
 
 request_struct! {
-    /// Reads who holds a lock, or who leads.
+    /// Reads who holds a lock, or who leads an election.
     Leader(name: Key) {
-        /// Waits until the lock's token differs from this one.
+        /// A fencing token from an earlier answer. The request waits until the token of the lock's
+        /// holder differs from it.
         after as "token": Option<u64> = None,
         read: Option<Read> = None,
     }
@@ -157,14 +161,15 @@ impl JsonField for Sharing {
 /// Identifies a claim to a lock, by its token or by its lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Claimant {
-    /// The claim's token.
+    /// Identifies the lock's holder or waiter by its fencing token.
     Token(u64),
-    /// The claim's lease.
+    /// Identifies the lock's holder or waiter by the lease with which it requested the lock.
     Lease(LeaseId),
 }
 
-/// - `token` (number): The claim's token. This or `lease` is required.
-/// - `lease` (string): The claim's lease.
+/// - `token` (number): The fencing token of the lock's holder or waiter. This or `lease` is
+///   required.
+/// - `lease` (string): The lease with which the lock was requested.
 impl JsonField for Claimant {
     fn take(from: &mut JsonFieldReader<'_>, _: &str) -> Result<Option<Self>, Failure> {
         match (from.take("token")?, from.take("lease")?) {

@@ -25,7 +25,7 @@ pub struct Activity {
     pub disk_free: f64,
     /// The busiest prefixes, with their requests per second.
     pub prefixes: Vec<(String, f64)>,
-    /// A limited number of the locks that are held.
+    /// The locks that are held. The list may be truncated; `locks_held` has the total.
     pub locks: Vec<HeldLock>,
     /// The total number of locks that are held.
     pub locks_held: usize,
@@ -35,7 +35,7 @@ pub struct Activity {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldLock {
     pub name: Key,
-    /// The beginning of the first holder's value.
+    /// The value that the lock's first holder published to describe itself, truncated for display.
     pub holder: String,
     pub waiting: usize,
 }

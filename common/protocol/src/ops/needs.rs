@@ -38,7 +38,8 @@ impl Limited<'_> {
                     return Ok(visible);
                 }
             }
-            // Without this check, anybody could append to the log with an empty transaction.
+            // An empty transaction has no keys to check. Require some right anyway, or any user
+            // could append such transactions to the Raft log.
             Need::Parts if !has(Right::Read) && !has(Right::Write) => {
                 return Err(self.lacks("read or write, which transactions require"));
             }
@@ -57,8 +58,8 @@ impl Limited<'_> {
                 return Err(self.lacks(&format!("admin, which {} requires", request.name())));
             }
         }
-        // Whatever the operation's `Need`, check every key that the request accesses, in both
-        // branches of a transaction.
+        // In addition to the operation's own permission, check the right to read or write each key
+        // that the request accesses. For a transaction, this covers both branches.
         view.try_each(|access| self.check_access(access))?;
         Ok(Visible::default())
     }
@@ -88,8 +89,9 @@ impl Limited<'_> {
         if access.reveals { self.require(Right::Read, access.keys) } else { Ok(()) }
     }
 
-    /// Checks that the user may read or write each key of a lease. Owning the lease is not enough,
-    /// because an administrator may have attached other keys to it.
+    /// Checks that the user may read or write each of `keys`, the keys attached to a lease. Owning
+    /// the lease is not enough, because an administrator may have attached keys that the owner must
+    /// not see.
     #[doc(hidden)]
     pub fn knows<'k>(self, mut keys: impl Iterator<Item = &'k Key>) -> Result<(), Failure> {
         let give = |key: &Key, right| self.rules.give(self.user, right, key.as_str());
@@ -123,8 +125,8 @@ impl Limited<'_> {
 }
 
 impl Request {
-    /// Restricts a listing request to the visible `keys`, so that its pages and counts reveal
-    /// nothing about other keys.
+    /// Restricts a request that lists keys to `keys`, those that the access rules let the user
+    /// read. Its pages and counts then reveal nothing about other keys.
     #[doc(hidden)]
     pub fn show_only(&mut self, keys: Visible) {
         let options = self.options_mut();

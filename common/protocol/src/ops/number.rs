@@ -11,8 +11,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// The maximum length of a number, including surrounding white space. Without a limit, a short
-/// transaction could make every node scan the longest value 256 times.
+/// The maximum length of a decimal number in a transaction's condition, including surrounding white
+/// space. Without a limit, 256 numeric conditions could make every node parse a value of the
+/// maximum size 256 times.
 pub const NUMBER_BYTES_MAX: usize = 1_024;
 
 /// A decimal number, stored as it was written. `==` compares the text; use [`Self::order_of`] to
@@ -23,14 +24,14 @@ pub const NUMBER_BYTES_MAX: usize = 1_024;
 #[serde(try_from = "String", into = "String")]
 pub struct Number(Arc<str>);
 
-/// The error for a text that is not a valid number.
+/// The error for a text that is not a decimal number such as `-7`, `0.50` or `1e9`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("expected a number such as 10, -2.5 or 1e9, of at most {NUMBER_BYTES_MAX} characters")]
 #[non_exhaustive]
 pub struct NumberError;
 
 impl Number {
-    /// Returns whether `value` is a valid number.
+    /// Returns whether `value` is a decimal number, such as `-7`, `0.50` or `1e9`.
     pub fn is_valid(value: &[u8]) -> bool {
         Decimal::parse(value).is_some()
     }

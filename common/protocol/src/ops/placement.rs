@@ -19,7 +19,8 @@ request_struct! {
 }
 
 request_struct! {
-    /// Gives the vote of one member to another.
+    /// The `member_swap` request, which makes a voter an observer (a non-voting member), and an
+    /// observer a voter.
     #[non_exhaustive]
     Swap(
         /// The name or id of the member that becomes an observer.
@@ -74,7 +75,7 @@ pub struct Pruned {
 pub struct PreferredZone {
     /// The zone that is preferred for the leader; null if there is none.
     pub zone: Option<String>,
-    /// Whether the setting changed.
+    /// Whether the request changed the leader's preferred zone.
     pub changed: bool,
 }
 

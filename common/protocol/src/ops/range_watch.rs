@@ -15,7 +15,8 @@ request_struct! {
     /// Follows the changes of a key or a range, in raft mode only.
     #[non_exhaustive]
     WatchRange(span: Span) {
-        /// The first revision; default: the next change.
+        /// The first revision whose changes the watch reports; by default, it starts with the next
+        /// change.
         from: Option<u64> = None,
         /// Adds the key's previous value and metadata to events.
         previous: bool = false,
@@ -23,8 +24,8 @@ request_struct! {
         progress as "progress_ms": Option<Duration> = None,
         #[serde(skip)]
         events: Option<EventKinds> = None,
-        /// Marks the watch as continuing one that has just ended, so `from` may be a revision that
-        /// was compacted recently.
+        /// Marks this watch as the continuation of one that has just ended. Its `from` may then be
+        /// a revision that was compacted recently.
         #[serde(skip)]
         continues: bool = false,
     }
@@ -94,7 +95,8 @@ impl From<WatchEvent> for RangeEvent {
 }
 
 request_struct! {
-    /// Asks up to which revision this connection's watches are complete, in raft mode.
+    /// Asks up to which revision this connection's watches have been sent all their events. Only
+    /// for raft mode.
     #[derive(Default)]
     #[non_exhaustive]
     Progress() {
@@ -107,10 +109,12 @@ request_struct! {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Progressed {
-    /// The requested watches have been sent all their changes up to this revision.
+    /// The watches that the request named have been sent all their events up to this revision.
     pub revision: u64,
-    /// The node's current revision. It is greater than `revision` while a watch is catching up.
+    /// The node's current revision. It is greater than `revision` while a watch is still being sent
+    /// older events.
     pub latest: u64,
-    /// Whether the node is in contact with the cluster. If not, there may be later changes.
+    /// Whether the node is in contact with the cluster. If not, the cluster may have newer changes
+    /// that this node does not know.
     pub fresh: bool,
 }

@@ -84,13 +84,13 @@ pub struct Header {
     /// In raft mode: the node's current term.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub term: Option<u64>,
-    /// In raft mode: the revision of the state that the answer reflects; for a write, at least the
-    /// write's revision. In the other modes: the node's Lamport clock. It never decreases while the
+    /// In raft mode: the revision at which the node answered; for a write, at least the write's
+    /// revision. In the other modes: the node's Lamport clock. The number never decreases while the
     /// node runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// In causal mode: the revision of raft mode that a node must have reached to know the key's
-    /// mode.
+    /// In causal mode: the raft-mode revision at which this node last saw the modes of prefixes
+    /// change. Another node must have reached this revision to know the key's mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub modes_revision: Option<u64>,
     /// For a read: how fresh the returned state is.
@@ -111,11 +111,11 @@ impl Header {
 pub enum Served {
     /// The read sees every write that was acknowledged before it began.
     Linearizable,
-    /// The state is at least as new as what the session has seen.
+    /// The read sees at least everything that the client has seen before.
     Session,
-    /// A state that may be out of date, as the client requested.
+    /// The read may be out of date, because the client asked for a stale read.
     Stale,
-    /// This node's own copy, which may differ from that of others.
+    /// The read saw this node's own copy of the data, which may differ from that of other nodes.
     Local,
 }
 
@@ -124,85 +124,85 @@ pub enum Served {
 #[serde(untagged)]
 pub enum Reply {
     Hello(Box<Hello>),
-    /// For `put`, `add`, `remove` and `resolve`.
+    /// The result of `put`, `add`, `remove` and `resolve`.
     Put(Written),
     Get(Box<Get>),
     Delete(Delete),
     List(List),
-    /// For `incr`.
+    /// The result of `incr`.
     Count(Count),
     Conflicts(Conflicts),
-    /// For `watch`, when it begins.
+    /// The first answer to `watch`, which confirms that the watch has begun.
     Watch(WatchBegun),
-    /// For `cancel`.
+    /// The result of `cancel`.
     Cancel(Cancelled),
     Status(Box<Status>),
     Members(Members),
     Wait(Waited),
-    /// For `live` and `ready`.
+    /// The result of `live` and `ready`.
     Check(Check),
     Health(Health),
     Sync(Synced),
     Fault(Faults),
     Trace(Trace),
-    /// For `member_remove` and `member_promote`.
+    /// The result of `member_remove` and `member_promote`.
     MemberChanged(MemberChanged),
-    /// For `transfer_leader`.
+    /// The result of `transfer_leader`.
     Transferred(Transferred),
-    /// For `mode_set` and `modes`.
+    /// The result of `mode_set` and `modes`.
     Modes(Modes),
     Explain(Box<Explain>),
     History(History),
     Diff(Diff),
     Compacted(Compacted),
-    /// For `txn`.
+    /// The result of `txn`.
     Txn(TxnDone),
-    /// For `lease_grant`, `lease_keep_alive` and `lease_show`.
+    /// The result of `lease_grant`, `lease_keep_alive` and `lease_show`.
     Lease(Lease),
-    /// For `lease_list`.
+    /// The result of `lease_list`.
     Leases(Leases),
-    /// For `lease_revoke`.
+    /// The result of `lease_revoke`.
     Revoked(Revoked),
-    /// For `lock` and `elect`.
+    /// The result of `lock` and `elect`.
     Claimed(Claimed),
     Unlocked(Unlocked),
-    /// For `leader`.
+    /// The result of `leader`.
     Holder(Holder),
     Invited(Invited),
     Withdrawn(Withdrawn),
     Invitations(OpenInvitations),
     Rotating(Rotating),
-    /// For `init`.
+    /// The result of `init`.
     Initialized(Initialized),
     Secrets(SecretList),
     AccessRules(AccessRules),
     Verdict(Verdict),
     Backup(BackupPiece),
     BackedUp(BackedUp),
-    /// For `member_seats` and `upgrade_finalize`.
+    /// The result of `member_seats` and `upgrade_finalize`.
     Settings(Settings),
     Report(Report),
     Metrics(Metrics),
-    /// For `scan`.
+    /// The result of `scan`.
     Page(Page),
-    /// For `transact`.
+    /// The result of `transact`.
     Transacted(Transacted),
-    /// For `delete_range`.
+    /// The result of `delete_range`.
     RangeDeleted(RangeDeleted),
-    /// For `progress`.
+    /// The result of `progress`.
     Progressed(Progressed),
-    /// For `member_urls`.
+    /// The result of `member_urls`.
     UrlsSet(UrlsSet),
-    /// For `members`, if a member has client URLs.
+    /// The result of `members`, if any member has advertised URLs for etcd clients.
     MemberList(MemberList),
     AgentRevoked(AgentRevoked),
     Agents(AgentPage),
-    /// For `invitations`, if one is for agents.
+    /// The result of `invitations`, if any open invitation is for agents.
     #[doc(hidden)]
     InvitationList(InvitationList),
-    /// For `member_prune`.
+    /// The result of `member_prune`.
     Pruned(Pruned),
-    /// For `leader_zone`.
+    /// The result of `leader_zone`.
     PreferredZone(PreferredZone),
     #[doc(hidden)]
     AuthChanged(AuthChanged),
@@ -244,10 +244,11 @@ pub struct Written {
     /// it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sent_to: Option<usize>,
-    /// In causal mode: the members that have the write on disk.
+    /// In causal mode: the members that have confirmed that the write is on their disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub acks: Option<Vec<NodeName>>,
-    /// In causal mode: the client's context, including this write.
+    /// In causal mode: the `context` for the client's next request. It identifies the writes that
+    /// the client has seen, including this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
     /// The previous value, if it was requested and there was one.
@@ -256,10 +257,11 @@ pub struct Written {
     /// The previous value, if it is not UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous_b64: Option<Base64Bytes>,
-    /// The lease that the key got with `ttl_ms`.
+    /// The lease that was created for the key, if the put had `ttl_ms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseId>,
-    /// Whether the request repeats an earlier one with the same `request` or `once` id.
+    /// Whether this was a retry: the write had already been executed with the same `request` id or
+    /// idempotency key (`once`), and was not executed again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -283,7 +285,8 @@ pub struct Delete {
 /// The result of `incr`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Count {
-    /// The new value, as far as this node knows.
+    /// The counter's new value. In causal mode, it lacks increments that have not reached this node
+    /// yet.
     pub value: i64,
     #[serde(flatten)]
     pub written: Written,
@@ -294,17 +297,19 @@ pub struct Count {
 pub struct Get {
     /// Whether the key exists.
     pub found: bool,
-    /// The key and its value; present only if `found` is true. In causal mode, the value is the one
-    /// that the resolver chooses.
+    /// The key and its value; present only if `found` is true. If the key has concurrent values in
+    /// causal mode, the conflict resolution rule of its prefix picks one.
     #[serde(flatten)]
     pub item: Option<Item>,
-    /// In causal mode: whether a client has to resolve the siblings.
+    /// In causal mode: whether the key has concurrent values that a client has to resolve.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub conflict: bool,
-    /// In causal mode: the values of a conflict or the elements of a set, the winner first.
+    /// In causal mode: the key's concurrent values, or the elements of a set. The value that `item`
+    /// shows comes first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub siblings: Vec<Sibling>,
-    /// In causal mode: the client's new context. A write with this context replaces the siblings.
+    /// In causal mode: identifies the writes that the client has now seen. A write that sends this
+    /// `context` replaces the values in `siblings`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
 }
@@ -325,10 +330,11 @@ pub struct List {
     pub count: u64,
     /// Whether another page follows.
     pub more: bool,
-    /// The `start` of the next page.
+    /// The key to send as `start` to get the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Key>,
-    /// In causal mode: the client's new context.
+    /// In causal mode: the `context` for the client's next request. It identifies the writes that
+    /// the client has now seen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
 }
@@ -343,21 +349,23 @@ pub struct Cancelled {
 /// The answer to `wait`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Waited {
-    /// The condition that holds.
+    /// The condition that `wait` waited for, which now holds.
     pub became: String,
-    /// For a key in causal mode: the client's new context.
+    /// After waiting for a key in causal mode: the `context` for the client's next request, which
+    /// identifies the writes that it has now seen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<String>,
 }
 
-/// The answer to `sync`: peers' states were merged, or only compared.
+/// The answer to `sync`, which merges the peers' keys into this node's. A dry run only compares
+/// them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Synced {
-    /// The peers that took part.
+    /// The peers whose keys `sync` merged or compared.
     pub from: Vec<NodeName>,
-    /// The number of keys that changed on this node, or would change.
+    /// The number of keys that `sync` changed on this node, or would change in a dry run.
     pub changed: u64,
-    /// In a dry run: the keys that would change.
+    /// In a dry run: the keys that `sync` would change on this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub differing: Option<Vec<Key>>,
 }

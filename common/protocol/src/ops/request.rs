@@ -53,12 +53,12 @@ use crate::ops::urls::MemberUrls;
 /// The kind of an operation, which decides where and how it is executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Changes keys, leases, locks or modes, through the replication of the keys' mode. A repeat
-    /// with the same `request` id is executed only once, except in broadcast mode.
+    /// Changes keys, leases, locks or modes. The change is replicated by the protocol of the keys'
+    /// mode. A retry with the same `request` id is not executed again, except in broadcast mode.
     Write,
     /// Reads keys, leases or locks.
     Read,
-    /// Executed by the leader, whichever node receives the request.
+    /// Executed by the Raft leader, whichever node receives the request.
     Lead,
     /// Executed by the node that receives the request, without involving other nodes.
     Own,
@@ -74,14 +74,16 @@ pub trait Operation {
     fn request(arguments: Self::Arguments) -> Request;
 }
 
-/// Defines [`Request`] and everything else that needs a list of the operations. `make manual`
-/// generates the manual's protocol page from the rows, their examples, and the doc comments of the
-/// types that they name.
+/// Takes the table of operations, and defines [`Request`] and all other code that lists them. `make
+/// manual` generates the manual's protocol page from the table, and from the doc comments of the
+/// types that it names.
 ///
-/// A row begins with `since`: the cluster version that every request of the operation needs. It is
-/// 1 if the operation needs nothing new from other members, or does so only with certain arguments,
-/// which [`crate::ops::version`] lists. The optional `as "..."` gives the words by which a version
-/// error names the operation; the rest of the row then goes on the next line.
+/// Each row begins with `since N`: every request of the operation needs cluster version N. If only
+/// some arguments need a newer version, N is 1, and [`crate::ops::version`] lists those arguments.
+/// N is also 1 if the operation needs nothing new from other members.
+///
+/// An optional `as "..."` names the operation in the error for too old a cluster version. The rest
+/// of the row then goes on the next line.
 macro_rules! operations {
     ($(
         $(#[$about:meta])*
@@ -96,15 +98,16 @@ macro_rules! operations {
                 #[doc = concat!("is answered with [`crate::ops::", stringify!($answer), "`].")]
                 $variant $(($type))?,
             )*
-            /// A `watch` with `events`. It is a variant of its own because programs build
-            /// [`Watch`] themselves, and a new field would break them.
+            /// A `watch` whose field `events` selects the kinds of events. It is a separate variant
+            /// because a new field in [`Watch`] would break programs that use a struct literal.
             #[serde(skip)]
             FilteredWatch(FilteredWatch),
-            /// A `member_remove` with `force`. It is a variant of its own because a new field would
-            /// break programs that build [`OfMember`] themselves.
+            /// A `member_remove` with `force` set. It is a separate variant because a new field in
+            /// [`OfMember`] would break programs that use a struct literal.
             #[serde(skip)]
             ForcedMemberRemove(OfMember),
-            /// A request with `etcd_user`.
+            /// A request that the etcd gateway sends on behalf of an etcd user, whose permissions
+            /// restrict it.
             #[serde(skip)]
             #[doc(hidden)]
             OfEtcdUser(Box<OfEtcdUser>),
@@ -113,7 +116,7 @@ macro_rules! operations {
         /// A type for each operation, which pairs its arguments with its answer: see [`Operation`].
         pub mod op {
             $(
-                /// The operation
+                /// The marker type for the client protocol's operation
                 #[doc = concat!("`", $name, "`.")]
                 #[derive(Debug)]
                 pub enum $variant {}
@@ -167,8 +170,8 @@ macro_rules! operations {
                 }
             }
 
-            /// Returns the cluster version that the operation needs whatever its arguments are,
-            /// from the table's `since` column.
+            /// Returns the minimum cluster version of the operation itself, with its name for error
+            /// messages. Some arguments may need a later version.
             pub(super) fn operation_feature(&self) -> &'static VersionGatedFeature {
                 match self {
                     $(Self::$variant { .. } => {
@@ -253,8 +256,8 @@ macro_rules! first {
     };
 }
 
-/// Expands to the variable. The unused type argument lets a caller emit the variable only for
-/// operations that have arguments.
+/// Expands to `$variable`, and ignores `$type`. Passing the type lets another macro use this inside
+/// `$(...)?`, so that the variable appears only for operations that have an argument type.
 macro_rules! bound {
     ($variable:ident $type:ty) => {
         $variable
@@ -289,7 +292,7 @@ operations! {
     /// Removes an element from a set.
     /// `{"op":"remove","key":"tags/web1","value":"blue"}`
     since 1: "remove" Remove(Element) -> reply::Delete: Write needs Write,
-    /// Replaces siblings with one value.
+    /// Replaces the concurrent values (siblings) of a key in causal mode with one value.
     /// `{"op":"resolve","key":"presence/web1","value":"up"}`
     since 1: "resolve" Resolve(Resolve) -> reply::Written: Write needs Write,
     /// Removes old history.
@@ -359,7 +362,7 @@ operations! {
     /// `{"op":"delete_range","start":"a","end":"c","previous":true}`
     since 2 as "deleting a range":
     "delete_range" DeleteRange(DeleteRange) -> scan::RangeDeleted: Write needs Write,
-    /// Sets the URLs at which clients reach the gateway beside this node.
+    /// Sets the URLs at which etcd clients reach this node's etcd gateway.
     /// `{"op":"member_urls","urls":["http://127.0.0.1:2379"]}`
     since 2 as "setting client URLs":
     "member_urls" MemberUrls(MemberUrls) -> urls::UrlsSet: Write needs Urls,
@@ -370,12 +373,14 @@ operations! {
     /// `{"op":"transact_fenced","counts":[{"prefix":"jobs/","count":0}]}`
     since 1:
     "transact_fenced" TransactFenced(FencedTransaction) -> transaction::Transacted: Write needs Parts,
-    /// Creates an unlogged lease: the voters keep its renewals in memory, and a restart can add one
-    /// TTL. A renewal that is repeated with the same `request` renews it again.
+    /// Creates an unlogged lease, whose renewals the voters keep in memory instead of in the Raft
+    /// log. A restart can therefore extend the lease by one TTL. A retried renewal renews it again,
+    /// even with the same `request` id.
     /// `{"op":"lease_grant_unlogged","ttl_ms":600000,"lease":"3c"}`
     since 3 as "an unlogged lease":
     "lease_grant_unlogged" LeaseGrantUnlogged(LeaseGrant) -> reply::Lease: Write needs Lease,
-    /// Renews a lease, and makes it unlogged if it is not. `lease_keep_alive` may make it logged.
+    /// Renews a lease, and makes it unlogged: its renewals are kept in memory, not in the Raft log.
+    /// A later `lease_keep_alive` may make it an ordinary lease again.
     /// `{"op":"lease_keep_alive_unlogged","lease":"1a"}`
     since 3 as "an unlogged lease":
     "lease_keep_alive_unlogged" LeaseKeepAliveUnlogged(NamedLease) -> reply::Lease: Write needs Lease,
@@ -394,7 +399,8 @@ operations! {
     /// `{"op":"member_prune","down_for_ms":3600000}`
     since 3 as "pruning":
     "member_prune" MemberPrune(Prune) -> placement::Pruned: Lead needs Admin,
-    /// Promotes an observer in place of a voter, which is demoted just after the response.
+    /// Makes an observer (a non-voting member) a voter, in place of another voter. The replaced
+    /// voter is demoted just after the response.
     /// `{"op":"member_swap","voter":"node2","observer":"node3"}`
     since 3 as "a swap":
     "member_swap" MemberSwap(Swap) -> cluster::MemberChanged: Lead needs Admin,
@@ -463,11 +469,11 @@ operations! {
     /// `{"op":"lease_list"}`
     #[serde(skip)]
     since 1: "lease_list" LeaseList(LeaseList) -> reply::Leases: Read needs Lease,
-    /// Reads who holds a lock or leads.
+    /// Reads who holds a lock, or who leads an election.
     /// `{"op":"leader","name":"primary"}`
     #[serde(skip)]
     since 1: "leader" Leader(Leader) -> reply::Holder: Read needs Observe,
-    /// Lists the keys with siblings.
+    /// Lists the keys in causal mode that have concurrent values (siblings).
     /// `{"op":"conflicts","prefix":"presence/"}`
     #[serde(skip)]
     since 1: "conflicts" Conflicts(Conflicts) -> conflict::Conflicts: Read needs ReadSome,
@@ -479,7 +485,7 @@ operations! {
     /// `{"op":"watch_range","id":7,"start":"a","end":"c"}`
     #[serde(skip)]
     since 1: "watch_range" WatchRange(WatchRange) -> watching::WatchBegun: Own needs ReadSome,
-    /// Reports the revision up to which this connection's watches are complete.
+    /// Reports the revision up to which this connection's watches have been sent all their events.
     /// `{"op":"progress"}`
     #[serde(skip)]
     since 1: "progress" Progress(Progress) -> range_watch::Progressed: Own needs Nothing,
@@ -527,7 +533,8 @@ operations! {
     /// `{"op":"explain","for":"write"}`
     #[serde(skip)]
     since 1: "explain" Explain(Explain) -> cluster::Explain: Own needs Nothing,
-    /// Merges the state of every connected peer again.
+    /// Repairs this node's keys in causal and broadcast mode, by merging those of every connected
+    /// peer.
     /// `{"op":"sync","dry_run":true}`
     #[serde(skip)]
     since 1: "sync" Sync(Sync) -> reply::Synced: Own needs Admin,
@@ -553,8 +560,8 @@ pub struct Call {
     pub id: Option<Id>,
     /// How long the client waits for the answer.
     pub timeout: Option<Duration>,
-    /// Makes it safe to retry a write in causal or raft mode. Broadcast mode does not store tags:
-    /// its writes are idempotent anyway.
+    /// Identifies a write, so that a retry in causal or raft mode is not executed twice. Broadcast
+    /// mode does not store this id, because its writes are idempotent anyway.
     pub tag: Option<RequestTag>,
     /// An id that makes a write in raft mode execute only once within a day, whoever sends it.
     pub once: Option<OnceId>,
@@ -586,7 +593,7 @@ pub struct RequestTag {
     pub seq: u64,
 }
 
-/// The longest `once` id, in bytes.
+/// The maximum length of a write's idempotency key (the request field `once`), in bytes.
 pub const ONCE_BYTES_MAX: usize = 256;
 
 /// An idempotency key. Writes with the same id are executed only once within a day, whoever sends

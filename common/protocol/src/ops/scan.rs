@@ -38,14 +38,15 @@ request_struct! {
         at_ms: Option<u64> = None,
         /// Continues after this key, the last one of the previous page.
         after: Option<Key> = None,
-        /// Replaces the items with their CRC-32, computed from this initial value; not in a
-        /// transaction.
+        /// Returns a CRC-32 of the items instead of the items, starting from this CRC value. Not
+        /// allowed in a transaction.
         #[serde(skip)]
         checksum: Option<u32> = None,
         /// How fresh the read must be; not in a transaction.
         #[serde(skip)]
         read: Option<Read> = None,
-        /// For a session: the revision that the node must have reached.
+        /// With the read level `session` or `seen`: the revision that the node must have applied
+        /// before it answers.
         #[serde(skip)]
         min_revision: Option<u64> = None,
         #[serde(skip)]
@@ -71,9 +72,11 @@ pub enum Sort {
 field_via_serde!(Sort);
 
 impl Scan {
-    /// Returns the scan that continues after `page`, this scan's answer, or `None` if the size
-    /// limit did not truncate the page. To continue the `previous` page of a put or a deletion,
-    /// call this on a new scan of the same keys.
+    /// Returns the request for the rest of this scan, if its answer `page` was truncated by the
+    /// size limit. Otherwise returns `None`.
+    ///
+    /// A put or a deletion can also return a truncated page, in `previous`. To get the rest of that
+    /// page, call this on a new scan of the same keys.
     pub fn rest(&self, page: &Page) -> Option<Self> {
         page.cut.then(|| Self {
             limit: self.limit.saturating_sub(page.items.len() as u64),
@@ -95,7 +98,7 @@ pub struct Page {
     /// `after`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
-    /// Whether further keys pass the filters.
+    /// Whether the range has more keys that match the scan's filters than this page holds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
     /// Whether the size limit truncated the page. To read the rest, send a `scan` with this
@@ -105,17 +108,20 @@ pub struct Page {
     /// The revision that was read. In a transaction, it is present only if `cut` is true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// With `count_only`, outside a transaction: the number of binary keys that were not counted
-    /// because the range was given as text, if there are any.
+    /// The number of binary (non-text) keys in the range that were not counted, because its bounds
+    /// were given as text. Present only with `count_only`, outside a transaction, and if it is not
+    /// 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub omitted: Option<u64>,
-    /// With `checksum`: the CRC-32 so far. A page then has only its last item, without the value.
+    /// If the request has `checksum`: the CRC-32 of the items up to the end of this page. `items`
+    /// then holds only the last item, without its value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checksum: Option<u32>,
 }
 
 impl Page {
-    /// Appends the page that answers the request from [`Scan::rest`].
+    /// Extends this truncated page with its continuation, `rest`, which was read with the request
+    /// from [`Scan::rest`].
     pub fn append(&mut self, rest: Self) {
         self.items.extend(rest.items);
         self.more = rest.more;
@@ -144,7 +150,8 @@ pub struct RangeDeleted {
     pub previous: Option<Page>,
     /// The revision of the removal; the latest if nothing was deleted.
     pub revision: u64,
-    /// Whether the request repeats an earlier one with the same `request` or `once` id.
+    /// Whether this was a retry: the write had already been executed with the same `request` id or
+    /// idempotency key (`once`), and was not executed again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }

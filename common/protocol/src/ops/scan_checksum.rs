@@ -9,8 +9,8 @@ use crate::ops::item::Item;
 use crate::ops::scan::Page;
 
 impl Page {
-    /// Replaces the items with their checksum, starting from the CRC value `initial`. The last item
-    /// is kept, without its value, so that the next page can start after it.
+    /// Replaces the page's items with their CRC-32, which continues from the value `initial`. The
+    /// last item is kept, without its value, so that the client knows where the next page starts.
     #[doc(hidden)]
     pub fn into_checksum(mut self, initial: u32) -> Self {
         let mut hasher = crc32fast::Hasher::new_with_initial(initial);
@@ -26,8 +26,8 @@ impl Page {
     }
 }
 
-/// Appends the item's protobuf message, followed by the message's length as a varint. Returns the
-/// offset at which the length begins.
+/// Appends `item` to `to` as etcd's protobuf message `KeyValue`, followed by the message's length
+/// as a varint. Returns the offset of that varint in `to`.
 fn encode(item: &Item, to: &mut Vec<u8>) -> usize {
     let text = item.value.as_ref().map(TextBytes::as_bytes);
     let value = text.or(item.value_b64.as_ref().map(Base64Bytes::as_bytes));

@@ -30,7 +30,8 @@ use crate::ops::trust::{Invite, RotateKey, Withdraw};
 use crate::ops::txn::Txn;
 use crate::ops::urls::MemberUrls;
 
-/// Defines one enum for each part of a node. Its variants are named like those of [`Request`].
+/// Defines, for each component of a node (such as raft mode), an enum of the requests that the
+/// component serves. The variants have the same names as in [`Request`].
 macro_rules! served {
     ($(
         $(#[$about:meta])*
@@ -48,7 +49,8 @@ macro_rules! served {
             }
 
             impl $(<$lifetime>)? $name $(<$lifetime>)? {
-                /// Converts a request to this enum. Returns `None` if this part does not serve it.
+                /// Converts a request to this enum. Returns `None` if the enum has no variant for
+                /// the request's operation.
                 $visibility fn of(request: $source) -> Option<Self> {
                     match request {
                         $(Request::$variant $((bound!(arguments $type)))? => {
@@ -60,18 +62,20 @@ macro_rules! served {
             }
         )*
 
-        // This match is exhaustive, so an operation that no part serves fails to compile.
+        // A compile-time check: this match has no wildcard, so it fails to compile if an operation
+        // is in none of the enums that this macro defines.
         #[allow(unreachable_patterns, reason = "several parts may serve an operation")]
         const _: fn(&Request) = |request| match request {
             $($(Request::$variant { .. } => {})*)*
-            // These variants are unwrapped before a request is routed.
+            // These variants only wrap other requests. They are unwrapped before routing, so no
+            // component has to serve them.
             Request::OfEtcdUser(_) | Request::ForcedMemberRemove(_) => {}
         };
     };
 }
 
-/// Expands to the variable. The unused type argument lets a caller emit the variable only for
-/// operations that have arguments.
+/// Expands to `$variable`, and ignores `$type`. Passing the type lets another macro use this inside
+/// `$(...)?`, so that the variable appears only for operations that have an argument type.
 macro_rules! bound {
     ($variable:ident $type:ty) => {
         $variable
@@ -112,8 +116,8 @@ served! {
         BackupDone,
     }
 
-    /// The requests that raft mode answers by reading its state. Here, `ModeSet` is a dry run, and
-    /// `Transact` only reads.
+    /// The read-only requests that raft mode answers without a log entry. `ModeSet` is among them
+    /// only as a dry run, and `Transact` only if it writes nothing.
     pub enum RaftReadRequest<'a> from &'a Request {
         Get(&'a Get),
         List(&'a Range),
@@ -174,16 +178,16 @@ served! {
         Sync(Sync),
     }
 
-    /// The requests that the membership layer serves: key rotation in any cluster, and the other
-    /// operations in a cluster without a Raft log.
+    /// The requests that the cluster membership layer serves. It always serves `MemberRotateKey`.
+    /// It serves the others only if the cluster has no Raft log.
     pub enum MembershipOp<'a> from &'a Request {
         MemberRemove(&'a OfMember),
         MemberRotateKey(&'a RotateKey),
         UpgradeFinalize,
     }
 
-    /// The requests that the node answers itself, without a replication protocol. Invitations and
-    /// backups are routed here only in a cluster without a Raft log.
+    /// The requests that a node answers locally, without a replication protocol. Requests about
+    /// invitations and backups are among them only if the cluster has no Raft log.
     pub enum NodeLocalRequest from Request {
         Hello,
         Status,
@@ -207,9 +211,9 @@ served! {
         BackupDone,
     }
 
-    /// The requests that the daemon answers, because it owns the connections, the files and the
-    /// recent events. Without a daemon, as in the simulator, the node answers the first five
-    /// itself, and omits what only the daemon knows.
+    /// The requests that the daemon answers instead of the node's state machine, because they need
+    /// its connections, files or event trace. The simulator has no daemon. There, the node itself
+    /// answers the variants from `Hello` to `Explain`, and omits what only the daemon knows.
     pub enum DaemonOp<'a> from &'a Request {
         Hello,
         Status,

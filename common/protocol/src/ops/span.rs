@@ -13,8 +13,8 @@ use crate::ops::keys::{Selection, one_of};
 pub enum Span {
     Key(Key),
     /// The keys from `start` (inclusive) to `end` (exclusive). The bounds may be any text, not only
-    /// valid keys. Reads, conditions and watches see only the text keys in the range, but a
-    /// deletion also removes its binary keys.
+    /// valid keys. Reads, conditions and watches skip the binary (non-text) keys between the
+    /// bounds, but a deletion removes those too.
     Range {
         start: String,
         /// `None` if the range has no end.
@@ -46,13 +46,13 @@ impl Span {
         Self::Bytes { start: start.unwrap_or_default().max(prefix).to_vec(), end }
     }
 
-    /// Converts a text range to the range in bytes that also includes its binary keys. Other spans
-    /// are returned unchanged.
+    /// Converts a range with text bounds, which skips binary (non-text) keys, to a range with byte
+    /// bounds, which includes them. Other spans are returned unchanged.
     #[doc(hidden)]
     pub fn with_binary(&self) -> Self {
         let Self::Range { start, end } = self else { return self.clone() };
-        // Restrict the range to the shared prefix. Otherwise it could include binary keys that sort
-        // before the text `end`, but don't have the prefix.
+        // Keep the byte range within the prefix that all keys of the text range share. The bounds
+        // alone are not enough: a binary key without that prefix can still sort before `end`.
         let prefix = if *end == end_of(start) { start } else { self.shared_prefix() };
         Self::bytes(prefix.as_bytes(), Some(start.as_bytes()), end.as_deref().map(str::as_bytes))
     }
@@ -73,7 +73,8 @@ impl Span {
         }
     }
 
-    /// Returns whether the span is a text range, which omits the binary keys between its bounds.
+    /// Returns whether the span is a range with text bounds. Such a range skips binary (non-text)
+    /// keys, even if they sort between its bounds.
     #[doc(hidden)]
     pub fn is_text_only(&self) -> bool {
         matches!(self, Self::Range { .. })

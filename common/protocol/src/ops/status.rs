@@ -84,7 +84,8 @@ pub struct Status {
     /// The index of the last entry that the newest snapshot covers.
     #[serde(default)]
     pub snapshot_index: u64,
-    /// Counts the operations that changed the state. In broadcast mode, the node's Lamport clock.
+    /// The store's revision, which counts the operations that changed data. In broadcast mode, this
+    /// is the node's Lamport clock.
     pub revision: u64,
     /// A hash of the state, as 16 hexadecimal digits. It is equal on nodes with the same state.
     pub state_hash: String,
@@ -97,7 +98,7 @@ pub struct Status {
     pub peers: Vec<PeerStatus>,
     /// The number of existing keys.
     pub keys: u64,
-    /// The number of deleted keys that the node still remembers.
+    /// The number of tombstones: markers that the node keeps for deleted keys.
     pub tombstones: u64,
     /// The size of keys and values, in bytes, without the overhead of the map.
     pub stored_bytes: u64,
@@ -116,12 +117,12 @@ pub struct Status {
     /// The status of raft mode; absent if the node does not run that mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub raft: Option<RaftStatus>,
-    /// Whether this node keeps up with the Raft log; absent without a log, and before version
-    /// 0.4.0. A stalled node is still `ready` as long as it applies entries.
+    /// How well this node keeps up with the Raft log; absent without a log, and before version
+    /// 0.4.0. A node can be `stalled` here and still be `ready`, as long as it applies log entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<MemberProgress>,
-    /// The peers that are connected, but can't store or apply entries. In `peers`, their state is
-    /// `syncing`, like that of peers that are catching up.
+    /// The peers that are connected, but can't store or apply Raft log entries. The list `peers`
+    /// does not distinguish them from peers that are catching up: it shows both as `syncing`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stalled: Vec<NodeName>,
     /// This node's zone, once the cluster has recorded it.
@@ -137,8 +138,9 @@ pub struct Status {
     /// The last point at which the history's timestamps go backwards by more than 10 s, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_set_back: Option<ClockSetBack>,
-    /// The history's limits, present only if the history has reached one of them. They are the
-    /// leader's limits, or this node's own if it does not know the leader's.
+    /// The limits on the size of the history of changes; present only once the history has reached
+    /// one of them. The leader's limits are reported if this node knows them, and otherwise its
+    /// own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub history_limits: Option<HistoryLimits>,
 }
@@ -147,22 +149,24 @@ pub struct Status {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct HistoryLimits {
-    /// The maximum number of changes.
+    /// The maximum number of changes that the history keeps.
     pub events: u64,
-    /// The maximum size of the changes, in bytes. The quota may lower it.
+    /// The maximum total size of the changes that the history keeps, in bytes. The storage quota
+    /// may lower this limit.
     pub bytes: u64,
 }
 
 impl HistoryLimits {
-    /// Creates the limits. Only the daemon needs this.
+    /// Creates the history's limits for a `status` answer. Clients only parse answers, so only the
+    /// daemon needs this.
     #[doc(hidden)]
     pub fn new(events: u64, bytes: u64) -> Self {
         Self { events, bytes }
     }
 }
 
-/// A point at which the history's timestamps go backwards, because a wall clock was wrong before or
-/// after that point.
+/// A revision at which the timestamps in the history of changes jump backwards, because a wall
+/// clock was wrong. Reading the keys as of a given time may then pick the wrong revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ClockSetBack {
@@ -172,7 +176,7 @@ pub struct ClockSetBack {
     pub by_ms: u64,
 }
 
-/// Formats the warning for a user who selects a state by its time.
+/// Formats a warning that reading the keys as of a given time may pick the wrong revision.
 impl std::fmt::Display for ClockSetBack {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let by = humantime::format_duration(std::time::Duration::from_secs(self.by_ms / 1_000));
@@ -202,9 +206,10 @@ impl Status {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberProgress {
-    /// The member has what was committed a few seconds ago.
+    /// The member has all Raft log entries that were committed up to a few seconds ago.
     CaughtUp,
-    /// The member lacks older entries, or has no leader to compare itself with.
+    /// The member lacks Raft log entries that were committed more than a few seconds ago, or it
+    /// knows no leader and so can't tell.
     CatchingUp,
     /// The member is connected, but can't store or apply entries.
     Stalled,
@@ -226,8 +231,9 @@ impl MemberProgress {
 
 /// The status of raft mode: its history, quota, leases, locks and versions.
 ///
-/// A node of version 0.1 does not send `quota_used_bytes`, nor the fields from `seats` on. They are
-/// 0 or empty then, and are not serialized: see [`Self::known_version`].
+/// A node of version 0.1 does not send `quota_used_bytes`, `seats`, or the fields after `seats`.
+/// For such a node, these fields are 0 or empty, and are omitted when the status is serialized.
+/// [`Self::known_version`] then returns `None`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub struct RaftStatus {
     /// The oldest revision that has not been compacted.
@@ -246,10 +252,11 @@ pub struct RaftStatus {
     pub leases: u64,
     /// The number of lock claims, both those that hold a lock and those that wait for one.
     pub claims: u64,
-    /// The number of `once` ids that are remembered.
+    /// The number of idempotency keys (the `once` field of writes) that are stored to detect
+    /// retries.
     pub once_ids: u64,
-    /// The log's clock, by which leases expire, in milliseconds. It stops while there are no writes
-    /// and no leases.
+    /// The time by which leases expire, in milliseconds. This clock is replicated through the Raft
+    /// log, and stops while there are no writes and no leases.
     pub log_ms: u64,
     /// The configured number of voters.
     #[serde(default)]
@@ -260,7 +267,8 @@ pub struct RaftStatus {
     /// The newest cluster version that this node supports.
     #[serde(default)]
     pub node_version: u32,
-    /// During an upgrade: the members that prevent it, because they are down or not yet upgraded.
+    /// During an upgrade: the members that keep the cluster version from rising, because they are
+    /// down or still run an older release.
     #[serde(default)]
     pub held_back_by: Vec<NodeName>,
 }
@@ -325,8 +333,9 @@ pub struct PeerStatus {
     /// The time since the last frame from the peer; `None` if none has come since this node
     /// started.
     pub last_contact_ms: Option<u64>,
-    /// In broadcast mode: writes of the peer's current incarnation that this node has not received;
-    /// a sync sets it to 0. In raft mode, at the leader: entries that the peer does not have yet.
+    /// The replication lag. In raft mode, at the leader: the number of log entries that the peer
+    /// lacks. In broadcast mode: the number of writes that the peer has made since it last started,
+    /// and that this node has missed; a sync resets it to 0.
     pub lag: u64,
     /// Whether the peer's disk is full, according to its latest report.
     #[serde(default)]
@@ -337,7 +346,8 @@ pub struct PeerStatus {
     /// The failure detector's view of the peer; only in causal mode.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub suspicion: Option<Suspicion>,
-    /// The number of writes that are kept until the peer acknowledges them; only in causal mode.
+    /// In causal mode: the number of writes that the peer has not acknowledged yet. This node keeps
+    /// them until it does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unacked: Option<u64>,
 }
@@ -350,26 +360,27 @@ impl PeerStatus {
         is_deaf && self.state == PeerState::Down
     }
 
-    /// Returns the number of writes that the peer lacks, in all modes. Returns `None` if the peer
-    /// is down, because a new leader can't know its position then.
+    /// Returns the number of writes that the peer lacks, summed over all modes. Returns `None` if
+    /// the peer is down, because a newly elected leader does not know how far such a peer has got.
     pub fn behind(&self) -> Option<u64> {
         (self.state != PeerState::Down).then(|| self.lag + self.unacked.unwrap_or(0))
     }
 }
 
-/// The failure detector's view of a peer. A suspicion never changes data: it only makes other nodes
-/// relay the writes that the peer may be unable to send.
+/// Whether causal mode's failure detector suspects that a peer has failed. A suspicion never
+/// changes data: it only makes other nodes relay the writes that the peer may be unable to send.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Suspicion {
     /// The suspicion level phi. The probability that the suspicion is wrong is ten to the power of
     /// minus phi.
     pub level: f64,
     pub suspected: bool,
-    /// The time since `suspected` last changed.
+    /// The time since the failure detector last began or stopped suspecting the peer, in
+    /// milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since_ms: Option<u64>,
-    /// Whether the peer hears this node, by its latest report. If not, the link works, or last
-    /// worked, in only one direction.
+    /// Whether the peer receives this node's messages, according to its latest report. If false,
+    /// the link worked only from the peer to this node when that report arrived.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hears_us: Option<bool>,
 }
@@ -379,13 +390,14 @@ pub struct Suspicion {
 pub struct CausalStatus {
     /// The node's vector clock: the writes that it has seen, in the format of a reply's `context`.
     pub clock: String,
-    /// The Lamport clock, which is the revision of causal mode.
+    /// The node's Lamport clock. Replies in causal mode report it as their `revision`.
     pub lamport: u64,
     /// The number of existing keys.
     pub keys: u64,
     /// The number of keys with siblings (concurrent values) that a client has to resolve.
     pub conflicts: u64,
-    /// The number of writes that are kept because a member has not acknowledged them yet.
+    /// The number of causal-mode writes that this node keeps for resending, because some member has
+    /// not acknowledged them yet.
     pub log_writes: u64,
     /// The size of the writes that `log_writes` counts, in bytes.
     pub log_bytes: u64,

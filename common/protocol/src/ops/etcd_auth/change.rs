@@ -19,7 +19,7 @@ pub const HASH_BYTES: usize = 60;
 /// The length of the leading part of a bcrypt hash, which holds the version, cost and salt.
 pub const SALT_BYTES: usize = 29;
 
-/// The length of the key that signs tokens.
+/// The length of the secret key that signs the login tokens of etcd clients.
 pub const SECRET_BYTES: usize = 32;
 
 /// One call of etcd's Auth service that changes something.
@@ -93,8 +93,9 @@ impl AuthChange {
     }
 }
 
-/// - `change` (string or object): Required. `disable`, or an object with one of: `enable` (`secret`,
-///   32 random bytes in base64), `add_user` (`user`, a bcrypt `hash`), `set_password` (the same, and
+/// - `change` (string or object): Required. The change to etcd's users and roles: `disable`, or an
+///   object with one of these fields, whose own fields are in parentheses: `enable` (`secret`, 32
+///   random bytes in base64), `add_user` (`user`, a bcrypt `hash`), `set_password` (`user`, `hash`,
 ///   `force`), `delete_user` (`user`), `grant_role` and `revoke_role` (`user`, `role`), `add_role`
 ///   and `delete_role` (`role`), `grant_permission` (`role`, `permission`), `revoke_permission`
 ///   (`role`, `key`, `range_end`).
@@ -111,7 +112,7 @@ impl FieldGroup for AuthChange {
 /// The answer to `etcd_auth_change`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuthChanged {
-    /// Counts the changes of users and roles.
+    /// A counter that increases with each change to etcd's users and roles.
     pub auth_revision: u64,
 }
 
@@ -126,7 +127,7 @@ pub struct EtcdPermission {
     pub range_end: Binary,
 }
 
-/// The kinds of permissions.
+/// The kind of access to a range of keys that an etcd role grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EtcdAccess {

@@ -15,7 +15,7 @@ pub struct History {
     pub versions: Vec<Version>,
     /// Whether there are later versions than those on this page.
     pub more: bool,
-    /// The `from` of the next page.
+    /// The revision to send as `from` to get the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<u64>,
     /// The oldest revision that is kept.
@@ -51,10 +51,10 @@ pub struct Diff {
     pub items: Vec<Difference>,
     /// Whether another page follows.
     pub more: bool,
-    /// The `start` of the next page.
+    /// The key to send as `start` to get the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Key>,
-    /// The newer revision.
+    /// The newer of the two revisions that were compared.
     pub to: u64,
 }
 
@@ -92,7 +92,8 @@ pub struct TxnDone {
     pub results: Vec<OpDone>,
     /// The revision of all the transaction's writes. If it wrote nothing, the latest revision.
     pub revision: u64,
-    /// Whether the request repeats an earlier one with the same `request` or `once` id.
+    /// Whether this was a retry: the write had already been executed with the same `request` id or
+    /// idempotency key (`once`), and was not executed again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -127,10 +128,11 @@ pub struct Lease {
     /// Whether another page follows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
-    /// The `start` of the next page.
+    /// The key to send as `start` to get the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Key>,
-    /// Whether the request repeats an earlier one with the same `request` or `once` id.
+    /// Whether this was a retry: the write had already been executed with the same `request` id or
+    /// idempotency key (`once`), and was not executed again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -143,7 +145,7 @@ pub struct Leases {
     /// Whether another page follows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
-    /// The `start` of the next page.
+    /// The lease id to send as `start` to get the next page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<LeaseId>,
 }
@@ -155,7 +157,8 @@ pub struct Revoked {
     pub deleted: u64,
     /// The revision at which the keys were deleted. If there were none, the latest revision.
     pub revision: u64,
-    /// Whether the request repeats an earlier one with the same `request` or `once` id.
+    /// Whether this was a retry: the write had already been executed with the same `request` id or
+    /// idempotency key (`once`), and was not executed again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -172,9 +175,10 @@ pub struct Claimed {
 /// The result of `unlock` or `resign`, which release a lock or withdraw a waiting claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unlocked {
-    /// Whether the claim existed.
+    /// Whether the client was holding the lock or waiting for it.
     pub released: bool,
-    /// Whether the request repeats an earlier one with the same `request` or `once` id.
+    /// Whether this was a retry: the write had already been executed with the same `request` id or
+    /// idempotency key (`once`), and was not executed again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }
@@ -184,13 +188,14 @@ pub struct Unlocked {
 pub struct Holder {
     /// Whether there is a holder.
     pub found: bool,
-    /// The revision of the holder's claim; if several share the lock, that of the first.
+    /// The holder's fencing token, which is the revision at which it requested the lock. If the
+    /// lock is shared, the token of the first holder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<u64>,
-    /// What the holder published about itself.
+    /// The value that the lock's holder gave with `lock` or `elect` to describe itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<TextBytes>,
-    /// What the holder published about itself, if it is not UTF-8.
+    /// The value that the lock's holder gave to describe itself, in base64, if it is not UTF-8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value_b64: Option<Base64Bytes>,
     /// The lease of the holder's claim.

@@ -4,30 +4,34 @@
 /// prints each variant's comment after "Permission:".
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
-    /// none.
+    /// none; every user may run it.
     Nothing,
-    /// `read`.
+    /// the `read` right for the keys.
     Read,
-    /// `read`; other keys are omitted.
+    /// the `read` right; keys that the user may not read are omitted.
     ReadSome,
-    /// `write`, and `read` for conditions or `previous`.
+    /// the `write` right, and also `read` if the request has conditions or asks for the `previous`
+    /// value.
     Write,
-    /// `read` and `write`.
+    /// both the `read` and the `write` right for the key.
     Change,
-    /// `lock`.
+    /// the `lock` right for the lock's name.
     Lock,
-    /// `lock` or `read`.
+    /// the `lock` or the `read` right for the lock's name.
     Observe,
-    /// any `write` or `lock`; own leases only.
+    /// the `write` or `lock` right for any key; a user may use only their own leases.
     Lease,
-    /// those of its operations, and `read` for all keys that it compares or lists.
+    /// the rights for each operation in the transaction, and `read` for all keys that it compares
+    /// or lists.
     Parts,
-    /// `admin`, except to check oneself.
+    /// the `admin` right, unless users ask about their own permissions.
     Oneself,
-    /// `admin`.
+    /// the `admin` right.
     Admin,
-    /// `write` for the name `distdb/client-urls`.
+    /// the `write` right for the name `distdb/client-urls`, which stands for the members' client
+    /// URLs.
     Urls,
-    /// `admin` for users and roles; any `read` or `write` for logins and tokens.
+    /// the `admin` right to read etcd's users and roles; `read` or `write` for any key to check a
+    /// login or token.
     Accounts,
 }

@@ -1,7 +1,8 @@
 //! Items that programs written against 0.2.0 use, and whose types must not change.
 
-/// The names of the operations in release 0.2.0. The array's length is part of its type, so later
-/// operations are listed only in [`OPERATION_NAMES`](crate::ops::request::OPERATION_NAMES).
+/// The names of the operations in release 0.2.0. This array can't grow without breaking programs,
+/// because its length is part of its type. For all current operations, use
+/// [`OPERATION_NAMES`](crate::ops::request::OPERATION_NAMES).
 pub const OPERATIONS: [&str; 56] = [
     "put",
     "delete",

@@ -24,8 +24,8 @@ request_struct! {
     }
 }
 
-/// The encoding of a `txn`'s operations in the log. Even from corrupt or hostile bytes, it never
-/// decodes a nested transaction, or more operations than the limit.
+/// Serializes the operations of a `txn` for the Raft log. Decoding never yields a nested
+/// transaction or more than `TXN_OPS_MAX` operations, even from corrupt or hostile bytes.
 mod log_encoding {
     use std::fmt;
 

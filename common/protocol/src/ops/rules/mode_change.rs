@@ -4,13 +4,13 @@ use crate::modes::{Mode, ModeTable, Rule};
 use crate::ops::failure::{ErrorCode, Failure};
 
 impl ModeTable {
-    /// Checks that `key` can be read during an open mode change. Once all members have agreed,
-    /// other nodes may already accept writes in the new mode, before this node learns that the
-    /// change is done.
+    /// Checks that `key` can be read while a prefix is changing its replication mode. Other nodes
+    /// may learn before this one that the change is complete, and accept writes in the new mode.
+    /// This node's copy of the key may then be stale.
     ///
     /// # Errors
     ///
-    /// `not_ready` if the key may already be in raft mode, where a read must not be stale.
+    /// `not_ready` if the key is changing to raft mode, where a read must not be stale.
     pub fn check_read(&self, key: &str) -> Result<(), Failure> {
         match self.open_change() {
             Some(change) if change.rule == Rule::Raft => self.check_open(key),

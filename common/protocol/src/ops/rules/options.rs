@@ -25,7 +25,8 @@ macro_rules! options {
             pub(crate) context: Option<&'a $($mutable)? Option<Context>>,
             pub(crate) acks: Option<&'a $($mutable)? Acks>,
             pub(crate) visible: Option<&'a $($mutable)? Visible>,
-            /// The first key of the page, which access rules may advance to the first visible key.
+            /// The first key of the requested page. For a user who may read only some keys, the
+            /// access check advances it to the first readable key.
             pub(crate) start: Option<&'a $($mutable)? Option<String>>,
         }
 
@@ -85,7 +86,8 @@ macro_rules! options {
     };
 }
 
-/// Builds the options struct with the listed fields set, and all others `None`.
+/// Builds the struct `$name`. Each listed field is `Some` of the variable with the same name, and
+/// all other fields are `None`.
 macro_rules! some {
     ($name:ident: $($option:ident),*) => {
         $name { $($option: Some($option),)* ..$name::default() }

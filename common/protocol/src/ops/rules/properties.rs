@@ -56,8 +56,8 @@ impl Request {
         self.view().may_cause(RequestImpact::Growth)
     }
 
-    /// Returns whether the request is answered promptly with an answer that may be large. A node
-    /// limits how many such answers a client can have unread.
+    /// Returns whether the request gets a prompt answer (unlike a watch) that may be large. A node
+    /// limits how many such answers a client can leave unread.
     pub fn tells(&self) -> bool {
         matches!(self.answer(), ReplyShape::Long | ReplyShape::List)
     }
@@ -89,7 +89,8 @@ impl Request {
         *self.options().read?
     }
 
-    /// Returns the revision that the node must have reached before it serves a session's read.
+    /// Returns the revision that the node must have applied before it serves this read, so that the
+    /// client never sees older data than before.
     #[doc(hidden)]
     pub fn min_revision(&self) -> Option<u64> {
         *self.options().min_revision?
@@ -152,8 +153,8 @@ impl Request {
         self.view().only().filter(KeyAccess::writes)?.value
     }
 
-    /// Returns a hash of the request's keys and effect, to tell apart different writes that carry
-    /// the same request id. The timeout and the context are not hashed.
+    /// Returns a hash of the request, to detect a client that reuses a request id for a different
+    /// write. The timeout and the causal context are not hashed.
     pub fn hash(&self) -> u64 {
         xxh3_64(&postcard::to_stdvec(self).expect("a write has no unsized part"))
     }

@@ -123,8 +123,8 @@ impl Delete {
     }
 }
 
-/// Checks `acks` for a write that needs raft mode. Such a write is always acknowledged once a
-/// majority has it on disk, so only `majority` and the default are accepted.
+/// Validates `acks`, the number of acknowledgements that the client asks for, for a write in raft
+/// mode. Raft always waits for a majority, so only `majority` and the default of 1 are accepted.
 fn check_acks(acks: Acks) -> Result<(), Failure> {
     match acks {
         Acks::Majority | Acks::Nodes(1) => Ok(()),
