@@ -109,7 +109,8 @@ request_struct! {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Progressed {
-    /// The watches that the request named have been sent all their events up to this revision.
+    /// The watches that the request asked about have been sent all their events up to this
+    /// revision.
     pub revision: u64,
     /// The node's current revision. It is greater than `revision` while a watch is still being sent
     /// older events.

@@ -298,14 +298,15 @@ pub struct Get {
     /// Whether the key exists.
     pub found: bool,
     /// The key and its value; present only if `found` is true. If the key has concurrent values in
-    /// causal mode, the conflict resolution rule of its prefix picks one.
+    /// causal mode, the conflict resolver of its prefix picks one, or combines them for a counter
+    /// or a set.
     #[serde(flatten)]
     pub item: Option<Item>,
     /// In causal mode: whether the key has concurrent values that a client has to resolve.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub conflict: bool,
-    /// In causal mode: the key's concurrent values, or the elements of a set. The value that `item`
-    /// shows comes first.
+    /// In causal mode: the elements of a set, or the concurrent values of a key with a conflict. In
+    /// a conflict, the value that `item` shows comes first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub siblings: Vec<Sibling>,
     /// In causal mode: identifies the writes that the client has now seen. A write that sends this

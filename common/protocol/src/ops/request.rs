@@ -533,7 +533,7 @@ operations! {
     /// `{"op":"explain","for":"write"}`
     #[serde(skip)]
     since 1: "explain" Explain(Explain) -> cluster::Explain: Own needs Nothing,
-    /// Repairs this node's keys in causal and broadcast mode, by merging those of every connected
+    /// Repairs this node's keys in causal or broadcast mode, by merging those of every connected
     /// peer.
     /// `{"op":"sync","dry_run":true}`
     #[serde(skip)]

@@ -175,7 +175,8 @@ pub struct Claimed {
 /// The result of `unlock` or `resign`, which release a lock or withdraw a waiting claim.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unlocked {
-    /// Whether the client was holding the lock or waiting for it.
+    /// Whether the given token or lease belonged to a holder of the lock, or to a client waiting
+    /// for it.
     pub released: bool,
     /// Whether this was a retry: the write had already been executed with the same `request` id or
     /// idempotency key (`once`), and was not executed again.

@@ -19,7 +19,7 @@ pub enum Need {
     Lock,
     /// the `lock` or the `read` right for the lock's name.
     Observe,
-    /// the `write` or `lock` right for any key; a user may use only their own leases.
+    /// the `write` or `lock` right for at least one key; a user may use only their own leases.
     Lease,
     /// the rights for each operation in the transaction, and `read` for all keys that it compares
     /// or lists.
@@ -31,7 +31,7 @@ pub enum Need {
     /// the `write` right for the name `distdb/client-urls`, which stands for the members' client
     /// URLs.
     Urls,
-    /// the `admin` right to read etcd's users and roles; `read` or `write` for any key to check a
-    /// login or token.
+    /// the `admin` right to read etcd's users and roles; `read` or `write` for at least one key to
+    /// check a login or token.
     Accounts,
 }

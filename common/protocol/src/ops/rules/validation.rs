@@ -123,8 +123,9 @@ impl Delete {
     }
 }
 
-/// Validates `acks`, the number of acknowledgements that the client asks for, for a write in raft
-/// mode. Raft always waits for a majority, so only `majority` and the default of 1 are accepted.
+/// Validates `acks`, the number of acknowledgements that the client asks for, for a write that only
+/// raft mode supports, such as a conditional one. Raft always waits for a majority, so only
+/// `majority` and the default of 1 are accepted.
 fn check_acks(acks: Acks) -> Result<(), Failure> {
     match acks {
         Acks::Majority | Acks::Nodes(1) => Ok(()),
