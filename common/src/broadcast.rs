@@ -140,7 +140,8 @@ pub(crate) struct BroadcastReplica {
     rounds: ComparisonRounds,
     deletions: BroadcastPrefixDeletions,
     timers: Timers<BroadcastTimer>,
-    /// A hash of this node and its connected peers; see [`message::Heartbeat::mesh`].
+    /// A hash of the ids and incarnations of this node and its connected peers. Starting nodes
+    /// compare it to learn whether all members are connected with each other.
     mesh: u64,
     /// Whether this node's disk is full. That is only reported: broadcast writes don't use the
     /// disk.
@@ -149,13 +150,17 @@ pub(crate) struct BroadcastReplica {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum BroadcastTimer {
-    /// A starting node stops waiting for unconnected members, and may begin its sync without them.
+    /// A starting node stops waiting for the members that have not connected. It may now fetch the
+    /// keys from a peer without them.
     MemberWait,
-    /// The sync or repair session repeats its request for a chunk, or polls its donor.
+    /// A node that is fetching a peer's keys, at startup or for a repair, repeats its request for a
+    /// chunk, or polls that peer.
     Retry,
-    /// The peer that was sent the last repair chunk has stalled, so the next peer is served.
+    /// This node sends repair data to one peer at a time. The current peer has stalled, so the next
+    /// one is served.
     RepairTurn,
-    /// A starting node has found no ready member in time, and may become ready without one.
+    /// A starting node has waited long enough for a member from which to fetch the keys. It may now
+    /// serve clients without fetching them.
     DonorWait,
     /// A prefix deletion continues with its next batch of keys.
     Deletion,
@@ -226,8 +231,9 @@ impl BroadcastReplica {
                 }
                 BroadcastTimer::Retry => self.on_donor_silent(now, effects),
                 BroadcastTimer::RepairTurn => self.serve_next_repair(now, effects),
-                // End the tick after one batch, so that messages and requests are handled between
-                // batches. The loop would run them all, because each makes its timer due again.
+                // These two timers process one batch of keys, and are due again at once if more
+                // remain. Return instead of looping, so that messages and requests are handled
+                // between batches.
                 BroadcastTimer::Deletion => return self.continue_deleting(now, effects),
                 BroadcastTimer::DropTombstones => return self.drop_tombstones(now, effects),
             }

@@ -18,7 +18,8 @@ pub struct View<'a> {
     /// The value that readers see. It shares the bytes of a version where possible. For a large
     /// set, it may exceed the size limit of a value.
     pub value: Bytes,
-    /// Whether the key has other, differing values that readers must be shown.
+    /// Whether concurrent writes left differing values, and the key's resolver reports them to
+    /// readers as a conflict.
     pub conflict: bool,
     /// The Lamport clock of the write that created the key.
     pub created: u64,
@@ -30,17 +31,19 @@ pub struct View<'a> {
     pub elements: Vec<&'a [u8]>,
 }
 
-/// A stored version of a key, as far as a resolver needs it. This is a trait because the server's
-/// type for versions is in a crate that depends on this one.
+/// One of the concurrent versions of a key, with the data that a conflict resolver needs. This is a
+/// trait because the server's type for versions is in a crate that depends on this one.
 #[doc(hidden)]
 pub trait Resolvable {
     /// Returns the version's value.
     fn bytes(&self) -> &Arc<[u8]>;
 
-    /// Returns the time and the dot of the write. The greater pair is the later write.
+    /// Returns the write's timestamp and its unique id (dot). Of two concurrent writes, the one
+    /// with the greater pair counts as later.
     fn order(&self) -> (u64, Dot);
 
-    /// Returns the version's `created`, `modified` and `writes`, as defined in [`View`].
+    /// Returns the Lamport clock at the key's creation, the Lamport clock of this version's write,
+    /// and the number of writes since the creation.
     fn counters(&self) -> (u64, u64, u64);
 }
 
@@ -89,7 +92,8 @@ impl Resolver {
         }
     }
 
-    /// Returns whether readers see exactly the value of the version that the write `dot` created.
+    /// Returns whether this resolver, given a key's concurrent `versions`, shows readers exactly
+    /// the value that the write with the id `dot` stored.
     pub fn shows(self, versions: &[impl Resolvable], dot: Dot) -> bool {
         self.shows_values() && !versions.is_empty() && self.winner(versions).order().1 == dot
     }
@@ -141,13 +145,15 @@ pub fn integer(value: &[u8]) -> Option<i64> {
 struct ExactNumber {
     /// The integer part, rounded towards zero.
     whole: i128,
-    /// The fractional part, or the whole float if it does not fit into `whole`, as the float's bits
-    /// with its sign applied. Positive floats compare like their bits (IEEE 754).
+    /// Orders numbers whose `whole` is equal. It holds the fractional part, or the entire float if
+    /// that is out of range for `whole`. The float is stored as the bits of its magnitude, negated
+    /// if it is negative. This keeps the order, because positive floats compare like their bits
+    /// (IEEE 754).
     rest: i64,
 }
 
-/// The smallest float that fits into `ExactNumber::whole`. Its negation is the first float that is
-/// too large.
+/// The lower bound of the floats whose integer part fits into an `i128`. The range is
+/// `WHOLE_MIN..-WHOLE_MIN`.
 const WHOLE_MIN: f64 = i128::MIN as f64;
 
 /// Parses a value as a decimal integer or a finite decimal fraction.

@@ -64,19 +64,21 @@ pub const RAFT_RECORD_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX;
 /// write with its outcome.
 pub const ITEM_BYTES_MAX: usize = ENTRY_BYTES_MAX;
 
-/// The soft limit for what one commit of causal mode appends to the log on disk. The step that
-/// exceeds it is the commit's last step.
+/// The size at which causal mode stops adding writes to one commit to its log on disk. The last
+/// addition may take the commit past this size.
 pub const CAUSAL_COMMIT_BYTES: usize = 16 * 1024 * 1024;
 
-/// The hard limit for what one commit of causal mode appends to the log, including its last step.
+/// The maximum size of one commit to causal mode's log on disk. It leaves room for the last writes,
+/// which may take the commit past [`CAUSAL_COMMIT_BYTES`].
 pub const CAUSAL_RECORD_BYTES_MAX: usize = CAUSAL_COMMIT_BYTES + 4 * FRAME_BYTES_MAX;
 
 /// The maximum size of a dot, which identifies a write in causal mode: two numbers in postcard's
 /// encoding.
 pub const DOT_BYTES: usize = 20;
 
-/// The maximum length of an answer or event line to a client. It fits a key with its value and two
-/// of the longest siblings, or a raft-mode event with the longest value and previous value.
+/// The maximum length of a line that a node sends to a client. It has room for a causal key's value
+/// plus two concurrent values of maximum length. It also has room for a raft-mode watch event whose
+/// new and previous value have maximum length.
 pub const ANSWER_BYTES_MAX: usize = LINE_BYTES_MAX + VALUE_BYTES_MAX;
 
 /// The maximum length of a request id that is a string. Each answer repeats the id.
@@ -94,8 +96,9 @@ pub const MESSAGE_BYTES_MAX: usize = 2 * 1_024;
 #[doc(hidden)]
 pub const ANSWER_ENVELOPE_BYTES: usize = 8 * ID_BYTES_MAX;
 
-/// The maximum size of the events, or other list items, in one answer line. It keeps the line
-/// within [`LINE_BYTES_MAX`]; only a single event may exceed it.
+/// The maximum total size of the watch events or list items in one line to a client, chosen to keep
+/// the line within [`LINE_BYTES_MAX`]. An event that alone is larger is still sent, in a line of
+/// its own.
 pub const CONTENTS_BYTES_MAX: usize = LINE_BYTES_MAX - ANSWER_ENVELOPE_BYTES;
 
 /// The memory limit for the unanswered requests of all clients together.
@@ -109,28 +112,30 @@ pub const LONG_LINES_MAX: usize = 16;
 
 /// The maximum number of list requests that a node processes at the same time.
 pub const LISTS_MAX: usize = 32;
-/// The memory that is budgeted for each list request in progress.
+/// The share of [`NODE_BYTES_MAX`] that is reserved for each request that is listing keys.
 const LIST_BYTES: usize = 2 * 1024 * 1024;
 
-/// The maximum number of long frames from peers that can be queued for the node.
+/// The maximum number of large messages (frames) from peers that may wait for the node to process
+/// them. This bounds their memory.
 pub const LONG_FRAMES_MAX: usize = 4;
 
 /// The minimum size of a log segment.
 pub const SEGMENT_BYTES_MIN: u64 = 64 * 1024;
 
-/// How much of each mode's log stays in memory, to serve slow peers.
+/// How much of the Raft log, and of causal mode's log, a node keeps in memory to send to peers that
+/// lag. The limit applies to each log.
 pub const LOG_KEPT_BYTES: usize = 32 * 1024 * 1024;
 
-/// The memory limit for the changed keys that were not yet sent to slow watchers. Broadcast mode
-/// has a second budget of the same size.
+/// The memory limit for remembering which keys have changed, for watch clients that read too slowly
+/// to be sent the changes at once. Broadcast mode has a separate budget of this size.
 pub const NOTED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The maximum total size of the uncommitted entries in the Raft log (R15).
 pub const UNCOMMITTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The maximum size of the entries that the leader has not yet synced to its disk. At this size,
-/// further writes wait. The leader also sends a follower less than this beyond what that follower
-/// has synced.
+/// The maximum size of the Raft entries that the leader has not yet synced to its disk. At this
+/// size, further writes wait. The limit also applies per follower, to the entries that the leader
+/// has sent and the follower has not yet synced.
 pub const UNSYNCED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The maximum size of the table of recent clients, which detects repeated writes. The table counts
@@ -144,8 +149,8 @@ pub const OUTCOMES_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// connection adds a little more. `distdbd --help` quotes this figure.
 pub const NODE_BYTES_MAX: usize = 640 * 1024 * 1024;
 
-// The separate budgets must fit into the total. A frame counts twice, because its buffer may be
-// twice its length. The remainder is left for small allocations.
+// The separate memory budgets must add up to less than the node's limit, leaving room for small
+// allocations. A peer's frame counts twice, because its buffer may be twice its length.
 const _: () = assert!(
     ASKED_BYTES_MAX
         + UNREAD_BYTES_MAX

@@ -40,7 +40,8 @@ pub struct EntryId {
 /// The leader's clocks when it proposed an entry.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
-    /// The log's clock in milliseconds. It stops while the cluster is down.
+    /// The time in milliseconds on the Raft log's own clock, which advances only while the cluster
+    /// is running.
     pub log_ms: u64,
     /// The wall clock, in milliseconds since the Unix epoch.
     pub unix_ms: u64,
@@ -66,7 +67,8 @@ pub enum Match {
     Up(Index),
     /// The entry before the new entries was missing or different in the follower's log.
     Conflict {
-        /// The index of that preceding entry, from the refused request.
+        /// The `prevLogIndex` of the refused `AppendEntries`: the index just before the new
+        /// entries.
         prev: Index,
         /// The last entry that both logs may have in common. It lets the leader skip a whole
         /// conflicting term at once (Raft §5.3).

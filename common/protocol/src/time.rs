@@ -15,9 +15,9 @@ impl Time {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// Returns when the next heartbeat is due: at the next multiple of `interval`. This alignment
-    /// makes the heartbeats of all modes leave together, with one wake-up and one packet for each
-    /// peer.
+    /// Returns when the next heartbeat is due: at the next multiple of `interval`. All replication
+    /// modes align their heartbeats this way, so the node wakes up once and sends each peer one
+    /// packet.
     pub fn next_beat(self, interval: Duration) -> Self {
         let interval = interval.max(Duration::from_nanos(1));
         let beats = self.0.as_nanos() / interval.as_nanos() + 1;

@@ -21,26 +21,33 @@ use crate::modes::{Mode, ModeTable};
 use crate::raft::message::NUMBER_MAX;
 use crate::{broadcast, causal};
 
-/// The TTL of a lease that a restored key needs but the backup lacks. An hour is enough for the
-/// operator to act on the warning [`Doubt::Leases`], which states this time.
+/// The TTL that a restore gives to a key's lease if that lease is missing from the backup. The
+/// operator is warned ([`Doubt::Leases`], whose text states this time), and an hour is enough to
+/// react.
 const UNKNOWN_LEASE_MS: u64 = 3_600_000;
 
 const INCONSISTENT: BackupError = BackupError::Damaged("its parts are inconsistent");
 
-/// The contents of a restore, built up from a full section and the incremental ones after it.
+/// Builds the restored data in memory: loads a full backup, then applies the incremental backups
+/// (*sections*) after it.
 ///
-/// Invariant: unless `is_partial`, the hash of the contents is the one in `summary`.
+/// Invariant: the hash of the data equals the one in `summary`, unless the last section was applied
+/// only in part (`is_partial`).
 pub(super) struct RestoreAssembler {
     summary: Summary,
     store: Store,
     history: History,
     kept: Vec<Kept>,
     tables: BTreeMap<u64, Part>,
-    /// The wrapping sum of the ids of the rows in `tables`.
+    /// An order-independent hash of the restored leases, locks and other rows in `tables`: the
+    /// wrapping sum of their ids.
     tables_hash: u64,
-    /// Whether the restore stops in the middle of the last section that was added.
+    /// Whether the last incremental backup was applied only in part, because the moment to restore
+    /// lies within it.
     is_partial: bool,
-    /// The leases at the end of a partly added section that does not record when they were granted.
+    /// The leases as of the end of an incremental backup that was applied only in part. Used if
+    /// that backup does not record when its leases were granted, because restored keys may need
+    /// them.
     later_leases: Vec<lease::Row>,
     causal: causal::store::Store,
     broadcast: broadcast::store::Store,
@@ -80,8 +87,9 @@ impl RestoreAssembler {
         &self.summary
     }
 
-    /// Applies the first `count` steps of an incremental section. If `count` exceeds its number of
-    /// steps, applies the entire section, including the keys of other modes.
+    /// Applies the first `count` steps (changes in raft mode) of an incremental backup. If it has
+    /// fewer than `count` steps, applies all of it, including the keys in causal and broadcast
+    /// mode.
     pub(super) fn add_section(
         &mut self,
         section: IncrementalBackupSection,
@@ -109,8 +117,9 @@ impl RestoreAssembler {
             self.later_leases = rest.into_iter().filter_map(lease).collect();
             return Ok(());
         }
-        // A partly added section gets here only if its keys need the mode table from the section's
-        // end.
+        // The code below applies the state at the end of the incremental backup. A restore that
+        // stops earlier needs that only if a restored key's prefix is not yet listed as being in
+        // raft mode.
         if !is_marked {
             self.clear_tables_for(&summary.head);
         }
@@ -138,7 +147,8 @@ impl RestoreAssembler {
         }
     }
 
-    /// Applies `steps`. If the section is added only in part, returns the keys that they changed.
+    /// Applies changes from an incremental backup. Returns the changed keys if the restore stops
+    /// within that backup (`is_partial`), and an empty list otherwise.
     fn add_steps(&mut self, steps: impl Iterator<Item = RestoreStep>) -> Vec<Key> {
         let mut changed = Vec::new();
         for RestoreStep { revision, unix_ms, log_ms, items } in steps {
@@ -262,8 +272,9 @@ impl RestoreAssembler {
         Ok((contents, warning))
     }
 
-    /// For a partly added section, takes leases from the section's end: newer rows of known leases,
-    /// and the leases that keys need. Returns a warning if a key's lease is missing even there.
+    /// Completes `leases` for a restore that stops within an incremental backup, using the leases
+    /// as of that backup's end. Updates the known leases, and adds those that restored keys are
+    /// attached to. Returns a warning if a key's lease is still missing.
     fn add_later_leases(&mut self, leases: &mut BTreeMap<LeaseId, lease::Row>) -> Option<Doubt> {
         let later = std::mem::take(&mut self.later_leases).into_iter();
         let mut later: BTreeMap<_, _> = later.map(|lease| (lease.id, lease)).collect();
@@ -281,8 +292,9 @@ impl RestoreAssembler {
     }
 }
 
-/// Removes the causal and broadcast keys whose prefix has another mode in the restored state. They
-/// stem from an earlier section, and must have been deleted before the mode could change.
+/// Removes restored causal and broadcast keys whose prefix has since switched to another
+/// replication mode. Such keys are left over from an earlier incremental backup. The cluster must
+/// have deleted them, because the mode could not have changed otherwise.
 fn drop_displaced(Contents { state, causal, broadcast, .. }: &mut Contents) {
     let is_in = |key: &Key, mode| state.modes.mode_of(key.as_str()) == mode;
     let displaced = causal.store.iter().filter(|(key, _)| !is_in(key, Mode::Causal));

@@ -54,15 +54,15 @@ pub struct Source {
     pub node: NodeName,
     /// The mode of keys that no [`Item::Mode`] covers.
     pub mode: Mode,
-    /// The time of the copy, in milliseconds since 1970.
+    /// When the data was copied from its source, in milliseconds since 1970.
     pub unix_ms: u64,
     /// The latest revision in raft mode. A restored cluster continues far above it.
     pub revision: u64,
-    /// The oldest revision from which the items include every change; `None` for a backup without
-    /// history.
+    /// The revision at which the imported history begins: the builder is given every change from
+    /// this revision on. `None` for a backup without history.
     pub floor: Option<u64>,
-    /// The index of the last applied log entry. A restored cluster derives its lease ids from
-    /// indexes far above it.
+    /// The index of the last Raft log entry that the source cluster had applied. A cluster that is
+    /// restored from the backup derives new lease ids from far higher indexes.
     pub index: u64,
     /// The owner of all leases. If the cluster has access rules, only administrators can use a
     /// lease that has no owner.
@@ -79,8 +79,8 @@ pub struct Entry {
     pub mod_revision: u64,
     /// The number of writes since the key was created.
     pub version: u64,
-    /// The key's lease, which only a key in raft mode can have. For a key's latest version, the
-    /// lease must be among the items.
+    /// The key's lease, which only a key in raft mode can have. If this is the key's latest
+    /// version, the builder must also be given that lease as an [`Item::Lease`].
     pub lease: Option<LeaseId>,
     /// Who wrote this version and when, for history. The default means that both are unknown.
     pub author: Author,
@@ -100,15 +100,15 @@ pub struct Sibling {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Item {
-    /// A row of the mode table.
+    /// Sets the replication mode of the keys with `prefix`.
     Mode { prefix: String, rule: Rule },
     /// A version of a key in raft mode, or the value of a key in another mode. The value of a
     /// counter is its sum.
     Value(Entry),
     /// The removal of a key in raft mode, by a client or at the end of its lease.
     Removal { key: Key, revision: u64, is_expired: bool, author: Author },
-    /// A key in causal mode with its concurrent values, the winning one first. They replace the
-    /// value in the [`Entry`].
+    /// A key in causal mode with its concurrent values, the winning one first. These values are
+    /// stored instead of [`Entry::value`].
     Siblings(Entry, Vec<Sibling>),
     /// A lease. After a restore, it expires in `remaining_ms` unless it is renewed.
     Lease { id: LeaseId, ttl_ms: u64, remaining_ms: u64 },
@@ -155,7 +155,8 @@ struct ImportedChange {
 }
 
 impl Source {
-    /// Creates a source at revision 1, without history.
+    /// Describes the origin of imported data, with defaults for the other fields: revision 1, and
+    /// no history.
     pub fn new(cluster: ClusterId, node: NodeName, mode: Mode, unix_ms: u64) -> Self {
         Self { cluster, node, mode, unix_ms, revision: 1, floor: None, index: 0, lease_owner: None }
     }
@@ -229,7 +230,8 @@ impl Builder {
         Ok(contents)
     }
 
-    /// Creates contents that have only the mode table, built from the [`Item::Mode`] items.
+    /// Creates backup contents without keys. They have only the replication mode of each prefix,
+    /// from the [`Item::Mode`] items.
     fn empty(&self) -> Result<Contents, BuildError> {
         let Source { cluster, node, mode, unix_ms, revision, index, .. } = self.source.clone();
         if revision.max(index) >= NUMBER_MAX / 2 {
@@ -275,10 +277,12 @@ impl ImportedChange {
     }
 }
 
-/// Applies the changes to the store, and records in history those from the source's `floor` on.
+/// Applies the imported changes to the store. Those from the revision `source.floor` on are also
+/// recorded in history.
 ///
-/// The age of history is measured by the log's clock. Here that clock starts at the oldest known
-/// time, so each change is as old after a restore as it was in the source.
+/// The age of a change in history is measured by the Raft log's clock. This function starts that
+/// clock at the time of the oldest change, so each change is as old after a restore as it was in
+/// the source.
 fn replay(
     state: &mut State,
     mut changes: Vec<ImportedChange>,
@@ -380,7 +384,8 @@ fn add_causal(
     let mut versions = BTreeMap::new();
     let mut last = Timestamp::default();
     for Sibling { value, dot, unix_ms } in siblings.into_iter().rev() {
-        // Within one millisecond, the hybrid clock's counter keeps the given order.
+        // If this value was written in the same millisecond as the previous one, advance the hybrid
+        // clock's counter, so that their timestamps keep them in order.
         last = if last.unix_ms() == unix_ms { last.next() } else { Timestamp::of_ms(unix_ms) };
         let created = create_revision;
         let writes = version;

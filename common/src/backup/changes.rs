@@ -23,18 +23,20 @@ use crate::ops::backup::Backup;
 use crate::ops::failure::{ErrorCode, Failure};
 use crate::time::{Time, millis};
 
-/// What a node writes backup sections from: its contents, and its journal of the same moment.
+/// A node's data at one moment, from which it writes a full or incremental backup. `journal` has
+/// the node's recent changes up to that moment.
 #[derive(Debug)]
 pub struct Source {
     pub contents: Contents,
     pub journal: Journal,
-    /// When the contents were taken, by the node's monotonic clock.
+    /// When `contents` was copied from the node's state, by the node's monotonic clock.
     pub now: Time,
 }
 
 impl Source {
-    /// Checks that history or the journal has all changes since the revision that `options`
-    /// requests.
+    /// Checks that the node can write the backup that `options` requests. An incremental backup
+    /// needs all changes after `options.since`, either from history or from the node's journal of
+    /// recent changes.
     ///
     /// # Errors
     ///
@@ -48,8 +50,9 @@ impl Source {
         }
     }
 
-    /// Writes the section that `options` requests, which [`Self::check`] must have accepted. `then`
-    /// is the source of the previous section that the same client received.
+    /// Writes the full or incremental backup that `options` requests. [`Self::check`] must have
+    /// accepted `options`. `then` is the node's data as of the previous backup that this client
+    /// received.
     ///
     /// # Errors
     ///
@@ -68,8 +71,8 @@ impl Source {
     }
 }
 
-/// Writes an incremental section with the changes after the revision `since`. Writes nothing if the
-/// contents have not changed since `then`.
+/// Writes an incremental backup of `now`, with the changes after the revision `since`. `then` is
+/// the node's data as of the previous backup; if nothing has changed since, nothing is written.
 pub(super) fn write(
     now: &Contents,
     journal: Option<&Journal>,
@@ -126,15 +129,16 @@ fn changes_after<'a>(
     }
 }
 
-/// Returns the items that turn the tables of `then` (or empty tables) into the tables as they were
-/// before the first of `steps`.
+/// Returns the first items of an incremental backup. They bring the tables (leases, locks and other
+/// rows that are not keys) to their state just before `steps`. They are a difference against
+/// `then`, the previous backup, or against empty tables without one.
 fn first_rows(
     now: &Contents,
     steps: &[&JournalRowDelta],
     then: Option<&Contents>,
 ) -> Vec<BackupSectionItem> {
-    // For the id of each row that a step adds or removes: its bytes, if it existed before the first
-    // step.
+    // Undo the steps, newest first. This maps the id of each row that they add or remove to the
+    // row's bytes before the first step, or to `None` if the row did not exist then.
     let mut changed: BTreeMap<u64, Option<&[u8]>> = BTreeMap::new();
     for step in steps.iter().rev() {
         changed.extend(step.added.iter().map(|row| (xxh3_64(row), None)));

@@ -24,21 +24,24 @@ pub struct Chain {
 }
 
 impl Chain {
-    /// Finds the chains in a directory from the names of its `files`, oldest first.
+    /// Finds the chains (each a full backup and the changes after it) among the file names of a
+    /// backup directory, oldest first.
     ///
-    /// A copy of the directory may still have chains that were since moved to a subdirectory. Such
-    /// a chain is omitted if `files` also lists it as `SUBDIRECTORY/FILE`.
+    /// After a cluster's rollback, outdated chains are moved to a subdirectory. A copy of the
+    /// directory may have such a chain in both places, so a chain is omitted if `files` also lists
+    /// it as `SUBDIRECTORY/FILE`.
     pub fn among(files: impl Iterator<Item = String>) -> Vec<Self> {
         Self::with_any(&["backup"], &files.collect::<Vec<_>>())
     }
 
-    /// Like [`Self::among`], but includes the chains whose full backup is missing, so that the loss
-    /// can be reported.
+    /// Finds the backup chains among the file names of a directory. Unlike [`Self::among`], it
+    /// includes chains that have lost their full backup, so that the loss can be reported.
     pub fn traces_among(files: &[String]) -> Vec<Self> {
         Self::with_any(&["backup", "changes"], files)
     }
 
-    /// Finds the chains that have a file with one of the extensions in `endings`.
+    /// Finds the backup chains for which `files` has a name with one of the extensions in
+    /// `endings`.
     pub(super) fn with_any(endings: &[&str], files: &[String]) -> Vec<Self> {
         let called =
             |file: &str| endings.iter().find_map(|ending| Self::from_file_name(file, ending));
@@ -87,19 +90,20 @@ impl Chain {
         self.file("changes")
     }
 
-    /// The file name of the chain's *note*, in which the follower stores its
-    /// [`BackupChainProgress`].
+    /// The name of the file in which `backup --follow` records its progress on this chain (the
+    /// chain's *note*, a [`BackupChainProgress`]).
     pub(super) fn note(self) -> String {
         self.file("followed")
     }
 
-    /// The names of all the chain's files. If they are removed in this order, the chain never looks
-    /// damaged.
+    /// The names of the backup chain's files, in the order in which to delete them. In this order,
+    /// a half-deleted chain never looks damaged.
     pub(super) fn files(self) -> [String; 3] {
         [self.note(), self.changes(), self.full()]
     }
 
-    /// The name of the subdirectory to which the chains that this one replaces are moved.
+    /// The name of the subdirectory for the backups that this chain supersedes, because the cluster
+    /// was rolled back and lost their revisions.
     pub(super) fn replaced(self) -> String {
         self.file("replaced")
     }
@@ -111,17 +115,21 @@ impl Chain {
     }
 }
 
-/// A chain's *note*: how far `backup --follow` had got when it last recorded its progress, stored
-/// as a line of JSON. Version 0.2.0 wrote no notes.
+/// How far `backup --follow` has got with one chain (a full backup and the changes after it). It is
+/// stored as a line of JSON in a file beside the chain, called its *note*. Version 0.2.0 wrote no
+/// such files.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct BackupChainProgress {
     /// The length of the chain's file of changes.
     pub(super) bytes: u64,
-    /// The cluster had no further changes until this time, by the leader's clock.
+    /// The time, by the leader's clock, up to which the backup is known to have all of the
+    /// cluster's changes.
     pub(super) until_ms: u64,
-    /// Whether the cluster was rolled back to an older copy after this chain.
+    /// Whether the cluster was rolled back to an older copy of its data after these backups were
+    /// written.
     pub(super) is_replaced: bool,
-    /// When the chain began by the follower's clock, if that differed much from the leader's.
+    /// When the full backup was taken, by the clock of the machine that runs `backup --follow`.
+    /// `None` if that clock was close to the leader's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) own_ms: Option<u64>,
 }
@@ -130,7 +138,8 @@ pub(super) struct BackupChainProgress {
 const NOTE_BYTES_MAX: u64 = 4_096;
 
 impl BackupChainProgress {
-    /// Reads the note of `chain`. Returns the default if the note is missing or unreadable.
+    /// Reads the progress that `backup --follow` has recorded for `chain`. Returns the default if
+    /// the progress file is missing or unreadable.
     pub(super) fn of<R: Read>(chain: Chain, open: &impl Fn(&str) -> io::Result<R>) -> Self {
         let mut bytes = Vec::new();
         let read =
@@ -159,10 +168,11 @@ pub fn restore_from<R: Read>(
     }
 }
 
-/// A retention policy for a continuous backup: pairs of an age and a step, youngest first.
+/// A retention policy for a continuous backup, such as `24h:1h,30d:1d`: pairs of an age and a step
+/// (an interval), youngest first.
 ///
-/// Up to the first age, every moment is kept, and a full backup is taken at each step. Up to each
-/// later age, the state at each multiple of its step is kept.
+/// In this example, a full backup is taken every hour, and every moment of the last 24 hours can be
+/// restored. Beyond that, one state per day is kept, up to an age of 30 days.
 ///
 /// Invariants: there is at least one pair; the ages increase; no step is zero.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -171,7 +181,8 @@ pub struct Keep(Vec<(Duration, Duration)>);
 /// Which files of a chain the retention policy no longer needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Surplus {
-    /// Only the changes. This is never returned, because a state that must be kept may be in them.
+    /// Only the file of incremental changes is unneeded, and the full backup stays. The policy
+    /// never returns this, because the changes may hold a state that must be kept.
     Changes,
     All,
 }
@@ -192,13 +203,13 @@ impl FromStr for Keep {
 }
 
 impl Keep {
-    /// The time between two new full backups.
+    /// The interval at which `backup --follow` takes full backups.
     pub fn step(&self) -> Duration {
         self.0[0].1
     }
 
-    /// Returns the chains that the policy no longer needs, oldest first. A chain ends where the
-    /// next begins, so the newest one is always kept.
+    /// Returns the backup chains that the retention policy no longer needs, oldest first. A chain's
+    /// age counts from the start of the next chain, so the newest chain is always kept.
     pub fn surplus(&self, chains: &[Chain], now_ms: u64) -> Vec<(Chain, Surplus)> {
         let starts: Vec<_> =
             chains.iter().map(|chain| ClockReadings::new(chain.unix_ms, None)).collect();
@@ -206,7 +217,8 @@ impl Keep {
         surplus.into_iter().map(|at| (chains[at], Surplus::All)).collect()
     }
 
-    /// The age and the step of each span.
+    /// The retention policy's pairs of a maximum age and the interval between the states that are
+    /// kept up to that age.
     pub(super) fn spans(&self) -> &[(Duration, Duration)] {
         &self.0
     }

@@ -25,8 +25,9 @@ use crate::time::{Time, millis};
 const UNFINISHED: &str = "full.next.unfinished";
 const UNFINISHED_NOTE: &str = "full.note.unfinished";
 
-/// The most old chains that are deleted for each new one. The limit prevents losing all of them at
-/// once if both clocks jump ahead, which makes every chain look old.
+/// The most expired backup chains that `backup --follow` deletes for each new full backup. If both
+/// its own clock and the leader's jump ahead, every chain looks expired; the limit prevents losing
+/// all of them at once.
 const PRUNED_MAX: usize = 3;
 
 /// The file operations that a [`Follower`] needs on its backup directory. Methods fail only with
@@ -97,7 +98,8 @@ pub enum FollowError<E> {
     Disk(io::Error),
     /// The node has sent something that is not a backup.
     Unreadable(BackupError),
-    /// The directory has backups of another cluster, up to this revision.
+    /// The backup directory belongs to another cluster. The field is the last revision that is
+    /// backed up there.
     Foreign(u64),
 }
 
@@ -116,16 +118,18 @@ pub struct Follower<F> {
     folder: F,
     options: Backup,
     keep: Keep,
-    /// The end of the newest chain; `None` if a new chain must be started.
+    /// Where the next incremental backup is appended; `None` if a new full backup is needed first.
     end: Option<BackupChainEnd>,
-    /// Whether the cluster was rolled back, so that it no longer continues the newest chain.
+    /// Whether the cluster was rolled back to an older copy, so that its history no longer
+    /// continues the newest backup.
     is_replaced: bool,
-    /// When the last section was requested, and the cluster's time in that section.
+    /// When the last stored backup was requested, by the monotonic clock, and the cluster's time
+    /// that it carried, in Unix milliseconds. Used to estimate the cluster's current time.
     clock: Option<(Time, u64)>,
-    /// The last reading of this machine's wall clock, and the monotonic time of the first step
-    /// after that reading.
+    /// The last reading of this machine's wall clock, in Unix milliseconds, and the monotonic time
+    /// at the next call of `step`. Together they give the wall-clock time at later calls.
     own_clock: (u64, Option<Time>),
-    /// Whether expired chains have been pruned since the follower started.
+    /// Whether expired backups have been deleted at least once since `backup --follow` started.
     has_pruned: bool,
     notices: Vec<Notice>,
 }
@@ -134,7 +138,8 @@ pub struct Follower<F> {
 struct BackupChainEnd {
     chain: Chain,
     began_ms: u64,
-    /// When the chain began by the follower's clock, if that differed much from the leader's.
+    /// When the full backup was taken, by this machine's clock. `None` if that clock was close to
+    /// the leader's.
     own_ms: Option<u64>,
     last: Summary,
     /// The length of the chain's file of changes.
@@ -177,8 +182,8 @@ impl<F: Folder> Follower<F> {
         Ok(follower)
     }
 
-    /// Sets this machine's wall-clock time for the next step, since that clock may have been
-    /// corrected.
+    /// Supplies a new reading of this machine's wall clock, which may have been corrected since the
+    /// last one. It counts as the time of the next call of [`Self::step`].
     pub fn set_clock(&mut self, unix_ms: u64) {
         self.own_clock = (unix_ms, None);
     }
@@ -209,27 +214,27 @@ impl<F: Folder> Follower<F> {
         };
         let now_ms = self.clock.map_or(end.began_ms, |(at, ms)| ms + millis(now.since(at)));
         if end.bytes > 0 && now_ms.abs_diff(end.began_ms) >= millis(self.keep.step()) {
-            // Request the full backup for the same moment as the last changes, so that no revision
-            // falls between the two chains.
+            // Ask for a full backup of the same moment as the changes that were just stored. Then
+            // no revision is missing between those changes and the new full backup.
             self.add_full(Request::BackupMore(BackupMore { full: true }), now, send)?;
         }
         Ok(())
     }
 
-    /// Records in the chain's note that the last step found everything up to `until_ms`, by the
-    /// leader's clock. A restore then knows that the time since the last change was idle, and not a
-    /// gap in the backup.
+    /// Records on disk that the backup has all changes up to `until_ms`, by the leader's clock, as
+    /// the last [`Self::step`] found. A restore then knows that the cluster was idle since the last
+    /// change, and does not report a gap in the backup.
     ///
     /// # Errors
     ///
-    /// Fails if the note can't be written.
+    /// Fails if the progress file can't be written.
     pub fn confirm(&mut self, until_ms: u64) -> io::Result<()> {
         let Some(BackupChainEnd { chain, bytes, own_ms, .. }) = self.end else { return Ok(()) };
         self.write_note(chain, BackupChainProgress { bytes, until_ms, is_replaced: false, own_ms })
     }
 
-    /// Fetches the latest changes, and appends them to the newest chain. Returns a notice if the
-    /// chain can't be continued.
+    /// Fetches an incremental backup from the node, and appends it to the newest file of changes.
+    /// Returns a notice if that is impossible, so that a new full backup is needed.
     fn add_changes<E>(
         &mut self,
         now: Time,
@@ -281,8 +286,8 @@ impl<F: Folder> Follower<F> {
         let last = last.map_err(FollowError::Unreadable)?;
         let revision = last.head.revision;
         let began_ms = last.head.unix_ms;
-        // Chains of the same revision are ordered by time. Make the new one sort last, even if a
-        // clock was set back.
+        // Full backups of the same revision are sorted by the time in their names. Give the new one
+        // the latest time, so that it sorts last even if a clock was set back.
         let equal = self.chains()?.into_iter().rfind(|chain| chain.revision == revision);
         let chain =
             Chain { revision, unix_ms: began_ms.max(equal.map_or(0, |other| other.unix_ms + 1)) };
@@ -312,9 +317,11 @@ impl<F: Folder> Follower<F> {
         Some(self.own_ms(now)).filter(|own_ms| own_ms.abs_diff(leader_ms) > SET_BACK_MS_MAX)
     }
 
-    /// Prepares the directory for the chain `new`. Checks that it belongs to this cluster, removes
-    /// the torn tail of the newest chain, and moves the chains that would sort after `new` into a
-    /// subdirectory.
+    /// Prepares the backup directory for the new full backup `new`:
+    ///
+    /// - Checks that the directory belongs to the same cluster.
+    /// - Cuts a partly written incremental backup off the newest file of changes.
+    /// - Moves the backups that would sort after `new` into a subdirectory.
     fn move_newer_chains_aside<E>(
         &mut self,
         new: Chain,
@@ -351,8 +358,8 @@ impl<F: Folder> Follower<F> {
         Ok(newest.map_or(Ok(()), |newest| self.close(&newest, full))?)
     }
 
-    /// Records the final length of an ended chain in its note, so that a later truncation is
-    /// detected.
+    /// Finishes the backup chain `scan`, which the full backup `next` follows. Records the final
+    /// length of its file of changes, so that a later truncation is detected.
     fn close(&mut self, scan: &Scan, next: &Summary) -> io::Result<()> {
         let is_replaced = self.is_replaced || scan.note.is_replaced;
         let until_ms = if scan.note.bytes == scan.bytes { scan.note.until_ms } else { 0 };
@@ -377,7 +384,8 @@ impl<F: Folder> Follower<F> {
         self.has_pruned = true;
         let names = self.folder.names()?;
         let chains = Chain::traces_among(&names);
-        // Remove orphaned notes: version 0.2.0 deletes chains, but not their notes.
+        // Remove progress files whose backups are gone: version 0.2.0 deletes expired backups, but
+        // leaves these files behind.
         let noted = Chain::with_any(&["followed"], &names)
             .into_iter()
             .filter(|chain| !chains.contains(chain));
@@ -406,9 +414,9 @@ impl<F: Folder> Follower<F> {
     }
 }
 
-/// Whether the chain can still be restored with `section` appended. This trial restore takes as
-/// much memory as a node. It is needed only if version 0.2.0 wrote either of the adjoining
-/// sections, or history has just been compacted.
+/// Checks by a trial restore whether the incremental backup `section` fits onto the chain that ends
+/// at `end`. This takes as much memory as a node. It is needed only if the headers can't tell:
+/// version 0.2.0 wrote `section` or its predecessor, or history has just been compacted.
 fn can_restore_with(
     folder: &impl Folder,
     end: &BackupChainEnd,
@@ -433,7 +441,7 @@ fn piece<E>(send: Ask<'_, E>, request: Request) -> Result<BackupPiece, FollowErr
 
 /// A section that is being fetched from the node, piece by piece.
 struct BackupSectionDownload<'a, E> {
-    /// The bytes that have arrived, and have not been written yet.
+    /// The part of the backup that has been downloaded, but not yet written to disk.
     bytes: Vec<u8>,
     has_more: bool,
     send: Ask<'a, E>,
@@ -483,8 +491,8 @@ impl<'a, E> BackupSectionDownload<'a, E> {
         Ok(())
     }
 
-    /// Fetches the rest of the section, writes it to the file `name` at `offset`, and syncs it.
-    /// Returns the file's new length.
+    /// Downloads the rest of the backup, writes it to the file `name` at `offset`, and syncs the
+    /// file. Returns the file's new length.
     fn store(
         &mut self,
         folder: &mut impl Folder,

@@ -42,16 +42,17 @@ pub const MAGIC: &[u8; 14] = b"distdb-backup\n";
 
 const FORMAT: u16 = 1;
 
-/// A frame ends once its uncompressed items reach this size. The item that exceeds it is the
-/// frame's last.
+/// A backup's items are compressed in blocks (frames). A frame ends with the item that brings its
+/// uncompressed size to at least this many bytes.
 const CHUNK_BYTES: usize = 64 * 1024;
 const PLAIN_BYTES_MAX: usize = CHUNK_BYTES + ITEM_BYTES_MAX;
 
-// The head's frame must hold a mark for each step of the journal: five numbers of up to 10 bytes.
+// A backup's header frame must have room for one `JournalEntryPosition` per log entry in the node's
+// journal of recent changes. Each is five numbers of up to 10 bytes.
 const _: () = assert!((STEPS_MAX + 1) * 5 * 10 + CHUNK_BYTES < PLAIN_BYTES_MAX);
 
-/// At least this many trailing zeros are attributed to a power cut during a write. Fewer may just
-/// be the end of a damaged checksum.
+/// If an unreadable backup file ends in at least this many zero bytes, a power cut is assumed to
+/// have interrupted the last write. Fewer zeros may just be the end of a damaged checksum.
 const TORN_ZEROS_MIN: u64 = 4;
 
 /// The size limit of a compressed frame. It has a margin, because incompressible data grows a
@@ -105,49 +106,55 @@ pub struct Head {
     pub(super) index: u64,
     pub revision: u64,
     pub(super) log_ms: u64,
-    /// The compaction revision and the digest of history.
+    /// The revision up to which the history of changes is compacted, and a hash of that history.
     pub(super) history: (u64, u64),
     /// The clocks of causal mode: the vector clock, the Lamport clock and the hybrid logical clock.
     pub(super) causal: (VectorClock, u64, Timestamp),
     /// For an incremental section, the revision at which the previous section ends; `None` for a
     /// full one.
     pub(super) since: Option<u64>,
-    /// Whether the section has all table rows, causal keys and broadcast keys, and not only the
-    /// differences to the previous section.
+    /// Whether this backup section has a complete copy of the causal keys, the broadcast keys, and
+    /// the table rows (leases, locks and so on). If false, it has only their differences from the
+    /// previous section.
     pub(super) is_whole: bool,
-    /// The hash of the contents at the section's end; see [`super::Contents::hash`].
+    /// The hash of all data as of the end of this full or incremental backup, which a restore
+    /// verifies; see [`super::Contents::hash`].
     pub hash: u64,
     pub counts: Counts,
 }
 
-/// A section's head, with the metadata and the list of agents that follow it.
+/// Everything that precedes the data of a full or incremental backup: its header, further metadata,
+/// and the list of enrolled agents.
 #[derive(Debug, Clone)]
 pub struct Summary {
     pub head: Head,
     pub(super) detail: Option<BackupSectionMetadata>,
-    /// The agents at the end of the section; `None` if they are the same as in the previous
-    /// section.
+    /// The names and roles of the agents that are enrolled in the cluster. `None` if the list has
+    /// not changed since the previous backup section.
     pub(super) agents: Option<Arc<[BackedUpAgent]>>,
 }
 
-/// The metadata that follows a section's head. To extend the format, append a new structure after
-/// it, which older readers ignore, and don't add fields here.
+/// The metadata that follows the header of a full or incremental backup. Don't add fields here. To
+/// extend the file format, append a new structure after this one, which older readers ignore.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct BackupSectionMetadata {
-    /// The fingerprint of the keys in raft mode at the section's end. An incremental section also
-    /// has the one at its `start`, if known.
+    /// Identifies the state of the raft-mode keys at the end of this backup section. The next
+    /// incremental section must have a matching `start`, unless its `start` is unknown.
     pub(super) end: KeysFingerprint,
     pub(super) start: Option<KeysFingerprint>,
-    /// The hash of the tables; `others` is that of the keys in causal and broadcast mode.
+    /// A hash of the leases, locks and other rows that are not keys. `others` is a hash of the keys
+    /// in causal and broadcast mode.
     pub(super) tables: u64,
     pub(super) others: u64,
-    /// The time since the node last found its contents equal to those of the previous section, by a
-    /// monotonic clock; `None` if unknown.
+    /// How long before this incremental backup the node's data was last seen to equal the previous
+    /// backup, by a monotonic clock; `None` if unknown.
     pub(super) interval_ms: Option<u64>,
-    /// Whether the section was read without a quorum, so that it may lack committed entries.
+    /// Whether the node made this backup without consulting a quorum, so that it may lack committed
+    /// writes.
     pub(super) is_stale: bool,
-    /// The log entries that changed the section's table rows, in order, each with its number of
-    /// rows. The first mark covers the rows that changed at an unknown earlier time.
+    /// The Raft log entries that changed leases, locks or other table rows in this incremental
+    /// backup, in order, each with its number of rows. The first element stands for the rows that
+    /// changed at an unknown earlier time.
     pub(super) marks: Vec<JournalEntryPosition>,
 }
 
@@ -165,8 +172,8 @@ impl Summary {
         self.detail.as_ref().is_some_and(|detail| detail.is_stale)
     }
 
-    /// Whether this incremental section begins exactly where the section `before` ends. Returns
-    /// `None` if only a trial restore can tell.
+    /// Whether this incremental backup begins with exactly the state in which the backup `before`
+    /// ends. Returns `None` if their headers can't tell, so that a trial restore is needed.
     pub(super) fn continues(&self, before: &Self) -> Option<bool> {
         let Head { cluster, since, is_whole, .. } = self.head;
         if (cluster, since) != (before.head.cluster, Some(before.head.revision)) {
@@ -174,8 +181,9 @@ impl Summary {
         }
         let start = self.detail.as_ref().and_then(|detail| detail.start);
         let Some((start, end)) = start.zip(before.detail.as_ref().map(|detail| detail.end)) else {
-            // Without fingerprints, trust a section that has only differences: the same process
-            // must have written the previous one.
+            // A hash of the keys is missing on one side, so the two backups can't be compared.
+            // Trust this one if it holds only differences: then the process that wrote it also
+            // wrote the previous one.
             return (!is_whole).then_some(true);
         };
         let times = start.changed_ms.zip(end.changed_ms);
@@ -183,7 +191,8 @@ impl Summary {
     }
 }
 
-/// The numbers of keys, leases and other records at the end of a section.
+/// How many keys, leases and other objects the cluster had when a full or incremental backup was
+/// taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     pub raft_keys: u64,
@@ -201,12 +210,14 @@ pub struct Counts {
 /// One item in the body of a section. The encoding is stored, so add variants only at the end.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum BackupSectionItem {
-    /// A key in raft mode, a change in history, or a row of a table.
+    /// A piece of raft mode's state: a key, a change in history, or a table row such as a lease or
+    /// a lock.
     Part(Part),
-    /// Removes the table row with this id.
+    /// Removes the lease, lock or other table row with this id, which is the hash of the row.
     Gone(u64),
     Change(BackedUpKeyChange),
-    /// Removes all versions of a causal key. Its current versions, if any, follow.
+    /// Removes all versions of a key in causal mode. If the key still exists, its current versions
+    /// follow as `Version` items.
     Unset(Key),
     Version(Key, Version),
     Broadcast(broadcast::store::Write),
@@ -291,8 +302,8 @@ impl<W: Write> BackupSectionWriter<W> {
     }
 }
 
-/// Appends as many agents to the head's frame as fit. All of them do, unless most names are very
-/// long.
+/// Appends the list of enrolled agents to `chunk`, the header frame of a backup. The list is cut
+/// short if it does not fit, which happens only if most names are very long.
 fn append_agents(mut agents: &[BackedUpAgent], chunk: &mut Vec<u8>) {
     loop {
         let bytes = postcard::to_stdvec(agents).expect("an agent has no unsized part");
@@ -385,8 +396,9 @@ impl<R: Read> Reader<R> {
         }
     }
 
-    /// After a read error in the section that starts at the offset `section`: whether the error
-    /// lies in zeros that continue to the end of the file. Consumes those zeros.
+    /// Called after a read error: whether the error was caused by a tail of zeros in the backup
+    /// file, as a power cut can leave. Consumes those zeros. `section` is the offset of the section
+    /// that failed to read.
     fn ends_in_zeros(&mut self, section: u64) -> io::Result<bool> {
         let failed = self.offset;
         let is_in_tail = |reader: &Self| reader.offset - reader.zeros < failed;
@@ -436,8 +448,8 @@ impl<R: Read> Reader<R> {
         Ok(Some(Summary { head, detail, agents }))
     }
 
-    /// Reads the items of the current section, and passes them to `each`. After an error, the
-    /// caller must discard them.
+    /// Reads the data items of the current backup section, and passes them to `each`. If this
+    /// fails, the caller must discard the items that it has received.
     pub(super) fn items(
         &mut self,
         mut each: impl FnMut(BackupSectionItem),

@@ -17,15 +17,17 @@ use crate::ops::keys::Moment;
 /// again.
 pub const REVISION_GAP: u64 = 1 << 32;
 
-/// The bits of the old cluster's id that a restored cluster in broadcast mode inherits. Such a
-/// cluster has no revisions, so a continuous backup recognizes it by these bits.
+/// The bits of the cluster id that are kept when a broadcast-mode cluster is restored from a
+/// backup. Such a cluster has no revisions, so `backup --follow` uses these bits to recognize it as
+/// the old cluster's successor.
 const INHERITED_ID_BITS: u64 = 0xffff_ffff;
 
 /// The result of restoring a backup.
 #[derive(Debug)]
 pub struct Restored {
     pub contents: Contents,
-    /// The highest revision that the old cluster is known to have reached.
+    /// The highest revision that the backed-up cluster is known to have reached. It may be later
+    /// than the restored revision.
     pub reached: u64,
     /// Whether the requested moment is in a gap of the backup, so that changes between these
     /// contents and that moment may be missing.
@@ -42,8 +44,9 @@ impl Restored {
     }
 }
 
-/// Restores a `full` section and the incremental `changes` after it, up to the moment `until` or to
-/// their end. An incomplete last section is ignored, because it was still being written.
+/// Restores the `full` backup and the incremental backups in `changes`, up to the moment `until`,
+/// or else to their end. An incomplete last incremental backup is ignored, because it was still
+/// being written.
 ///
 /// # Errors
 ///
@@ -96,8 +99,8 @@ pub fn restore_moment<R: Read>(
         None => replay_chain(newest, None, &open).map_err(Into::into),
     };
     match first_try {
-        // Retry with a search of all chains: another one may have the moment, or the newest intact
-        // state.
+        // A backup file is damaged. Search the whole directory again, verifying every file: another
+        // chain of backups may have the requested moment, or the newest intact state.
         Err(RestoreError::Damage(damage)) if !matches!(damage.error, BackupError::After(..)) => {
             let later = Moment::Revision(u64::MAX);
             match seek_and_replay(chains, until.unwrap_or(later), true, &open) {
@@ -132,8 +135,9 @@ fn seek_and_replay<R: Read>(
     }
     let (stop, mut warnings) = found?;
     let chain = scans[stop.chain].chain;
-    // Version 0.2.0 may have appended a section from another history. Only the hash at the
-    // section's end reveals that, so verify the whole chain.
+    // Version 0.2.0 may have appended an incremental backup that does not continue the previous
+    // one, such as after a rollback. Only the hash at its end reveals that, and this restore may
+    // stop earlier. So verify the whole chain.
     if warnings.iter().any(|warning| matches!(warning, Doubt::Tables(_)))
         && let Err(damage) = verify_chain(chain, open)
         && matches!(damage.error, BackupError::After(good, _) if good < stop.point.revision)
@@ -158,8 +162,8 @@ fn is_replaced(scan: &Scan) -> bool {
     scan.note.is_replaced
 }
 
-/// Takes the damage that ends the chain at the index `chain`: in its own changes, or else in the
-/// next chain's full backup.
+/// Removes and returns the damage that prevents restoring beyond the backup chain `scans[chain]`.
+/// It is either in that chain's own file of changes, or in the next chain's full backup.
 fn take_damage(scans: &mut [Scan], chain: usize) -> Option<Damage> {
     let own = scans[chain].damage.take();
     own.or_else(|| scans.get_mut(chain + 1).filter(|next| next.ends.is_none())?.damage.take())
@@ -202,8 +206,9 @@ fn replay_chain<R: Read>(
     Ok((restored, warnings))
 }
 
-/// Applies `changes` to `parts`. `stop` limits this to a number of restore points (steps and ends
-/// of sections), and names the moment that they lead to.
+/// Applies the incremental backups in `changes` to the full backup in `parts`. `stop`, if given,
+/// has the number of restore points to apply, and the requested revision or time. Each step of an
+/// incremental backup is a restore point, and so is its end.
 fn replay(
     mut parts: RestoreAssembler,
     changes: impl Read,
@@ -215,7 +220,8 @@ fn replay(
         let good = parts.summary().head.revision;
         let section = IncrementalBackupSection::read(&mut changes, parts.summary());
         let Some(section) = section.map_err(|error| good_up_to(good, error))? else {
-            // The search had found the stop, so the file was truncated or deleted since.
+            // The file has ended. If a restore point was requested, an earlier search found it in
+            // this file, so the file has since been truncated or deleted.
             stop.map_or(Ok(()), |_| Err(BackupError::Truncated))?;
             break;
         };
@@ -227,10 +233,12 @@ fn replay(
     let (mut contents, warning) = parts.assemble()?;
     let state = &mut contents.state;
     match stop {
-        // Set the revision explicitly, because not every revision has a change of a key.
+        // Report the requested revision. The last restored change may have a lower one, because not
+        // every revision changes a key.
         Some((_, Moment::Revision(revision))) => state.revision = revision,
-        // Version 0.2.0 dated a full backup by the node's clock, which may have been behind. So
-        // check that the backup has no change after the requested time.
+        // Version 0.2.0 dated a full backup by the node's clock, which may have been behind the
+        // leader's. The backup may then be newer than its date, so refuse it if it has a change
+        // after the requested time.
         Some((_, Moment::UnixMs(unix_ms))) if !has_leaders_time => {
             if let Some(later) = state.history.first_behind(unix_ms) {
                 let why =

@@ -9,7 +9,8 @@ use std::time::Duration;
 use crate::backup::directory::Keep;
 use crate::time::millis;
 
-/// The leader's and the follower's time at one moment, in milliseconds since 1970.
+/// One moment according to two clocks that may disagree: the Raft leader's, and that of the machine
+/// that runs `backup --follow`. In milliseconds since 1970.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ClockReadings {
     earliest_ms: u64,
@@ -22,22 +23,24 @@ impl ClockReadings {
         Self { earliest_ms: leader_ms.min(own_ms), latest_ms: leader_ms.max(own_ms) }
     }
 
-    /// The later of the two readings that is not after `now`; `None` if both are in the future.
+    /// Returns the later of this moment's two clock readings, ignoring a reading that is in the
+    /// future by both clocks of `now`. Returns `None` if both are ignored.
     fn latest_by(self, now: Self) -> Option<u64> {
         [self.latest_ms, self.earliest_ms].into_iter().find(|reading| *reading <= now.latest_ms)
     }
 }
 
-/// Returns the indexes of the chains that `keep` no longer needs. `starts` has when each chain
-/// began.
+/// Returns the indexes of the backup chains that the retention policy `keep` no longer needs.
+/// `starts` has the time of each chain's full backup.
 pub(super) fn surplus(keep: &Keep, starts: &[ClockReadings], now: ClockReadings) -> Vec<usize> {
     let mut surplus = Vec::new();
     let mut reached_ms = 0;
     for (at, start) in starts.iter().enumerate() {
         let from_ms = start.latest_by(now).map(|_| start.earliest_ms);
         reached_ms = reached_ms.max(start.latest_by(now).unwrap_or(0));
-        // A chain ends where the next one begins. If both clocks went back at that point, use the
-        // first later chain whose time has caught up.
+        // A backup chain covers the time until the next one begins. If the clocks were set back,
+        // the next chain may seem to begin too early. So use the first later chain that does not
+        // begin before any chain seen so far.
         let mut later = starts[at + 1..].iter().filter_map(|next| next.latest_by(now));
         let Some(to_ms) = later.find(|next_ms| *next_ms >= reached_ms) else { continue };
         if !is_needed(keep, from_ms.unwrap_or(0), to_ms, now.earliest_ms) {
@@ -47,11 +50,11 @@ pub(super) fn surplus(keep: &Keep, starts: &[ClockReadings], now: ClockReadings)
     surplus
 }
 
-/// Whether `keep` needs a chain that covers the times from `from_ms` up to, but not including,
-/// `to_ms`.
+/// Whether the retention policy `keep` needs a backup chain that covers the times `from_ms..to_ms`.
 fn is_needed(keep: &Keep, from_ms: u64, to_ms: u64, now_ms: u64) -> bool {
     let age = Duration::from_millis(now_ms.saturating_sub(to_ms));
-    // Whether the chain covers a multiple of the step, counted from 1970.
+    // The policy keeps the state at each multiple of `step` since 1970. Test whether the backup
+    // covers such a time.
     let has_step = |step: Duration| from_ms.div_ceil(millis(step)) < to_ms.div_ceil(millis(step));
     let mut spans = keep.spans().iter().enumerate();
     spans.any(|(at, (age_max, step))| age <= *age_max && (at == 0 || has_step(*step)))

@@ -5,8 +5,8 @@ use std::io::Read;
 use crate::backup::format::{BackupError, BackupSectionItem, Reader, Summary};
 use crate::kv::journal::JournalEntryPosition;
 
-/// The longest time between two copies of the keys in causal and broadcast mode that still counts
-/// as continuous coverage. A follower copies them twice a second.
+/// Keys in causal and broadcast mode are backed up as periodic copies, twice a second. If two
+/// copies are further apart than this, the backup of those keys counts as interrupted.
 const COPY_INTERVAL_MS_MAX: u64 = 2_000;
 
 /// How much of the state a backup can restore for a span of time.
@@ -15,15 +15,16 @@ pub enum Cover {
     /// Every moment can be restored. Keys in causal and broadcast mode are as of their last copy,
     /// which is at most two seconds older.
     Exact,
-    /// Like `Exact`, but keys in causal and broadcast mode are as of an earlier time.
+    /// Every moment can be restored for raft mode. Keys in causal and broadcast mode get their
+    /// values from an earlier time.
     Raft,
-    /// Only keys in raft mode are exact; leases, locks and everything else are as of an earlier
-    /// time.
+    /// Every moment can be restored only for the keys in raft mode. Leases, locks and everything
+    /// else get their state from an earlier time.
     RaftKeys,
-    /// Like `Exact`, but the node may have lagged, so the times after its last change are
-    /// uncertain.
+    /// Every moment can be restored, but the backup was taken from a node that may have lagged.
+    /// Changes after the last one that this node had may be missing.
     Stale,
-    /// Only this single moment can be restored.
+    /// The backup can restore just one moment here, and no span of time around it.
     Point,
     /// Nothing can be restored: no backup was running, or it was deleted because of its age.
     Gap,
@@ -40,20 +41,22 @@ impl Cover {
     }
 }
 
-/// An incremental section, decoded into the steps after which a restore can stop.
+/// An incremental backup, decoded into a sequence of small changes (`steps`). A point-in-time
+/// restore can stop after any of them.
 #[derive(Debug)]
 pub(super) struct IncrementalBackupSection {
     pub(super) summary: Summary,
     pub(super) cover: Cover,
-    /// The items that give the tables their state at the section's start. `None` if the section
-    /// does not record when its tables changed; all their rows are then in `rest`.
+    /// The items that bring the leases, locks and other table rows to their state at the start of
+    /// this incremental backup. `None` if the backup does not record when those rows changed; they
+    /// are then all in `rest`.
     pub(super) first: Option<Vec<BackupSectionItem>>,
     pub(super) steps: Vec<RestoreStep>,
     pub(super) rest: Vec<BackupSectionItem>,
 }
 
-/// One step of an incremental section: a change of a key, or the table rows that one log entry
-/// changed.
+/// The smallest part of an incremental backup that a restore applies: one change of a key, or the
+/// leases, locks and other table rows that one Raft log entry changed.
 #[derive(Debug)]
 pub(super) struct RestoreStep {
     pub(super) revision: u64,
@@ -63,8 +66,8 @@ pub(super) struct RestoreStep {
 }
 
 impl IncrementalBackupSection {
-    /// Reads the section that follows `before`. Returns `None` at the end of the file, and at a
-    /// partly written last section.
+    /// Reads the next incremental backup from `changes`, which must continue the backup `before`.
+    /// Returns `None` at the end of the file, or if the file ends in a partly written backup.
     pub(super) fn read(
         changes: &mut Reader<impl Read>,
         before: &Summary,
@@ -116,8 +119,9 @@ fn cover(before: &Summary, after: &Summary, is_marked: bool) -> Cover {
     let is_idle =
         (before.head.revision, before.head.hash) == (after.head.revision, after.head.hash);
     let details = before.detail.as_ref().zip(after.detail.as_ref());
-    // Equal table hashes are not enough: a lock may have been taken and released in between. That
-    // always takes a new revision, so compare the revisions too.
+    // Equal hashes don't prove that leases and locks were unchanged between the two backups: a lock
+    // may have been taken and released. Doing so always raises the revision, so compare the
+    // revisions too.
     let has_same_tables = before.head.revision == after.head.revision
         && details.map_or(is_idle, |(before, after)| before.tables == after.tables);
     let has_same_others = details.map_or(is_idle, |(before, after)| before.others == after.others);

@@ -74,23 +74,27 @@ pub enum Doubt {
 pub(super) struct RestorePointSearch {
     until: Moment,
     first: Option<Point>,
-    /// The last stop at or before the requested moment; `next` is the stop after it.
+    /// The last restore point seen so far that is at or before the requested revision or time.
+    /// `next` is the restore point after it.
     found: Option<RestorePoint>,
     next: Option<RestorePoint>,
-    /// Earlier stops that also match the requested time, because a clock was set back. `rival` is
-    /// found by the exact times of log entries, `recent_rival` by the estimated times since the
-    /// last entry.
+    /// Earlier restore points that also match the requested time, because a clock was set back and
+    /// that time occurred twice. `rival` is detected from the exact times of Raft log entries.
+    /// `recent_rival` is detected from the estimated times after the last entry.
     rival: Option<RestorePoint>,
     recent_rival: Option<RestorePoint>,
     has_passed_entry: bool,
-    /// The time of the last complete section up to `found`, when the other modes were last copied.
+    /// When the keys in causal and broadcast mode were last backed up, as of the restore point
+    /// `found`. Warnings quote this time.
     copied_ms: u64,
     entry_ms: u64,
-    /// The time of the previous stop; `set_back` is the last large step back between two stops.
+    /// The time of the previous restore point, used to detect that a clock was set back. `set_back`
+    /// is the last such jump that was detected.
     last_ms: u64,
     set_back: Option<ClockSetBack>,
-    /// The search as it stood when a rollback was found, if the history before that rollback has
-    /// the requested revision.
+    /// The state of this search just before it found that the cluster had been rolled back. Saved
+    /// only if the history before the rollback has the requested revision, which the later history
+    /// may lack.
     abandoned: Option<Box<Self>>,
 }
 
@@ -150,7 +154,8 @@ impl RestorePointSearch {
         self.has_passed_entry = false;
     }
 
-    /// Handles a stop that is after the requested moment.
+    /// Records a restore point that is later than the requested revision or time. It shows whether
+    /// the backup covers the requested moment, or has a gap there.
     fn on_later_stop(&mut self, stop: RestorePoint) {
         let next = self.next.get_or_insert(stop);
         let has_jumped = matches!(self.until, Moment::UnixMs(_))
@@ -162,8 +167,9 @@ impl RestorePointSearch {
         self.has_passed_entry |= stop.is_entry;
     }
 
-    /// Chooses between the histories before and after a rollback, once all stops are added. The
-    /// later one wins if it has the revision; a warning is returned if both have it.
+    /// Decides which history to restore from if the cluster was rolled back. Call it after all
+    /// restore points were added. The history after the rollback is chosen if it has the requested
+    /// revision. Returns a warning if both histories have it.
     pub(super) fn choose_history(&mut self) -> Option<Doubt> {
         let abandoned = self.abandoned.take()?;
         if self.open_end().is_none() {
@@ -173,8 +179,8 @@ impl RestorePointSearch {
         None
     }
 
-    /// Returns the last stop before the requested moment, if that moment lies in a gap or beyond
-    /// the end of the backup.
+    /// If the moment to restore lies in a gap of the backup or beyond its end, returns the last
+    /// restore point before that moment.
     pub(super) fn open_end(&self) -> Option<RestorePoint> {
         let is_covered = |next: RestorePoint| !next.cover.is_missing();
         self.found.filter(|found| !self.next.is_some_and(is_covered) && !self.is_at(found.point))
@@ -184,7 +190,8 @@ impl RestorePointSearch {
         [Moment::Revision(point.revision), Moment::UnixMs(point.unix_ms)].contains(&self.until)
     }
 
-    /// Returns the stop to restore, with warnings if it may not match the requested moment exactly.
+    /// Returns the restore point that the search has found, with warnings if it may not match the
+    /// requested revision or time exactly.
     pub(super) fn finish(&self) -> Result<(RestorePoint, Vec<Doubt>), BackupError> {
         let missing = |why| Err(BackupError::Missing(why));
         let Some(found) = self.found else {
@@ -199,8 +206,9 @@ impl RestorePointSearch {
         let mut warnings = Vec::new();
         let rival = self.recent_rival.or(self.rival);
         if let Some(RestorePoint { chain, point: Point { revision: first, .. }, .. }) = rival {
-            // Refuse only an ambiguity within one chain. Otherwise a single entry dated in the
-            // future would make all later backups useless.
+            // The requested time occurred twice. Fail only if both occurrences are in the same
+            // backup chain. If this failed across chains too, one log entry dated in the future
+            // would make all later backups useless.
             if chain == found.chain && first != last {
                 return missing(format!(
                     "a clock was set back, so that time may mean revision {first} or {last}; give \
@@ -221,13 +229,14 @@ impl RestorePointSearch {
             (None, _, Some(Cover::RaftKeys)) => Some(Doubt::Tables(self.copied_ms)),
             (None, _, _) => None,
         });
-        // A later log entry in the backup proves that the node had all entries before it.
+        // A backup from a lagging node may lack writes. No warning is needed if it has a log entry
+        // after the requested moment, because the node then had all earlier entries too.
         let is_stale = self.next.unwrap_or(found).is_stale && !self.has_passed_entry;
         if is_stale && matches!(self.until, Moment::UnixMs(_)) {
             warnings.push(Doubt::Stale(self.entry_ms));
         }
-        // Warn for any requested time, because nothing shows for how long the clock was wrong
-        // before or after it was set back.
+        // If the backup shows that a clock was set back, warn about every restore by time. It is
+        // unknown for how long that clock was wrong, so any time may be affected.
         if matches!(self.until, Moment::UnixMs(_)) {
             warnings.extend(self.set_back.map(Doubt::Clock));
         }

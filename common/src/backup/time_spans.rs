@@ -2,12 +2,13 @@
 
 use crate::backup::timeline::{Cover, Point, RestorePoint, Span};
 
-/// A longer time between two stops is a *leap*: the cluster was idle, or the clock jumped ahead. If
-/// a later gap ends at a time within the leap, the clock had jumped, and the gap begins at the
-/// leap.
+/// Two consecutive restore points that are further apart than this form a *leap*: either the
+/// cluster was idle, or the clock jumped ahead. If the backup later resumes after a gap, at a time
+/// within the leap, then the clock had jumped. The gap is then reported from the start of the leap.
 const LEAP_MS: u64 = 2_000;
 
-/// Whether more than [`LEAP_MS`] passed between two consecutive stops.
+/// Whether two consecutive restore points are more than [`LEAP_MS`] apart, which may mean that the
+/// clock jumped ahead.
 pub(super) fn is_leap(from: Point, to: Point) -> bool {
     to.unix_ms.saturating_sub(from.unix_ms) > LEAP_MS
 }
@@ -16,9 +17,11 @@ pub(super) fn is_leap(from: Point, to: Point) -> bool {
 #[derive(Default)]
 pub(super) struct RestorableSpans {
     all: Vec<Span>,
-    /// The time of the last log entry, and the index in `all` of the span that contains it.
+    /// The time of the last Raft log entry seen in the backup, and the index in `all` of the time
+    /// span that contains it.
     entry: (u64, usize),
-    /// Each stop that is followed by a leap in time, with the time of the next stop.
+    /// The places where the clock may have jumped ahead: each restore point that is more than
+    /// [`LEAP_MS`] before the next one, with that next point's time.
     leaps: Vec<(Point, u64)>,
     last: Option<Point>,
 }
@@ -36,7 +39,8 @@ impl RestorableSpans {
             self.leaps.push((last, point.unix_ms));
         }
         if is_entry {
-            // Times since the previous entry are estimates. Cap them at this entry's exact time.
+            // This restore point is a log entry, so its time is exact. The times recorded since the
+            // previous entry are only estimates, so lower any that are later than this entry.
             let estimated = self.all[self.entry.1..].iter_mut();
             for time in estimated.flat_map(|span| [&mut span.from.unix_ms, &mut span.to.unix_ms]) {
                 *time = point.unix_ms.max(self.entry.0).min(*time);

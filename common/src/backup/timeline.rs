@@ -30,12 +30,13 @@ pub struct Damage {
 #[non_exhaustive]
 pub struct Scan {
     pub chain: Chain,
-    /// The chain's first and last intact section; `None` if the full backup is damaged.
+    /// The headers of the chain's full backup and of its last intact backup, which may be the same
+    /// one. `None` if the full backup is damaged.
     pub ends: Option<(Summary, Summary)>,
     /// The length of the intact part of the chain's file of changes.
     pub bytes: u64,
     pub damage: Option<Damage>,
-    /// Whether a partly written section follows the intact changes.
+    /// Whether the file of changes ends in a partly written incremental backup.
     pub(super) is_torn: bool,
     pub(super) note: BackupChainProgress,
 }
@@ -47,8 +48,9 @@ pub struct Point {
     pub unix_ms: u64,
 }
 
-/// The time from one point to just before another, and what can be restored of it. Spans overlap
-/// only if a clock was set back; the one with the weaker [`Cover`] then applies.
+/// A period of time, from `from` to just before `to`, and how much of the cluster's state the
+/// backup can restore for it. Periods overlap only if a clock was set back; the one whose [`Cover`]
+/// restores less then applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
     pub cover: Cover,
@@ -60,15 +62,18 @@ pub struct Span {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RestorePoint {
     pub(super) point: Point,
-    /// The index of the stop's chain among the scanned chains.
+    /// The backup chain that contains this restore point, as an index into the scanned chains.
     pub(super) chain: usize,
-    /// How many stops (steps and ends of sections) lead from the chain's full backup to this one.
+    /// How many restore points must be replayed after the chain's full backup to reach this one.
+    /// Each step of an incremental backup counts as one, and so does its end.
     pub(super) count: usize,
-    /// Whether the stop's time is exact, like that of a log entry, and not an estimate.
+    /// Whether the restore point's time is exact, like that of a Raft log entry. If false, it is
+    /// the node's estimate.
     pub(super) is_entry: bool,
-    /// Whether the node may have lagged, so that later entries may be missing.
+    /// Whether this restore point was backed up from a node that may have lagged, so that later log
+    /// entries may be missing.
     pub(super) is_stale: bool,
-    /// What can be restored of the time since the previous stop.
+    /// What the backup can restore of the time between the previous restore point and this one.
     pub(super) cover: Cover,
 }
 
@@ -86,7 +91,8 @@ pub fn survey<R: Read>(
 /// Reads the chains of a directory in order, and calls `each` for every restore point (*stop*).
 pub(super) struct RestorePointWalk<F> {
     each: F,
-    /// The index of the current chain; `count` is the number of its stops so far.
+    /// The index of the backup chain that is being read. `count` is the number of restore points
+    /// passed since its full backup.
     chain: usize,
     count: usize,
     entry_ms: u64,
@@ -98,8 +104,8 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         Self { each, chain: 0, count: 0, entry_ms: 0, is_stale: false }
     }
 
-    /// Reports the stops of all `chains`, and returns what was found of each. Unless `is_thorough`,
-    /// it reads only the head of each full backup.
+    /// Calls `each` for every restore point of the backup `chains`, and returns the result of
+    /// reading each chain. If `is_thorough` is false, only the header of each full backup is read.
     pub(super) fn all<R: Read>(
         mut self,
         chains: &[Chain],
@@ -110,7 +116,8 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         for &chain in chains {
             let mut scan = Scan::new(chain);
             let first = match read_full(open(&chain.full()), is_thorough) {
-                // Both files are gone, so a running follower has just deleted this chain.
+                // The full backup and its file of changes are both gone. That is not damage: a
+                // running `backup --follow` has just deleted them.
                 Err(BackupError::Io(error))
                     if is_absent(&error) && open(&chain.changes()).is_err() =>
                 {
@@ -134,15 +141,16 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         scans
     }
 
-    /// Reports the stop of a full backup. `cover` describes the time since the previous chain.
+    /// Calls `each` for the restore point of the `full` backup that starts a chain. `cover` says
+    /// what can be restored of the time since the previous chain ended.
     pub(super) fn start(&mut self, full: &Summary, cover: Cover) {
         let changed_ms = full.detail.as_ref().and_then(|detail| detail.end.changed_ms);
         let Head { revision, unix_ms, .. } = full.head;
         self.count = 0;
         self.is_stale = full.is_stale();
         if cover != Cover::Exact {
-            // A stale node's backup time does not count as exact: changes that it lacked may be
-            // older than its backup.
+            // If the node may have lagged, don't treat the time of its full backup as exact.
+            // Changes that it had not yet received may have earlier times.
             let unix_ms = unix_ms.max(changed_ms.unwrap_or(0));
             let is_entry = !self.is_stale;
             self.entry_ms = if is_entry { self.entry_ms } else { 0 };
@@ -151,9 +159,11 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         self.end(full, if self.is_stale { Cover::Stale } else { Cover::Exact });
     }
 
-    /// Reports the stop at the end of a section. If its time is far before the last entry's, the
-    /// leader's clock was set back. That does not follow for sections of version 0.2.0, which used
-    /// another clock.
+    /// Calls `each` for the restore point at the end of a full or incremental backup.
+    ///
+    /// If the backup's time is far before that of the last log entry, the leader's clock was set
+    /// back, and the time is reported as exact. This does not apply to backups of version 0.2.0,
+    /// which were dated by another clock.
     fn end(&mut self, Summary { head, detail, .. }: &Summary, cover: Cover) {
         let is_leaders =
             |detail: &BackupSectionMetadata| head.since.is_none() || !detail.marks.is_empty();
@@ -171,8 +181,8 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         let chain = scan.chain;
         let mut last = first.clone();
         let changes = open(&chain.changes()).map(|changes| self.changes(changes, &mut last, scan));
-        // Read the note last. A follower deletes it first, so a chain that is being deleted does
-        // not look truncated.
+        // Read the progress file, which records the expected length of the changes, last. `backup
+        // --follow` deletes it first, so backups that are just being deleted don't look truncated.
         scan.note = BackupChainProgress::of(chain, open);
         let outcome = match changes {
             Ok(outcome) => outcome,
@@ -188,8 +198,8 @@ impl<F: FnMut(RestorePoint)> RestorePointWalk<F> {
         scan.ends = Some((first, last));
     }
 
-    /// Reports the stops of the sections after `last`, and advances `last` to the last intact
-    /// section.
+    /// Reads the incremental backups in `changes`, which follow the backup `last`, and calls `each`
+    /// for their restore points. Updates `last` to the last intact backup.
     pub(super) fn changes(
         &mut self,
         changes: impl Read,
@@ -247,22 +257,27 @@ impl Scan {
         }
     }
 
-    /// Whether the file of changes is shorter than the follower has recorded. For the newest chain
-    /// that is not damage, because the directory may have been copied while it was written.
+    /// Whether the file of incremental changes is shorter than the length that `backup --follow`
+    /// has recorded for it. For the newest chain this is not damage, because the directory may have
+    /// been copied while it was being written.
     pub fn is_short(&self) -> bool {
         self.bytes < self.note.bytes
     }
 
-    /// Whether this chain ends with the same contents as the full backup `next`.
+    /// Whether restoring this backup chain to its end gives the same data as the full backup
+    /// `next`.
     pub(super) fn leads_to(&self, next: &Summary) -> bool {
         let state =
             |summary: &Summary| (summary.head.cluster, summary.head.revision, summary.head.hash);
         self.ends.as_ref().is_some_and(|(_, last)| state(last) == state(next))
     }
 
-    /// Records that another chain follows, so that this one is no longer being written. A short
-    /// file of changes then counts as damage. So does a partly written last section, unless this
-    /// chain leads to `next`. Returns what can be restored of the time between the two chains.
+    /// Ends this backup chain at the next chain's full backup, `next`. Returns what can be restored
+    /// of the time between the two.
+    ///
+    /// An ended chain is no longer being written, so a file of changes that is shorter than
+    /// recorded now counts as damage. A partly written tail does too, unless the chain ends with
+    /// the same data as `next`.
     fn close(&mut self, next: Option<&Summary>) -> Cover {
         let is_linked = next.is_some_and(|next| self.leads_to(next));
         if self.damage.is_none() && (self.is_short() || self.is_torn && !is_linked) {

@@ -42,49 +42,59 @@ use crate::time::Time;
 /// on, they also drop tombstones.
 pub(super) const VERSION: u32 = 5;
 
-/// After this many election timeouts without a round or a change of links, a node begins a round
-/// just to drop its tombstones.
+/// Tombstones can be dropped only after a round in which the members compare their keys. After this
+/// many election timeouts without a round or a change of connections, a node begins a round just
+/// for that purpose.
 const TOMBSTONE_TIMEOUTS: u32 = 5;
 
-/// A round that lasts this many election timeouts is late, and no longer verifies copies.
+/// If a round of comparing the members' keys lasts this many election timeouts, there is a backlog
+/// of writes. The round's result then no longer counts as proof that the copies are equal.
 const LATE_TIMEOUTS: u32 = 5;
 
-/// The most tombstones that one step drops.
+/// The most tombstones that are dropped in one batch, before the node handles other work.
 const DROPS_MAX: usize = 5_000;
 
 /// This node's state in the rounds in which the members compare their copies.
 #[derive(Debug, Default)]
 pub(super) struct ComparisonRounds {
-    /// The latest round that this node has heard of.
+    /// The number of the latest comparison round that this node has begun or heard of.
     number: u64,
     open: Option<OpenRound>,
-    /// The outcome of the last round that has ended; `None` if it was abandoned.
+    /// This node's result of the last finished round of comparing keys; `None` if that round was
+    /// abandoned.
     outcome: Option<RoundOutcome>,
-    /// When the last round began.
+    /// When this node began or joined the last round of comparing keys.
     begun_at: Option<Time>,
-    /// When the last round began or the comparison was restarted, whichever is later.
+    /// When this node last joined a round of comparing keys, or restarted the comparison. The wait
+    /// for a round that drops tombstones counts from here.
     quiet_since: Time,
-    /// Tombstones up to this clock may be dropped.
+    /// The Lamport clock up to which tombstones may be dropped. A comparison of the members' keys
+    /// has shown that no member still has a value that these tombstones deleted.
     agreed_clock: u64,
     /// Whether the cluster version is at least [`VERSION`], which allows dropping tombstones.
     pub(super) drops_tombstones: bool,
 }
 
-/// A round in which this node still waits for *marks*: each peer's first heartbeat of the round.
+/// An unfinished round of comparing the members' keys. This node still waits for some peer's first
+/// heartbeat of the round (its *mark*, the marker of a Chandy-Lamport snapshot).
 #[derive(Debug)]
 struct OpenRound {
-    /// The store when this node joined the round, plus the peers' writes from before their marks.
+    /// The snapshot whose hash is compared with the peers': this node's store when it joined the
+    /// comparison round, plus the writes that each peer made before it joined.
     cut: Store,
-    /// This node's Lamport clock when it joined the round.
+    /// This node's Lamport clock when it joined this round of comparing keys.
     clock: u64,
-    /// The peers whose marks have yet to arrive.
+    /// The peers that have not yet announced in a heartbeat that they have joined this comparison
+    /// round.
     awaited: BTreeSet<NodeId>,
 }
 
 impl ComparisonRounds {
-    /// Checks the rounds' invariants. `clock` is this node's Lamport clock.
+    /// Checks the invariants of the rounds in which members compare their keys. `clock` is this
+    /// node's Lamport clock.
     pub(super) fn check_invariants(&self, clock: u64) -> Result<(), &'static str> {
-        // A new write must be later than every tombstone that the members may have dropped.
+        // Tombstones up to `agreed_clock` may have been dropped, so every new write must get a
+        // higher Lamport clock.
         require(self.agreed_clock <= clock, "new writes are above the agreed clock")?;
         if let Some(open) = &self.open {
             require(open.clock <= clock, "the clock has not gone back since the mark")?;
@@ -96,13 +106,14 @@ impl ComparisonRounds {
         Ok(())
     }
 
-    /// Whether this node takes part in the latest round, and still waits for a peer to join it.
+    /// Whether this node takes part in the latest round of comparing keys, and still waits for a
+    /// peer to join that round.
     pub(super) fn is_open(&self) -> bool {
         self.open.is_some()
     }
 
-    /// Adds a peer's write to the copy that the open round compares, unless the peer made the write
-    /// after it joined the round.
+    /// Adds a peer's write to the snapshot that the current comparison round will hash. Does
+    /// nothing if the peer made the write after it joined the round.
     pub(super) fn add_to_cut(&mut self, from: NodeId, write: &Write) {
         if let Some(open) = self.open.as_mut().filter(|open| open.awaited.contains(&from)) {
             open.cut.merge(write.clone());
@@ -121,12 +132,14 @@ impl ComparisonRounds {
         one.values == other.values && (self.drops_tombstones || one.tombstones == other.tombstones)
     }
 
-    /// Whether a peer has ended the latest round.
+    /// Whether the peer `link` has reported that it is done with the latest round of comparing
+    /// keys.
     fn is_ended_by(&self, link: &BroadcastPeer) -> bool {
         link.report.round == self.number && !link.report.is_open
     }
 
-    /// Returns the peer's outcome, if it is for the same round as this node's own outcome.
+    /// Returns the result that the peer `link` has reported for a round of comparing keys, if this
+    /// node's own last result is from the same round.
     fn outcome_of(&self, link: &BroadcastPeer) -> Option<RoundOutcome> {
         let own = self.outcome?;
         link.report.outcome.filter(|theirs| theirs.round == own.round)
@@ -154,9 +167,11 @@ impl BroadcastReplica {
         }
     }
 
-    /// Abandons the current round, and judges each peer's copy anew by its last reported hash.
-    /// Called when a link, a peer's readiness or this node's copy has changed in a way that the
-    /// other nodes have not seen.
+    /// Restarts the check of whether the members have equal keys. Abandons the current round. A
+    /// peer's copy now counts as equal only if its last reported hash matches this node's.
+    ///
+    /// Called after a change that the other nodes have not seen: of a link, of a peer's readiness,
+    /// or of this node's keys.
     pub(super) fn restart_comparison(&mut self, now: Time) {
         self.rounds.abandon();
         self.rounds.quiet_since = now;
@@ -168,7 +183,8 @@ impl BroadcastReplica {
         }
     }
 
-    /// Handles the hashes and the round that a ready peer has reported in a heartbeat.
+    /// Handles the part of a ready peer's heartbeat that serves to compare copies: the hashes of
+    /// the peer's keys, and its progress in the latest comparison round.
     pub(super) fn on_comparison_report(
         &mut self,
         now: Time,
@@ -199,16 +215,17 @@ impl BroadcastReplica {
             return;
         }
         self.links.get_mut(from).expect("it was just heard").verify();
-        // Clear the missed writes only if the tombstones are equal, too. A missed deletion may show
-        // only as a tombstone, which an absent member still needs.
+        // The peer's values equal this node's. Forget the writes that were missed from it only if
+        // the tombstones match too. A missed deletion may show only as a tombstone, which this node
+        // must still fetch because an absent member needs it.
         if report.hashes == self.store.hashes() {
             self.links.clear_missed_writes(from);
         }
     }
 
-    /// Begins a round if a peer's copy may differ, or tombstones are due to be dropped. In a round,
-    /// every member sends two messages to every other, so the pause between rounds grows with the
-    /// cluster.
+    /// Begins a round of comparing the members' keys, if a peer's copy may differ or tombstones are
+    /// due to be dropped. In a round, every member sends two messages to every other, so larger
+    /// clusters pause longer between rounds.
     pub(super) fn consider_round(&mut self, now: Time, effects: &mut Effects) {
         if self.is_round_late(now) {
             let awaited = self.links.iter_mut().filter(|link| !self.rounds.is_ended_by(link));
@@ -262,14 +279,16 @@ impl BroadcastReplica {
             && self.roster.others.iter().all(|(member, _)| self.is_peer_ready(*member))
     }
 
-    /// Whether all members are present, and the last report of each had this node's hash.
+    /// Whether all members are connected and ready, and each one's last reported hash of its keys
+    /// matched this node's.
     pub(super) fn is_copy_equal_on_all(&self) -> bool {
         let is_equal = |link: &BroadcastPeer| link.is_verified() && !link.had_other_hash;
         self.are_all_present() && self.links.iter().all(|(_, link)| is_equal(link))
     }
 
-    /// Joins the latest round: clones the store, and sends the heartbeat that marks this moment. A
-    /// node that can't compare now reports the round as ended instead.
+    /// Joins the latest round of comparing keys: takes a snapshot of the store, and announces this
+    /// to the peers in a heartbeat. If this node can't compare now, the heartbeat says that it is
+    /// done with the round.
     fn join_round(&mut self, now: Time, effects: &mut Effects) {
         self.rounds.begun_at = Some(now);
         self.rounds.quiet_since = now;
@@ -281,8 +300,9 @@ impl BroadcastReplica {
         self.send_heartbeat(effects);
     }
 
-    /// Ends the open round if all peers have joined it. Then compares this node's outcome with
-    /// those of its peers, and schedules the dropping of tombstones if all agree.
+    /// Finishes the current round of comparing keys if all peers have joined it. Then compares the
+    /// hash of this node's snapshot with those that the peers report. If all members agree,
+    /// schedules the dropping of tombstones.
     fn evaluate_round(&mut self, now: Time, effects: &mut Effects) {
         if let Some(open) = self.rounds.open.take_if(|open| open.awaited.is_empty()) {
             self.rounds.outcome = Some(RoundOutcome {
@@ -312,9 +332,11 @@ impl BroadcastReplica {
         }
     }
 
-    /// Returns the clock up to which tombstones may be dropped: the lowest that any member had when
-    /// it joined the round. `None` unless the cluster drops tombstones, and all members report the
-    /// same values and the same member list as this node's outcome, `own`.
+    /// Returns the Lamport clock up to which tombstones may be dropped: the lowest clock with which
+    /// any member joined the comparison round. `own` is this node's result of that round.
+    ///
+    /// Returns `None` if the cluster does not drop tombstones, or unless every member reports the
+    /// same values and member list as `own`.
     fn clock_agreed_with(&self, own: RoundOutcome) -> Option<u64> {
         if !self.rounds.drops_tombstones || own.members != Some(self.roster.hash) {
             return None;
@@ -326,8 +348,8 @@ impl BroadcastReplica {
         })
     }
 
-    /// Drops the next batch of tombstones, up to the clock that the members have agreed on. Spec:
-    /// DropTombstones.
+    /// Drops the next batch of tombstones that no member needs any more, as the last comparison of
+    /// their keys has shown. Spec: DropTombstones.
     pub(super) fn drop_tombstones(&mut self, now: Time, effects: &mut Effects) {
         let through = self.rounds.agreed_clock;
         let dropped = self.store.drop_tombstones(through, DROPS_MAX);
@@ -339,9 +361,10 @@ impl BroadcastReplica {
         }
     }
 
-    /// Whether the comparison needs no more heartbeats from a ready peer. None are needed while
-    /// this node merges a peer's keys, because it can't compare during a merge, which may take
-    /// minutes on a slow link.
+    /// Whether the comparison of keys with the ready peer `link` needs no further heartbeats.
+    ///
+    /// This is also true while this node merges a peer's keys. It can't compare during a merge,
+    /// which may take minutes on a slow link.
     pub(super) fn is_comparison_settled(&self, link: &BroadcastPeer) -> bool {
         let has_ended = self.rounds.is_ended_by(link) && !link.report.is_repairing;
         !link.compares || self.sync.is_under_way() || has_ended && link.is_verified()

@@ -17,8 +17,9 @@ use crate::broadcast::{BroadcastReplica, Effects};
 use crate::identity::{Incarnation, NodeId};
 use crate::time::Time;
 
-/// Marks a copy that may lack keys. It names the node, and the incarnation of that node, that began
-/// to serve without finding a ready member.
+/// A flag on a node's copy of the keys: the copy may be incomplete, because some node began to
+/// serve clients without finding a member to fetch the keys from. The fields identify that node and
+/// its incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Doubt {
     pub node: NodeId,
@@ -30,8 +31,9 @@ impl BroadcastReplica {
         Doubt { node: self.config.node, incarnation: self.incarnation }
     }
 
-    /// If this node is in doubt, begins to merge the keys of the ready peers that don't share its
-    /// doubt. A failed merge is tried again at the next heartbeat.
+    /// If this node's copy is flagged as possibly incomplete (a [`Doubt`]), begins to merge the
+    /// keys of each ready peer that does not have the same flag. A failed merge is tried again at
+    /// the next heartbeat.
     pub(super) fn consider_doubt(&mut self, now: Time, effects: &mut Effects) {
         if self.sync.doubt.is_none() || self.sync.is_under_way() {
             return;
@@ -46,8 +48,8 @@ impl BroadcastReplica {
         }
     }
 
-    /// Updates this node's doubt after it has merged the keys of `donor`. `theirs` is the donor's
-    /// doubt when the merge began.
+    /// Updates the flag that this node may lack keys (its [`Doubt`]), after it has merged the keys
+    /// of the peer `donor`. `theirs` is that peer's flag when the merge began.
     pub(super) fn update_doubt_after_merge(&mut self, donor: NodeId, theirs: Option<Doubt>) {
         self.sync.doubt = if self.ready { self.sync.doubt.min(theirs) } else { theirs };
         if let Some(link) = self.links.get_mut(donor) {

@@ -44,9 +44,9 @@ impl BroadcastReplica {
         Heartbeat { number, clock, ready, members, mesh, disk_full, doubt }
     }
 
-    /// Updates the hash of this node's connections, and restarts the comparison of copies, after a
-    /// link has begun or ended. A `new` peer gets a heartbeat at once, which must precede all
-    /// writes on its link.
+    /// Handles a peer's connection or disconnection: updates the hash of this node's connections,
+    /// and restarts the comparison of keys with the peers. A newly connected peer, `new`, is sent a
+    /// heartbeat at once, because that must precede all writes to it.
     pub(super) fn on_links_changed(
         &mut self,
         now: Time,
@@ -64,8 +64,8 @@ impl BroadcastReplica {
         }
     }
 
-    /// Returns the digest of this node's heartbeat, and the hash of its member list. When either
-    /// changes, the peers need a new heartbeat.
+    /// Returns two hashes: of the heartbeat fields that peers must acknowledge, and of this node's
+    /// member list. When either changes, the peers need a new heartbeat.
     pub(crate) fn state(&self) -> (u64, u64) {
         (digest(&self.heartbeat()), self.roster.hash)
     }
@@ -82,8 +82,9 @@ impl BroadcastReplica {
         }
     }
 
-    /// Returns a test of whether a peer needs no further heartbeats. That is so if both nodes are
-    /// ready, the peer has acknowledged this node's state, and no comparison with it is pending.
+    /// Returns a predicate that tells whether a peer needs no further heartbeats. It holds if both
+    /// nodes serve clients, the peer has acknowledged this node's current heartbeat, and no
+    /// comparison of their keys is pending.
     pub(crate) fn settled(&self) -> impl Fn(NodeId) -> bool {
         let (digest, _) = self.state();
         move |peer| {
@@ -131,7 +132,8 @@ impl BroadcastReplica {
         if has_report {
             self.on_comparison_report(now, from, report, effects);
         }
-        // A clock of zero means that no write was seen, so there is nothing to compare or repair.
+        // A Lamport clock of zero means that this node has seen no write, so it has no keys to
+        // compare with its peers or to repair.
         if has_changed || self.ready && self.clock > 0 {
             self.consider_sync(now, effects);
         }

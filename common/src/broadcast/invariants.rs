@@ -8,10 +8,12 @@
 use crate::broadcast::BroadcastReplica;
 
 impl BroadcastReplica {
-    /// Checks the replica without a pass over its keys. The error describes the first invariant
-    /// that is violated. The invariants hold only between steps.
+    /// Checks the invariants of a broadcast-mode node that need no iteration over its keys. The
+    /// error describes the first one that is violated. Don't call this while an event is being
+    /// handled, when they may not hold.
     pub(super) fn check_invariants(&self) -> Result<(), &'static str> {
-        // If a write did not advance the clock, it would reuse a version.
+        // `number` counts this node's writes. Each must advance the Lamport clock, or two writes
+        // would get the same version.
         require(self.number <= self.clock, "each write of this node has advanced its clock")?;
         self.links.check_invariants()?;
         self.turns.check_invariants()?;
@@ -24,7 +26,8 @@ impl BroadcastReplica {
 
     fn check_while_ready(&self) -> Result<(), &'static str> {
         let has_session = self.sync.is_under_way();
-        // The converse is false: a node that stops ends its repair, but keeps the session.
+        // A repair needs a session that fetches a peer's keys. A session may exist without a
+        // repair: a node that is stopping ends its repair, but keeps the session.
         require(has_session || self.sync.repair.is_none(), "a running repair has a session")?;
         require(!(has_session && self.rounds.is_open()), "no round is open during a merge")
     }

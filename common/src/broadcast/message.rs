@@ -28,16 +28,18 @@ pub enum Message {
         number: u64,
         write: Write,
     },
-    /// Reports the sender's state. The first heartbeat on a connection also shows after which write
-    /// number the receiver gets all of the sender's writes.
+    /// Reports the sender's state, including the number of its latest write. From the first
+    /// heartbeat on a connection, the receiver learns that all writes after that number will reach
+    /// it directly.
     Heartbeat(Heartbeat),
     /// All members that the sender knows, and all that were removed.
     Members(Members),
     /// Requests a chunk of the receiver's keys.
     SyncRequest {
-        /// The number of the requester's session, which the answer repeats.
+        /// Identifies the transfer of keys that this request belongs to. The answer repeats this
+        /// number.
         session: u64,
-        /// The number of the chunk within the session, counted from 0.
+        /// The position of the requested chunk within this transfer of keys, counted from 0.
         chunk: u64,
         /// The last key of the previous chunk.
         after: Option<Key>,
@@ -46,7 +48,7 @@ pub enum Message {
     SyncChunk(SyncChunk),
     /// Refuses a request for keys, because the sender is not ready.
     SyncRefused {
-        /// The session of the request.
+        /// The `session` number of the refused `SyncRequest`.
         session: u64,
     },
     /// An operator has requested that the receiver replace the key with which it authenticates.
@@ -54,8 +56,9 @@ pub enum Message {
     /// Announces the cluster version, in a cluster without a Raft log. Sent only to peers that know
     /// version 2.
     Version(u32),
-    /// A heartbeat with a report for comparing copies. A ready node that has seen a write sends it
-    /// instead of `Heartbeat`, but only to peers that know version 5.
+    /// A heartbeat, plus the hashes with which nodes check that they have equal keys. A node sends
+    /// it instead of `Heartbeat` once it serves clients and has seen a write, but only to peers
+    /// that know protocol version 5.
     Compare(Heartbeat, ComparisonReport),
     /// A message of an incremental repair. Sent only to peers whose greeting has announced support.
     Repair(RepairMessage),
@@ -89,11 +92,14 @@ pub struct ComparisonReport {
     pub hashes: CopyHashes,
     /// Whether the sender has yet to merge a peer's keys, because it may lack some writes.
     pub is_repairing: bool,
-    /// The number of the latest comparison round that the sender has heard of.
+    /// The number of the latest round of comparing the members' keys that the sender has begun or
+    /// heard of.
     pub round: u64,
-    /// Whether the sender still waits for a peer's *mark*: its first heartbeat of `round`.
+    /// Whether the sender is still in the comparison round `round`, waiting for some peer to
+    /// announce that it has joined.
     pub is_open: bool,
-    /// The outcome of the last round that the sender has ended; `None` if it abandoned that round.
+    /// The sender's result of its last finished round of comparing keys; `None` if it abandoned
+    /// that round.
     pub outcome: Option<RoundOutcome>,
 }
 
@@ -108,29 +114,30 @@ pub struct CopyHashes {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoundOutcome {
     pub round: u64,
-    /// The hashes of the node's copy with exactly the writes that each node made before it joined
-    /// the round.
+    /// The hashes of the node's snapshot for this comparison round. The snapshot has the writes
+    /// that each member made before joining the round, and no later ones.
     pub hashes: CopyHashes,
-    /// The node's Lamport clock when it joined the round.
+    /// The node's Lamport clock when it joined this round of comparing keys.
     pub clock: u64,
-    /// The hash of the node's member list; `None` unless all members took part in the round.
+    /// The hash of the node's member list; `None` if some member did not take part in this round of
+    /// comparing keys.
     pub members: Option<u64>,
 }
 
 /// A chunk of a node's entries, in key order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SyncChunk {
-    /// The session of the request.
+    /// The `session` number of the `SyncRequest` that this chunk answers.
     pub session: u64,
-    /// The chunk number of the request.
+    /// The `chunk` number of the `SyncRequest` that this chunk answers.
     pub chunk: u64,
     /// The sender's Lamport clock.
     pub clock: u64,
-    /// In the first chunk: how many writes of each node, itself included, the sender had heard of.
-    /// Empty in the others.
+    /// For each node, including the sender: how many of that node's writes the sender had received
+    /// or knew to be lost. Filled only in the first chunk of a transfer.
     pub heard: BTreeMap<NodeId, Heard>,
-    /// In the first chunk: the peers that the sender was connected with, except the receiver. Empty
-    /// in the others.
+    /// The peers that the sender was connected with, other than the receiver. Filled only in the
+    /// first chunk of a transfer.
     pub connected: BTreeMap<NodeId, Incarnation>,
     pub entries: Vec<Write>,
     pub done: bool,
@@ -143,7 +150,7 @@ pub struct Heard {
     pub incarnation: Incarnation,
     /// All writes up to this number have arrived, or never will.
     pub number: u64,
-    /// How many of the writes up to `number` have not arrived.
+    /// How many of the writer's first `number` writes never arrived.
     pub missed: u64,
 }
 

@@ -21,23 +21,26 @@ pub(super) struct BroadcastPeer {
     pub(super) subscribed_at: Option<u64>,
     /// Whether the peer's last heartbeat had the same hash of the member list as this node.
     pub(super) same_members: bool,
-    /// The hash of the peer's connections, from its last heartbeat.
+    /// A hash of the peer and the nodes that it is connected with, from its last heartbeat.
     pub(super) mesh: u64,
     pub(super) disk_full: bool,
-    /// Set if the peer may lack keys because it began to serve while a member was absent.
+    /// Set if the peer reports that it may lack keys. That happens when a node begins to serve
+    /// clients while a member that may have had the keys is absent.
     pub(super) doubt: Option<Doubt>,
-    /// Whether this node has merged the peer's keys since the peer first reported `doubt`.
+    /// Whether this node has merged the peer's keys since the peer began to report its current
+    /// `doubt`, the flag that it may lack keys.
     pub(super) is_merged: bool,
     /// The digest of the peer's last heartbeat.
     pub(super) digest: u64,
-    /// The digest of the last heartbeat that the peer has received from this node.
+    /// The hash of the last heartbeat of this node that the peer has acknowledged.
     pub(super) acknowledged: u64,
     /// Whether the peer's release is new enough to compare copies.
     pub(super) compares: bool,
     /// Whether the peer understands the messages of an incremental repair.
     pub(super) repairs_incrementally: bool,
     pub(super) report: ComparisonReport,
-    /// Whether the hash in the peer's last report differed from this node's hash at that time.
+    /// Whether the hash of the peer's keys, when the peer last reported it, differed from the hash
+    /// of this node's keys.
     pub(super) had_other_hash: bool,
     /// The last comparison round for which the peer's outcome was compared with this node's.
     pub(super) evaluated_round: u64,
@@ -89,9 +92,11 @@ impl BroadcastPeer {
     }
 }
 
-/// The connected peers, and the counts of each peer's writes, which outlast its connection.
+/// The connected peers of a broadcast-mode node (`links`), and how many writes it has received and
+/// missed from each peer (`heard`). The counts are kept after a peer disconnects.
 ///
-/// Invariants: `all` has the keys of `links`. In each entry of `heard`, `missed <= number`.
+/// Invariants: `all` lists exactly the ids in `links`. In each entry of `heard`, `missed <=
+/// number`.
 #[derive(Debug, Default)]
 pub(super) struct BroadcastPeers {
     links: BTreeMap<NodeId, BroadcastPeer>,
@@ -169,8 +174,9 @@ impl BroadcastPeers {
         Some(missed)
     }
 
-    /// Records a heartbeat in which `peer` reports `number` writes. Those that have not arrived by
-    /// now are lost. Returns how many are newly lost.
+    /// Records that `peer` has made `number` writes, as its heartbeat reports. Those writes were
+    /// sent before the heartbeat, so any that have not arrived are lost. Returns how many writes
+    /// were newly found to be lost.
     pub(super) fn record_write_count(&mut self, peer: NodeId, number: u64) -> u64 {
         let Some(heard) = self.counts_of_connected(peer) else { return 0 };
         let missed = number.saturating_sub(heard.number);
@@ -190,12 +196,12 @@ impl BroadcastPeers {
         Some(heard)
     }
 
-    /// Updates the counts of missed writes after a donor's keys were merged: a write that the donor
-    /// had is no longer missing here.
+    /// Lowers the counts of missed writes after this node has merged the keys of a peer (the
+    /// *donor*): a write that the donor had is no longer missing here.
     ///
-    /// `before` has this node's counts when the session began, and `theirs` has the donor's. If
-    /// this node's store `was_cleared` for the session, it takes over the donor's counts for absent
-    /// peers.
+    /// `before` has this node's counts when the transfer began, and `theirs` has the donor's. If
+    /// this node's store `was_cleared` for the transfer, this node adopts the donor's counts for
+    /// peers that are not connected.
     pub(super) fn deduct_supplied_writes(
         &mut self,
         before: &BTreeMap<NodeId, Heard>,
@@ -214,7 +220,9 @@ impl BroadcastPeers {
             let Some(before) = before.get(peer) else { continue };
             if [theirs.incarnation, before.incarnation] == [ours.incarnation; 2] {
                 let still_missed = theirs.missed + before.number.saturating_sub(theirs.number);
-                // Saturate, because another donor may have supplied missed writes meanwhile.
+                // Writes that were missed since the transfer began stay missing. The subtraction
+                // saturates, because a merge with another peer may have lowered the count
+                // meanwhile.
                 let missed_since = ours.missed.saturating_sub(before.missed);
                 ours.missed = missed_since + (ours.missed - missed_since).min(still_missed);
             }
@@ -233,8 +241,8 @@ impl BroadcastPeers {
         self.heard.retain(|peer, _| self.links.contains_key(peer) || known(*peer));
     }
 
-    /// For each connected peer that has sent a heartbeat: the write number after which its writes
-    /// arrive here directly.
+    /// For each connected peer that has sent a heartbeat: how many writes it had made when the
+    /// connection began. All its later writes are sent to this node directly.
     pub(super) fn subscribed(&self) -> BTreeMap<NodeId, Heard> {
         let heard = |(peer, link): (NodeId, &BroadcastPeer)| {
             let incarnation = link.incarnation;

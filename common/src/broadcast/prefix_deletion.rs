@@ -22,11 +22,13 @@ pub(super) struct BroadcastPrefixDeletions {
 
 #[derive(Debug)]
 struct BroadcastPrefixDeletion {
-    /// The client's request. `None` if the node itself repeats a deletion, for the keys that it
-    /// wrote before its restart (rule 3 of `restart`).
+    /// The client request to answer when the prefix is deleted. `None` if the node repeats an
+    /// earlier deletion by itself, to remove keys that it wrote before its restart (rule 3 of the
+    /// module `restart`).
     request: Option<RequestId>,
     prefix: String,
-    /// The Lamport clock when the deletion was queued. A client's deletion spares later writes.
+    /// The Lamport clock when the prefix deletion was queued. A deletion that a client requested
+    /// keeps the keys that were written after this clock.
     clock: u64,
     /// The next key to examine; `None` before the first batch.
     start: Option<Key>,
@@ -54,8 +56,9 @@ impl BroadcastReplica {
         }
     }
 
-    /// Repeats the prefix deletions that clients made while this node lacked the keys from before
-    /// its restart. A repair may have brought those keys back (rule 3 of `restart`).
+    /// Repeats the prefix deletions that clients made while this restarted node lacked its earlier
+    /// keys. Those deletions missed the earlier keys, and a repair may since have fetched them from
+    /// a peer (rule 3 of the module `restart`).
     pub(super) fn repeat_prefix_deletions(&mut self, now: Time) {
         self.deletions.all.retain(|deletion| deletion.request.is_some());
         for prefix in self.restart.deleted_prefixes().clone() {

@@ -22,13 +22,14 @@ use crate::value::Value;
 /// its conditions.
 pub const STEPS_MAX: usize = 512;
 
-/// The higher step limit, from cluster version 4 on, for a transaction in which no step returns
-/// keys or has `keep_value`. It is enough to replace 10,000 keys by others. The limit is safe
-/// because the work and the result of such a step are as small as its JSON.
+/// The maximum number of steps in a transaction in which no step returns keys or has `keep_value`,
+/// from cluster version 4 on. Such a step costs no more than its own JSON, in work and in result
+/// size, so it is safe to allow more of them than [`STEPS_MAX`]. The limit is enough to replace
+/// 10,000 keys by others.
 #[doc(hidden)]
 pub const PLAIN_STEPS_MAX: usize = crate::sizes::TRANSACTION_STEPS_MAX;
 
-/// The maximum JSON length of the result of a step that returns no keys.
+/// The maximum JSON length of the result of a transaction step that returns no keys.
 const PLAIN_RESULT_BYTES_MAX: usize = 64;
 
 const _: () = assert!(PLAIN_STEPS_MAX * PLAIN_RESULT_BYTES_MAX < crate::sizes::CONTENTS_BYTES_MAX);

@@ -43,8 +43,8 @@ impl Invite {
         check_ttl(self.ttl_ms)
     }
 
-    /// Builds the invitation that this request creates at the time `now`, with the sequence number
-    /// `number`.
+    /// Builds the invitation to join the cluster that this request creates at the time `now`.
+    /// `number` orders the invitations: later ones have higher numbers.
     pub fn made(&self, number: u64, now: Stamp) -> Invitation {
         let Self { name, uses, ttl_ms, observer: is_observer, verifier } = self.clone();
         let [log_ms, unix_ms] = [now.log_ms, now.unix_ms].map(|ms| ms.saturating_add(ttl_ms));
@@ -113,8 +113,9 @@ pub struct OpenInvitation {
 }
 
 impl OpenInvitations {
-    /// Lists the invitations in `all` that are still open at `now`, omitting cluster secrets.
-    /// `are_counted` says whether the cluster counts their uses.
+    /// Lists the invitations in `all` with which a node can still join at `now`. Entries of `all`
+    /// that represent a cluster secret are omitted. `are_counted` says whether the cluster tracks
+    /// how often an invitation was used.
     pub fn of(all: &Invitations, now: Stamp, are_counted: bool) -> Self {
         let open =
             all.iter().filter(|entry| !entry.is_secret() && entry.closed(now, None).is_none());

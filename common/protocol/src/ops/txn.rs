@@ -27,7 +27,8 @@ impl Txn {
         self.to_general().map(drop)
     }
 
-    /// Validates the `txn` as [`Self::check`] does, and converts it to a general transaction.
+    /// Validates this simple `txn` request as [`Self::check`] does, and converts it to a
+    /// [`Transaction`], the form that also supports key ranges and nesting.
     #[doc(hidden)]
     pub fn to_general(&self) -> Result<Transaction, Failure> {
         if self.compares.len().max(self.ops().count()) > TXN_OPS_MAX {
@@ -48,8 +49,8 @@ impl Txn {
     }
 }
 
-/// Converts each operation to a step; `get` and `list` become scans. Fails for an operation that a
-/// `txn` does not allow.
+/// Converts a simple `txn` request to a [`Transaction`], in which each operation becomes a step.
+/// `get` and `list` become `scan` steps. Fails for an operation that a `txn` does not allow.
 impl TryFrom<Txn> for Transaction {
     type Error = Failure;
 
@@ -58,7 +59,7 @@ impl TryFrom<Txn> for Transaction {
     }
 }
 
-/// Converts an operation of a [`Txn`] to the equivalent step of a general transaction.
+/// Converts one operation of a simple [`Txn`] to the equivalent step of a [`Transaction`].
 impl TryFrom<Request> for Step {
     type Error = Failure;
 

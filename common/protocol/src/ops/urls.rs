@@ -13,9 +13,10 @@ pub const URLS_MAX: usize = 16;
 /// The maximum length of a client URL. It leaves room for a host name of up to 253 bytes.
 pub const URL_BYTES_MAX: usize = 512;
 
-/// The key name for which a user needs `write` permission to set client URLs. Clients connect to
-/// these URLs, so not every writer may set them, but a gateway should not have to be an
-/// administrator.
+/// To set a member's client URLs, a user needs `write` permission on this key name.
+///
+/// Clients connect to these URLs, so not every writer may set them. A permission of its own lets a
+/// gateway set them without being an administrator.
 pub const URLS_RIGHT: &str = "distdb/client-urls";
 
 request_struct! {

@@ -10,7 +10,8 @@ use crate::ops::request::Request;
 pub use crate::ops::request::feature::VersionGatedFeature;
 use crate::ops::transaction::STEPS_MAX;
 
-/// A feature that a request uses only with certain arguments.
+/// A request argument that needs a later cluster version than its operation, with a test of whether
+/// a request uses it.
 struct VersionGatedArgument {
     feature: VersionGatedFeature,
     is_used_by: fn(&Request) -> bool,
@@ -86,8 +87,9 @@ impl Request {
         self.newest_feature().map_or(Ok(()), |feature| feature.check(version))
     }
 
-    /// Converts a lease grant or keep-alive to the operation that makes the lease unlogged, which
-    /// needs cluster version 3. Returns `None` for other requests.
+    /// Converts a lease grant or keep-alive to its *unlogged* form, for which renewals are kept in
+    /// memory instead of the Raft log. That form needs cluster version 3. Returns `None` for other
+    /// requests.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others have one form")]
     pub fn to_unlogged(&self) -> Option<Self> {
         match self {
@@ -103,7 +105,8 @@ impl Request {
     pub fn newest_feature(&self) -> Option<&'static VersionGatedFeature> {
         let request = self.unwrapped();
         let operation = self.operation_feature();
-        // If the operation and an argument need the same version, the error names the operation.
+        // Consider only arguments that need a higher cluster version than the operation itself. So
+        // on a tie, the `version` error names the operation.
         let mut newer =
             FEATURES.iter().take_while(|gated| gated.feature.version > operation.version);
         let newest = newer

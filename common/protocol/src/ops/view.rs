@@ -26,15 +26,18 @@ pub use crate::ops::view::key_access::{Action, KeyAccess, Keys};
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
     accesses: KeyAccesses<'a>,
-    /// The request's effect, in addition to the effects of its key accesses. Likewise for `answer`.
+    /// What the request itself may change, not counting its key accesses. `answer`, too, leaves out
+    /// the keys that those accesses return.
     effect: RequestImpact,
     answer: ReplyShape,
     pub server: RequestAnswerer,
-    /// The lease that the request uses, apart from leases that it attaches keys to.
+    /// The lease that the request acts on, such as one that it renews. Leases to which it attaches
+    /// keys are in [`KeyAccess::lease`] instead.
     pub lease: Option<LeaseUse<'a>>,
 }
 
-/// The key accesses of a request, or the part of the request from which they can be listed.
+/// The keys that a request accesses. For a request with many accesses, this borrows its list of
+/// puts or its transaction, so that nothing is allocated.
 #[derive(Debug, Clone, Copy)]
 enum KeyAccesses<'a> {
     None,
@@ -58,11 +61,12 @@ pub enum RequestImpact {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReplyShape {
     Short,
-    /// An answer with values, or a report.
+    /// An answer that may be large, because it contains values or a report.
     Long,
     /// A page of items.
     List,
-    /// An answer that may take indefinitely long, such as the grant of a lock.
+    /// An answer that is sent only once an event occurs, such as the grant of a lock. The wait has
+    /// no bound.
     Awaited,
     /// The stream of a watch's events.
     Events,
@@ -71,7 +75,8 @@ pub enum ReplyShape {
 /// Which part of the system can answer a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestAnswerer {
-    /// The replication mode of the request's keys, or of the cluster, answers it.
+    /// The request works in any replication mode. The mode of its keys, or else of the cluster,
+    /// handles it.
     Any,
     /// Only raft mode can answer the request.
     Raft,
@@ -113,7 +118,8 @@ impl Request {
                 View::of(KeyAccess::new(Remove, &delete.span).returning(delete.previous)).in_raft()
             }
             Self::PutMany(many) => View::many(KeyAccesses::Puts(&many.puts)).growing(),
-            // A `txn` is written to the log even if it only reads.
+            // A `txn` request always counts as a change, because it is written to the Raft log even
+            // if it only reads.
             Self::Txn(txn) => View::many(KeyAccesses::Txn(txn)).changing(true),
             Self::Transact(txn) => View::many(KeyAccesses::Steps(txn, &[])),
             Self::TransactFenced(txn) => {
@@ -213,7 +219,8 @@ impl<'a> View<'a> {
         self.try_each(|access| if predicate(access) { Err(()) } else { Ok(()) }).is_err()
     }
 
-    /// Returns whether the request may have `effect`, or a larger one.
+    /// Returns whether the request's impact may be `effect` or larger. Storing a key counts as
+    /// `Growth`, and removing one as `Change`.
     #[inline]
     pub fn may_cause(&self, effect: RequestImpact) -> bool {
         let of = |access: KeyAccess<'_>| match access.action {
@@ -224,7 +231,8 @@ impl<'a> View<'a> {
         self.effect >= effect || self.any(|access| of(access) >= effect)
     }
 
-    /// Returns the shape of the request's answer, taking into account the keys that it returns.
+    /// Returns the largest or slowest kind of answer that the request may get. Returning one key
+    /// makes it at least `Long`, and returning a prefix or a range at least `List`.
     #[inline]
     pub fn answer(&self) -> ReplyShape {
         let mut answer = self.answer;

@@ -47,16 +47,16 @@ pub enum WatchLine {
         /// The id of the watch.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         id: Option<Id>,
-        /// The changes in the order in which they were made; at most one for each key.
+        /// The changes of keys, in the order in which they were made. Each key occurs at most once.
         events: Events,
         revision: u64,
         /// Whether the next line continues the same revision. A client that misses that line must
         /// resume at this revision.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         more: bool,
-        /// Set only for a mode without history, whose revisions a watch can't resume from. In such
-        /// a mode, a client that reads too slowly gets only the newest value of each key, with
-        /// several keys in one line.
+        /// The replication mode of the changed keys, if it keeps no history. A watch can't resume
+        /// from the revisions of such a mode. A client that reads too slowly then gets only the
+        /// newest value of each key, with several keys in one line.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         mode: Option<Mode>,
     },
@@ -72,9 +72,10 @@ pub enum WatchLine {
         /// The id of the watch.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         id: Option<Id>,
-        /// Always true.
+        /// Always true. The presence of this field identifies the JSON line as the end of a watch.
         end: bool,
-        /// In modes with history: the `from` of a new watch that misses nothing.
+        /// The revision to pass as `from` to a new watch, so that it misses no change. This works
+        /// only in replication modes that keep history.
         resume: u64,
         /// Why the watch ended; `None` if the client ended it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -98,13 +99,15 @@ struct SharedWatchEvents {
     inline: OnceLock<Vec<u8>>,
 }
 
-/// A list of events, encoded for a frame. If it has no attachments, the same JSON serves for a
-/// line.
+/// A list of watch events, encoded for the binary framing of the client protocol: JSON, with long
+/// values moved out into `attachments`. Without attachments, the JSON also serves clients that read
+/// plain lines.
 #[derive(Debug, Default)]
 struct EncodedWatchEvents {
     json: Vec<u8>,
     attachments: Vec<Bytes>,
-    /// How many bytes longer the JSON would be with the attachments inline.
+    /// How many bytes longer `json` would be if it contained the long values that are in
+    /// `attachments`.
     saved_bytes: usize,
 }
 
@@ -232,22 +235,23 @@ impl FromIterator<RangeEvent> for Events {
 pub struct Piece {
     list: Vec<WatchEvent>,
     metas: Vec<KeyMetaChange>,
-    /// The encoded form of `list`, without the closing bracket.
+    /// The events of `list` as a JSON array. The closing bracket is missing, so that more events
+    /// can be appended.
     encoded: EncodedWatchEvents,
 }
 
 impl Piece {
-    /// Adds an event. A single event always fits into an empty piece.
+    /// Adds an event to the watch line that is being built. The first event is always accepted.
     ///
     /// # Errors
     ///
-    /// Returns the event if it does not fit into the line.
+    /// Returns the event if it would make the line too long.
     pub fn push(&mut self, event: WatchEvent) -> Result<(), Box<WatchEvent>> {
         self.push_with(event, None)
     }
 
-    /// Adds an event with the metadata for `watch_range`. Either all events of a piece must have
-    /// `metas`, or none.
+    /// Adds an event to the watch line that is being built, with the key metadata that
+    /// `watch_range` reports. Pass `metas` for all events of a line, or for none.
     #[doc(hidden)]
     pub fn push_with(
         &mut self,
@@ -272,7 +276,7 @@ impl Piece {
         Ok(())
     }
 
-    /// Returns whether the piece has no events.
+    /// Returns whether no watch events have been collected.
     pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
@@ -282,7 +286,7 @@ impl Piece {
         self.encoded.line_bytes()
     }
 
-    /// Returns the collected events, and leaves the piece empty.
+    /// Removes and returns the events that were collected for one watch line.
     pub fn take(&mut self) -> Events {
         let Self { list, metas, encoded } = std::mem::take(self);
         Events(Arc::new(SharedWatchEvents {

@@ -11,8 +11,8 @@ use crate::ops::keys::Incr;
 use crate::ops::scan::{DeleteRange, Scan};
 use crate::ops::transaction::{Assign, Comparison, DEPTH_MAX, PLAIN_STEPS_MAX, Step, Transaction};
 
-/// One element of the flat list that encodes a branch. The log stores each variant by its index, so
-/// add variants only at the end.
+/// One element of the flat list in which the Raft log stores a transaction's `then` or `else`
+/// branch. The log stores each variant by its index, so add variants only at the end.
 #[derive(Serialize, Deserialize)]
 enum TxnEncodingToken<'a> {
     Put(Cow<'a, Assign>),
@@ -24,8 +24,8 @@ enum TxnEncodingToken<'a> {
     End,
 }
 
-/// The maximum number of tokens in a branch. One step takes at most three: a nested transaction has
-/// an `If` and two `End`s.
+/// The maximum number of tokens that encode one branch of a transaction in the Raft log. A step
+/// takes at most three tokens: a nested transaction has an `If` and two `End`s.
 const TOKENS_MAX: usize = 3 * PLAIN_STEPS_MAX;
 
 pub(super) fn serialize<S: Serializer>(steps: &[Step], to: S) -> Result<S::Ok, S::Error> {
@@ -58,24 +58,26 @@ pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Step
     from.deserialize_seq(TxnStepsVisitor::default())
 }
 
-/// Rebuilds the nested steps of a branch from its tokens.
+/// Decodes a transaction's `then` or `else` branch: rebuilds the nested steps from the flat list of
+/// tokens in the Raft log.
 #[derive(Default)]
 struct TxnStepsVisitor {
-    /// The steps read so far in the innermost open branch.
+    /// The transaction steps decoded so far in the innermost branch that has not ended yet.
     steps: Vec<Step>,
     open: Vec<UnclosedNestedTxn>,
 }
 
 /// A nested transaction whose last `End` token has not been read yet.
 struct UnclosedNestedTxn {
-    /// The steps that precede this transaction in the enclosing branch.
+    /// The steps of the enclosing branch that were decoded before this nested transaction began.
     outer: Vec<Step>,
     compares: Vec<Comparison>,
     then: Option<Vec<Step>>,
 }
 
 impl TxnStepsVisitor {
-    /// Processes the next token. Returns `None` for an unmatched `End`, or if nesting is too deep.
+    /// Adds the next token to the transaction branch that is being decoded. Returns `None` for an
+    /// `End` without an `If`, or if transactions are nested too deeply.
     fn add(&mut self, token: TxnEncodingToken<'_>) -> Option<()> {
         let step = match token {
             TxnEncodingToken::Put(put) => Step::Put(put.into_owned()),

@@ -18,15 +18,15 @@ pub struct KeyAccess<'a> {
     pub returns: bool,
     /// Whether the answer depends on the keys' contents. This is always true if `returns` is.
     pub reveals: bool,
-    /// Whether the keys' values must be numbers.
+    /// Whether the access treats the values as numbers, as `incr` and a numeric condition do.
     pub is_numeric: bool,
     /// For a scan: its filters and sort order.
     pub scan: Option<&'a Scan>,
     /// The lease that the keys are attached to by this access.
     pub lease: Option<LeaseId>,
-    /// The value that is stored.
+    /// For a write: the new value, if the request contains it.
     pub value: Option<&'a Value>,
-    /// The value with which the keys' values are compared.
+    /// For a condition on values: the value with which the stored values are compared.
     pub expected: Option<&'a Value>,
 }
 
@@ -35,7 +35,7 @@ pub struct KeyAccess<'a> {
 pub enum Keys<'a> {
     One(&'a Key),
     Prefix(&'a str),
-    /// The keys of a span that are in raft mode.
+    /// The keys in a range, excluding those that are not in raft mode.
     Span(&'a Span),
 }
 
@@ -48,8 +48,8 @@ pub enum Action {
     Await,
     Store,
     Remove,
-    /// The keys are neither read nor changed: the request concerns a lock or a setting with that
-    /// name.
+    /// The request uses the key only as the name of a lock or a setting. No stored key is read or
+    /// changed.
     Name,
 }
 
