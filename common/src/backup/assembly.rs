@@ -29,10 +29,10 @@ const UNKNOWN_LEASE_MS: u64 = 3_600_000;
 const INCONSISTENT: BackupError = BackupError::Damaged("its parts are inconsistent");
 
 /// Builds the restored data in memory: loads a full backup, then applies the incremental backups
-/// (*sections*) after it.
+/// after it.
 ///
-/// Invariant: the hash of the data equals the one in `summary`, unless the last section was applied
-/// only in part (`is_partial`).
+/// Invariant: the hash of the data equals the one in `summary`, unless the last incremental backup
+/// was applied only in part (`is_partial`).
 pub(super) struct RestoreAssembler {
     summary: Summary,
     store: Store,

@@ -38,9 +38,9 @@ pub(super) fn surplus(keep: &Keep, starts: &[ClockReadings], now: ClockReadings)
     for (at, start) in starts.iter().enumerate() {
         let from_ms = start.latest_by(now).map(|_| start.earliest_ms);
         reached_ms = reached_ms.max(start.latest_by(now).unwrap_or(0));
-        // A backup chain covers the time until the next one begins. If the clocks were set back,
-        // the next chain may seem to begin too early. So use the first later chain that does not
-        // begin before any chain seen so far.
+        // A backup chain covers the time until the next one begins. If both clocks were set back,
+        // the next chain may seem to begin too early. So end this chain at the first later one that
+        // starts at or after `reached_ms`, the latest start so far.
         let mut later = starts[at + 1..].iter().filter_map(|next| next.latest_by(now));
         let Some(to_ms) = later.find(|next_ms| *next_ms >= reached_ms) else { continue };
         if !is_needed(keep, from_ms.unwrap_or(0), to_ms, now.earliest_ms) {

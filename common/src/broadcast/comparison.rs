@@ -47,8 +47,8 @@ pub(super) const VERSION: u32 = 5;
 /// for that purpose.
 const TOMBSTONE_TIMEOUTS: u32 = 5;
 
-/// If a round of comparing the members' keys lasts this many election timeouts, there is a backlog
-/// of writes. The round's result then no longer counts as proof that the copies are equal.
+/// A round of comparing the members' keys that lasts this many election timeouts indicates a
+/// backlog of writes. The round's result then no longer counts as proof that the copies are equal.
 const LATE_TIMEOUTS: u32 = 5;
 
 /// The most tombstones that are dropped in one batch, before the node handles other work.

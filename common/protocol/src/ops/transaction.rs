@@ -101,7 +101,8 @@ pub struct Transacted {
     pub results: Vec<StepDone>,
     /// The revision of all the transaction's writes. If it wrote nothing, the latest revision.
     pub revision: u64,
-    /// Whether the request repeats an earlier one with the same `request` or `once` id.
+    /// Whether the request was a retry: an earlier request had the same id in its `request` or
+    /// `once` field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub duplicate: bool,
 }

@@ -80,8 +80,8 @@ pub struct ListedMember {
     /// from this node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub one_way: bool,
-    /// Whether clients should skip the member's URLs, because it does not vote, and has stopped or
-    /// has long been absent.
+    /// Whether clients should skip this member's URLs. Set for a non-voting member that has
+    /// stopped, or has been absent for a long time.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stale_urls: bool,
     /// The member's `--zone`.

@@ -21,12 +21,13 @@ use crate::sizes::{self, CONTENTS_BYTES_MAX};
 pub struct WatchBegun {
     /// The watch reports all changes from this revision on.
     pub from: u64,
-    /// The watched modes that keep no history. For each, the watch first sends every existing key
-    /// as a put. All but the last of these lines have `more`.
+    /// The replication modes among the watched keys that keep no history of changes. For each such
+    /// mode, the watch first sends every existing key as a put event. All but the last of these
+    /// initial lines have `more` set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub state: Vec<Mode>,
-    /// The mode that numbers the watch's revisions, unless it is raft. In other modes, revisions
-    /// are local to each node.
+    /// The replication mode whose revision numbers the watch reports; `None` for raft mode. In the
+    /// other modes, each node has its own revision numbers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<Mode>,
     /// The node's current revision.

@@ -35,7 +35,7 @@ pub struct KeyAccess<'a> {
 pub enum Keys<'a> {
     One(&'a Key),
     Prefix(&'a str),
-    /// The keys in a range, excluding those that are not in raft mode.
+    /// A single key or a range of keys, excluding the keys that are not in raft mode.
     Span(&'a Span),
 }
 
